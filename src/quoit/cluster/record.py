@@ -374,6 +374,7 @@ class ClusterRecord(Service):
                 rebalance_bytes_per_s=config.snapshot_bytes_per_s,
                 replication_factor=config.replication_factor,
                 dead_after_s=max(1, config.detector.dead_after_us // 1_000_000),
+                plain=config.plain,
             )
             return Found(first, self._first_shards(), settings)
         for number in sorted({*self.links.connected, config.node_id}):
