@@ -92,6 +92,7 @@ class Log:
     amnesia   whether earlier damage may have erased all records of some shard
     volatile  whether it keeps nothing (volatile.py)
     _unheard  whether no peer has heard of this process (unheard.py)
+    _padding_max  how many bytes a record may need to fill its last page; 0 if records may share a page
     """
 
     volatile = False
@@ -120,6 +121,7 @@ class Log:
         self.amnesia = found.amnesia
         self._outstanding = False
         self._unheard = True
+        self._padding_max = form.PAGE + form.ITEM_HEAD if form.WHOLE_PAGES in disk.list() else 0
         self._shards: dict[ShardId, _Shard] = {}
 
     @classmethod
@@ -209,7 +211,7 @@ class Log:
             raise DiskFault(self.dead)
         offset = self._offset + form.RECORD_HEAD
         parts: list[bytes] = []
-        fresh = offset + _size(updates) > self._segments.capacity
+        fresh = offset + _size(updates) + self._padding_max > self._segments.capacity
         if fresh:
             self._segment += 1
             self._offset = 0
@@ -232,6 +234,8 @@ class Log:
     ) -> Write:
         self.sequence += 1
         segment, offset = self._segment, self._offset
+        if self._padding_max and self._shards:
+            self._pad(parts)
         data = form.encode_record(segment, offset, kind, self.sequence, b"".join(parts))
         removals, self._removals = self._removals, []
         self._offset = offset + len(data)
@@ -240,6 +244,15 @@ class Log:
             data, segment, offset, fresh, self.sequence, updates, locations,
             self._builder.encode(self.sequence), promises or fresh, removals,
         )  # fmt: skip
+
+    def _pad(self, parts: list[bytes]) -> None:
+        """Let the record end with its page, by an item that tells older releases nothing new."""
+        offset = self._offset + form.RECORD_HEAD + sum(map(len, parts))
+        zeros = bytes(form.PAGE - (offset + form.ITEM_HEAD) % form.PAGE)
+        shard, known = next(iter(self._shards.items()))
+        form.encode_item(
+            parts, self._segment, offset, form.LAST, 0, shard, known.last_index, 0, zeros
+        )
 
     def _encode(
         self,

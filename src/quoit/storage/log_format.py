@@ -3,6 +3,7 @@
     0000000000000001.log, ...  segments, described below
     spare.reserve              room reserved for the next segment; never read
     synced.mark                how far the log was synced, and what each shard promised (mark.py)
+    whole-pages                if the user has created it, each record fills whole pages (see below)
 
 recovery.py describes what a node makes of them after a start.
 
@@ -36,7 +37,8 @@ The payload is a sequence of items:
     ORIGIN     a = segment, b = offset: the end of the records before this one. Anything after that place was
                never acknowledged, is copied into this record, or is covered by DAMAGED items
     CHOSEN     a = index, b = 0: Paxos: the entries up to here are chosen
-    LAST       a = the shard's last index at this point, b = 0: shows whether earlier entries are missing
+    LAST       a = the shard's last index at this point, b = 0: shows whether earlier entries are missing.
+               Its data, if any, are zeros that fill the record's last page
     AMNESIA    damage may have erased all records of a shard that is never mentioned
     crc        CRC32C of: segment u64, offset of the item u64, the 26 bytes before, data
 
@@ -51,9 +53,8 @@ of record N has returned. So an invalid record before a valid one is *damage*. I
 record after them are a *torn tail* that was never acknowledged, unless the mark (mark.py) covers them.
 
 Each record begins directly after the last one, so both can be in one page. If the power fails, some disks
-spoil the page that they are writing, and with it the end of an acknowledged record. Protection would cost too
-much: with a new page for each record, small writes fill the log 31 times as fast, and a copy of the page in
-another file needs a second sync. Earlier releases would take a copy at the end of the same file for damage.
+spoil the page that they are writing, and with it the end of an acknowledged record. With `whole-pages`, no two
+records share a page. That is not the default, because small writes then fill the log 31 times as fast.
 """
 
 import struct
@@ -76,12 +77,15 @@ __all__ = [
     "MAGIC",
     "ORDINARY",
     "ORIGIN",
+    "PAGE",
     "RECORD_HEAD",
     "RESET",
     "SPARE",
+    "WHOLE_PAGES",
     "Item",
     "encode_item",
     "encode_record",
+    "is_padded",
     "item_size",
     "items",
     "parse_head",
@@ -107,6 +111,8 @@ CHOSEN = 10
 
 SPARE = "spare.reserve"
 """File name of the next segment, which is allocated in advance."""
+WHOLE_PAGES = "whole-pages"
+PAGE = 4096
 
 _record = struct.Struct(">4sBBHIQI")
 _item = struct.Struct(">BBIQQI")
@@ -211,3 +217,8 @@ def items(payload: bytes, offset: int) -> Iterator[Item]:
         begin = at + ITEM_HEAD
         yield kind, entry_kind, shard, a, b, payload[begin : begin + size], offset + at
         at = begin + size
+
+
+def is_padded(payload: bytes) -> bool:
+    """Whether the writer of this valid record gave each record pages of its own."""
+    return any(item[0] == LAST and item[5] for item in items(payload, 0))

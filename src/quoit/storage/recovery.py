@@ -171,11 +171,15 @@ class _Recovery:
             self.end = (reader.number, offset)
         else:
             self.suspect = reader.written_end(offset) > offset
-            self.spoiled = self.suspect and reader.is_spoiled(offset)
+            self.spoiled = self.suspect and self._shares_pages() and reader.is_spoiled(offset)
             self.unreadable = reader.unreadable > offset
         if self.suspect:
             self.place = f"{form.segment_name(reader.number)}, byte {offset}"
         return offset
+
+    def _shares_pages(self) -> bool:
+        """Whether a write after the accepted records can have spoiled an acknowledged one."""
+        return self.pending is None or not form.is_padded(self.pending[2])
 
     def _continues(self, record: Record) -> bool:
         if self.sequence == 0:
