@@ -132,6 +132,7 @@ class ClusterRecord(Service):
     spread_us     when this node last sent all peers the record
     confirmed_us  when the meta shard's leader last announced the version of this copy
     is_heard  whether the copy comes from the cluster in this life, and not from this node's file alone
+    users_changed  is called when the first copy arrives, and when a newer one has other users
     """
 
     number = 8
@@ -169,6 +170,7 @@ class ClusterRecord(Service):
         self.end_us = 0
         self.proposed: Proposal | None = None
         self.is_heard = remembered is None
+        self.users_changed: Callable[[], None] = lambda: None
         if remembered is not None:
             self.state = remembered
             self._follow(ClusterState(), remembered)
@@ -259,6 +261,8 @@ class ClusterRecord(Service):
         before, self.state = self.state, state
         self.changed = True
         self._follow(before, state)
+        if before.users != state.users or not before.nodes:
+            self.users_changed()
         self.trace("cluster_changed", version=state.version, epoch=state.epoch)
         if META_SHARD in self.shards.serving:
             self._spread(encode_cluster(state))
@@ -276,6 +280,11 @@ class ClusterRecord(Service):
         self.spread_us = now_us
         for peer in self.links.connected:
             self.links.send(peer, self.number, RecordMessage(record))
+
+    def connection(self, peer: int, connected: bool, now_us: int) -> None:
+        """A node that is new or was away must know the users before it can forward a command to this one."""
+        if connected and self.state.users:
+            self.links.send(peer, self.number, RecordMessage(encode_cluster(self.state)))
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """A peer announced its version, or sent the record."""

@@ -15,6 +15,7 @@ from quoit.data.scripts.cache import ScriptCache
 from quoit.wire.handshake import UNSEALED
 
 if TYPE_CHECKING:
+    from quoit.data.rights import Rights
     from quoit.data.view import View
 
 __all__ = [
@@ -86,6 +87,8 @@ class Context(msgspec.Struct):
     """Which messages about changed keys the commands have to add to `messages` (notices.py)."""
     may_wait: bool = False
     """Whether the command was not sent in a MULTI or by a script."""
+    rights: "Rights | None" = None
+    """What a script may call; None if its user may do everything."""
 
     def nothing(
         self, view: "View", keys: list[bytes], null: bytes, args: list[bytes] | None = None

@@ -224,7 +224,9 @@ class Forwarder:
             commands = self.network.scripts.with_sources(
                 [(command_db, command_args) for command_db, _, command_args in args.commands]
             )
-            message = TransactionForward(request, shard, item.proto, watched, commands, args.alone)
+            message = TransactionForward(
+                request, shard, item.proto, watched, commands, args.alone, args.rights
+            )
             args = [encode_transaction(message)]
             flags |= TRANSACTION if spec is EXEC else TRANSACTION | SPANNING_FLAG
         elif spec.group == "scripting":
@@ -358,7 +360,7 @@ class Forwarder:
             origin.deliver(message.request, resp.error("EXECABORT there is no such database"))
             return
         watched = {(db, key): version for db, key, version in message.watched}
-        transaction = Transaction(watched, commands, message.alone)
+        transaction = Transaction(watched, commands, message.alone, message.rights)
         item = Item(origin, message.request, kind, transaction, 0, message.proto, once)
         self._receive(origin, message.shard, item, True)
 

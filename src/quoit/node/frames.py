@@ -77,6 +77,8 @@ class TransactionForward(msgspec.Struct, frozen=True, array_like=True, tag=100):
     """(db, arguments), in order."""
     alone: bool = False
     """Whether the client sent the only command without MULTI."""
+    rights: bytes = b""
+    """What its scripts may call. Users exist only from level 8 on, so no receiver ignores this."""
 
 
 class Frame(msgspec.Struct, array_like=True):

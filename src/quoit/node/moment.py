@@ -228,7 +228,7 @@ class _Read:
             known.update(zip([(own_db, key) for key in keys], versions, strict=True))
         if any(known[key] != version for key, version in transaction.watched.items()):
             return resp.null_array(self.item.proto)
-        unwatched = Transaction({}, transaction.commands, transaction.alone)
+        unwatched = transaction.unwatched()
         item = self.item.becomes(EXEC, unwatched)
         _, reply = self.borrowed.run(item, self.dispatcher.clock.wall_ms())
         return reply

@@ -114,6 +114,7 @@ class Session(Pipeline):
     sink      gets the replies that `Node.submit` could not return at once
     db        the selected database, 0 to 15
     proto     the RESP version, 2 or 3
+    rights    what the client's scripts may call (`Rights.encoded`); empty if they may do everything
     readonly  whether the client sent READONLY. CLIENT LIST and the port for Redis Cluster use this
     led_only  whether reads of all keys, such as DBSIZE, answer only for the shards that this node leads. The
               clients of Redis Cluster ask every node and combine the replies
@@ -127,7 +128,7 @@ class Session(Pipeline):
     """
 
     __slots__ = (
-        "db", "ended", "joined", "led_only", "proto", "readonly", "sink", "unanswered", "watched",
+        "db", "ended", "joined", "led_only", "proto", "readonly", "rights", "sink", "unanswered", "watched",
     )  # fmt: skip
     direct = True
 
@@ -136,6 +137,7 @@ class Session(Pipeline):
         self.sink = sink
         self.db = 0
         self.proto = 2
+        self.rights = b""
         self.readonly = False
         self.led_only = False
         self.ended = False

@@ -53,8 +53,8 @@ of record N has returned. So an invalid record before a valid one is *damage*. I
 record after them are a *torn tail* that was never acknowledged, unless the mark (mark.py) covers them.
 
 Each record begins directly after the last one, so both can be in one page. If the power fails, some disks
-spoil the page that they are writing, and with it the end of an acknowledged record. With `whole-pages`, no two
-records share a page. That is not the default, because small writes then fill the log 31 times as fast.
+spoil the page that they are writing, and with it the end of an acknowledged record. With `whole-pages`, no
+two records share a page. That is not the default, because small writes then fill the log 31 times as fast.
 """
 
 import struct

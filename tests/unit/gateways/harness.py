@@ -67,6 +67,9 @@ class FakeNode:
         self.channels = Channels(clock, links, shards, this)
         self.waiting = Waiting(clock, links, shards, this)
         self.tracking = Tracking(clock, links, shards, this)
+        self.users = SimpleNamespace(
+            all={}, has_record=True, can_change=False, follow=lambda *_: None
+        )
         self.notices = Notices(RealClock(), links, shards)
 
     def _scan(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:

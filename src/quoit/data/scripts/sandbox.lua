@@ -687,11 +687,20 @@ function redis.register_function(...)
   python.register(name, concat(flags, ' '), description)
 end
 
-function redis.acl_check_cmd(name)
+function redis.acl_check_cmd(name, ...)
   if type(name) ~= 'string' or not python.knows(name) then
     fail('Invalid command passed to redis.acl_check_cmd()')
   end
-  return true
+  local args = {...}
+  for number = 1, select('#', ...) do
+    local kind = type(args[number])
+    if kind ~= 'string' and kind ~= 'number' then
+      fail('Lua redis lib command arguments must be strings or integers')
+    end
+  end
+  local allowed = python.allows(name, ...)
+  check()
+  return allowed
 end
 
 -- Globals. Every run has its own table of globals with its own read-only proxies of the libraries, so scripts cannot

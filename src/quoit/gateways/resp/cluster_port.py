@@ -132,6 +132,8 @@ class ClusterCommands:
         self._shares = Shares()
         self.room = self._inner.room
         self.submit_transaction = self._inner.submit_transaction
+        self.submit_script = self._inner.submit_script
+        self.reply = self._inner.reply
         self.watch = self._inner.watch
         self.close_session = self._inner.close_session
         self.counters = self._inner.counters

@@ -33,7 +33,9 @@ from typing import TYPE_CHECKING, Any
 
 from quoit.base import limits
 from quoit.base.errors import QuoitError
+from quoit.data.rights import Rights
 from quoit.data.table import COMMANDS, Spec, subcommand_error
+from quoit.data.users import DEFAULT
 from quoit.gateways.resp.caching import Caching
 from quoit.gateways.resp.client import Client
 from quoit.gateways.resp.intake import PIPELINE_BYTES
@@ -100,12 +102,13 @@ class RespConnection:
     client    what CLIENT LIST shows besides (client.py)
     multi     the open MULTI, or None
     guest     whether the client still has to log in
+    user      the name of its user; rights: what that one may do, or None for everything (access.py)
     skip      the number of replies to suppress (CLIENT REPLY), which is infinite after OFF
     subscriptions  the channels to which the client has subscribed, or None
     caching   what CLIENT TRACKING has asked for, or None
     trusted   whether this is a client of the data directory's socket
     no_evict  whether the client stays connected when all clients hold too much memory (room.py)
-    completing  whether a transaction still has to run commands of the gateway. Later commands wait for it
+    completing  whether later commands wait for one of the gateway, such as an AUTH or a SELECT in a MULTI
     _phase    how far the life of the connection has got (see the module's docstring)
     _eof      whether the client will send nothing more
     _linger_bytes  how many bytes may still arrive and be ignored, so that the client gets its last replies; 0
@@ -135,7 +138,7 @@ class RespConnection:
         "_crowded", "_eof", "_held", "_is_paused", "_later", "_linger_bytes", "_ordered", "_parser",
         "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special", "_transport",
         "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "gateway", "guest",
-        "host", "multi", "no_evict", "session", "skip", "subscriptions", "trusted",
+        "host", "multi", "no_evict", "rights", "session", "skip", "subscriptions", "trusted", "user",
     )  # fmt: skip
 
     def __init__(
@@ -147,7 +150,9 @@ class RespConnection:
         self.session = Session(self, client_id)
         self.client = Client(host.commands.wall_ms)
         self.trusted = trusted
-        self.guest = bool(settings.password) and not trusted
+        self.guest = True
+        self.user = DEFAULT
+        self.rights: Rights | None = None
         self.multi: Transaction | None = None
         self.subscriptions: Subscriptions | None = None
         self.caching: Caching | None = None
@@ -200,8 +205,9 @@ class RespConnection:
             transport.write(b"-ERR max number of clients reached\r\n")
             self.close()
             return
+        gateway.access.follow(self.host.member.users)
         gateway.clients[self.session.id] = self
-        self.refresh()
+        gateway.access.greet(self, transport.get_extra_info("quoit_user"))
         gateway.keepalive.apply(self.socket())
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -282,7 +288,7 @@ class RespConnection:
             if self._counted:
                 self._report()
             return
-        if self._backlog:
+        if self._backlog or self.completing:
             self._backlog += commands
         elif self.guest:
             self._run_guest(commands)
@@ -337,7 +343,7 @@ class RespConnection:
                 self._backlog += commands
             else:
                 self._run(deque(commands))
-            if self._phase >= DRAINING:
+            if self._phase >= DRAINING or self.completing:
                 break
             commands = self._parser.feed(b"")
 
@@ -427,6 +433,8 @@ class RespConnection:
                             reply = self._own(spec, args, ticket)
                             special = self._special
                             reply = self._muted(reply, ticket) if special else reply
+                            if self.completing:
+                                self._backlog, commands = commands, deque()
                         else:
                             reply = submit(session, ticket, spec, args)
                 add(reply)
@@ -516,14 +524,18 @@ class RespConnection:
         self.abort()
 
     def _specially(self, spec: Spec, args: list[bytes], ticket: int) -> bytes | None:
-        """Run a command while the client is logging in, in a MULTI, or wants no replies, or refuse it because
-        the node stops."""
+        """Run a command while the client is logging in, has limited rights, is in a MULTI, or wants no
+        replies, or refuse it because the node stops."""
         if self.gateway.monitors.clients and not self.guest:
             self.gateway.monitors.show(self, spec, args)
         if self._phase == REFUSING:
             reply: bytes | None = self._count_error(_ENDING)
         elif self.guest and spec.name not in _GUEST:
             reply = self._count_error(_NOAUTH)
+        elif self.rights is not None and (refusal := self.gateway.access.refusal(self, spec, args)):
+            if self.multi is not None:
+                self.multi.dirty = True
+            reply = self._count_error(refusal)
         elif self.subscriptions and self.session.proto == 2 and spec.name not in _SUBSCRIBED:
             reply = self._count_error(
                 resp.error(
@@ -544,6 +556,8 @@ class RespConnection:
             return self._own(spec, args, ticket)
         if spec.waits is not None and spec.write:
             self._blocking = ticket
+        if self.rights is not None:
+            return self.gateway.access.submit(self, self.rights, spec, args, ticket)
         return self.host.commands.submit(self.session, ticket, spec, args)
 
     def _run_cached(
@@ -794,6 +808,7 @@ class RespConnection:
         """Update `_special` after a change of the attributes that it depends on."""
         self._special = (
             self.guest
+            or self.rights is not None
             or self.multi is not None
             or self.subscriptions is not None
             or self.caching is not None
@@ -805,6 +820,8 @@ class RespConnection:
 
     def receive(self, pattern: bytes | None, name: bytes, text: bytes) -> None:
         """See channels.Subscriber."""
+        if self.rights is not None and self.rights.hides(name[1:], text):
+            return
         words = [_KINDS[name[:1]], name[1:], text]
         if pattern is not None:
             words = [b"pmessage", pattern, name[1:], text]
@@ -925,11 +942,29 @@ class RespConnection:
             self._is_paused = False
             self._continue()
 
-    def welcome(self, guest: bool = False) -> None:
-        """Treat the client as logged in, or as a `guest` that has to log in again."""
-        self.guest = guest
+    def welcome(self, user: str, rights: Rights | None, *, guest: bool = False) -> None:
+        """Treat the client as this user, or as a `guest` that has to log in."""
+        self.user, self.rights, self.guest = user, rights, guest
+        self.session.rights = rights.encoded if rights is not None else b""
         self._parser.welcome(guest)
         self.refresh()
+
+    def complete(self, ticket: int, reply: bytes) -> None:
+        """Answer the command for which later ones wait, and go on with these. Not for use in a turn."""
+        self.completing = False
+        self.fill(ticket, reply)
+        self.flush()
+        self.go_on()  # The parser has kept what a guest has sent after its AUTH.
+
+    @property
+    def next_ticket(self) -> int:
+        """The ticket of the next command."""
+        return self._base + len(self._slots)
+
+    def unanswered(self, ticket: int) -> list[int]:
+        """The tickets before this one that have no reply."""
+        slots = self._slots[: max(0, ticket - self._base)]
+        return [number for number, slot in enumerate(slots, self._base) if slot is None]
 
     def change_reply(self, ticket: int, change: Callable[[bytes], bytes]) -> None:
         """Let `change` make the reply of a command from what the node answers later."""

@@ -12,10 +12,14 @@ import msgspec
 
 from quoit.base import limits
 from quoit.cluster.status import NodeStatus
+from quoit.cluster.users import Users
 from quoit.data import commands as data_commands
 from quoit.data.slow_log import SlowLog
 from quoit.data.table import Spec
+from quoit.gateways.logins import Logins, on_a_thread
+from quoit.gateways.passwords import at_once
 from quoit.gateways.resp import commands as own_commands
+from quoit.gateways.resp.access import Access
 from quoit.gateways.resp.cluster_port import ClusterHost
 from quoit.gateways.resp.connection import RespConnection
 from quoit.gateways.resp.intake import Intake
@@ -83,6 +87,16 @@ class Commands(Protocol):
         """Run the commands of a transaction, for EXEC."""
         ...
 
+    def submit_script(
+        self, session: Session, ticket: int, spec: Spec, args: list[bytes]
+    ) -> bytes | None:
+        """Run a script with the session's rights."""
+        ...
+
+    def reply(self, session: Session, ticket: int, reply: bytes) -> None:
+        """Answer a command of the gateway at the end of the turn."""
+        ...
+
     def watch(self, session: Session, ticket: int, keys: list[bytes]) -> bytes | None:
         """Watch keys, for WATCH."""
         ...
@@ -113,6 +127,11 @@ class Teller(Protocol):
     @property
     def tracking(self) -> Tracking:
         """What clients have in their caches."""
+        ...
+
+    @property
+    def users(self) -> Users:
+        """The users of the cluster."""
         ...
 
     def status(self) -> NodeStatus:
@@ -146,7 +165,10 @@ class RespSettings(msgspec.Struct, kw_only=True):
     """Settings of the Redis endpoint. `clients_max` and `bulk_bytes_max` can change at run time."""
 
     password: bytes = b""
-    """The password for AUTH. If it is empty, clients need none."""
+    """The password of the user `default` until the cluster's record has that user. If it is empty, clients
+    need none."""
+    has_threads: bool = False
+    """Whether there is an event loop, so that passwords can be checked on another thread."""
     bulk_bytes_max: int = limits.BULK_BYTES_DEFAULT
     """The maximum length of an argument."""
     request_bytes_max: int = 2 * limits.BULK_BYTES_DEFAULT
@@ -176,6 +198,7 @@ def settings_of_process(password: str = "", port: int = 0) -> RespSettings:
     """The settings for a gateway whose clients are connected to this process."""
     # A password from the environment need not be UTF-8.
     settings = RespSettings(password=password.encode("utf-8", "surrogateescape"), port=port)
+    settings.has_threads = True
     settings.all_bytes_max = default_limit()
     settings.clients_possible = clients_possible()
     if settings.clients_max > settings.clients_possible:
@@ -194,6 +217,7 @@ class RespGateway:
     """Creates the connections of a node and keeps a list of them.
 
     clients  connection id -> connection
+    access        applies the users' rights
     keepalive     finds clients that have vanished
     room          limits the memory that the clients hold
     calls    command name -> number of calls
@@ -211,6 +235,8 @@ class RespGateway:
     def __init__(self, settings: RespSettings) -> None:
         self.settings = settings
         self.clients: dict[int, RespConnection] = {}
+        offload = on_a_thread if settings.has_threads else at_once
+        self.access = Access(Logins(settings.password, offload), self.clients)
         self.keepalive = Keepalive()
         self.room = Room(settings.all_bytes_max)
         self.calls: defaultdict[str, int] = defaultdict(int)

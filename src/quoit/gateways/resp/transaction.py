@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from quoit.base import limits
 from quoit.base.slots import DATABASES
 from quoit.data.commands.parse import integer_or_none
+from quoit.data.rights import Denial, Rights
 from quoit.data.table import Spec, subcommand_error
 from quoit.gateways.resp.own import run_own
 from quoit.gateways.resp.splice import elements
@@ -24,6 +25,7 @@ _QUEUED = b"+QUEUED\r\n"
 _BYTES_MAX = 2 * limits.BULK_BYTES_DEFAULT
 _COMMAND_BYTES = 300
 """What a queued command takes besides its arguments."""
+_REVOKED = "NOPERM the rights have changed since MULTI, so nothing was run: "
 _TOO_BIG = "ERR this transaction is too big and will be discarded"
 
 
@@ -34,13 +36,17 @@ class Transaction:
     size   the bytes of all arguments so far
     db     the database for the next command, after the queued SELECTs
     _commands  (database, spec, arguments) of each queued command
+    _rights    those of the user at EXEC
+    _holds     whether the client's next commands wait for the reply
     """
 
-    __slots__ = ("_commands", "_connection", "db", "dirty", "size")
+    __slots__ = ("_commands", "_connection", "_holds", "_rights", "db", "dirty", "size")
 
     def __init__(self, connection: "RespConnection") -> None:
         self._connection = connection
         self._commands: list[tuple[int, Spec, list[bytes]]] = []
+        self._rights: Rights | None = None
+        self._holds = False
         self.size = 0
         self.db = connection.session.db
         self.dirty = False
@@ -87,21 +93,33 @@ class Transaction:
     def execute(self, ticket: int) -> bytes | None:
         """Run the queued commands. Returns the reply, or None if the node will fill the ticket later."""
         connection = self._connection
+        self._rights = rights = connection.rights
+        if rights is not None and (denial := self._denial(rights)):
+            connection.gateway.access.note(connection, denial, "multi")
+            connection.session.unwatch()
+            return resp.error(_REVOKED + denial.text(connection.user))
         commands = [command for command in self._commands if command[1].handler is not None]
         answer = connection.host.commands.submit_transaction(connection.session, ticket, commands)
-        if len(commands) == len(self._commands):
+        has_own = len(commands) < len(self._commands)
+        if not has_own and rights is None:
             return answer
         if answer is not None:
             return self._complete(answer)
         connection.change_reply(ticket, self._complete)
         # Later commands may depend on a SELECT that has not run so far.
-        connection.completing = True
+        connection.completing = self._holds = has_own
         return None
 
+    def _denial(self, rights: Rights) -> Denial | None:
+        """Why a command may not run any more. The rights may have changed since it was queued."""
+        return next(filter(None, (rights.denial(*command) for command in self.commands())), None)
+
     def _complete(self, answer: bytes) -> bytes:
-        """Run the gateway's own commands, and insert their replies into the node's array."""
-        connection = self._connection
-        connection.completing = False
+        """Run the gateway's own commands, and insert their replies into the node's array. Remove from it what
+        the user may not see."""
+        connection, rights = self._connection, self._rights
+        if self._holds:
+            connection.completing = False
         if answer[:1] != b"*" or answer == resp.NULL_ARRAY2:
             return answer
         parts = elements(answer)
@@ -109,4 +127,8 @@ class Transaction:
             if spec.handler is None:
                 reply = run_own(connection, spec, args, -1)
                 parts.insert(place, reply if reply is not None else resp.NULL2)
+            elif rights is not None:
+                parts[place] = connection.gateway.access.shown(
+                    connection, rights, spec, parts[place]
+                )
         return resp.array(parts)

@@ -1,15 +1,75 @@
-"""ACL and MODULE, which monitoring tools call. quoit has a single user and no modules. The replies say so in
-the form that the tools expect."""
+"""ACL: shows and changes the users of the cluster."""
 
+import secrets
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from quoit.gateways.resp.own import own
+from quoit.base import limits
+from quoit.cluster.changes import ChangeUser, DeleteUsers
+from quoit.cluster.record import UNKNOWN
+from quoit.data.categories import ADMIN_PORT, CATEGORIES, categories, parts
+from quoit.data.commands.parse import integer
+from quoit.data.errors import CommandError
+from quoit.data.rights import rights_of
+from quoit.data.table import COMMANDS, subcommand_error
+from quoit.data.users import DEFAULT, RuleError, Selector, User, changed, described, modifiers_of
+from quoit.gateways.passwords import hashed_modifiers
+from quoit.gateways.resp.own import own, plain, wrong_arity
 from quoit.wire import resp
 
 if TYPE_CHECKING:
+    from quoit.cluster.users import Users
     from quoit.gateways.resp.connection import RespConnection
 
 __all__: list[str] = []
+
+_HELP = (
+    "ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "CAT [<category>]",
+    "    The categories of commands, or the commands of one.",
+    "DELUSER <username> [<username> ...]",
+    "    Deletes users on all nodes, and disconnects their clients.",
+    "DRYRUN <username> <command> [<arg> ...]",
+    "    Whether the user may run the command.",
+    "GENPASS [<bits>]",
+    "    A random password, of 256 bits by default.",
+    "GETUSER <username>",
+    "    The user's rules.",
+    "LIST",
+    "    All users with their rules.",
+    "LOAD | SAVE",
+    "    Do nothing, because every change is saved on all nodes.",
+    "LOG [<count> | RESET]",
+    "    The latest log-ins and commands that this node has refused.",
+    "SETUSER <username> [<rule> ...]",
+    "    Creates or changes a user on all nodes.",
+    "USERS",
+    "    The names of all users.",
+    "WHOAMI",
+    "    The user of this connection.",
+    "HELP",
+    "    Prints this help.",
+)
+_SUBCOMMANDS = {
+    "CAT": -2, "DELUSER": -3, "DRYRUN": -4, "GENPASS": -2, "GETUSER": 3, "HELP": 2, "LIST": 2, "LOAD": 2,
+    "LOG": -2, "SAVE": 2, "SETUSER": -3, "USERS": 2, "WHOAMI": 2,
+}  # fmt: skip
+_MAYBE = (
+    "UNKNOWN maybe applied: the outcome of this change was not learned in time; look at ACL LIST"
+)
+
+
+def _text(word: bytes) -> str:
+    return word.decode("latin-1")
+
+
+def _bulk(text: str) -> bytes:
+    return resp.bulk(text.encode("latin-1"))
+
+
+def _error(text: str) -> bytes:
+    """An error that repeats the client's words byte for byte."""
+    return resp.error(plain(text.encode("latin-1", "replace"), 1024))
 
 
 @own(
@@ -18,45 +78,211 @@ __all__: list[str] = []
     group="server",
     since="6.0.0",
     flags=("admin",),
-    subcommands={"HELP": 2, "LIST": 2, "USERS": 2, "WHOAMI": 2},
-    refused={
-        "CAT": "ERR ACL CAT is not supported; use COMMAND LIST FILTERBY ACLCAT",
-        "GENPASS": "ERR ACL GENPASS is not supported; choose the password yourself",
-    }
-    | {
-        name: f"ERR ACL {name} is not supported: there is one user, `default`, who may do everything"
-        for name in ("DELUSER", "DRYRUN", "GETUSER", "LOAD", "LOG", "SAVE", "SETUSER")
-    },
-    summary="There is one user, `default`, who may do everything.",
+    subcommands=_SUBCOMMANDS,
+    summary="Shows and changes the users of the cluster, and their rights.",
 )
-def acl(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
-    """ACL WHOAMI | USERS | LIST | HELP."""
+def acl(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes | None:
+    """ACL subcommand."""
     name = args[1].upper()
-    if name == b"HELP":
-        return resp.simple_array(("ACL LIST | USERS | WHOAMI: there is one user, `default`.",))
+    logins = connection.gateway.access.logins
+    if name in (b"CAT", b"GENPASS", b"LOG") and len(args) > 3:
+        raise CommandError(
+            f"ERR unknown subcommand or wrong number of arguments for '{plain(args[1])}'. Try ACL HELP."
+        )
+    if name in (b"SETUSER", b"DELUSER"):
+        (_set_user if name == b"SETUSER" else _delete_users)(connection, args, ticket)
+        return None
+    if name in _READERS:
+        return _READERS[name](connection, args)
     if name == b"WHOAMI":
-        return resp.bulk(b"default")
+        return _bulk(connection.user)
     if name == b"USERS":
-        return resp.bulk_array([b"default"])
-    access = b"#*" if connection.gateway.settings.password else b"nopass"
-    return resp.bulk_array([b"user default on %b ~* &* +@all" % access])
+        return resp.array([_bulk(one) for one in logins.names()])
+    if name == b"LIST":
+        users = ((one, logins.user(one) or User()) for one in logins.names())
+        return resp.array([_bulk(f"user {one} {described(user)}") for one, user in users])
+    return resp.simple_array(_HELP) if name == b"HELP" else resp.OK
 
 
-@own(
-    "MODULE",
-    -2,
-    group="server",
-    since="4.0.0",
-    flags=("admin",),
-    subcommands={"HELP": 2, "LIST": 2},
-    refused={
-        name: f"ERR MODULE {name} is not supported: a node cannot load modules"
-        for name in ("LOAD", "LOADEX", "UNLOAD")
-    },
-    summary="There are no modules.",
-)
-def module(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
-    """MODULE LIST | HELP."""
-    if args[1].upper() == b"HELP":
-        return resp.simple_array(("MODULE LIST: there are no modules.",))
-    return resp.array([])
+# Changes
+
+
+def _set_user(connection: "RespConnection", args: list[bytes], ticket: int) -> None:
+    logins = connection.gateway.access.logins
+    name = _text(args[2])
+    if any(byte in args[2] for byte in b" \t\r\n\v\f\0"):
+        raise CommandError("ERR Usernames can't contain spaces or null characters")
+    if not 0 < len(name) <= limits.USER_NAME_BYTES_MAX:
+        raise CommandError(f"ERR the name of a user has 1 to {limits.USER_NAME_BYTES_MAX} bytes")
+    users, answer = _begin_change(connection, ticket)
+    known = logins.user(name) or User()
+
+    def prepare() -> ChangeUser | RuleError:
+        """No password leaves this node, only its hash."""
+        try:
+            user = first = User()
+            if known is not logins.first:
+                user = known
+            else:
+                own_password = f">{_text(logins.password)}" if logins.password else "nopass"
+                rules = hashed_modifiers(["on", own_password, "~*", "&*", "+@all"], ())
+                user = first = changed(first, rules)
+            modifiers = hashed_modifiers(list(modifiers_of(map(_text, args[3:]))), user.passwords)
+            changed(user, modifiers)
+        except RuleError as error:
+            return error
+        return ChangeUser(name, tuple(modifiers), first)
+
+    def prepared(change: ChangeUser | RuleError) -> None:
+        if isinstance(change, RuleError):
+            answer(_error(f"ERR {change}"))
+        else:
+            users.change(change, lambda outcome: answer(_reply(outcome, resp.OK)))
+        connection.kick()
+
+    logins.offload(prepare, prepared)
+
+
+def _delete_users(connection: "RespConnection", args: list[bytes], ticket: int) -> None:
+    names = tuple(dict.fromkeys(map(_text, args[2:])))
+    if DEFAULT in names:
+        raise CommandError("ERR The 'default' user cannot be removed")
+    users, answer = _begin_change(connection, ticket)
+    count = resp.integer(sum(name in users.all for name in names))
+    users.change(DeleteUsers(names), lambda outcome: answer(_reply(outcome, count)))
+    connection.kick()
+
+
+def _begin_change(
+    connection: "RespConnection", ticket: int
+) -> "tuple[Users, Callable[[bytes], None]]":
+    """Let the client's next commands wait for this one. Also returns a function that answers it."""
+    access = connection.gateway.access
+    if access.users is None or not access.users.can_change:
+        raise CommandError("ERR a store in memory has no users; use a directory or a cluster")
+    if ticket < 0:
+        raise CommandError("ERR users cannot be changed inside a transaction")
+    connection.completing = True
+    access.changing.add(connection)
+
+    def go_on(reply: bytes) -> bytes:
+        connection.completing = False
+        return reply
+
+    def answer(reply: bytes) -> None:
+        access.changing.discard(connection)
+        connection.host.commands.reply(connection.session, ticket, reply)
+
+    connection.change_reply(ticket, go_on)
+    return access.users, answer
+
+
+def _reply(outcome: str, success: bytes) -> bytes:
+    if not outcome:
+        return success
+    if outcome == UNKNOWN:
+        return resp.error(_MAYBE)
+    return resp.error(outcome if outcome.split()[0].isupper() else f"ERR {outcome}")
+
+
+# Questions
+
+
+def _get_user(connection: "RespConnection", args: list[bytes]) -> bytes:
+    user = connection.gateway.access.logins.user(_text(args[2]))
+    proto = connection.session.proto
+    if user is None:
+        return resp.null(proto)
+    flags = ["on" if user.on else "off", *["nopass"] * user.nopass]
+    first, *others = map(_selector_facts, user.selectors)
+    facts = [
+        (_bulk("flags"), resp.set_([_bulk(flag) for flag in flags], proto)),
+        (_bulk("passwords"), resp.array([_bulk(one) for one in user.passwords])),
+        *first,
+        (_bulk("selectors"), resp.array([resp.mapping(one, proto) for one in others])),
+    ]
+    return resp.mapping(facts, proto)
+
+
+def _selector_facts(selector: Selector) -> list[tuple[bytes, bytes]]:
+    rules = {"commands": selector.commands, "keys": selector.keys, "channels": selector.channels}
+    return [(_bulk(name), _bulk(" ".join(some))) for name, some in rules.items()]
+
+
+def _dry_run(connection: "RespConnection", args: list[bytes]) -> bytes:
+    name, words = _text(args[2]), args[3:]
+    user = connection.gateway.access.logins.user(name)
+    if user is None:
+        raise CommandError(f"ERR User '{plain(args[2])}' not found")
+    spec = COMMANDS.get(words[0].upper())
+    if spec is None:
+        raise CommandError(f"ERR Command '{plain(words[0])}' not found")
+    rights = rights_of(name, user)
+    right = _text(b"|".join(words)).lower()
+    if right in ADMIN_PORT:
+        spec, words = ADMIN_PORT[right], words[:1]
+    elif len(words) != spec.arity if spec.arity > 0 else len(words) < -spec.arity:
+        return wrong_arity(spec)
+    elif problem := subcommand_error(spec, words):
+        return resp.error(problem)
+    denial = rights.denial(spec, words) if rights is not None else None
+    if denial is None:
+        return resp.OK
+    return resp.bulk(denial.text(name).encode("utf-8", "surrogateescape"))
+
+
+def _categories(connection: "RespConnection", args: list[bytes]) -> bytes:
+    if len(args) == 2:
+        return resp.array([_bulk(one) for one in CATEGORIES])
+    wanted = _text(args[2]).lower()
+    if wanted not in CATEGORIES:
+        raise CommandError(f"ERR Unknown category '{plain(args[2])}'")
+    specs = [one for spec in COMMANDS.values() for one in (spec, *parts(spec))]
+    specs += ADMIN_PORT.values()
+    return resp.array([_bulk(spec.name.lower()) for spec in specs if wanted in categories(spec)])
+
+
+def _new_password(connection: "RespConnection", args: list[bytes]) -> bytes:
+    bits = integer(args[2]) if len(args) > 2 else 256
+    if not 0 < bits <= 4096:
+        raise CommandError(
+            "ERR ACL GENPASS argument must be the number of bits for the output password, a positive number "
+            "up to 4096"
+        )
+    digits = -(-bits // 4)
+    return _bulk(secrets.token_hex(digits)[:digits])
+
+
+def _log(connection: "RespConnection", args: list[bytes]) -> bytes:
+    latest = connection.gateway.access.logins.denials.latest
+    if len(args) > 2 and args[2].upper() == b"RESET":
+        latest.clear()
+        return resp.OK
+    count = max(0, integer(args[2])) if len(args) > 2 else 10
+    proto, now_ms = connection.session.proto, connection.host.commands.wall_ms
+    entries = [
+        {
+            "count": resp.integer(one.count),
+            "reason": _bulk(one.denial.reason),
+            "context": _bulk(one.context),
+            "object": resp.bulk(one.denial.name),
+            "username": _bulk(one.user),
+            "age-seconds": resp.double(max(0, now_ms - one.last_ms) / 1000, proto),
+            "client-info": resp.bulk(one.client.encode("utf-8", "surrogateescape")),
+            "entry-id": resp.integer(one.number),
+            "timestamp-created": resp.integer(one.first_ms),
+            "timestamp-last-updated": resp.integer(one.last_ms),
+        }
+        for one in list(latest)[:count]
+    ]
+    return resp.array(
+        [
+            resp.mapping([(_bulk(key), value) for key, value in one.items()], proto)
+            for one in entries
+        ]
+    )
+
+
+_READERS = {
+    b"CAT": _categories, b"DRYRUN": _dry_run, b"GENPASS": _new_password, b"GETUSER": _get_user, b"LOG": _log,
+}  # fmt: skip

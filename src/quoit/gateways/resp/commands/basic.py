@@ -1,6 +1,6 @@
 """Commands about the connection: PING, ECHO, HELLO, AUTH, SELECT, RESET, QUIT, READONLY, READWRITE."""
 
-from hmac import compare_digest
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quoit.base.slots import DATABASES
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
 
 __all__ = ["valid_name"]
 
-_WRONGPASS = b"-WRONGPASS invalid username-password pair or user is disabled.\r\n"
 _NO_PASSWORD_SET = (
     b"-ERR AUTH <password> called without any password configured for the default user. "
     b"Are you sure your configuration is correct?\r\n"
@@ -50,27 +49,16 @@ def select(connection: "RespConnection", args: list[bytes], ticket: int) -> byte
     return resp.OK
 
 
-@own("AUTH", -2, flags=("fast", "no_auth", "no_multi"), summary="Gives the password of this node.")
-def auth(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
+@own("AUTH", -2, flags=("fast", "no_auth", "no_multi"), summary="Logs in as a user.")
+def auth(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes | None:
     """AUTH [username] password."""
     if len(args) > 3:
         return b"-ERR syntax error\r\n"
-    if len(args) == 2 and not connection.gateway.settings.password:
+    access = connection.gateway.access
+    if len(args) == 2 and access.logins.is_open:
         return _NO_PASSWORD_SET
     user = args[1] if len(args) == 3 else b"default"
-    return resp.OK if _authenticate(connection, user, args[-1]) else _WRONGPASS
-
-
-def _authenticate(connection: "RespConnection", user: bytes, password: bytes) -> bool:
-    """Log the client in if the password is right and the user is `default`, the only one. Returns whether it
-    is."""
-    expected = connection.gateway.settings.password
-    if user != b"default":
-        return False
-    if expected and not compare_digest(password, expected):
-        return False
-    connection.welcome()
-    return True
+    return access.log_in(connection, (user, args[-1]), ticket, lambda: resp.OK)
 
 
 def valid_name(name: bytes) -> bool:
@@ -85,10 +73,9 @@ def valid_name(name: bytes) -> bool:
     since="6.0.0",
     summary="Chooses the protocol version, and tells about the server.",
 )
-def hello(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
+def hello(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes | None:
     """HELLO [protover [AUTH username password] [SETNAME name]]."""
-    session = connection.session
-    proto = session.proto
+    proto = connection.session.proto
     name: bytes | None = None
     credentials: tuple[bytes, bytes] | None = None
     if len(args) > 1:
@@ -111,14 +98,21 @@ def hello(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
             at += 2
         else:
             return resp.error(f"ERR Syntax error in HELLO option '{plain(args[at])}'")
-    if credentials is not None and not _authenticate(connection, *credentials):
-        return _WRONGPASS
+    if credentials is not None:
+        reply = partial(_greeting, connection, proto, name)
+        return connection.gateway.access.log_in(connection, credentials, ticket, reply)
     if connection.guest:
         return (
             b"-NOAUTH HELLO must be called with the client already authenticated, otherwise the "
             b"HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and "
             b"select the RESP protocol version at the same time\r\n"
         )
+    return _greeting(connection, proto, name)
+
+
+def _greeting(connection: "RespConnection", proto: int, name: bytes | None) -> bytes:
+    """Do what HELLO asks for, and return its reply."""
+    session = connection.session
     if name is not None:
         connection.client.name = name
     session.proto = proto
@@ -154,7 +148,7 @@ def reset(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
     session.db = 0
     session.proto = 2
     session.readonly = False
-    connection.welcome(guest=bool(connection.gateway.settings.password))
+    connection.gateway.access.greet(connection)
     return b"+RESET\r\n"
 
 

@@ -124,7 +124,7 @@ def describe(connection: "RespConnection") -> str:
         "tot-mem": connection.measure(),
         "events": "r",
         "cmd": client.last.lower() or "NULL",
-        "user": "default",
+        "user": plain(connection.user.encode("latin-1"), 256),
         "redir": caching.redirection(connection),
         "resp": session.proto,
         "lib-name": client.lib_name.decode(),
@@ -342,8 +342,10 @@ def _kill(connection: "RespConnection", args: list[bytes]) -> bytes:
             which = "peername" if name == b"ADDR" else "sockname"
             chosen = [client for client in chosen if client.address(which) == plain(value)]
         elif name == b"USER":
-            if value != b"default":
+            user = value.decode("latin-1")
+            if connection.gateway.access.logins.user(user) is None:
                 return resp.error(f"ERR No such user '{plain(value)}'")
+            chosen = [client for client in chosen if client.user == user]
         elif name == b"TYPE":
             chosen = [client for client in chosen if _is_of(client, value.upper())]
         elif name == b"SKIPME" and value.lower() in (b"yes", b"no"):

@@ -4,10 +4,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from quoit.data.categories import categories, parts
 from quoit.data.errors import CommandError
 from quoit.data.glob import Glob
 from quoit.data.table import COMMANDS, Spec, keys_of
-from quoit.gateways.resp.categories import categories, parts
 from quoit.gateways.resp.own import own, plain
 from quoit.wire import resp
 

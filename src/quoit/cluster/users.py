@@ -1,0 +1,158 @@
+"""Changes the users in the cluster's record, and waits until the change holds everywhere.
+
+The client's node checks each command with its own copy of the record. So a change is reported only when each
+connected node has *confirmed* it: the node has the new rules, and the commands that it let pass with the old
+ones have ended. From then on, nothing that the rules forbid takes effect through these nodes, except writes
+whose clients were told that the outcome is unknown. A node that does not answer is waited for until the
+change's time is over.
+"""
+
+from collections.abc import Callable
+from functools import partial
+
+import msgspec
+
+from quoit.base.seams import Clock
+from quoit.cluster.changes import ChangeUser, DeleteUsers
+from quoit.cluster.record import UNKNOWN, ClusterRecord, Proposal
+from quoit.data.users import User
+from quoit.node.links import Links
+from quoit.node.service import Service, reader
+
+__all__ = ["UserChange", "Users"]
+
+_PATIENCE_US = 5_000_000
+_AGAIN_US = 50_000
+
+
+class Confirm(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """The sender waits until the receiver has confirmed this version of the record."""
+
+    version: int
+
+
+class Confirmed(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """The rules of this version of the record, or newer ones, hold for all clients of the sender."""
+
+    version: int
+
+
+_read = reader(Confirm | Confirmed)
+
+
+class UserChange:
+    """A change that this node makes.
+
+    done      is called once, with "" or with the outcome of the `Proposal` that failed
+    proposal  the latest attempt; None while the next one waits
+    missing   the nodes that have not confirmed the change; None until it is in the record
+    """
+
+    def __init__(
+        self, change: ChangeUser | DeleteUsers, done: Callable[[str], None], until_us: int
+    ) -> None:
+        self.change = change
+        self.done = done
+        self.until_us = until_us
+        self.proposal: Proposal | None = None
+        self.missing: list[int] | None = None
+
+
+class Users(Service):
+    """See the module's docstring.
+
+    is_drained  set by the gateway: whether all commands have ended that were checked with older rules
+    changes     those that are under way
+    """
+
+    number = 22
+
+    def __init__(self, clock: Clock, links: Links, cluster: ClusterRecord) -> None:
+        self.clock = clock
+        self.links = links
+        self.cluster = cluster
+        self.is_drained: Callable[[], bool] = lambda: True
+        self.changes: list[UserChange] = []
+        self._next_us = 0
+
+    @property
+    def all(self) -> dict[str, User]:
+        """The users in this node's copy of the record."""
+        return self.cluster.state.users
+
+    @property
+    def has_record(self) -> bool:
+        """Whether this node has a copy of the record, and so knows the users."""
+        return bool(self.cluster.state.nodes)
+
+    @property
+    def can_change(self) -> bool:
+        """False for a store in memory, which has no record."""
+        return self.cluster.config.meta_shard
+
+    def follow(self, changed: Callable[[], None], is_drained: Callable[[], bool]) -> None:
+        """Call `changed` as soon as this node has its first record, or one with other users."""
+        self.cluster.users_changed = changed
+        self.is_drained = is_drained
+
+    def change(self, change: ChangeUser | DeleteUsers, done: Callable[[str], None]) -> None:
+        """Make the change. `done` is called in a later turn."""
+        self.changes.append(UserChange(change, done, self.clock.now_us() + _PATIENCE_US))
+        self._next_us = 0
+
+    @property
+    def in_a_hurry(self) -> bool:
+        return bool(self.changes)
+
+    def tick(self, now_us: int) -> None:
+        # This also lets the gateway end commands that have only just begun to block.
+        self.is_drained()
+        if not self.changes or now_us < self._next_us:
+            return
+        self._next_us = now_us + _AGAIN_US
+        for one in list(self.changes):
+            if one.missing is not None:
+                self._ask(one, now_us)
+            elif one.proposal is None:
+                one.proposal = self.cluster.propose(one.change, partial(self._proposed, one))
+
+    def _proposed(self, one: UserChange, outcome: str) -> None:
+        if not outcome:
+            one.missing = [self.links.own, *self.links.connected]
+            one.until_us = self.clock.now_us() + _PATIENCE_US
+            self._next_us = 0
+        elif one.proposal is not None and not one.proposal.refused and outcome != UNKNOWN:
+            # Nothing was changed. A new cluster needs a moment until it has a record and its level.
+            one.proposal = None
+            if self.clock.now_us() >= one.until_us:
+                self._end(one, outcome)
+        else:
+            self._end(one, outcome)
+
+    def _ask(self, one: UserChange, now_us: int) -> None:
+        if now_us >= one.until_us or not one.missing or one.proposal is None:
+            self._end(one, "")
+            return
+        for node in one.missing:
+            if node == self.links.own or node in self.links.connected:
+                self.links.send(node, self.number, Confirm(one.proposal.version))
+
+    def _end(self, one: UserChange, outcome: str) -> None:
+        self.changes.remove(one)
+        one.done(outcome)
+
+    def received(self, peer: int, payload: bytes, now_us: int) -> None:
+        """See the messages."""
+        message = _read(payload)
+        if isinstance(message, Confirmed):
+            for one in list(self.changes):
+                if one.missing and one.proposal and one.proposal.version <= message.version:
+                    one.missing = [node for node in one.missing if node != peer]
+                    if not one.missing:
+                        self._end(one, "")
+            return
+        self.cluster.refresh()
+        if self.cluster.state.version < message.version:
+            self.cluster.ask()
+        elif self.is_drained():
+            self.links.send(peer, self.number, Confirmed(self.cluster.state.version))

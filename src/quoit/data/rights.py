@@ -1,0 +1,251 @@
+"""Decides whether a user's rules (users.py) allow a command.
+
+The client's node asks for each command, and the shard's leader for each command that a script calls. The
+answers are those of Redis (tests/compare/test_rights.py), except that these are denied:
+
+ - malformed commands whose keys cannot be found;
+ - XCLAIM and XAUTOCLAIM without the right to read, because they return entries;
+ - commands that show the keys or values of other users, unless the user may read all keys.
+"""
+
+import re
+from functools import lru_cache
+from itertools import pairwise
+from typing import NamedTuple
+
+import msgspec
+
+from quoit.data.categories import categories, named
+from quoit.data.glob import Glob
+from quoit.data.table import Spec, keys_of
+from quoit.data.users import EVERYTHING, Selector, User
+
+__all__ = ["LISTS_KEYS", "Denial", "Rights", "decode_rights", "rights_of"]
+
+LISTS_KEYS = frozenset(("KEYS", "RANDOMKEY", "SCAN"))
+"""The gateway removes the keys of others from the replies to these. Scripts may not call them."""
+
+_ACCESS = {
+    name: kinds.split(" ")
+    for kinds, names in {
+        "": "EXISTS HEXISTS HLEN HSTRLEN LLEN MEMORY OBJECT SCARD SISMEMBER STRLEN TOUCH TYPE WATCH XLEN "
+        "ZCARD",
+        "R": "XREADGROUP",
+        "R W": "COPY GEORADIUS GEORADIUSBYMEMBER SORT",
+        "RW R": "PFMERGE",
+        "RW W": "BLMOVE BRPOPLPUSH LMOVE RENAME RENAMENX RPOPLPUSH SMOVE",
+        "W R": "BITOP GEOSEARCHSTORE SDIFFSTORE SINTERSTORE SUNIONSTORE ZDIFFSTORE ZINTERSTORE ZRANGESTORE "
+        "ZUNIONSTORE",
+        "W": "APPEND DEL DELIFEQ EXPIRE EXPIREAT GEOADD HDEL HEXPIRE HEXPIREAT HMSET HPERSIST HPEXPIRE "
+        "HPEXPIREAT HSET HSETEX HSETNX LINSERT LPUSH LPUSHX LREM LSET LTRIM MSET MSETNX PERSIST PEXPIRE "
+        "PEXPIREAT PFADD PSETEX RESTORE RPUSH RPUSHX SADD SET SETEX SETNX SETRANGE SREM UNLINK XACK XADD "
+        "XDEL XGROUP XSETID XTRIM ZADD ZREM ZREMRANGEBYLEX ZREMRANGEBYRANK ZREMRANGEBYSCORE",
+    }.items()
+    for name in names.split()
+}
+"""Command -> whether it reads (R) or writes (W) its first key, its second one, and so on. The last entry
+counts for all further keys, and "" means that either right is enough. Other commands need R, or RW if they
+write, so an omission denies too much and never too little."""
+_SET_READS = frozenset((b"GET", b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
+_ALWAYS = frozenset(("auth", "hello", "quit", "reset", "client|once"))
+_SHOW_OTHERS = frozenset(("cluster|getkeysinslot", "monitor", "slowlog|get"))
+_PLAIN_PREFIX = re.compile(rb"[^*?\[\\]*\*")
+_NOTICE = re.compile(rb"__key(space|event)@\d+__:(.*)", re.DOTALL)
+_REASONS = ("command", "key", "channel")
+
+
+class Denial(NamedTuple):
+    """Why a command may not run: the reason is `command`, `key` or `channel`, and this is its name."""
+
+    reason: str
+    name: bytes
+
+    def text(self, user: str) -> str:
+        """The denial for people."""
+        user = user.encode("latin-1").decode("utf-8", "surrogateescape")
+        name = self.name[:256].decode("utf-8", "surrogateescape")
+        verb = "run" if self.reason == "command" else "access"
+        return f"User {user} has no permissions to {verb} the '{name}' {self.reason}"
+
+
+class _Compiled:
+    """A selector, prepared for many questions.
+
+    keys      (access, pattern) of each rule for keys
+    _allowed  full name of a command -> whether it is allowed, or the first arguments with which it is
+    """
+
+    def __init__(self, selector: Selector) -> None:
+        self.commands = selector.commands
+        self.keys = [
+            (access[1:] or "RW", Glob(pattern.encode("latin-1")))
+            for access, _, pattern in (rule.partition("~") for rule in selector.keys)
+        ]
+        self.channels = [Glob(rule[1:].encode("latin-1")) for rule in selector.channels]
+        self.reads_all = any("R" in access and glob.everything for access, glob in self.keys)
+        self._allowed: dict[str, bool | list[bytes]] = {}
+
+    def allowed(self, name: str) -> bool | list[bytes]:
+        """See `_allowed`."""
+        found = self._allowed.get(name)
+        if found is None:
+            found = self._allowed[name] = self._follow_rules(name)
+        return found
+
+    def _follow_rules(self, name: str) -> bool | list[bytes]:
+        container = name.partition("|")[0]
+        specs = filter(None, (named(container), named(name)))
+        fitting = {"@all", name, container}
+        fitting.update(f"@{category}" for spec in specs for category in categories(spec))
+        found: bool | list[bytes] = False
+        for rule in self.commands:
+            if rule[1:] in fitting:
+                found = rule[0] == "+"
+            elif found is not True and rule.startswith(f"+{name}|") and named(rule[1:]) is None:
+                found = [*(found or ()), rule[len(name) + 2 :].encode("latin-1")]
+        return found
+
+    def may_use(self, key: bytes, need: str) -> bool:
+        """Whether a pattern with all rights in `need` matches the key."""
+        return any(need in access and glob.matches(key) for access, glob in self.keys)
+
+    def may_hear(self, channel: bytes, *, is_pattern: bool) -> bool:
+        """Whether the channel is allowed. A pattern must be one of the rules, letter for letter."""
+        if is_pattern:
+            return any(glob.everything or glob.pattern == channel for glob in self.channels)
+        return any(glob.matches(channel) for glob in self.channels)
+
+    def denial(self, name: str, spec: Spec, args: list[bytes]) -> tuple[int, Denial] | None:
+        """Why this selector does not allow the command, and how many of its keys it does allow."""
+        allowed = self.allowed(name)
+        if isinstance(allowed, list):
+            allowed = len(args) > 1 and args[1].lower() in allowed
+        if not allowed or (name in _SHOW_OTHERS and not self.reads_all):
+            return 0, Denial("command", name.encode())
+        if spec.group == "pubsub" or name in ("publish", "spublish"):
+            for place, channel in enumerate(_channels(name, args)):
+                if not self.may_hear(channel, is_pattern=name == "psubscribe"):
+                    return place, Denial("channel", channel)
+        elif spec.first_key and not name.endswith("|help"):
+            return self._key_denial(spec, args)
+        return None
+
+    def _key_denial(self, spec: Spec, args: list[bytes]) -> tuple[int, Denial] | None:
+        keys = keys_of(spec, args)
+        if not keys and "no_mandatory_keys" not in spec.flags:
+            is_free = any(access == "RW" and glob.everything for access, glob in self.keys)
+            return None if is_free else (0, Denial("key", b""))
+        needs = _needs(spec, args)
+        for place, key in enumerate(keys):
+            if not self.may_use(key, needs[min(place, len(needs) - 1)]):
+                return place, Denial("key", key)
+        if spec.name in ("SORT", "SORT_RO") and not self.reads_all:
+            for option, pattern in pairwise(args[2:]):
+                if option.upper() in (b"BY", b"GET") and b"*" in pattern:
+                    return len(keys), Denial("key", pattern)
+        return None
+
+
+def _channels(name: str, args: list[bytes]) -> list[bytes]:
+    """The channels for which a command needs a right."""
+    if name in ("publish", "spublish"):
+        return args[1:2]
+    return args[1:] if name in ("subscribe", "psubscribe", "ssubscribe") else []
+
+
+def _needs(spec: Spec, args: list[bytes]) -> list[str]:
+    """The rights that a command needs for its keys, as in _ACCESS."""
+    if spec.name == "SET" and any(word.upper() in _SET_READS for word in args[3:]):
+        return ["RW"]
+    if spec.name == "BITFIELD" and not any(
+        word.upper() in (b"SET", b"INCRBY") for word in args[2:]
+    ):
+        return ["R"]
+    return _ACCESS.get(spec.name) or ["RW" if spec.write else "R"]
+
+
+class Rights:
+    """What a user may do.
+
+    encoded    the user's name and rules, which go to the shard's leader with a script
+    reads_all  whether the user may read every key
+    _prefixes  command with one key -> beginnings of keys that it may certainly use
+    """
+
+    def __init__(self, user: str, selectors: tuple[Selector, ...]) -> None:
+        self.user = user
+        self.encoded = msgspec.msgpack.encode((user, selectors))
+        self._selectors = [_Compiled(selector) for selector in selectors]
+        self.reads_all = any(selector.reads_all for selector in self._selectors)
+        self._prefixes: dict[str, tuple[bytes, ...]] = {}
+
+    def denial(self, spec: Spec, args: list[bytes]) -> Denial | None:
+        """Why the command may not run, or None if it may. It must have the right number of arguments."""
+        prefixes = self._prefixes.get(spec.name)
+        if prefixes is None:
+            prefixes = self._prefixes[spec.name] = self._find_prefixes(spec)
+        if prefixes and args[1].startswith(prefixes):
+            return None
+        name = spec.name.lower()
+        if spec.subcommands and len(args) > 1:
+            part = args[1].upper().decode("latin-1")
+            if part in spec.subcommands:
+                name = f"{name}|{part.lower()}"
+        if name in _ALWAYS:
+            return None
+        found = []
+        for selector in self._selectors:
+            one = selector.denial(name, spec, args)
+            if one is None:
+                return None
+            found.append(one)
+        # Name what has stopped the selector that got furthest.
+        return max(found, key=lambda one: (_REASONS.index(one[1].reason), one[0]))[1]
+
+    def _find_prefixes(self, spec: Spec) -> tuple[bytes, ...]:
+        if not (spec.handler and spec.first_key == spec.last_key == 1) or spec.subcommands:
+            return ()
+        need = "RW" if spec.write else "R"
+        return tuple(
+            glob.pattern[:-1]
+            for selector in self._selectors
+            if selector.allowed(spec.name.lower()) is True
+            for access, glob in selector.keys
+            if need in access and _PLAIN_PREFIX.fullmatch(glob.pattern)
+        )
+
+    def may_run(self, name: str) -> bool:
+        """Whether the user may run the command with this full name in lower case, if it needs no keys."""
+        return any(selector.allowed(name) is True for selector in self._selectors)
+
+    def sees(self, key: bytes) -> bool:
+        """Whether the user may learn that this key exists or has changed."""
+        return self.reads_all or any(selector.may_use(key, "") for selector in self._selectors)
+
+    def may_hear(self, channel: bytes, *, is_pattern: bool = False) -> bool:
+        """Whether the user may be subscribed to the channel or pattern."""
+        return any(one.may_hear(channel, is_pattern=is_pattern) for one in self._selectors)
+
+    def hides(self, channel: bytes, text: bytes | None = None) -> bool:
+        """Whether a channel's name, or a message in it, is a keyspace notification about a key of others."""
+        found = None if self.reads_all else _NOTICE.match(channel)
+        if found is None:
+            return False
+        key = found[2] if found[1] == b"space" else text
+        return key is not None and not self.sees(key)
+
+
+@lru_cache(maxsize=1024)
+def _compiled(user: str, selectors: tuple[Selector, ...]) -> Rights:
+    return Rights(user, selectors)
+
+
+def rights_of(name: str, user: User) -> Rights | None:
+    """The user's rights, or None if the user may do everything. Equal rules give the same object."""
+    return None if EVERYTHING in user.selectors else _compiled(name, user.selectors)
+
+
+@lru_cache(maxsize=1024)
+def decode_rights(encoded: bytes) -> Rights:
+    """The rights whose `encoded` this is."""
+    return _compiled(*msgspec.msgpack.decode(encoded, type=tuple[str, tuple[Selector, ...]]))

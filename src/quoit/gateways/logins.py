@@ -1,0 +1,79 @@
+"""Who may log in at this node. The client port and the admin port share this.
+
+The users are in the cluster's record. Until that has the user `default`, this one may do everything, and has
+the password of the node's settings, or needs none.
+"""
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache
+from hmac import compare_digest
+from typing import Any
+
+from quoit.data.users import DEFAULT, EVERYTHING, User
+from quoit.gateways.denials import Denials
+from quoit.gateways.passwords import RIGHT, WRONG, Offload, Passwords
+
+__all__ = ["Logins", "on_a_thread"]
+
+_OF_SETTINGS = "*"
+"""Stands for the hash of the password in the node's settings."""
+
+
+@cache
+def _thread() -> ThreadPoolExecutor:
+    return ThreadPoolExecutor(1, "quoit-passwords")
+
+
+def on_a_thread(work: Callable[[], Any], done: Callable[[Any], None]) -> None:
+    """The Offload of a node with an event loop. One thread is enough, and leaves the other cores alone."""
+    future = asyncio.get_running_loop().run_in_executor(_thread(), work)
+    future.add_done_callback(lambda ended: done(ended.result()))
+
+
+class Logins:
+    """stored  the users of the cluster's record
+    first   the user `default` while the record has none
+    """
+
+    def __init__(self, password: bytes, offload: Offload) -> None:
+        self.password = password
+        self.offload = offload
+        self.stored: dict[str, User] = {}
+        hashes = (_OF_SETTINGS,) if password else ()
+        self.first = User(True, not password, hashes, (EVERYTHING,))
+        self.denials = Denials()
+        self._passwords = Passwords(offload)
+
+    def user(self, name: str) -> User | None:
+        """The user with this name."""
+        return self.stored.get(name, self.first if name == DEFAULT else None)
+
+    def names(self) -> list[str]:
+        """The names of all users, in order."""
+        return sorted({DEFAULT, *self.stored})
+
+    @property
+    def is_open(self) -> bool:
+        """Whether clients are `default` without a log-in."""
+        default = self.stored.get(DEFAULT, self.first)
+        return default.on and default.nopass
+
+    def check(self, name: str, password: bytes, address: str, done: Callable[[int], None]) -> None:
+        """Call `done` with a result of passwords.py, at once or later."""
+        user = self.user(name)
+        if user is not None and user.on and user.nopass:
+            done(RIGHT)
+        elif user is self.first:
+            done(RIGHT if compare_digest(password, self.password) else WRONG)
+        else:
+
+            def checked(result: int) -> None:
+                if self.user(name) == user:
+                    done(result)
+                else:
+                    self.check(name, password, address, done)
+
+            hashes = user.passwords if user is not None and user.on else ()
+            self._passwords.check(name, password, hashes, address, checked)

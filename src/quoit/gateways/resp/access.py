@@ -1,0 +1,239 @@
+"""Applies the users' rights to the clients of a node: at the log-in, to each command and its reply, and when
+the rights change. A connection whose user may do everything has no `rights`, and passes none of this."""
+
+import re
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from quoit.data.rights import LISTS_KEYS, Denial, Rights, rights_of
+from quoit.data.table import COMMANDS, Spec
+from quoit.data.users import DEFAULT, User
+from quoit.gateways.logins import Logins
+from quoit.gateways.passwords import RIGHT, TOO_MANY
+from quoit.gateways.resp.commands.client import describe
+from quoit.gateways.resp.splice import elements
+from quoit.node.services.channels import PATTERN
+from quoit.wire import resp
+
+if TYPE_CHECKING:
+    from quoit.cluster.users import Users
+    from quoit.gateways.resp.connection import RespConnection
+
+__all__ = ["Access"]
+
+_WRONGPASS = b"-WRONGPASS invalid username-password pair or user is disabled.\r\n"
+_TOO_MANY = (
+    b"-WRONGPASS too many wrong passwords came from this address, so this one was not checked; try again in "
+    b"3 seconds\r\n"
+)
+_IN_SCRIPT = re.compile(
+    rb"-ERR ACL failure in script: User \S* has no permissions to \w+ the '(.*)' (command|key|channel)\b"
+)
+_DRAIN_MS = 4000
+"""A client whose earlier commands take longer after a change of its rights is disconnected."""
+
+
+class Access:
+    """See the module's docstring.
+
+    users      the node's service, once a client has connected
+    changing   the clients whose latest command changes users, and so waits for all others
+    _draining  client -> (its first ticket that was checked with the newest rules, when to disconnect it)
+    _has_record  whether the node knew the users when the clients logged in
+    """
+
+    def __init__(self, logins: Logins, clients: "dict[int, RespConnection]") -> None:
+        self.logins = logins
+        self.users: Users | None = None
+        self.changing: set[RespConnection] = set()
+        self._clients = clients
+        self._draining: dict[RespConnection, tuple[int, int]] = {}
+        self._has_record = False
+
+    def follow(self, users: "Users") -> None:
+        """Use the users of this service from now on."""
+        if self.users is not users:
+            self.users = users
+            users.follow(self._users_changed, self._is_drained)
+            self._users_changed()
+
+    # Logging in
+
+    def greet(self, connection: "RespConnection", certified: str | None = None) -> None:
+        """Give a new client its user. `certified` is the name in its certificate."""
+        name = certified.encode().decode("latin-1") if certified else ""
+        user = self.logins.user(name) if name else None
+        if user is not None and user.on:
+            self._become(connection, name)
+        elif connection.trusted:
+            connection.welcome(DEFAULT, None)
+        else:
+            self._become(connection, DEFAULT, guest=not self.logins.is_open)
+
+    def _become(self, connection: "RespConnection", name: str, *, guest: bool = False) -> None:
+        is_owner = connection.trusted and name == DEFAULT
+        rights = None if is_owner else rights_of(name, self.logins.user(name) or User())
+        connection.welcome(name, rights, guest=guest)
+
+    def log_in(
+        self,
+        connection: "RespConnection",
+        credentials: tuple[bytes, bytes],
+        ticket: int,
+        reply: Callable[[], bytes],
+    ) -> bytes | None:
+        """Log the client in with a name and a password, and answer with `reply()` if that works. Returns None
+        if the answer comes later. The client's next commands wait for it."""
+        name = credentials[0].decode("latin-1")
+        answers: list[bytes] = []
+
+        def checked(result: int) -> None:
+            if result == RIGHT:
+                self._become(connection, name)
+                answers.append(reply())
+            else:
+                self.note(connection, Denial("auth", b"AUTH"), user=name)
+                answers.append(_TOO_MANY if result == TOO_MANY else _WRONGPASS)
+            if connection.completing:
+                connection.complete(ticket, answers[0])
+
+        address = connection.address("peername").rpartition(":")[0]
+        self.logins.check(name, credentials[1], address, checked)
+        if answers:
+            return answers[0]
+        connection.completing = True
+        return None
+
+    # Commands
+
+    def refusal(self, connection: "RespConnection", spec: Spec, args: list[bytes]) -> bytes | None:
+        """The error if the client may not run this command."""
+        denial = connection.rights.denial(spec, args) if connection.rights is not None else None
+        if denial is None:
+            return None
+        self.note(connection, denial, "toplevel" if connection.multi is None else "multi")
+        if denial.reason == "command":
+            return resp.error(f"NOPERM {denial.text(connection.user)}")
+        return resp.error(f"NOPERM No permissions to access a {denial.reason}")
+
+    def note(
+        self,
+        connection: "RespConnection",
+        denial: Denial,
+        context: str = "toplevel",
+        user: str = "",
+    ) -> None:
+        """Add a denial to the node's list."""
+        now_ms = connection.host.commands.wall_ms
+        self.logins.denials.add(
+            denial, context, user or connection.user, describe(connection), now_ms
+        )
+
+    def submit(
+        self,
+        connection: "RespConnection",
+        rights: Rights,
+        spec: Spec,
+        args: list[bytes],
+        ticket: int,
+    ) -> bytes | None:
+        """Pass an allowed data command to the node. Returns as `Commands.submit` does."""
+        commands, session = connection.host.commands, connection.session
+        if spec.group == "scripting" and spec.first_key:
+            reply = commands.submit_script(session, ticket, spec, args)
+        else:
+            reply = commands.submit(session, ticket, spec, args)
+            if spec.name not in LISTS_KEYS:
+                return reply
+        if reply is not None:
+            return self.shown(connection, rights, spec, reply)
+        connection.change_reply(ticket, partial(self.shown, connection, rights, spec))
+        return None
+
+    def shown(
+        self, connection: "RespConnection", rights: Rights, spec: Spec, reply: bytes
+    ) -> bytes:
+        """The reply to a command, without the keys of others. Also notes what a script was denied."""
+        if spec.group == "scripting" and (found := _IN_SCRIPT.match(reply)):
+            self.note(connection, Denial(found[2].decode(), found[1]), "lua")
+        if spec.name not in LISTS_KEYS or rights.reads_all or reply[:1] == b"-":
+            return reply
+        if spec.name == "RANDOMKEY":
+            null = resp.null(connection.session.proto)
+            return reply if reply not in (resp.NULL2, resp.NULL3) and _seen(rights, reply) else null
+        *cursor, page = elements(reply) if spec.name == "SCAN" else [reply]
+        page = resp.array([key for key in elements(page) if _seen(rights, key)])
+        return resp.array([*cursor, page]) if cursor else page
+
+    # Changes
+
+    def _users_changed(self) -> None:
+        if self.users is None:
+            return
+        had_record, self._has_record = self._has_record, self.users.has_record
+        before, self.logins.stored = self.logins.stored, self.users.all
+        for client in list(self._clients.values()):
+            name = client.user
+            if client.guest or before.get(name) == self.logins.stored.get(name):
+                continue
+            if client.trusted and name == DEFAULT:
+                continue
+            if not had_record:
+                client.drop()  # It came in by the node's settings, which the record overrules.
+                continue
+            rights = client.rights
+            self._become(client, name)
+            if name not in self.logins.stored:
+                client.finish()
+            elif client.rights is rights or client.rights is None:
+                continue
+            self._restrict(client)
+
+    def _restrict(self, client: "RespConnection") -> None:
+        """End what the client may no longer do, and wait for its earlier commands."""
+        rights = client.rights
+        names = client.subscriptions.names if client.subscriptions is not None else ()
+        if rights is None:
+            return
+        if not all(rights.may_hear(name[1:], is_pattern=name[:1] == PATTERN) for name in names) or (
+            client.session.id in client.gateway.monitors.clients
+            and rights.denial(COMMANDS[b"MONITOR"], [b"MONITOR"])
+        ):
+            client.drop()
+            return
+        until_ms = client.host.commands.wall_ms + _DRAIN_MS
+        self._draining[client] = (client.next_ticket - (client in self.changing), until_ms)
+
+    def _is_drained(self) -> bool:
+        if self._draining:
+            self._draining = {
+                client: until
+                for client, until in self._draining.items()
+                if self._waits(client, *until)
+            }
+        return not self._draining
+
+    def _waits(self, client: "RespConnection", ticket: int, until_ms: int) -> bool:
+        """Whether a command before `ticket` may still do what the client's rights forbid."""
+        unanswered = client.unanswered(ticket)
+        waiting = client.host.member.waiting
+        wait = waiting.of.get(client.session)
+        if wait is not None:
+            refusal = self.refusal(client, wait.spec, wait.args)
+            if refusal is not None:
+                waiting.end(client.session, refusal)
+            elif unanswered == [wait.item.ticket]:
+                return False
+        if unanswered and client.host.commands.wall_ms < until_ms:
+            return True
+        if unanswered:
+            client.drop()
+        elif self.logins.user(client.user) is None and client not in self.changing:
+            client.kill()
+        return False
+
+
+def _seen(rights: Rights, encoded: bytes) -> bool:
+    """Whether the user may see the key in this bulk string."""
+    return rights.sees(encoded[encoded.index(b"\r\n") + 2 : -2])

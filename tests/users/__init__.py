@@ -1,0 +1,1 @@
+"""Users and their rights, on a simulated cluster with real gateways."""

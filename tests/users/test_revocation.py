@@ -1,0 +1,114 @@
+"""When ACL SETUSER has answered, nothing that it forbids takes effect any more."""
+
+import random
+
+import pytest
+
+from quoit.cluster.record import RecordMessage
+from quoit.cluster.state import encode_cluster
+from quoit.node.links import _encode
+
+
+@pytest.mark.parametrize(
+    "seed", [1, 2, 3, *(pytest.param(n, marks=pytest.mark.long) for n in range(4, 60))]
+)
+def test_no_write_takes_effect_after_its_right_is_gone(new_cluster, seed):
+    rng = random.Random(seed)
+    cluster = new_cluster(seed=seed)
+    cluster.add("shop", "+@all ~*")
+    keys = [f"shop:{number}" for number in range(6)]
+    lines = [cluster.line(node, "shop") for node in (1, 2, 3)]
+    # The commands for the shards of this node wait for its successor.
+    meta = cluster.member(1).status().record.leader
+    victim = rng.choice([cluster.leader(key) for key in keys if cluster.leader(key) != meta])
+    cluster.kill(victim)
+    del lines[victim - 1]
+    script = "return redis.call('incr', ARGV[1])"
+    for line in lines:
+        line.send(*(rng.choice((f"INCR {key}", ["EVAL", script, 0, key])) for key in keys * 3))
+    admin = cluster.line(rng.choice(lines).node)
+    assert admin("ACL SETUSER shop resetkeys") == b"OK"
+
+    # A read would wait for the new leader, too, so count what the user has been told.
+    told = [list(iter(lambda line=line: line.take(0), ...)) for line in lines]
+    assert [len(replies) for replies in told] == [18, 18]
+    for line in lines:
+        assert line(f"INCR {keys[0]}").startswith("NOPERM")
+    counted = sum(isinstance(reply, int) for replies in told for reply in replies)
+    assert sum(map(int, admin("MGET", *keys))) == counted
+
+
+def test_exec_checks_again(cluster):
+    cluster.add("shop", "+@all ~shop:*")
+    shop = cluster.line(2, "shop")
+    shop("MULTI")
+    assert shop("SET shop:a 1") == b"QUEUED"
+    cluster.add("shop", "-set")
+    assert shop("EXEC").startswith("NOPERM")
+    assert shop("EXISTS shop:a") == 0
+
+
+def test_a_blocked_command_ends_only_if_it_is_forbidden(cluster):
+    cluster.add("shop", "+@all ~a ~b")
+    first, second = cluster.line(2, "shop"), cluster.line(3, "shop")
+    first.send("BLPOP a 0")
+    second.send("BLPOP b 0")
+    cluster.run(0.1)
+    began = cluster.now
+    cluster.add("shop", "resetkeys ~b")
+    assert cluster.now - began < 1
+    cluster.line().send("RPUSH a 1", "RPUSH b 2")
+    assert first.take().startswith("NOPERM")
+    assert second.take() == [b"b", b"2"]
+
+
+def test_a_command_behind_a_blocked_one_does_not_run_later(cluster):
+    cluster.add("shop", "+@all ~a ~b")
+    shop = cluster.line(2, "shop")
+    shop.send("BLPOP b 0", "SET a 1")
+    cluster.run(0.1)
+    cluster.add("shop", "resetkeys ~b")
+    admin = cluster.line()
+    admin("RPUSH b 1")
+    cluster.run(1)
+    assert admin("EXISTS a") == 0 and shop.pipe.closed
+
+
+def test_subscribers_and_monitors_lose_their_connection_with_their_right(cluster):
+    cluster.add("shop", "+@all ~* &news &sport")
+    news, sport, monitor = (cluster.line(2, "shop") for _ in range(3))
+    news("SUBSCRIBE news")
+    sport("SUBSCRIBE sport")
+    monitor("MONITOR")
+    cluster.add("shop", "resetchannels &sport -monitor")
+    assert [line.pipe.closed for line in (news, sport, monitor)] == [True, False, True]
+
+
+def test_a_deleted_user_is_disconnected_everywhere_after_its_own_reply(cluster):
+    cluster.add("shop", "+@all ~* &*")
+    own, other = cluster.line(1, "shop"), cluster.line(3, "shop")
+    own.send("ACL DELUSER shop nobody", "SET a 1")
+    began = cluster.now
+    assert own.take() == 1 and cluster.now - began < 1
+    assert own.take() is ... and own.pipe.closed and other.pipe.closed
+    assert cluster.line()("EXISTS a") == 0
+
+
+def test_an_older_record_does_not_bring_a_right_back(cluster):
+    cluster.add("shop", "+@all ~*")
+    record = cluster.member(2).cluster
+    old = _encode(RecordMessage(encode_cluster(record.state)))
+    cluster.add("shop", "-get")
+    record.received(1, old, 0)
+    assert cluster.line(2, "shop")("GET a").startswith("NOPERM")
+
+
+def test_a_node_that_was_cut_off_gets_the_rules_before_it_forwards_again(cluster):
+    cluster.add("shop", "+@all ~*")
+    shop = cluster.line(3, "shop")
+    cluster.partition(3)
+    cluster.run(3)
+    cluster.add("shop", "-set")
+    cluster.heal()
+    cluster.run(2)
+    assert shop("SET a 1").startswith("NOPERM")

@@ -1,0 +1,130 @@
+"""A user with rights to `shop:*` learns nothing about other keys, and changes none."""
+
+import random
+
+import pytest
+
+from quoit.data.table import COMMANDS
+from tests.unit.gateways.harness import encode
+
+SHOP = "+@all -acl -flushall -flushdb ~shop:* &*"
+WRITES = (
+    "SET {} secret", "RPUSH {} secret", "SADD {} secret", "HSET {} f secret", "ZADD {} 1 secret",
+    "XADD {} 1-1 f secret",
+)  # fmt: skip
+OTHERS = [f"bank:{number}" for number in range(len(WRITES))]
+OWN = [f"shop:{number}" for number in range(len(WRITES))]
+WORDS = (
+    "0 1 2 -1 * f BY GET STORE STREAMS LEFT MIN bank:* WITHSCORES + - MATCH COUNT 1000 AND ALPHA"
+)
+ENDS_THE_TEST = {"AUTH", "CLIENT", "HELLO", "QUIT", "RESET", "SELECT", "MULTI", "WAIT", "WAITAOF"}
+
+
+def fill(cluster):
+    admin = cluster.line()
+    for write, other, own in zip(WRITES, OTHERS, OWN, strict=True):
+        admin(write.format(other))
+        admin(write.format(own).replace("secret", "0"))
+    admin("SET bank:hidden secret")
+    cluster.add("shop", SHOP)
+    return admin
+
+
+def random_commands(rng, count):
+    for spec in COMMANDS.values():
+        if spec.name in ENDS_THE_TEST or "SUBSCRIBE" in spec.name:
+            continue
+        for part, arity in (spec.subcommands or {"": spec.arity}).items():
+            for _ in range(count):
+                args = [spec.name, part] if part else [spec.name]
+                size = abs(arity) + (rng.randrange(3) if arity < 0 else 0)
+                pools = (OTHERS, OWN, WORDS.split())
+                yield args + [rng.choice(rng.choice(pools)) for _ in range(size - len(args))]
+
+
+@pytest.mark.parametrize("count", [1, pytest.param(30, marks=pytest.mark.long)])
+def test_no_command_of_the_table_shows_or_changes_other_keys(cluster, count):
+    admin = fill(cluster)
+    before = [admin("DUMP", key) for key in OTHERS]
+    shop = cluster.line(2, "shop")
+    replies = []
+    for args in random_commands(random.Random(count), count):
+        shop.send("MULTI", args, "EXEC", ["EVAL", "return redis.pcall(unpack(ARGV))", 0, *args])
+        if COMMANDS[args[0].encode()].waits is None:
+            shop.send(args)
+        shop.send("ECHO end")
+        while (reply := shop.take()) != b"end":
+            assert reply is not ..., args
+            assert "secret" not in repr(reply) and "hidden" not in repr(reply), (args, reply)
+            replies.append(reply)
+    assert sum("NOPERM" in repr(reply) for reply in replies) > 100
+    assert [admin("DUMP", key) for key in OTHERS] == before
+
+
+def test_listings_have_only_the_users_keys(cluster):
+    fill(cluster)
+    shop = cluster.line(2, "shop")
+    own = [key.encode() for key in OWN]
+    assert sorted(shop("KEYS *")) == sorted(shop("SCAN 0 COUNT 1000")[1]) == own
+    assert shop("KEYS bank:hidden") == []
+    assert {shop("RANDOMKEY") for _ in range(30)} <= {None, *own}
+    shop.send("MULTI", "PING", "KEYS *", "EXEC")
+    assert sorted([shop.take() for _ in range(4)][3][1]) == own
+    assert shop("DBSIZE") == 13
+
+
+def test_a_script_has_the_rights_of_its_user_in_every_shard(cluster):
+    fill(cluster)
+    library = "#!lua name=l\nredis.register_function('f', function(k, a) return redis.call('get', a[1]) end)"
+    assert cluster.line()("FUNCTION", "LOAD", library) == b"l"
+    for node in (1, 2, 3):
+        shop = cluster.line(node, "shop")
+        # The other keys of the user are in other shards, so that it becomes a transaction over these.
+        script = "for _, key in ipairs(ARGV) do redis.call('type', key) end return redis.call('get', 'bank:0')"
+        assert "ACL failure in script" in shop("EVAL", script, 0, *OWN)
+        assert "ACL failure in script" in shop("EVAL_RO", script, len(OWN), *OWN)
+        assert "ACL failure in script" in shop("FCALL f 0 bank:0")
+        assert shop("FCALL f 0 shop:0") == b"0"
+        check = (
+            "return {redis.acl_check_cmd('get', 'shop:0'), redis.acl_check_cmd('get', 'bank:0')}"
+        )
+        assert shop("EVAL", check, 0) == [1, None]
+    assert cluster.line()("FCALL f 0 bank:0") == b"secret"
+
+
+def test_sort_does_not_reach_other_keys(cluster):
+    fill(cluster)
+    shop = cluster.line(1, "shop")
+    assert shop("SORT shop:1 GET bank:*").startswith("NOPERM")
+    assert shop("SORT shop:1 BY bank:*").startswith("NOPERM")
+    assert shop("SORT shop:1 BY nosort GET #") == [b"0"]
+
+
+def test_a_malformed_command_does_not_pass_because_it_shows_no_keys(cluster):
+    fill(cluster)
+    assert cluster.line(1, "shop")("ZUNIONSTORE bank:4 x bank:4").startswith("NOPERM")
+
+
+def test_notifications_and_caches_name_only_the_users_keys(cluster):
+    admin = fill(cluster)
+    admin("CONFIG SET notify-keyspace-events KEA")
+    cluster.line(3).send("SUBSCRIBE __keyspace@0__:bank:hidden")
+    shop = cluster.line(2, "shop")
+    shop("HELLO 3")
+    shop("CLIENT TRACKING ON BCAST")
+    shop("PSUBSCRIBE *")
+    cluster.run(2)
+    admin("SET bank:hidden 1")
+    admin("SET shop:new 1")
+    shop.send("PUBSUB CHANNELS")
+    heard = list(iter(lambda: shop.take(1), ...))
+    assert sum("shop:new" in repr(message) for message in heard) == 3
+    assert "hidden" not in repr(heard)
+
+
+def test_monitor_shows_no_password(cluster):
+    monitor = cluster.line()
+    monitor("MONITOR")
+    cluster.line().connection.data_received(encode("ACL", "SETUSER", "shop", ">sesame"))
+    cluster.line()("GET a")
+    assert b'"GET"' in monitor.take()

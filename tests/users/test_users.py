@@ -1,0 +1,157 @@
+"""ACL, AUTH and what they store."""
+
+import hashlib
+
+import pytest
+
+import quoit
+from quoit.cluster.changes import ChangeUser, NotYet, change_cluster
+from quoit.cluster.state import ClusterState, NodeRecord, encode_cluster
+from quoit.data.users import User
+from quoit.gateways.passwords import RIGHT, TOO_MANY, WRONG, Passwords, at_once, hashed_modifiers
+
+
+def test_a_user_exists_on_every_node_when_setuser_has_answered_and_after_restarts(cluster):
+    assert cluster.line(1)("ACL SETUSER shop on >sesame ~shop:* +@all -@admin") == b"OK"
+    for node in (2, 3):
+        line = cluster.line(node)
+        assert line("AUTH shop wrong").startswith("WRONGPASS")
+        assert line("AUTH shop sesame") == b"OK"
+        assert line("ACL WHOAMI") == b"shop"
+        assert line("SET shop:a 1") == b"OK"
+        assert line("GET bank:a") == "NOPERM No permissions to access a key"
+        assert (
+            line("ACL LIST") == "NOPERM User shop has no permissions to run the 'acl|list' command"
+        )
+    for action in (cluster.kill, cluster.restart):
+        for node in (1, 2, 3):
+            action(node)
+    cluster.run(3)
+    assert cluster.line(3)("AUTH shop sesame") == b"OK"
+
+
+def test_the_record_has_neither_the_password_nor_its_sha256(cluster):
+    cluster.line()("ACL SETUSER shop on >sesame")
+    record = encode_cluster(cluster.member(2).cluster.state)
+    assert b"$argon2id$" in record
+    assert b"sesame" not in record and hashlib.sha256(b"sesame").hexdigest().encode() not in record
+
+
+def test_a_removed_password_stops_working_at_once(cluster):
+    admin = cluster.line()
+    admin("ACL SETUSER shop on >old >new >old")
+    assert len(admin("ACL GETUSER shop")[3]) == 2
+    assert cluster.line(2)("AUTH shop old") == b"OK"
+    assert admin("ACL SETUSER shop <old") == b"OK"
+    assert cluster.line(2)("AUTH shop old").startswith("WRONGPASS")
+    assert cluster.line(2)("AUTH shop new") == b"OK"
+    refused = admin("ACL SETUSER shop <old")
+    assert "does not exist" in refused and "old" not in refused
+    admin("ACL SETUSER shop off")
+    assert cluster.line(2)("AUTH shop new").startswith("WRONGPASS")
+
+
+def test_a_line_of_acl_list_makes_the_same_user_again(cluster):
+    admin = cluster.line()
+    sha256 = hashlib.sha256(b"sesame").hexdigest()
+    admin(f"ACL SETUSER a on #{sha256} %R~p:* &news +@read -keys (+set ~b:*)")
+    line = admin("ACL LIST")[0].split(b" ")
+    assert admin("ACL", "SETUSER", "b", *line[2:]) == b"OK"
+    assert admin("ACL GETUSER b") == admin("ACL GETUSER a")
+    assert cluster.line()("AUTH b sesame") == b"OK"
+
+
+def test_a_wrong_rule_changes_nothing(cluster):
+    admin = cluster.line()
+    assert "modifier '+nothing'" in admin("ACL SETUSER shop on +get +nothing")
+    assert "Unmatched parenthesis" in admin("ACL SETUSER shop (+get")
+    assert admin("ACL USERS") == [b"default"]
+
+
+def test_a_password_for_default_closes_all_nodes(cluster):
+    admin = cluster.line(1)
+    assert admin("ACL SETUSER default >sesame") == b"OK"
+    assert admin("SET a 1") == b"OK"
+    line = cluster.line(2)
+    assert line("GET a").startswith("NOAUTH")
+    assert line("HELLO 3 AUTH default sesame")[b"proto"] == 3
+    assert line("GET a") == b"1"
+    assert line("RESET") == b"RESET"
+    assert line("GET a").startswith("NOAUTH")
+
+
+def test_commands_after_a_slow_log_in_wait_for_it(cluster):
+    cluster.line()("ACL SETUSER default >sesame")
+    checks = []
+    logins = cluster.served[2].gateway.access.logins
+    logins._passwords.offload = lambda work, done: checks.append(lambda: done(work()))
+    line = cluster.line(2)
+    line.send("AUTH wrong", "GET a", "AUTH sesame", ["SET", "a", "x" * 20_000], "STRLEN a")
+    for _ in range(2):
+        cluster.run(0.1)
+        checks.pop()()
+    replies = [line.take() for _ in range(5)]
+    assert [reply[:6] for reply in replies[:2]] == ["WRONGP", "NOAUTH"]
+    assert replies[2:] == [b"OK", b"OK", 20_000]
+
+
+def test_denials_are_listed_and_equal_ones_counted(cluster):
+    cluster.add("shop", "+@all -incr ~shop:*")
+    shop, admin = cluster.line(1, "shop"), cluster.line(1)
+    for command in (
+        "GET a",
+        "GET a",
+        ["EVAL", "return redis.call('incr', 'shop:a')", 0],
+        "AUTH x y",
+    ):
+        shop(command)
+    entries = [dict(zip(one[::2], one[1::2], strict=True)) for one in admin("ACL LOG")]
+    assert [
+        (one[b"reason"], one[b"context"], one[b"object"], one[b"count"]) for one in entries
+    ] == [
+        (b"auth", b"toplevel", b"AUTH", 1),
+        (b"command", b"lua", b"incr", 1),
+        (b"key", b"toplevel", b"a", 2),
+    ]
+
+
+def test_quoits_client_works_for_a_user_with_one_command(cluster):
+    cluster.add("counter", "+incrby ~n")
+    db = cluster.client(username="counter", password="any")
+    assert db.incr("n") == 1
+    cluster.after(0.0005, cluster.kill, cluster.leader("n"))
+    assert [db.incr("n") for _ in range(3)] == [2, 3, 4]
+
+
+def test_users_wait_for_the_level_because_older_leaders_would_drop_them():
+    state = ClusterState(nodes=(NodeRecord(id=1, name="n1"),), level=7)
+    with pytest.raises(NotYet, match="finish the upgrade"):
+        change_cluster(state, ChangeUser("shop", ("on",), User()), 0)
+
+
+def test_a_store_in_memory_says_that_it_has_no_users(quoit_memory):
+    with pytest.raises(Exception, match="has no users"):
+        quoit.connect(quoit_memory.url).acl_setuser("shop")
+
+
+def test_guessing_is_limited_but_locks_nobody_out():
+    now = [0.0]
+    passwords = Passwords(at_once, lambda: now[0])
+    hashes = (hashed_modifiers([">right"], ())[0][1:],)
+
+    def check(password, address, known=hashes):
+        results = []
+        passwords.check("shop", password, known, address, results.append)
+        return results[0]
+
+    assert check(b"right", "neighbour") == RIGHT
+    for address in ("neighbour", "guesser"):
+        assert {check(b"typo", address) for _ in range(30)} == {WRONG}
+        assert [check(b"%d" % number, address, ()) for number in range(20)] == [WRONG] * 19 + [
+            TOO_MANY
+        ]
+    assert check(b"right", "neighbour") == RIGHT
+    assert check(b"right", "guesser") == TOO_MANY
+    assert check(b"right", "elsewhere") == RIGHT
+    now[0] += 3
+    assert check(b"right", "guesser") == RIGHT
