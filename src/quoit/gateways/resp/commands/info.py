@@ -1,13 +1,15 @@
 """INFO: the sections and fields that redis_exporter, RedisInsight and client libraries read.
 
 Fields that have no meaning in quoit are left out, or have the value that means "none". quoit counts commands
-but does not measure their time, so their usec fields are 0.
+but does not measure their time, so their usec fields are 0. Clients and their subscriptions are those of this
+node, so that monitoring tools can add them up.
 """
 
 import os
 import platform
 import resource
 import time
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
@@ -19,6 +21,7 @@ from quoit.data.table import REDIS_VERSION
 from quoit.data.tally import EXPIRING, average_ttl_ms
 from quoit.gateways.resp.counts import AskCounts
 from quoit.gateways.resp.own import own, plain
+from quoit.node.services.channels import CHANNEL, PATTERN, SHARDED
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -75,15 +78,17 @@ def _server(gateway: "RespGateway", status: NodeStatus) -> Facts:
 
 
 def _clients(gateway: "RespGateway", status: NodeStatus) -> Facts:
+    clients = gateway.clients.values()
+    waits = [wait for one in clients if (wait := one.host.member.waiting.of.get(one.session))]
     return {
-        "connected_clients": len(gateway.clients),
+        "connected_clients": len(clients),
         "cluster_connections": 0,
         "maxclients": gateway.settings.clients_max,
-        "blocked_clients": 0,
-        "tracking_clients": 0,
-        "pubsub_clients": 0,
-        "watching_clients": sum(1 for client in gateway.clients.values() if client.session.watched),
-        "clients_in_timeout_table": 0,
+        "blocked_clients": len(waits),
+        "tracking_clients": sum(1 for client in clients if client.caching is not None),
+        "pubsub_clients": sum(1 for client in clients if client.subscriptions),
+        "watching_clients": sum(1 for client in clients if client.session.watched),
+        "clients_in_timeout_table": sum(1 for wait in waits if wait.deadline_us),
     }
 
 
@@ -128,6 +133,11 @@ def _persistence(gateway: "RespGateway", status: NodeStatus) -> Facts:
 
 
 def _stats(gateway: "RespGateway", status: NodeStatus) -> Facts:
+    names: set[bytes] = set()
+    for client in gateway.clients.values():
+        if client.subscriptions:
+            names.update(client.subscriptions.names)
+    kinds = Counter(name[:1] for name in names)
     return {
         "total_connections_received": gateway.connections_received,
         "total_commands_processed": sum(gateway.calls.values()),
@@ -139,8 +149,9 @@ def _stats(gateway: "RespGateway", status: NodeStatus) -> Facts:
         "sync_partial_err": 0,
         "evicted_keys": 0,
         "evicted_clients": status.counters.get("clients_evicted", 0),
-        "pubsub_channels": 0,
-        "pubsub_patterns": 0,
+        "pubsub_channels": kinds[CHANNEL],
+        "pubsub_patterns": kinds[PATTERN],
+        "pubsubshard_channels": kinds[SHARDED],
         "total_error_replies": sum(gateway.errors.values()),
         "client_output_buffer_limit_disconnections": gateway.output_limit_disconnections,
     }
