@@ -212,6 +212,8 @@ class Quoit(Peer):
         super().__init__(directory)
         self.python = python
         self.source = source
+        self.positions: dict[int, int] = {}
+        """Port -> position in `nodes`. CLUSTER SLOTS names a node's cluster port if it has one."""
 
     def run(self, *words: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         return run_quoit(*words, python=self.python, source=self.source, check=check)
@@ -239,9 +241,12 @@ class Quoit(Peer):
         """Read the nodes from the cluster.json of `quoit local`."""
         described = json.loads((self.directory / "cluster.json").read_text())
         self.nodes = []
-        for row in described["nodes"]:
+        for position, row in enumerate(described["nodes"]):
             host, _, port = str(row["resp"]).rpartition(":")
             self.nodes.append(Node(row["name"], row["pid"], (host or HOST, int(port))))
+            self.positions[int(port)] = position
+            if row.get("cluster"):
+                self.positions[int(row["cluster"].rpartition(":")[2])] = position
 
     def leader(self) -> int:
         """Position of the shard's leader, according to the first node that answers."""
@@ -250,7 +255,7 @@ class Quoit(Peer):
                 rows = load_resp.ask(node.address, load_resp.encode("CLUSTER", "SLOTS"))[0]
                 if isinstance(rows, list):
                     _low, _high, (_host, port, *_), *_ = rows[0]
-                    return [other.address[1] for other in self.nodes].index(port)
+                    return self.positions[port]
         raise ValueError("no node knows the leader")
 
     def restart(self, position: int) -> None:

@@ -44,6 +44,8 @@ _BUGS = (
     ValueError,
 )
 """What a bug in a command usually raises. RecursionError and MemoryError, for example, are none."""
+_EXPIRY_S = 0.1
+"""How often a waiting subscriber looks for keys that have expired."""
 
 
 def _worked_us() -> int:
@@ -299,7 +301,11 @@ class Store:
 
     def pass_time(self, connection: RespConnection) -> float:
         """End the connection's blocking command if its time is over. There is no thread that does it, so the
-        one that waits has to. Returns the seconds until then."""
+        one that waits has to. Likewise, a subscriber lets keys expire if that causes notifications. Returns
+        the seconds until the next call."""
+        if connection.subscriptions and self.member.notices.chosen.flags:
+            uninterrupted(lambda: self.feed(connection, b""))
+            return _EXPIRY_S
         wait = self.member.waiting.of.get(connection.session)
         if wait is None or not wait.deadline_us:
             return math.inf

@@ -18,6 +18,7 @@ element was taken for a client that has gone meanwhile, it goes back.
 import heapq
 from collections import deque
 from collections.abc import Callable
+from functools import cache
 from itertools import islice
 
 import msgspec
@@ -137,9 +138,10 @@ class _Line:
     version  the leader says when the key has no longer this version; None if it was not asked since the last
              change
     place    (shard, leader) that was asked; since_us: when
+    routed   what `Router.changes` was when the shard of `place` was last found to be right
     """
 
-    __slots__ = ("key", "kind", "place", "since_us", "version", "waits")
+    __slots__ = ("key", "kind", "place", "routed", "since_us", "version", "waits")
 
     def __init__(self, key: Key, kind: bytes) -> None:
         self.key = key
@@ -147,6 +149,7 @@ class _Line:
         self.waits: dict[_Wait, None] = {}
         self.version: int | None = None
         self.place = (0, 0)
+        self.routed = -1
         self.since_us = 0
 
 
@@ -452,12 +455,15 @@ class Waiting(Service):
             return
         self._look_us = now_us + _LOOK_US
         again = []
+        router, leader_of = self.commands.router, cache(self.commands.leader_of)
         for lines in self.lines.values():
             for line in lines.values():
                 if line.version is None:
                     continue  # A command looks at this moment.
-                shard = self.commands.router.shard(*line.key)
-                if line.place != (shard, self.commands.leader_of(shard)):
+                shard, leader = line.place
+                if not leader or line.routed != router.changes:
+                    shard, line.routed = router.shard(*line.key), router.changes
+                if line.place != (shard, leader_of(shard)):
                     # Some commands of the line may have looked earlier than others.
                     line.version = _UNKNOWN
                     again.append(line)

@@ -30,7 +30,7 @@ _HELP = (
     "INFO",
     "    What this node knows about the connection.",
     "KILL <ip:port> | [ID <id>] [ADDR <ip:port>] [LADDR <ip:port>] [USER <name>] [SKIPME yes|no]",
-    "    Disconnects clients of this node.",
+    "    Disconnects clients of this node. MAXAGE <seconds> chooses those that are at least so old.",
     "LIST [TYPE (NORMAL|MASTER|REPLICA|PUBSUB)] [ID <id> ...]",
     "    What this node knows about its connections.",
     "NO-EVICT (ON|OFF)",
@@ -95,6 +95,7 @@ def describe(connection: "RespConnection") -> str:
         "x": multi is not None, "r": session.readonly, "e": connection.no_evict,
         "T": client.no_touch, "P": bool(names), "t": options is not None,
         "B": options is not None and options.prefixes is not None,
+        "b": session in connection.host.member.waiting.of,
     }  # fmt: skip
     flags = "".join(flag for flag, is_set in states.items() if is_set)
     facts = {
@@ -348,6 +349,14 @@ def _kill(connection: "RespConnection", args: list[bytes]) -> bytes:
             chosen = [client for client in chosen if client.user == user]
         elif name == b"TYPE":
             chosen = [client for client in chosen if _is_of(client, value.upper())]
+        elif name == b"MAXAGE":
+            seconds = integer_or_none(value)
+            if seconds is None:
+                return b"-ERR maxage is not an integer or out of range\r\n"
+            if seconds < 1:
+                return b"-ERR maxage should be greater than 0\r\n"
+            latest_ms = connection.host.commands.wall_ms - 1000 * seconds
+            chosen = [client for client in chosen if client.client.made_ms <= latest_ms]
         elif name == b"SKIPME" and value.lower() in (b"yes", b"no"):
             skip_me = value.lower() == b"yes"
         else:

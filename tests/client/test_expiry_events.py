@@ -1,0 +1,28 @@
+"""A store in memory has no thread of its own, but its subscribers hear of keys that expire."""
+
+import asyncio
+
+import quoit
+
+EXPIRED = "__keyevent@0__:expired"
+
+
+def test_a_waiting_thread_hears_that_a_key_has_expired() -> None:
+    with quoit.connect("memory:") as client, client.pubsub() as listener:
+        client.config_set("notify-keyspace-events", "Ex")
+        listener.subscribe(EXPIRED)
+        assert listener.get_message(timeout=30)["type"] == "subscribe"
+        client.set("session", "1", px=50)
+        assert listener.get_message(timeout=30)["data"] == b"session"
+
+
+def test_a_waiting_task_hears_that_a_key_has_expired() -> None:
+    async def main() -> None:
+        async with quoit.connect_async("memory:") as client, client.pubsub() as listener:
+            await client.config_set("notify-keyspace-events", "Ex")
+            await listener.subscribe(EXPIRED)
+            assert (await listener.get_message(timeout=30))["type"] == "subscribe"
+            await client.set("session", "1", px=50)
+            assert (await listener.get_message(timeout=30))["data"] == b"session"
+
+    asyncio.run(main())

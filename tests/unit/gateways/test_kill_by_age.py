@@ -1,0 +1,16 @@
+"""CLIENT KILL MAXAGE."""
+
+from tests.unit.gateways.harness import Place
+
+
+def test_only_clients_of_that_age_are_disconnected() -> None:
+    place = Place()
+    old = place.client()
+    place.host.commands.wall_ms += 5_000
+    young, admin = place.client(), place.client()
+    assert admin.run("CLIENT", "KILL", "MAXAGE", "0").startswith(b"-ERR maxage should")
+    assert admin.run("CLIENT", "KILL", "MAXAGE", "x").startswith(b"-ERR maxage is not")
+    assert admin.run("CLIENT", "KILL", "MAXAGE", "6") == b":0\r\n"
+    assert admin.run("CLIENT", "KILL", "MAXAGE", "5") == b":1\r\n"
+    assert old.transport.closed
+    assert not young.transport.closed
