@@ -476,7 +476,8 @@ class Careful(_Rule, ConnectionBase):
             raise_own(error)
             self.avoid()
             raise self._unsent(sending, error) from None
-        except AttributeError:
+        except AttributeError as error:
+            raise_own(error)
             # redis-py has just looked whether there is a socket.
             if self.is_connected:
                 raise

@@ -1,28 +1,47 @@
 """Exceptions that a signal handler of the program raises while a command is under way."""
 
 import signal
+from types import FrameType
 from typing import Any
 
-__all__ = ["raise_own"]
+__all__ = ["is_own", "raise_own"]
 
 _LIBRARIES = ("redis.", "quoit.client.", "asyncio.")
 
 
 def raise_own(error: BaseException) -> None:
-    """If redis-py took an exception of the program for an error of the socket, raise that exception.
+    """If `error` is an exception of the program, or redis-py took one for an error of the socket, raise that
+    exception.
 
     Time limits often raise TimeoutError from a signal handler, and so do sockets that time out.
     """
+    if is_own(error):
+        raise error
     cause = error.__context__
-    handlers = None
     while cause is not None and _was_caught_by_a_library(cause):
-        handlers = handlers or _handlers()
-        trace = cause.__traceback__
-        while trace is not None:
-            if trace.tb_frame.f_code in handlers:
-                raise cause from None
-            trace = trace.tb_next
+        if is_own(cause):
+            raise cause from None
         cause = cause.__context__
+
+
+def is_own(error: BaseException) -> bool:
+    """Whether a signal handler has raised `error`."""
+    handlers = _handlers()
+    trace = error.__traceback__
+    while trace is not None and trace.tb_next is not None:
+        caller, trace = trace.tb_frame, trace.tb_next
+        if trace.tb_frame.f_code in handlers or _was_given(trace.tb_frame, caller):
+            return True
+    return False
+
+
+def _was_given(frame: FrameType, caller: FrameType) -> bool:
+    """Whether a function got its caller's frame as an argument, as signal handlers do. This finds a handler
+    that has set another one before it raised."""
+    return any(
+        value is caller or (type(value) is tuple and any(one is caller for one in value[-1:]))
+        for value in list(frame.f_locals.values())
+    )
 
 
 def _was_caught_by_a_library(error: BaseException) -> bool:

@@ -15,6 +15,7 @@ from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnecti
 from redis.backoff import NoBackoff
 from redis.connection import AbstractConnection
 
+from quoit.client.retries import BROKEN
 from quoit.client.signals import uninterrupted
 from quoit.client.store import Pipe, store_named
 from quoit.client.versions import NOT_ENOUGH_DATA, AsyncConnectionBase, ConnectionBase
@@ -38,6 +39,8 @@ class _Channel:
     reason  why the store closed the connection, if it said so
     left    an exception of the program has ended a transaction in its middle
     user    the thread that has sent a command and not put the connection back, or 0
+    owes    nobody has read a reply since the last command was sent
+    listens  the client has been a subscriber. Those send commands without reading the replies first
     """
 
     served: RespConnection
@@ -50,6 +53,7 @@ class _Channel:
         self.reason = ""
         self.left = False
         self.user = 0
+        self.owes = self.listens = False
         uninterrupted(self._connect)
 
     def _connect(self) -> None:
@@ -60,6 +64,9 @@ class _Channel:
         because nothing was done, and the connection was not in a transaction."""
         data = command if isinstance(command, bytes) else b"".join(command)
         self.user = get_ident()
+        if self.served.subscriptions is not None:
+            self.listens = True
+        self.owes = True
         return self.store.feed(self.served, data) or not self.ready or self._in_transaction()
 
     def _in_transaction(self) -> bool:
@@ -75,6 +82,8 @@ class _Channel:
         elif not reader.has_data():
             raise self._no_reply()
         reply = reader.gets() if decode else reader.gets(False)
+        if type(reply) is not PushNotification:
+            self.owes = False
         if isinstance(reply, redis.ResponseError):
             if self.pipe.closed:
                 self.reason = f" after this error: {reply}"
@@ -82,6 +91,21 @@ class _Channel:
         if reply is NOT_ENOUGH_DATA:
             raise self._no_reply()
         return reply
+
+    def discard_replies(self, connection: Any) -> bool:
+        """Discard the replies to an interrupted command. Returns whether `connection` must be opened again
+        for that. A transaction would not survive it, so raises WatchError if there is no other way."""
+        if self.listens or self.served.subscriptions is not None:
+            return False
+        if not self._in_transaction():
+            return True
+        if self.served.is_waiting:
+            self.owes = False
+            self.close()
+            raise redis.WatchError("a blocking command was interrupted after WATCH; begin again")
+        self.pipe.replies.clear()
+        connection._parser.on_connect(connection)  # This replaces its reader.
+        return False
 
     def must_wait(self, reader: Any) -> bool:
         """Whether the client has subscribed to something, watches the others (MONITOR), or has sent a
@@ -143,18 +167,35 @@ class _Common:
     """What synchronous and asyncio connections share.
 
     They ignore retry policies. Nothing that fails in a store in memory gets better by itself, and redis-py
-    would take a TimeoutError of the program for one of a server, and repeat a write."""
+    would take a TimeoutError of the program for one of a server, and repeat a write.
+
+    _begins  whether the next thing to be sent is a new command or pipeline of redis-py, which has read all
+             earlier replies unless it was interrupted. Libraries may send several commands before they read
+    """
 
     db: Any
+    _begins = False
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(**options)
+        self.retry = self._retry  # redis-py has added the errors of `retry_on_timeout` to it.
 
     @property
     def retry(self) -> Any:
-        """The policy that tries once."""
+        """The policy that tries once. redis-py takes it when it begins a command or a pipeline."""
+        self._begins = True
         return self._retry
 
     @retry.setter
     def retry(self, policy: Any) -> None:
-        self._retry = type(policy)(NoBackoff(), 0)
+        self._retry = type(policy)(NoBackoff(), 0, BROKEN)
+
+    def _must_reopen(self, channel: _Channel) -> bool:
+        """Call this before sending. No pool checks the connection of a single client or of a pipeline that
+        watches keys, so it may still have the reply to an interrupted command."""
+        must = self._begins and channel.owes and channel.discard_replies(self)
+        self._begins = False
+        return must
 
     def _keep_database(self, channel: _Channel | None) -> None:
         """Let the next connection use the database that the client has selected on this one, as in
@@ -214,8 +255,8 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         if channel is None:
             # Another thread or a finalizer has closed the connection meanwhile.
             raise redis.ConnectionError("nothing was changed: the connection was closed")
-        if not channel.send(command):
-            # An exception in another thread has made the node start again.
+        # `send` fails if an exception in another thread has made the node start again.
+        if self._must_reopen(channel) or not channel.send(command):
             self.disconnect()
             self.connect_check_health(check_health=False)
             self._sock.send(command)
@@ -314,6 +355,8 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
         return parser._reader
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        if self._writer is not None and self._must_reopen(self._channel):
+            await self.disconnect(nowait=True)
         if self._writer is None:
             await self.connect_check_health(check_health=False)
         uninterrupted(self._channel.send, command)

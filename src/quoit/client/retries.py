@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 import redis
 
 from quoit.client.errors import DirectoryUnusable, OutcomeUnknown
+from quoit.client.interrupts import is_own
 from quoit.client.numbers import Numbers
 from quoit.client.versions import AsyncRetryBase, RetryBase, growing_pause
 
@@ -143,7 +144,7 @@ def _retry_rule(
             until_s = time.monotonic() + patience_s
         if numbers is not None:
             numbers.waited_s = 0.0
-        if not isinstance(error, redis.RedisError):
+        if not isinstance(error, redis.RedisError) or is_own(error):
             # redis-py would take a TimeoutError of the program for one of its own.
             return False
         if isinstance(error, FINAL):

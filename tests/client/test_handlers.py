@@ -1,0 +1,134 @@
+"""Whatever a signal handler raises reaches the program, repeats no write, and gives nobody another reply."""
+
+import os
+import signal
+import socket
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+from quoit.client.store import Store
+from quoit.runtime.directory import take_over
+
+Arm = Callable[..., None]
+
+
+@pytest.fixture
+def arm(monkeypatch: pytest.MonkeyPatch) -> Iterator[Arm]:
+    """A function after which the next call of a method ends with a signal whose handler raises `error`."""
+
+    def arm(owner: type, method: str, error: BaseException, *, leaves: bool = False) -> None:
+        def handler(*_: Any) -> None:
+            if leaves:
+                signal.signal(signal.SIGUSR1, signal.SIG_IGN)
+            raise error
+
+        def signalled(*args: Any) -> Any:
+            monkeypatch.undo()
+            result = getattr(owner, method)(*args)
+            signal.raise_signal(signal.SIGUSR1)
+            return result
+
+        signal.signal(signal.SIGUSR1, handler)
+        monkeypatch.setattr(owner, method, signalled)
+
+    before = signal.getsignal(signal.SIGUSR1)
+    yield arm
+    signal.signal(signal.SIGUSR1, before)
+
+
+@pytest.fixture
+def memory() -> str:
+    """The address of a store that no other test uses."""
+    return f"memory:handlers-{os.urandom(4).hex()}"
+
+
+@pytest.fixture(scope="module")
+def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[redis.Redis]:
+    directory: Path = tmp_path_factory.mktemp("handlers")
+    with quoit.connect(f"file:{directory}?idle_s=5") as db:
+        yield db
+    with take_over(directory) as lock:  # This ends the server.
+        lock.release()
+
+
+@pytest.mark.parametrize(
+    ("error", "leaves"),
+    [
+        (AttributeError("a bug in the handler"), False),
+        (redis.ConnectionError("the handler uses another server"), False),
+        (TimeoutError("the handler has removed itself"), True),
+    ],
+)
+def test_a_write_that_was_just_sent_is_not_sent_again(
+    stored: redis.Redis, arm: Arm, error: Exception, leaves: bool
+) -> None:
+    key = str(error)
+    stored.ping()
+    arm(socket.socket, "sendall", error, leaves=leaves)
+    with pytest.raises(type(error)) as raised:
+        stored.incr(key)
+    assert raised.value is error
+    assert stored.get(key) in (None, b"1")
+
+
+def test_a_client_with_one_connection_to_memory_gets_its_own_replies(
+    connect: Callable[..., Any], arm: Arm, memory: str
+) -> None:
+    db = connect(memory, single_connection_client=True)
+    db.select(2)
+    db.set("a", "of a")
+    arm(Store, "feed", ValueError())
+    with pytest.raises(ValueError, match=r"^$"):
+        db.incr("n")
+    assert db.get("a") == b"of a"
+    assert db.get("n") == b"1"
+
+
+def test_a_watch_in_memory_outlasts_an_interrupted_read(arm: Arm, memory: str) -> None:
+    db = quoit.connect(memory)
+    db.mset({"a": "of a", "b": "of b"})
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        arm(Store, "feed", ValueError())
+        with suppress(ValueError):
+            pipe.get("b")
+        assert pipe.get("a") == b"of a"
+        db.set("a", "newer")
+        pipe.multi()
+        pipe.set("a", "older")
+        with pytest.raises(redis.WatchError):
+            pipe.execute()
+
+
+def test_a_watch_in_memory_ends_with_an_interrupted_blocking_command(arm: Arm, memory: str) -> None:
+    db = quoit.connect(memory)
+    with db.pipeline() as pipe:
+        pipe.watch("a")
+        arm(Store, "feed", ValueError())
+        with suppress(ValueError):
+            pipe.blpop(["jobs"], 60)
+        with pytest.raises(redis.WatchError):
+            pipe.get("a")
+    db.rpush("jobs", "one")
+    assert db.llen("jobs") == 1
+
+
+def test_a_time_limit_does_not_repeat_a_transaction_in_memory(arm: Arm, memory: str) -> None:
+    db = quoit.connect(memory, retry_on_error=[TimeoutError])
+    limits = [TimeoutError()]
+
+    def count(pipe: Any) -> None:
+        pipe.multi()
+        pipe.incr("n")
+        if limits:
+            arm(Store, "feed", limits.pop())
+
+    with pytest.raises(TimeoutError):
+        db.transaction(count, "n")
+    assert db.get("n") == b"1"
