@@ -90,5 +90,8 @@ def _loss(sole: Sole, engine: Engine) -> str:
     text = f"up to {sole.lost:,} of the newest changes are missing"
     if since_ms := min(stamps, default=0):
         since = datetime.fromtimestamp(since_ms // 1000, UTC)
-        return f"{text}, all later than {since:%Y-%m-%d %H:%M:%S} UTC"
+        # An entry of the log contains all writes that arrived together.
+        return (
+            f"{text}, all later than {since:%Y-%m-%d %H:%M:%S} UTC (a change can have many writes)"
+        )
     return f"{text}, perhaps all data"

@@ -40,7 +40,7 @@ from quoit.shard.state import decode_state
 from quoit.storage.api import LOSSES, Engine, Group
 from quoit.storage.buffered import BufferedEngine
 from quoit.storage.engine import RocksEngine
-from quoit.storage.small_file import read_file, replace_file
+from quoit.storage.kept_file import KeptFile
 
 __all__ = ["Loss", "LossyEngine", "kept_at", "marks_of", "next_kept", "note_loss", "open_engine"]
 
@@ -48,7 +48,6 @@ LOST = (
     "LOST the value was in a damaged part of the disk, and no other node had it; write or delete the key to "
     "go on without it (`quoit status` says more)"
 )
-_NAME = "lost.json"
 _KEPT = "data.damaged-"
 _MOST = 255
 _MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]
@@ -63,6 +62,17 @@ class _Note(msgspec.Struct):
 
     reason: str = ""
     gaps: list[tuple[str, str]] = []
+
+
+def _decode(data: bytes) -> tuple[str, list[Gap]]:
+    try:
+        note = msgspec.json.decode(data, type=_Note)
+        return note.reason, [(bytes.fromhex(low), bytes.fromhex(high)) for low, high in note.gaps]
+    except (msgspec.MsgspecError, ValueError) as error:
+        raise Corruption(f"lost.json cannot be read: {error}") from error
+
+
+_FILE = KeptFile("lost.json", _decode)
 
 
 def marks_of(number: int) -> bytes:
@@ -256,7 +266,7 @@ def next_kept(directory: Path) -> tuple[int, Path]:
 def note_loss(data: Path, reason: str, gaps: list[Gap]) -> None:
     """Note in the directory of a damaged engine what was lost."""
     note = _Note(reason, [(low.hex(), high.hex()) for low, high in gaps])
-    replace_file(RealDisk(str(data)), _NAME, msgspec.json.encode(note) + b"\n")
+    _FILE.write(RealDisk(str(data)), msgspec.json.encode(note))
 
 
 def find_losses(directory: Path) -> tuple[list[Loss], str]:
@@ -266,19 +276,18 @@ def find_losses(directory: Path) -> tuple[list[Loss], str]:
     for number in _numbers(directory):
         kept = kept_at(directory, number)
         try:
-            data = read_file(RealDisk(str(kept)), _NAME)
-            if data is None:
-                continue  # Nothing was lost.
-            note = msgspec.json.decode(data, type=_Note)
-            gaps = [(bytes.fromhex(low), bytes.fromhex(high)) for low, high in note.gaps]
-        except (DiskFault, ValueError) as error:
+            note = _FILE.read(RealDisk(str(kept)))
+        except (Corruption, DiskFault) as error:
             logger.warning("loss_note_unreadable", reason=str(error))
-            gaps, note = list(USER_RANGES), _Note()
+            note = str(error), list(USER_RANGES)
+        if note is None:
+            continue  # Nothing was lost.
+        reason, gaps = note
         old = None
         with contextlib.suppress(Corruption, DiskFault):
             old = RocksEngine(str(kept), read_only=True)
         losses.append(Loss(number, gaps, old))
-        texts.append(f"{_places(gaps)} ({note.reason}; the damaged files are in {kept})")
+        texts.append(f"{_places(gaps)} ({reason}; the damaged files are in {kept})")
     return losses, "; ".join(texts)
 
 

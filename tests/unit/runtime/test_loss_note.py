@@ -1,0 +1,27 @@
+"""The note about what a damaged engine has lost can be damaged, too."""
+
+from pathlib import Path
+
+from quoit.runtime.lost import find_losses, kept_at, note_loss
+
+GAPS = [(b"m\0\1", b"m\0\4")]
+
+
+def test_no_changed_bit_in_the_note_hides_a_loss(tmp_path: Path) -> None:
+    kept = kept_at(tmp_path, 1)
+    note_loss(kept, "block 7", GAPS)
+    path = kept / "lost.json"
+    whole = path.read_bytes()
+    for at in range(len(whole)):
+        path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
+        (loss,), _ = find_losses(tmp_path)
+        assert loss.gaps == GAPS, at
+
+
+def test_the_note_of_an_older_release_counts(tmp_path: Path) -> None:
+    kept = kept_at(tmp_path, 1)
+    kept.mkdir()
+    (kept / "lost.json").write_bytes(b'{"reason":"block 7","gaps":[["6d0001","6d0004"]]}\n')
+    (loss,), text = find_losses(tmp_path)
+    assert loss.gaps == GAPS
+    assert "block 7" in text
