@@ -122,7 +122,9 @@ class _Channel:
 
     def _no_reply(self) -> redis.ConnectionError:
         closed = f"the store closed the connection{self.reason}"
-        return redis.ConnectionError(closed if self.pipe.closed else "there is no reply")
+        # A signal handler may have used the same connection between a command and its reply.
+        missing = "maybe applied: there is no reply"
+        return redis.ConnectionError(closed if self.pipe.closed else missing)
 
     def is_used(self, reader: Any) -> bool:
         """Whether the pool must not hand out this connection: there are unread replies, an exception has
