@@ -106,6 +106,10 @@ class Caching:
                 source.push(message(lost, 3))
             self.broken = True
             return
+        if keys is not None and (source.rights or target.rights):
+            keys = [key for key in keys if source.sees(key) and target.sees(key)]
+            if not keys:
+                return
         proto = target.session.proto
         names = resp.null(proto) if keys is None else resp.bulk_array(list(keys))
         if proto == 3:

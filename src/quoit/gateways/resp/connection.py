@@ -949,6 +949,10 @@ class RespConnection:
         self._parser.welcome(guest)
         self.refresh()
 
+    def sees(self, key: bytes) -> bool:
+        """Whether the client may learn that this key exists or has changed."""
+        return self.rights is None or self.rights.sees(key)
+
     def complete(self, ticket: int, reply: bytes) -> None:
         """Answer the command for which later ones wait, and go on with these. Not for use in a turn."""
         self.completing = False

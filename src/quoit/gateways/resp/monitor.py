@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Monitors"]
 
-_HIDDEN = frozenset(("AUTH", "HELLO", "MONITOR", "QUIT"))
+_HIDDEN = frozenset(("ACL", "AUTH", "HELLO", "MONITOR", "QUIT"))
 """Commands with passwords, and those that Redis does not show either."""
 _BYTES_MAX = 16 * 1024
 """Longer arguments are cut off."""

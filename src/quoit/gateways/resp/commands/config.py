@@ -61,7 +61,7 @@ def _settings(connection: "RespConnection") -> dict[str, str]:
         "port": str(settings.port),
         "proto-max-bulk-len": str(settings.bulk_bytes_max),
         # The password itself is never shown.
-        "requirepass": "********" if settings.password else "",
+        "requirepass": "" if connection.gateway.access.logins.is_open else "********",
         "tcp-keepalive": str(gateway.keepalive.seconds),
     }
 

@@ -131,6 +131,12 @@ def pubsub(connection: "RespConnection", args: list[bytes], ticket: int) -> byte
     if name == b"NUMPAT":
         return resp.integer(len(channels.subscriptions(PATTERN)))
     found = channels.subscriptions(SHARDED if name.startswith(b"SHARD") else CHANNEL)
+    if (rights := connection.rights) is not None:
+        found = {
+            word: count
+            for word, count in found.items()
+            if rights.may_hear(word) and not rights.hides(word)
+        }
     if name.endswith(b"NUMSUB"):
         parts = []
         for word in args[2:]:
