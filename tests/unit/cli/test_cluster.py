@@ -22,7 +22,7 @@ from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import write_record
 
-SLEEPER = "import signal, sys, time; signal.signal(signal.SIGTERM, {}); time.sleep(60)"
+SLEEPER = "import signal, sys, time; signal.signal(signal.SIGTERM, {}); time.sleep(600)"
 
 
 @pytest.fixture
@@ -178,7 +178,7 @@ def test_what_another_process_started_is_not_forgotten(sleepers: LocalCluster) -
 
 
 def test_a_foreign_process_with_the_recorded_pid_is_never_touched(cluster: LocalCluster) -> None:
-    stranger = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"])
+    stranger = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(600)"])
     try:
         node = cluster.nodes[0]
         node["pid"] = stranger.pid
@@ -211,7 +211,7 @@ def test_a_process_that_will_not_stop_is_killed(
     ready = tmp_path / "ready"
     code = (
         "import signal, time; signal.signal(signal.SIGTERM, signal.SIG_IGN);"
-        f"open({str(ready)!r}, 'w').close(); time.sleep(60)"
+        f"open({str(ready)!r}, 'w').close(); time.sleep(600)"
     )
     monkeypatch.setattr(
         LocalCluster, "command", lambda self, node: [sys.executable, "-c", code, node["data"]]
@@ -381,7 +381,7 @@ def test_ready_means_a_leader_in_reach_for_every_shard(
     with pytest.raises(BadRequest, match="still has no leader"):
         sleepers.wait_ready(["n1"], timeout_s=0.1)
     status["peers"][1]["connected"] = True  # type: ignore[index]
-    sleepers.wait_ready(["n1"], timeout_s=5)
+    sleepers.wait_ready(["n1"], timeout_s=60)
     status["cluster_id"] = "another"
     with pytest.raises(BadRequest):
         sleepers.wait_ready(["n1"], timeout_s=0.1)

@@ -8,10 +8,11 @@ import pytest
 
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.main import dispatch
-from tests.unit.cli.test_shard import Served, join_request
+from tests.unit.cli.served import Served
+from tests.unit.cli.test_shard import join_request
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def served() -> Iterator[Served]:
     found = Served()
     yield found

@@ -1,7 +1,6 @@
 """Commands that follow a job: to its end, to its failure, and when the node that was asked goes away."""
 
 import json
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -13,7 +12,7 @@ from quoit.cli.cluster_client import entries
 from quoit.cli.config import load
 from quoit.cli.main import dispatch
 from quoit.cluster.changes import SetState
-from tests.unit.cli.test_shard import Served
+from tests.unit.cli.served import Served
 
 
 @pytest.fixture
@@ -34,10 +33,8 @@ def test_a_node_may_be_asked_to_decommission_itself(
     assert quoit(served, "node", "decommission", "n2", "--json", node=2) == 0
     told = json.loads(capsys.readouterr().out)
     assert (told["kind"], told["data"]["state"]) == ("NodeRecord", "removed")
-    deadline = time.monotonic() + 60
-    while quoit(served, "node", "ls", node=2) != 3:
-        assert time.monotonic() < deadline, "its admin port is still open"
-        time.sleep(0.05)
+    served.sleep(1)
+    assert quoit(served, "node", "ls", node=2) == 3, "its admin port is still open"
     capsys.readouterr()
     assert [one["record"]["id"] for one in ask(served.admins[1], "/v1/nodes")] == [1, 3, 4, 5]
     assert quoit(served, "node", "info", "n2", node=1) == 0

@@ -64,7 +64,7 @@ class _Guarded(BaseHTTPRequestHandler):
 @pytest.fixture
 def admin() -> Iterator[str]:
     with HTTPServer(("127.0.0.1", 0), _Guarded) as server:
-        thread = threading.Thread(target=server.serve_forever)
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
         thread.start()
         yield f"127.0.0.1:{server.server_port}"
         server.shutdown()

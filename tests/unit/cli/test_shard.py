@@ -1,10 +1,7 @@
 """`quoit shard` and `quoit serve --join` against real admin ports in front of pure nodes."""
 
-import asyncio
 import http.client
 import json
-import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -13,103 +10,15 @@ import msgspec
 import pytest
 
 from quoit.base.errors import BadRequest
-from quoit.cli.admin_client import ask
-from quoit.cli.cluster_client import entries
 from quoit.cli.config import ServeConfig
 from quoit.cli.join import joined
 from quoit.cli.main import dispatch
-from quoit.cli.ports import choose
-from quoit.cluster.changes import SetSettings
-from quoit.cluster.member import Member
-from quoit.cluster.state import Settings
-from quoit.gateways.admin.server import serve_admin
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view, view_of, write_view
-from quoit.runtime.options import NodeOptions
 from quoit.wire.handshake import join_proof
-from tests.unit.node.harness import Client, Cluster
-
-NODES = 5
-
-
-class Driver:
-    """What an admin port needs of a node's owner."""
-
-    def __init__(self, member: Member) -> None:
-        self.member = member
-        self.options = NodeOptions(node=member.config, secret=b"test", data_dir="unused")
-
-
-class Served:
-    """Nodes 1 to 5, of which 1 to 3 keep the two shards; their time passes in a thread.
-
-    lock     held while nodes work
-    admins   node -> address of its admin port
-    """
-
-    def __init__(self) -> None:
-        self.lock = threading.Lock()
-        self.cluster = Cluster(
-            NODES, shards=2, founders=(1, 2, 3), consensus="paxos", meta_shard=True
-        )
-        change = SetSettings(Settings(rebalance=False))
-        self.cluster.pass_ms(1_000)
-        self.cluster.members[1].cluster.propose(change, lambda outcome: None)
-        self.cluster.pass_ms(500)
-        ports = dict(enumerate(choose(NODES, 0), 1))
-        self.admins = {number: f"127.0.0.1:{found[1]}" for number, found in ports.items()}
-        self.peers = [
-            PeerAddress(number, f"n{number}", "127.0.0.1", peer, resp, admin)
-            for number, (resp, admin, peer) in ports.items()
-        ]
-        for member in self.cluster.members.values():
-            for peer in self.peers:
-                member.peers.nodes[peer.id] = peer
-        self.stopped = threading.Event()
-        self.ready = threading.Event()
-        self.thread = threading.Thread(target=lambda: asyncio.run(self._run()))
-        self.thread.start()
-        assert self.ready.wait(60)
-        # Commands learn from any node where the others are, once the cluster's record says so.
-        while any(len(entries(ask(admin, "/v1/nodes"))) < NODES for admin in self.admins.values()):
-            time.sleep(0.01)
-
-    async def _run(self) -> None:
-        runners = {
-            number: await serve_admin(
-                Driver(member), "127.0.0.1", self.peers[number - 1].admin_port
-            )
-            for number, member in self.cluster.members.items()
-        }
-        self.ready.set()
-        while not self.stopped.is_set():
-            with self.lock:
-                self.cluster.pass_ms(10)
-                members = self.cluster.members.items()
-                gone = [one for one, member in members if member.cluster.removed]
-            for number in gone:
-                if number in runners:  # As the process of a removed node does.
-                    await runners.pop(number).cleanup()
-            await asyncio.sleep(0.001)
-        for runner in runners.values():
-            await runner.cleanup()
-
-    def stop(self) -> None:
-        self.stopped.set()
-        self.thread.join(10)
-
-    def leader(self, shard: int) -> int:
-        with self.lock:
-            return self.cluster.leader(shard)
-
-    def voters(self, shard: int) -> set[int]:
-        with self.lock:
-            return set(
-                self.cluster.members[self.cluster.leader(shard)]
-                .announcements.members_of(shard)
-                .voters
-            )
+from tests.unit.cli.served import NODES, Served
+from tests.unit.node.harness import Client
 
 
 @pytest.fixture

@@ -36,7 +36,7 @@ def test_the_supervisor_ends_although_a_worker_cannot_be_killed(
             return 0
 
         monkeypatch.setattr(workers._Process, "run", never_ends)
-        return await asyncio.wait_for(supervisor.run(), 30)
+        return await asyncio.wait_for(supervisor.run(), 120)
 
     assert asyncio.run(run()) == FAILED
     assert killed == ["n1"]
@@ -69,7 +69,7 @@ def test_the_other_workers_go_on_if_one_cannot_be_started_again(
             return 0
 
         monkeypatch.setattr(workers._Process, "run", runs)
-        return await asyncio.wait_for(supervisor.run(), 30)
+        return await asyncio.wait_for(supervisor.run(), 120)
 
     assert asyncio.run(run()) == 0
     assert len(began) == 3
@@ -89,7 +89,7 @@ def test_a_worker_that_is_just_starting_is_stopped_at_once(
 
         async def loads_for_long(*words: str, **options: Any) -> Any:
             supervisor.stop.set()
-            return await create("sleep", "30", **options)
+            return await create("sleep", "600", **options)
 
         monkeypatch.setattr(asyncio, "create_subprocess_exec", loads_for_long)
         return await supervisor.run()

@@ -4,6 +4,7 @@ how-to pages. The commands go through the handlers of the admin port."""
 import asyncio
 import itertools
 import json
+from unittest.mock import patch
 
 import msgspec
 
@@ -91,7 +92,6 @@ class Site:
     """
 
     def __init__(self, size=4, founders=(1, 2, 3), shards=2, **settings):
-        proposing._LOOK_AGAIN_S = 0.0  # The nodes' time passes only in `tick`.
         absent = tuple(number for number in range(1, size + 1) if number not in founders)
         self.cluster = Cluster(
             size, shards=shards, absent=absent, founders=founders, meta_shard=True,
@@ -195,7 +195,9 @@ class Site:
                 await asyncio.sleep(0)
             return task.result()
 
-        response = asyncio.run(answer())
+        # The nodes' time passes only in `tick`, however much real time that takes.
+        with patch.multiple(proposing, _LOOK_AGAIN_S=0, _PATIENCE_S=120):
+            response = asyncio.run(answer())
         found = json.loads(response.body)
         if response.status >= 400:
             kind = NotYet if response.status == 503 else Refused

@@ -49,7 +49,6 @@ def _waits_for_keys_of_a_slot(client: Client) -> None:
 
 @pytest.fixture
 def no_collector() -> Iterator[None]:
-    gc.collect()
     gc.disable()
     yield
     gc.enable()
@@ -79,4 +78,5 @@ def test_a_lost_connection_needs_no_garbage_collector(does: Callable[[Client], N
 
 
 def _connections() -> int:
-    return sum(isinstance(one, RespConnection) for one in gc.get_objects())
+    """While the collector is off, all new objects stay in its youngest generation."""
+    return sum(isinstance(one, RespConnection) for one in gc.get_objects(0))

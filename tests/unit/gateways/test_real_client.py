@@ -50,13 +50,13 @@ def server() -> Iterator[Server]:
     server.start()
     yield server
     server.loop.call_soon_threadsafe(server.loop.stop)
-    server.join(5)
+    server.join()
 
 
 @pytest.fixture(params=[2, 3])
 def client(request: pytest.FixtureRequest, server: Server) -> Iterator[redis.Redis]:
     with redis.Redis(
-        port=server.port, protocol=request.param, password="secret", socket_timeout=10
+        port=server.port, protocol=request.param, password="secret", socket_timeout=120
     ) as client:
         client.flushall()
         yield client

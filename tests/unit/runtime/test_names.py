@@ -43,15 +43,16 @@ def test_a_slow_name_server_is_asked_once_at_a_time(monkeypatch: pytest.MonkeyPa
     async def test() -> None:
         for _ in range(5):
             assert await found.find("a.test") == []
-        assert server.asked == ["a.test"]
         server.answers.set()
         monkeypatch.setattr(names, "_FIRST_S", 60)
         assert await found.find("a.test") == ["192.0.2.1"]
+        assert server.asked == ["a.test"]
 
     run(test)
 
 
 def test_the_last_known_addresses_are_used_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(names, "_FIRST_S", 60)
     server = Server()
     server.answers.set()
     found = Names(server.resolve)
@@ -105,7 +106,7 @@ def test_a_dead_first_address_keeps_nobody_apart(monkeypatch: pytest.MonkeyPatch
             peer = msgspec.structs.replace(address(1, port), host="a.test")
             dialer = Dialer(sender, peer, lambda host: ["127.0.0.9", "127.0.0.1"])
             dialer.start()
-            await until(lambda: sender.links == [(1, True)], 30)
+            await until(lambda: sender.links == [(1, True)])
             await dialer.stop()
             server.close()
 

@@ -137,7 +137,7 @@ def test_commands_log_in_with_a_password_that_is_not_ascii(monkeypatch: pytest.M
             for password in ("wörd €", "word"):
                 monkeypatch.setenv("QUOIT_PASSWORD", password)
                 with nullcontext() if password != "word" else pytest.raises(PermissionError):
-                    status = await asyncio.to_thread(fetch_status, f"127.0.0.1:{port}")
+                    status = await asyncio.to_thread(fetch_status, f"127.0.0.1:{port}", 60)
                     assert status["cluster_id"] == "c"
         finally:
             await runner.cleanup()

@@ -16,7 +16,8 @@ from quoit.cli.main import dispatch
 from quoit.cluster.changes import SetState
 from quoit.gateways.admin.routes import add_routes
 from quoit.gateways.admin.server import all_routes
-from tests.unit.cli.test_shard import Driver, Served, join_request, post
+from tests.unit.cli.served import Driver, Served
+from tests.unit.cli.test_shard import join_request, post
 
 
 @pytest.fixture
