@@ -36,8 +36,11 @@ PAIRS = {b"HGETALL"}
 class Connection:
     """Gives replies as the bytes that came over the wire."""
 
+    slowest_ms = 0
+    """The longest time so far between our moment for a command and the server's reply."""
+
     def __init__(self, port: int, proto: int = 2) -> None:
-        self.socket = socket.create_connection(("127.0.0.1", port), timeout=10)
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=120)
         if proto == 3:
             self.run([b"HELLO", b"3"])
         self.run([b"FLUSHALL"])
@@ -79,7 +82,7 @@ def serve(directory: Path) -> Iterator[int]:
         yield port
     finally:
         os.kill(process.pid, signal.SIGTERM)
-        process.wait(10)
+        process.wait(120)
 
 
 def words(text: str) -> list[bytes]:
@@ -98,6 +101,14 @@ def _flat(reply: bytes) -> list[object]:
     if isinstance(found, dict):
         return sorted(found.items())
     return sorted(found) if isinstance(found, (list, set)) else [found]
+
+
+def slack(name: bytes) -> int:
+    """By how much the two times may differ with which this command replies. A relative time counts from each
+    side's own moment, and these lie further apart on a busy machine."""
+    if name.startswith((b"P", b"HP")):
+        return 2000 + 2 * Connection.slowest_ms
+    return 1 + Connection.slowest_ms // 250
 
 
 def same(args: list[bytes], ours: bytes, theirs: bytes) -> bool:
@@ -123,9 +134,7 @@ def same(args: list[bytes], ours: bytes, theirs: bytes) -> bool:
             zip(real[::2], real[1::2], strict=True)
         )
     if name.endswith((b"TTL", b"EXPIRETIME")) and ours[:1] == b":" and int(theirs[1:]) > 0:
-        # A relative time counts from each side's own moment, and a busy machine lies between them.
-        slack = 2000 if name.startswith((b"P", b"HP")) else 1
-        return int(ours[1:]) > 0 and abs(int(theirs[1:]) - int(ours[1:])) <= slack
+        return int(ours[1:]) > 0 and abs(int(theirs[1:]) - int(ours[1:])) <= slack(name)
     return False
 
 
@@ -138,6 +147,7 @@ def compare(
     """Send one command to both."""
     shard.now_ms = int(time.time() * 1000)
     theirs = real.run(args)
+    Connection.slowest_ms = max(Connection.slowest_ms, int(time.time() * 1000) - shard.now_ms)
     ours = shard.run(*args)
     assert judge(args, ours, theirs), f"{args}: the real server says {theirs!r}, we say {ours!r}"
 

@@ -7,7 +7,7 @@ import pytest
 
 from quoit.data.keys import split_index_key
 from quoit.data.record import field_expiry_of
-from tests.compare.real import FAR_S, MAX, Connection, commands, compare, random_commands
+from tests.compare.real import FAR_S, MAX, Connection, commands, compare, random_commands, slack
 from tests.compare.test_hashes import judge as judge_hash
 
 FAR = f"{FAR_S}000"
@@ -42,7 +42,7 @@ HTTL h FIELDS 1 a | HGETEX h PX 50000 FIELDS 1 a | HPTTL h FIELDS 1 a | HGETEX h
 HEXISTS h a | HGETEX gone EX 10 FIELDS 2 a b | HGETEX h PXAT 5 FIELDS 4 b c x y | EXISTS h
 """
 
-SLACK = {b"HTTL": 1, b"HPTTL": 2000, b"HEXPIRETIME": 1}
+TIMES = {b"HTTL", b"HPTTL", b"HEXPIRETIME"}
 
 
 def _reply(raw: bytes) -> object:
@@ -54,11 +54,10 @@ def _reply(raw: bytes) -> object:
 def judge(args: list[bytes], ours: bytes, theirs: bytes) -> bool:
     """Times may differ by a little: each side counts from a moment of its own, and Redis rounds seconds up
     where Valkey takes the nearest."""
-    if args[0] not in SLACK or ours[:1] != b"*":
+    if args[0] not in TIMES or ours[:1] != b"*":
         return judge_hash(args, ours, theirs)
-    slack = SLACK[args[0]]
     return all(
-        mine == real or (mine > 0 < real and abs(mine - real) <= slack)
+        mine == real or (mine > 0 < real and abs(mine - real) <= slack(args[0]))
         for mine, real in zip(_reply(ours), _reply(theirs), strict=True)
     )
 

@@ -37,18 +37,17 @@ def heard(db: redis.Redis, lines: list[list[bytes]]) -> list[tuple[bytes, list[t
     db.flushall()
     db.config_set("notify-keyspace-events", "KEA")
     found = []
-    with db.pubsub(ignore_subscribe_messages=True) as events:
+    with db.pubsub() as events:
         events.psubscribe("__keyevent@0__:*")
-        events.get_message(timeout=1)
+        assert events.get_message(timeout=120)["type"] == "psubscribe"
         for line in lines:
             with contextlib.suppress(redis.ResponseError):
                 db.execute_command(*line)
             db.publish("__keyevent@0__:end", "end")
             got = []
             while True:
-                message = events.get_message(timeout=5)
-                if message is None:
-                    continue
+                message = events.get_message(timeout=120)
+                assert message is not None, f"the events of {line} do not end"
                 name = message["channel"].decode().split(":", 1)[1]
                 if name == "end":
                     break

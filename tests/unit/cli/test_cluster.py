@@ -56,11 +56,11 @@ def test_free_ports_lie_below_those_of_outgoing_connections() -> None:
 def test_given_ports_count_up_from_the_base_and_must_be_free() -> None:
     base = choose(2, 0)[0][0]
     assert choose(2, base) == [(base, base + 1, base + 2), (base + 3, base + 4, base + 5)]
-    with socket.socket() as holder:
-        holder.bind(("127.0.0.1", base + 4))
-        holder.listen()
-        with pytest.raises(BadRequest, match=str(base + 4)):
-            choose(2, base)
+    with (
+        socket.create_server(("127.0.0.1", base + 4)),
+        pytest.raises(BadRequest, match=str(base + 4)),
+    ):
+        choose(2, base)
     for bad in (-1, 65_531):
         with pytest.raises(BadRequest):
             choose(2, bad)
@@ -445,9 +445,7 @@ def test_a_node_starts_although_its_port_for_cluster_clients_is_taken(
 ) -> None:
     node, other = sleepers.nodes[:2]
     before = node["cluster"], other["cluster"]
-    with socket.socket() as holder:
-        holder.bind(("127.0.0.1", int(node["cluster"].rpartition(":")[2])))
-        holder.listen()
+    with socket.create_server(("127.0.0.1", int(node["cluster"].rpartition(":")[2]))):
         sleepers._check_ports([node])
         sleepers.launch(node)
         sleepers.launch(other)

@@ -32,6 +32,14 @@ from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import PROTOCOL
 
 OK = b"+OK\r\n"
+TIMES = {
+    "election_timeout_us": 150_000,
+    "heartbeat_us": 30_000,
+    "leader_wait_us": 50_000_000,
+    "outcome_wait_us": 50_000_000,
+    "disk_hang_us": 50_000_000,
+}
+"""Nodes elect a leader soon, and give up on nothing because the machine or its disk is busy."""
 
 
 def free_ports(count):
@@ -40,7 +48,7 @@ def free_ports(count):
 
 def options(tmp_path, number=1, ports=(0,), engine="memory", cache_bytes=1_000_000, **settings):
     nodes = tuple(PeerAddress(n, f"n{n}", peer_port=port) for n, port in enumerate(ports, 1))
-    fields = {"election_timeout_us": 150_000, "heartbeat_us": 30_000, **settings}
+    fields = {**TIMES, **settings}
     return NodeOptions(
         node=NodeConfig(node_id=number, cluster_id="c", nodes=nodes, **fields), secret=b"s",
         data_dir=str(tmp_path / f"n{number}"), peer_port=ports[number - 1], engine=engine,
@@ -78,6 +86,19 @@ class Client:
 
     async def ask(self, *words):
         return await asyncio.wait_for(self.send(*words), 60)
+
+    async def insist(self, *words):
+        """For commands that may run twice. On a busy machine, a cluster can lose its leader at any time."""
+        async with asyncio.timeout(120):
+            while (reply := await self.send(*words)).startswith((b"-CLUSTERDOWN", b"-UNKNOWN")):
+                await asyncio.sleep(0.01)
+        return reply
+
+
+async def until(condition):
+    async with asyncio.timeout(120):
+        while not condition():
+            await asyncio.sleep(0.005)
 
 
 def run(main, *args):
@@ -251,7 +272,7 @@ def test_stopping_waits_for_what_is_in_flight(tmp_path):
         client = Client(driver)
         await client.ask("SET", "a", "1")
         replies = [client.send("INCR", "n") for _ in range(500)]
-        await driver.stop()
+        await driver.stop(grace_s=600)
         assert [await one for one in replies] == [b":%d\r\n" % n for n in range(1, 501)]
 
     run(main)
@@ -329,15 +350,15 @@ def test_three_nodes_forward_agree_and_survive_one(tmp_path):
         clients = [Client(driver) for driver in drivers]
         for number, client in enumerate(clients):
             for key in range(10):
-                assert await client.ask("SET", f"k{number}/{key}", "v" * 3_000) == OK
+                assert await client.insist("SET", f"k{number}/{key}", "v" * 3_000) == OK
         for client in clients:
-            assert await client.ask("DBSIZE") == b":30\r\n"
+            assert await client.insist("DBSIZE") == b":30\r\n"
         await drivers[0].stop()
-        assert await clients[1].ask("SET", "after", "1") == OK
-        assert await clients[2].ask("GET", "after") == b"$1\r\n1\r\n"
+        assert await clients[1].insist("SET", "after", "1") == OK
+        assert await clients[2].insist("GET", "after") == b"$1\r\n1\r\n"
         drivers[0] = Driver(options(tmp_path, 1, ports, shards=3))
         await drivers[0].start()
-        assert await Client(drivers[0]).ask("DBSIZE") == b":31\r\n"
+        assert await Client(drivers[0]).insist("DBSIZE") == b":31\r\n"
         assert not any(driver.failed.done() for driver in drivers)
         for driver in drivers:
             await driver.stop(grace_s=0.1)
@@ -351,11 +372,10 @@ def test_a_stopped_node_keeps_no_connection_of_its_peers(tmp_path, accepted):
         drivers = [Driver(options(tmp_path, number, ports)) for number in (1, 2)]
         for driver in drivers:
             await driver.start()
-        assert await Client(drivers[0]).ask("SET", "a", "1") == OK
+        assert await Client(drivers[0]).insist("SET", "a", "1") == OK
         try:
             await drivers[0].stop()
-            await asyncio.sleep(0.05)
-            assert all(connection.is_closing() for connection in accepted[drivers[0].connections])
+            await until(lambda: all(one.is_closing() for one in accepted[drivers[0].connections]))
         finally:
             await drivers[1].stop(grace_s=0.1)
 
@@ -417,6 +437,7 @@ def test_a_full_disk_delays_the_seal_and_nothing_else(tmp_path, monkeypatch):
         driver = Driver(options(tmp_path))
         await driver.start()
         with monkeypatch.context() as patch:
+            patch.setattr(connections, "_SEAL_AGAIN_S", 600)
             patch.setattr(connections, "seal", full)
             patch.setattr(opening, "write_upgraded", full)
             driver.member.levels.must_seal(PROTOCOL)

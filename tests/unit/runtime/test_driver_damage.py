@@ -10,9 +10,8 @@ from tests.unit.runtime.test_driver import options, run
 
 
 async def alone(driver):
-    """It no longer looks for peers. Not in the middle of an attempt: wait_for may lose that."""
+    """It no longer looks for peers."""
     for dialer in driver.connections.dialers.values():
-        await asyncio.sleep(0.02)
         await dialer.stop()
     driver.connections.dialers.clear()
 

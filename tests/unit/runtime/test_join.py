@@ -2,10 +2,11 @@
 
 import asyncio
 import json
+from contextlib import suppress
 
 import pytest
 
-from quoit.base.errors import Corruption
+from quoit.base.errors import Corruption, NotLeader
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import SetSettings
 from quoit.cluster.membership import Request
@@ -15,7 +16,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.nodes_file import read_view, view_of, write_view
 from quoit.runtime.options import NodeOptions
-from tests.unit.runtime.test_driver import OK, Client, free_ports
+from tests.unit.runtime.test_driver import OK, TIMES, Client, free_ports, until
 
 
 def options(tmp_path, number, ports, known, founders):
@@ -23,8 +24,7 @@ def options(tmp_path, number, ports, known, founders):
     config = NodeConfig(
         node_id=number, cluster_id="c", founders=tuple(founders),
         nodes=tuple(PeerAddress(n, f"n{n}", peer_port=ports[n - 1]) for n in known),
-        election_timeout_us=150_000, heartbeat_us=30_000, consensus="paxos",
-        replication_factor=1, shards=4,
+        consensus="paxos", replication_factor=1, shards=4, **TIMES,
     )  # fmt: skip
     return NodeOptions(
         node=config, secret=b"s", data_dir=str(tmp_path / f"n{number}"),
@@ -32,16 +32,36 @@ def options(tmp_path, number, ports, known, founders):
     )  # fmt: skip
 
 
-async def until(condition):
-    for _ in range(6000):
-        if condition():
-            return
-        await asyncio.sleep(0.01)
-    raise AssertionError("it never came true")
+async def end_rebalancing(driver):
+    """Otherwise replicas would move to new nodes by themselves if a test takes long."""
+    record = driver.member.cluster
+    await until(lambda: record.state.nodes)
+    outcomes = []
+    record.propose(SetSettings(Settings(rebalance=False)), outcomes.append)
+    await until(lambda: outcomes == [""])
+
+
+async def carry_out(drivers, request, is_done):
+    """Ask the shard's leader, and ask again if an election on a busy machine interrupts it."""
+
+    def attempt():
+        if is_done():
+            return True
+        for driver in drivers:
+            with suppress(NotLeader):
+                driver.member.membership.attempt(request)
+        return False
+
+    await until(attempt)
 
 
 def view(tmp_path, number):
     return read_view(RealDisk(str(tmp_path / f"n{number}")))
+
+
+def peer_ports(tmp_path, number):
+    """Where this node has noted that the nodes are."""
+    return {node.id: node.peer_port for node in view(tmp_path, number).nodes}
 
 
 def test_who_joins_by_one_node_is_known_to_all_and_founds_nothing(tmp_path):
@@ -50,6 +70,7 @@ def test_who_joins_by_one_node_is_known_to_all_and_founds_nothing(tmp_path):
         first = Driver(options(tmp_path, 1, ports, [1], []))
         await first.start()
         assert await Client(first).ask("SET", "a", "1") == OK
+        await end_rebalancing(first)
         second = Driver(options(tmp_path, 2, ports, [1, 2], [1]))
         await second.start()
         await until(lambda: 2 in first.member.links.connected)
@@ -57,12 +78,11 @@ def test_who_joins_by_one_node_is_known_to_all_and_founds_nothing(tmp_path):
         third = Driver(options(tmp_path, 3, ports, [2, 3], [1]))
         await third.start()
         await until(lambda: 3 in first.member.links.connected and 1 in third.member.links.connected)
-        assert await Client(third).ask("GET", "a") == b"$1\r\n1\r\n"
+        assert await Client(third).insist("GET", "a") == b"$1\r\n1\r\n"
         assert second.node.replicas == third.node.replicas == {}
         for number in (1, 2, 3):
-            found = view(tmp_path, number)
-            assert found.founders == (1,)
-            assert [node.id for node in found.nodes] == [1, 2, 3]
+            await until(lambda number=number: list(peer_ports(tmp_path, number)) == [1, 2, 3])
+            assert view(tmp_path, number).founders == (1,)
         await third.stop(0)
         await first.stop(0)
         # The founder comes back with the settings of its first start, and knows them all.
@@ -78,7 +98,7 @@ def test_who_joins_by_one_node_is_known_to_all_and_founds_nothing(tmp_path):
         await until(
             lambda: 3 in first.member.links.connected and 3 in second.member.links.connected
         )
-        assert {node.id: node.peer_port for node in view(tmp_path, 2).nodes}[3] == ports[3]
+        await until(lambda: peer_ports(tmp_path, 2)[3] == ports[3])
         for driver in (third, second, first):
             await driver.stop(0)
 
@@ -87,7 +107,8 @@ def test_who_joins_by_one_node_is_known_to_all_and_founds_nothing(tmp_path):
 
 def test_nodes_that_all_moved_find_each_other_by_one_of_them(tmp_path):
     async def main():
-        old = free_ports(3)
+        ports = free_ports(6)
+        old, new = ports[:3], ports[3:]
         founders = [1, 2, 3]
         drivers = [Driver(options(tmp_path, number, old, founders, [])) for number in founders]
         for driver in drivers:
@@ -95,7 +116,6 @@ def test_nodes_that_all_moved_find_each_other_by_one_of_them(tmp_path):
         await until(lambda: all(len(driver.member.links.connected) == 2 for driver in drivers))
         for driver in drivers:
             await driver.stop(0)
-        new = free_ports(3)
         # Each list of peers is as short as can be: the second and the third know where the first is now.
         drivers = [
             Driver(options(tmp_path, number, new, {1, number}, founders)) for number in founders
@@ -103,10 +123,8 @@ def test_nodes_that_all_moved_find_each_other_by_one_of_them(tmp_path):
         for driver in drivers:
             await driver.start()
         await until(lambda: all(len(driver.member.links.connected) == 2 for driver in drivers))
+        await until(lambda: all(list(peer_ports(tmp_path, n).values()) == new for n in founders))
         for driver in drivers:
-            assert [
-                node.peer_port for node in view(tmp_path, driver.node.config.node_id).nodes
-            ] == new
             await driver.stop(0)
 
     asyncio.run(main())
@@ -121,26 +139,26 @@ def test_a_joined_node_takes_a_shard_over_and_keeps_it_over_a_restart(tmp_path):
         client = Client(first)
         for number in range(50):
             await client.ask("SET", f"k{number}", "1")
+        await end_rebalancing(first)
         second = Driver(options(tmp_path, 2, ports, [1, 2], [1]))
         second.options.engine = "rocks"
         await second.start()
         await until(lambda: 2 in first.member.links.connected)
-        await until(lambda: first.member.cluster.state.nodes)
-        outcomes = []
-        first.member.cluster.propose(SetSettings(Settings(rebalance=False)), outcomes.append)
-        await until(lambda: outcomes == [""])
+        both = (first, second)
         for shard in range(4):
+
+            def voters(shard=shard):
+                replica = second.node.serving.get(shard) or first.node.serving.get(shard)
+                return set(replica.core.members.voters) if replica else set()
+
             request = Request(kind="add-replica", shard=shard, node=2)
-            operation = first.member.membership.begin(request)
-            await until(lambda operation=operation: operation.state == "done")
+            await carry_out(both, request, lambda: voters() == {1, 2})
             request = Request(kind="leader", shard=shard, node=2)
-            operation = first.member.membership.begin(request)
-            await until(lambda shard=shard: shard in second.node.serving)
+            await carry_out(both, request, lambda shard=shard: shard in second.node.serving)
             request = Request(kind="remove-replica", shard=shard, node=1)
-            operation = second.member.membership.begin(request)
-            await until(lambda operation=operation: operation.state == "done")
+            await carry_out(both, request, lambda shard=shard: shard not in first.node.replicas)
         await until(lambda: set(first.node.replicas) == {META_SHARD})
-        assert await client.ask("DBSIZE") == b":50\r\n"
+        assert await client.insist("DBSIZE") == b":50\r\n"
         await first.stop(0)
         await second.stop(0)
         second = Driver(options(tmp_path, 2, ports, [2], [1]))

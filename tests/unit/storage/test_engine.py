@@ -13,6 +13,22 @@ from quoit.base.errors import DiskFull
 from quoit.storage.engine import RocksEngine
 
 
+def table_bytes(place):
+    total = 0
+    for table in place.glob("*.sst"):
+        with contextlib.suppress(FileNotFoundError):  # RocksDB may delete it meanwhile.
+            total += table.stat().st_size
+    return total
+
+
+def until(condition):
+    """RocksDB deletes old tables in the background."""
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline, "it does not happen"
+        time.sleep(0.01)
+
+
 def test_the_end_of_a_scan_deletes_no_files_on_the_event_loop(tmp_path):
     """It would take seconds after a scan of gigabytes. RocksDB writes its options to a file."""
     RocksEngine(str(tmp_path)).close()
@@ -64,7 +80,7 @@ def test_deleted_data_give_their_room_back_on_a_full_disk(tmp_path):
     engine.write([([(b"m", b"n")], {})])
     engine.flush()
     engine.compact()
-    assert sum(one.stat().st_size for one in tmp_path.glob("*.sst")) < 100_000
+    until(lambda: table_bytes(tmp_path) < 100_000)
     engine.close()
 
 
@@ -73,7 +89,7 @@ def test_half_of_the_data_of_a_full_disk_can_be_deleted(tmp_path):
     disk = 20_000_000
 
     def free():
-        return disk - sum(one.stat().st_size for one in tmp_path.glob("*.sst"))
+        return disk - table_bytes(tmp_path)
 
     engine = RocksEngine(str(tmp_path), free)
     keys = [b"m%05d" % number for number in range(1_440)]
@@ -86,7 +102,7 @@ def test_half_of_the_data_of_a_full_disk_can_be_deleted(tmp_path):
     engine.flush()
     assert free() < 6_000_000
     engine.compact()
-    assert free() > 12_000_000
+    until(lambda: free() > 12_000_000)
     assert [key for key, _ in engine.scan(b"m", b"n")] == keys[1::2]
     engine.close()
 
@@ -97,11 +113,7 @@ def test_enough_room_is_kept_to_merge_all_new_tables(tmp_path):
     seconds = itertools.count()
 
     def free():
-        left = disk
-        for table in tmp_path.glob("*.sst"):
-            with contextlib.suppress(FileNotFoundError):  # RocksDB may delete it meanwhile.
-                left -= table.stat().st_size
-        return left
+        return disk - table_bytes(tmp_path)
 
     engine = RocksEngine(str(tmp_path), free, lambda: next(seconds))
     keys = [b"m%05d" % number for number in range(300)]
@@ -118,14 +130,13 @@ def test_enough_room_is_kept_to_merge_all_new_tables(tmp_path):
     assert written * 100_000 > disk * 2 // 3
     engine.write([([], dict.fromkeys(keys[:written:2]))])
     engine.flush()
-    # A node does that after each flush, and some attempts are postponed. RocksDB deletes old tables in the
-    # background.
-    for _ in range(1000):
+
+    def has_room():
+        # A node does that after each flush, and some attempts are postponed.
         engine.compact()
-        if free() > disk * 55 // 100:
-            break
-        time.sleep(0.01)
-    assert free() > disk * 55 // 100
+        return free() > disk * 55 // 100
+
+    until(has_room)
     engine.close()
 
 
@@ -140,7 +151,7 @@ def test_the_room_of_a_deleted_range_comes_back_without_further_writes(tmp_path)
     engine.flush()
     engine.compact()
     assert not engine.wants_compaction
-    assert sum(one.stat().st_size for one in tmp_path.glob("*.sst")) < 100_000
+    until(lambda: table_bytes(tmp_path) < 100_000)
     assert engine.get(b"x") == b"stays"
     engine.close()
 
