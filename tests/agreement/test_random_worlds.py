@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from quoit.base.errors import BadRequest, NotLeader
+from tests.seeds import seeds
 
 from .cluster import Cluster, Message
 
@@ -209,7 +210,7 @@ class World:
     ("protocol", "quorum"), [("raft", "majority"), ("paxos", "majority"), ("paxos", "all")]
 )
 @pytest.mark.parametrize("changes", [False, True], ids=["fixed", "changing"])
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", seeds(12, 40))
 def test_faults_break_no_promise_and_progress_returns_after_them(
     seed: int, protocol: str, quorum: str, changes: bool
 ) -> None:

@@ -16,12 +16,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import hiredis
+import pytest
 
 from quoit.cli.ports import choose
 from tests.unit.data.conftest import Shard
 
 COMMANDS = int(os.environ.get("COMMANDS", "0"))
 SEED = int(os.environ.get("SEED", "0"))
+SEEDS = [1, *(pytest.param(seed, marks=[] if COMMANDS else pytest.mark.long) for seed in (2, 3))]
 FAR_S = 4_000_000_000
 MIN, MAX = -(1 << 63), (1 << 63) - 1
 

@@ -2,7 +2,17 @@
 
 import pytest
 
-from tests.compare.real import FAR_S, MAX, MIN, Connection, commands, compare, random_commands, same
+from tests.compare.real import (
+    FAR_S,
+    MAX,
+    MIN,
+    SEEDS,
+    Connection,
+    commands,
+    compare,
+    random_commands,
+    same,
+)
 
 SCRIPT = f"""
 SETBIT | SETBIT b 0 | SETBIT b 7 1 | GET b | SETBIT b 7 1 | SETBIT b 7 0 | GET b | SETBIT b 9 1 | GET b
@@ -106,7 +116,7 @@ BITFIELD k INCRBY w p x SET w p x | BITFIELD_RO k GET w p
 """
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(TEMPLATES, POOLS, seed, 700):

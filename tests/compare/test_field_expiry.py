@@ -9,6 +9,7 @@ from quoit.data.keys import split_index_key
 from quoit.data.record import field_expiry_of
 from tests.compare.real import FAR_S, MAX, Connection, commands, compare, random_commands, slack
 from tests.compare.test_hashes import judge as judge_hash
+from tests.seeds import seeds
 
 FAR = f"{FAR_S}000"
 SCRIPT = f"""
@@ -161,7 +162,7 @@ def test_seconds_are_rounded_up(shard):
     assert _reply(shard.run("HEXPIRETIME", "h", "FIELDS", 1, "a")) == [shard.now_ms // 1000 + 2]
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(4, 12))
 def test_due_fields_are_gone(shard, seed):
     """Random commands while time passes, against a dictionary: field -> (expiry time or 0, value)."""
     rng = random.Random(seed)

@@ -2,7 +2,16 @@
 
 import pytest
 
-from tests.compare.real import FAR_S, MAX, Connection, commands, compare, random_commands, same
+from tests.compare.real import (
+    FAR_S,
+    MAX,
+    SEEDS,
+    Connection,
+    commands,
+    compare,
+    random_commands,
+    same,
+)
 
 SCRIPT = f"""
 GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania | GEOADD g 13.583333 37.316667 Agrigento
@@ -133,7 +142,7 @@ POOLS = {
 }
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(TEMPLATES, POOLS, seed, 700):

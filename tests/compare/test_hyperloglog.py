@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tests.compare.real import FAR_S, Connection, commands, compare, random_commands, same
+from tests.compare.real import FAR_S, SEEDS, Connection, commands, compare, random_commands, same
 
 SCRIPT = f"""
 PFADD | PFADD e | PFADD e | GET e | PFCOUNT e | PFADD a x | GET a | PFADD a x | PFADD a y z | PFCOUNT a
@@ -73,7 +73,7 @@ DEL k | PFADD k | PFCOUNT k k k
 """
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(TEMPLATES, POOLS, seed, 700):

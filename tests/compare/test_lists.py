@@ -2,7 +2,16 @@
 
 import pytest
 
-from tests.compare.real import FAR_S, MAX, MIN, Connection, commands, compare, random_commands
+from tests.compare.real import (
+    FAR_S,
+    MAX,
+    MIN,
+    SEEDS,
+    Connection,
+    commands,
+    compare,
+    random_commands,
+)
 
 SCRIPT = f"""
 LPUSH l a b c | RPUSH l d e | LRANGE l 0 -1 | LPUSH l | RPUSH l | LLEN l | LLEN gone | LLEN | TYPE l
@@ -86,7 +95,7 @@ POOLS = {
 }
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(TEMPLATES, POOLS, seed, 700):

@@ -6,7 +6,16 @@ import hiredis
 import pytest
 
 from quoit.base.checksum import crc32c
-from tests.compare.real import FAR_S, MAX, Connection, commands, compare, random_commands, same
+from tests.compare.real import (
+    FAR_S,
+    MAX,
+    SEEDS,
+    Connection,
+    commands,
+    compare,
+    random_commands,
+    same,
+)
 
 LONG = "x" * 65
 
@@ -90,7 +99,7 @@ EXPIRE k 0
 """
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(TEMPLATES, POOLS, seed, 700):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.compare.real import Connection, commands, compare, random_commands
+from tests.compare.real import SEEDS, Connection, commands, compare, random_commands
 from tests.unit.data.conftest import Shard
 
 MANY = " ".join(str(number * 7919 % 1000) for number in range(300))
@@ -74,7 +74,7 @@ SORT k d STORE k | SORT k d ALPHA STORE k | SORT k BY h*->f d GET # STORE k | SO
 """
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(TEMPLATES, POOLS, seed, 700):

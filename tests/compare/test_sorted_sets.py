@@ -3,7 +3,17 @@
 import hiredis
 import pytest
 
-from tests.compare.real import FAR_S, MAX, MIN, Connection, commands, compare, random_commands, same
+from tests.compare.real import (
+    FAR_S,
+    MAX,
+    MIN,
+    SEEDS,
+    Connection,
+    commands,
+    compare,
+    random_commands,
+    same,
+)
 
 SCRIPT = f"""
 ZADD z 1 a 2 b 3 c | ZADD z 1 a 5 b | ZADD z CH 1 a 6 b 7 d | ZADD z NX 9 a 9 e | ZADD z XX 8 a 8 new
@@ -181,7 +191,7 @@ POOLS = {
 }
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(TEMPLATES, POOLS, seed, 700):

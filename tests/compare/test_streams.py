@@ -3,7 +3,7 @@
 import hiredis
 import pytest
 
-from tests.compare.real import Connection, commands, compare, random_commands, same
+from tests.compare.real import SEEDS, Connection, commands, compare, random_commands, same
 
 TOP = (1 << 64) - 1
 FAR_MS = 9_000_000_000_000
@@ -194,7 +194,7 @@ RENAME k k
 """
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port, 2 + seed % 2)
     shard.proto = 2 + seed % 2

@@ -5,7 +5,16 @@ import random
 import pytest
 
 from quoit.data.effects import encode_effects
-from tests.compare.real import FAR_S, MAX, MIN, Connection, commands, compare, random_commands
+from tests.compare.real import (
+    FAR_S,
+    MAX,
+    MIN,
+    SEEDS,
+    Connection,
+    commands,
+    compare,
+    random_commands,
+)
 
 SCRIPT = f"""
 GET a | SET a 1 | GET a | GET | GET a b | SET a | SET a 2 FOO | SET a 2 NX | SET a 2 XX | SET b 2 XX
@@ -100,7 +109,7 @@ LCS k k LEN | LCS k k IDX WITHMATCHLEN | LCS k k IDX | UNLINK k | TOUCH k k
 POOLS = {"k": KEYS, "v": VALUES, "n": NUMBERS, "t": FAR, "s": [b"0", b"3", b"60", b"-1"]}
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(TEMPLATES, POOLS, seed, 700):
@@ -136,7 +145,7 @@ GETSET k v | SET k v GET | SET k v XX KEEPTTL | TYPE k | INCR k | EXISTS k | PFC
 """
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", SEEDS)
 def test_large_strings_that_are_changed_in_place(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(LARGE_TEMPLATES, LARGE_POOLS, seed, 500):

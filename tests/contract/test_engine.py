@@ -11,6 +11,7 @@ from quoit.storage.api import Engine, Group
 from quoit.storage.buffered import BufferedEngine
 from quoit.storage.engine import RocksEngine
 from quoit.storage.memory import MemoryEngine
+from tests.seeds import seeds
 
 
 @pytest.fixture(params=["rocks", "memory", "buffered rocks", "buffered memory"])
@@ -165,7 +166,7 @@ def filled(tmp_path: Path) -> tuple[Path, dict[bytes, bytes]]:
     return path, pairs
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(4, 12))
 def test_a_flipped_bit_in_a_table_is_an_error_and_never_wrong_data(
     tmp_path: Path, seed: int
 ) -> None:

@@ -8,6 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from quoit.data.table import COMMANDS
+from tests.seeds import example_count
 from tests.unit.gateways.harness import Client, Place, encode
 
 KEPT_MAX = 300_000
@@ -40,13 +41,17 @@ def play(data: bytes, cuts: list[int]) -> None:
     client.lost()
 
 
-@settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(
+    max_examples=example_count(60, 150), deadline=None, suppress_health_check=list(HealthCheck)
+)
 @given(st.binary(max_size=300), st.lists(st.integers(0, 300), max_size=4))
 def test_random_bytes(data: bytes, cuts: list[int]) -> None:
     play(data, cuts)
 
 
-@settings(max_examples=250, deadline=None, suppress_health_check=list(HealthCheck))
+@settings(
+    max_examples=example_count(100, 250), deadline=None, suppress_health_check=list(HealthCheck)
+)
 @given(st.lists(st.sampled_from(TOKENS), max_size=40), st.lists(st.integers(0, 2000), max_size=4))
 def test_protocol_soup(tokens: list[bytes], cuts: list[int]) -> None:
     play(b"".join(tokens), cuts)

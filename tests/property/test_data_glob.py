@@ -4,6 +4,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quoit.data.glob import Glob
+from tests.seeds import example_count
 
 
 def naive(pattern: bytes, subject: bytes) -> bool:
@@ -34,7 +35,7 @@ PATTERN = st.lists(PARTS, max_size=7).map(b"".join)
 SUBJECT = st.text("abc*", max_size=9).map(str.encode)
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=example_count(150, 400), deadline=None)
 @given(PATTERN, SUBJECT)
 def test_matches_like_its_definition(pattern, subject):
     assert Glob(pattern).matches(subject) == naive(pattern, subject)

@@ -14,8 +14,11 @@ from quoit.data.table import COMMANDS, Context
 from quoit.data.tally import EXPIRING, EXPIRY_S
 from quoit.data.view import View
 from quoit.wire import resp
+from tests.seeds import example_count
 
-QUICK = settings(max_examples=120, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+QUICK = settings(
+    max_examples=example_count(60, 120), deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
 
 KEYS = st.sampled_from([b"a", b"b", b"{a}c", b"d"])
 VALUES = st.sampled_from([b"", b"x", b"5", b"-3", b"long" * 9])

@@ -14,6 +14,7 @@ from quoit.quorum.members import Members
 from quoit.sim.disk import SimDisk
 from quoit.storage.api import Recovery, ShardUpdate
 from quoit.storage.log import Log
+from tests.seeds import example_count
 
 SEGMENT_BYTES = 4096
 SHARDS = 3
@@ -116,7 +117,7 @@ def facts(models: list[Model]) -> list[tuple[Any, ...]]:
     return [model.facts() for model in models]
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=example_count(40, 60), deadline=None)
 @given(seed=st.integers(0, 1 << 32))
 def test_recovered_state_is_that_after_the_last_synced_write_or_the_one_under_way(
     seed: int,
@@ -178,7 +179,7 @@ def check_reader(log: Log, shard: int, model: Model) -> None:
         assert read == model.entries
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=example_count(40, 60), deadline=None)
 @given(seed=st.integers(0, 1 << 32))
 def test_a_bit_flip_in_synced_data_is_never_silent(seed: int) -> None:
     rng = random.Random(seed)

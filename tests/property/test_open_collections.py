@@ -14,11 +14,14 @@ from quoit.shard.batch import EXEC, Runner, Transaction, find
 from quoit.shard.items import Item
 from quoit.shard.state import ShardState
 from quoit.storage.memory import MemoryEngine
+from tests.seeds import seeds
 
 _ = commands  # importing the package fills the table
 
 SEEDS = (
-    range(25) if not os.environ.get("EXPLORE") else [random.randrange(1 << 32) for _ in range(500)]
+    seeds(8, 25)
+    if not os.environ.get("EXPLORE")
+    else [random.randrange(1 << 32) for _ in range(500)]
 )
 NOW_MS = 1_700_000_000_000
 NAMES = ["list", "hash", "set", "sorted", "other"]

@@ -19,6 +19,7 @@ from quoit.placement.moves import moves_between, moves_min
 from quoit.placement.ring import NodeInfo
 from quoit.placement.shard_map import ShardMap
 from quoit.placement.shares import Bounds, Shares
+from tests.seeds import example_count
 from tests.unit.placement.exact import copies_least
 
 FACTOR = 3
@@ -26,7 +27,7 @@ FACTOR = 3
 
 def examples(count):
     """`make test` tries half of them. Each one takes up to a tenth of a second."""
-    return settings(max_examples=count if os.environ.get("EXPLORE") else count // 2, deadline=None)
+    return settings(max_examples=example_count(count // 4, count), deadline=None)
 
 
 def cluster(numbers, zones=1):

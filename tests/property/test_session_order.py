@@ -223,7 +223,7 @@ RUNS = [
     pytest.param(
         seed,
         consensus,
-        marks=[pytest.mark.long] if seed > 5 or seed % 2 != (consensus == "paxos") else [],
+        marks=[pytest.mark.long] if seed > 1 or seed % 2 != (consensus == "paxos") else [],
     )
     for seed in range(12)
     for consensus in ("raft", "paxos")

@@ -11,7 +11,7 @@ from tests.unit.sim.expiry_index import unneeded_entries
 
 EXPLORE = bool(os.environ.get("EXPLORE"))
 FIRST = random.randrange(1 << 32) if EXPLORE else 0
-SEEDS = range(FIRST, FIRST + (600 if EXPLORE else 30))
+SEEDS = range(FIRST, FIRST + (600 if EXPLORE else 10))
 BATCHES = 150
 
 

@@ -26,9 +26,10 @@ from quoit.placement.ring import NodeInfo
 from quoit.placement.shard_map import ShardMap
 from quoit.placement.shares import Shares
 from quoit.placement.show import node_rows
+from tests.seeds import example_count
 from tests.unit.placement.exact import copies_least
 
-EXAMPLES = int(os.environ.get("QUOIT_TOPOLOGIES", "30"))
+EXAMPLES = int(os.environ.get("QUOIT_TOPOLOGIES", example_count(12, 30)))
 thorough = settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck))
 
 

@@ -30,7 +30,7 @@ def test_a_quiet_world_is_quiet() -> None:
     assert outcome.messages == 0, "heartbeats are frames that are sent anyway"
 
 
-@pytest.mark.parametrize("loss", [0.0, 0.05, 0.2])
+@pytest.mark.parametrize("loss", [0.0, pytest.param(0.05, marks=pytest.mark.long), 0.2])
 def test_crashes_are_seen_by_everybody_and_live_nodes_are_left_alone(loss: float) -> None:
     world = replace(SHORT, hours=0.15, loss=loss, crashes=12.0)
     outcome = simulate(DEFAULTS, world, 1)
@@ -53,12 +53,14 @@ def test_without_local_health_a_starved_node_accuses_others() -> None:
     assert with_health.by_sick * 5 <= without.by_sick
 
 
+@pytest.mark.long
 def test_without_local_health_the_defaults_are_no_better() -> None:
     world = replace(SHORT, hours=0.4, starved=20.0, crashes=8.0, down_us=15_000_000)
     assert simulate(DEFAULTS, world, 1).by_sick <= 2
     assert simulate(NO_LOCAL_HEALTH, world, 1).by_sick >= 20
 
 
+@pytest.mark.long
 def test_without_local_health_a_pause_makes_a_node_suspect_others() -> None:
     world = replace(SHORT, pauses=120.0, sick=1)
     with_health = simulate(DEFAULTS, world, 1)
@@ -86,6 +88,7 @@ def test_without_helpers_a_one_way_cut_kills_a_live_node_in_the_end() -> None:
     assert killed.states[1, 2] is PeerState.DEAD
 
 
+@pytest.mark.long
 def test_a_higher_threshold_is_slower_and_suspects_less() -> None:
     world = replace(SHORT, loss=0.05, crashes=12.0)
     eager, patient = (

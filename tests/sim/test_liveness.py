@@ -33,6 +33,7 @@ def test_scenario(name: str, consensus: str) -> None:
     assert result.failure is None, result.failure
 
 
+@pytest.mark.long
 def test_without_the_rule_for_the_isolated_a_lonely_node_declares_all_dead(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -42,6 +43,7 @@ def test_without_the_rule_for_the_isolated_a_lonely_node_declares_all_dead(
     assert "declares_nobody_dead: it declared [" in failure.reason
 
 
+@pytest.mark.long
 def test_without_the_rule_for_the_dead_one_that_returns_would_just_be_live(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -13,6 +13,7 @@ from tests.mutants.patch import Mutant, applied
 
 QUICK = {"xR1": 5, "xR2": 1, "xR8": 5, "xS3": 8, "xR12a": 1, "xG3d": 1}
 """Mutant -> the seed that caught it when this was written."""
+LONG = ("xR1", "xR8", "xR12a")
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.id)
@@ -29,7 +30,9 @@ def test_a_patch_changes_what_runs_and_only_inside() -> None:
     assert "return False" not in inspect.getsource(election.refuses_votes)
 
 
-@pytest.mark.parametrize("name", QUICK)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=pytest.mark.long if name in LONG else []) for name in QUICK]
+)
 def test_mutant_is_caught(name: str) -> None:
     hunted = hunt(find(name), 10, first=QUICK[name])
     assert hunted.caught_by, hunted.line()

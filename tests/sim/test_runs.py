@@ -10,14 +10,16 @@ from quoit.sim.command import main
 from quoit.sim.options import BY_SCENARIO, FAULTS, Options, draw
 from quoit.sim.run import run
 
-SEEDS = (1, 118, 126, 148, 288, 383, 430, 475)
+SEEDS = (1, 148, 288, 383, 475)
 """Few and short runs with every kind of fault."""
+LATER_SEEDS = (118, 126, 344, 430, 469)
 
 
 def test_the_seeds_have_all_faults_and_sizes() -> None:
     runs = [draw(seed) for seed in SEEDS]
     assert {kind for one in runs for kind in one.faults} == set(FAULTS) - set(BY_SCENARIO)
-    assert {one.nodes for one in runs} == {1, 3, 4, 5, 6, 7}
+    assert {one.nodes for one in runs} == {1, 3, 4, 7}
+    assert {draw(seed).nodes for seed in LATER_SEEDS} >= {5, 6}
 
 
 @pytest.mark.parametrize("seed", SEEDS)
@@ -29,7 +31,7 @@ def test_seed_passes(seed: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [344, 469])
+@pytest.mark.parametrize("seed", LATER_SEEDS)
 def test_later_seed_passes(seed: int) -> None:
     """`make test-long` runs all seeds up to 300, too."""
     test_seed_passes(seed)

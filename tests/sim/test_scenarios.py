@@ -6,14 +6,19 @@ import pytest
 from quoit.sim import scenario
 
 LONG = [
+    "added-again",
     "asked-the-old-leader",
     "bank",
+    "behind-a-stuck-entry",
     "bridge-five",
     "clock-drift-lease",
     "cloudflare-2020",
+    "copied-after-split",
     "copied-before-given",
+    "copied-while-clients-write",
     "dead-and-rebuilt",
     "full-disk-and-room",
+    "given-to-a-leader-that-copies",
     "gray-disk",
     "grow-and-shrink",
     "one-to-many-and-back",

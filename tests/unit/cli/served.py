@@ -55,9 +55,9 @@ class Served:
             NODES, shards=2, founders=(1, 2, 3), consensus="paxos", meta_shard=True
         )
         change = SetSettings(Settings(rebalance=False))
-        self.cluster.pass_ms(1_000)
+        self.cluster.pass_s(1)
         self.cluster.members[1].cluster.propose(change, lambda outcome: None)
-        self.cluster.pass_ms(500)
+        self.cluster.pass_ms(500, tick_ms=50)
         ports = dict(enumerate(choose(NODES, 0), 1))
         self.admins = {number: f"127.0.0.1:{found[1]}" for number, found in ports.items()}
         self.peers = [
@@ -106,7 +106,7 @@ class Served:
             response = asyncio.ensure_future(handler(request))
             await asyncio.sleep(0)
             while not response.done():
-                self._pass_ms(10)
+                self._pass_ms(50)
                 await asyncio.sleep(0)
             # A change reaches all nodes before the next request does.
             if request.method == "POST":
@@ -127,7 +127,7 @@ class Served:
 
     def _pass_ms(self, milliseconds: int) -> None:
         with self.lock:
-            self.cluster.pass_ms(milliseconds)
+            self.cluster.pass_ms(milliseconds, tick_ms=50)
 
     def sleep(self, seconds: float) -> None:
         """Let the nodes' time pass. A node that was removed closes its port, as its process would."""

@@ -99,7 +99,7 @@ def voters(cluster, number=1):
 def test_a_node_that_joins_gets_replicas_and_no_command_is_lost(cluster):
     client = fill(cluster)
     record = Record(cluster)
-    cluster.pass_ms(15_000)
+    cluster.pass_s(15)
     assert not record.state.jobs and record.state.placed_for
     join(record)
     for count in range(1, 401):
@@ -118,7 +118,7 @@ def test_a_node_that_joins_gets_replicas_and_no_command_is_lost(cluster):
     view = job_view(record.state, job, cluster.clock.wall_ms())
     assert (view.done, view.steps, view.state) == (3, 3, "done")
     # Leaders are where the record wants them.
-    cluster.pass_ms(15_000)
+    cluster.pass_s(15)
     assert {one.id: cluster.leader(one.id) for one in record.state.shards} == {
         one.id: one.replicas[0] for one in record.state.shards
     }
@@ -127,7 +127,7 @@ def test_a_node_that_joins_gets_replicas_and_no_command_is_lost(cluster):
 def test_another_leader_of_the_record_goes_on(cluster):
     fill(cluster)
     record = Record(cluster)
-    cluster.pass_ms(12_000)
+    cluster.pass_s(12)
     join(record)
     for _ in range(4):
         record.until(lambda: record.state.running() is not None or record.ended())
@@ -145,7 +145,7 @@ def test_what_an_interrupted_copy_has_sent_is_counted(cluster, monkeypatch):
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 1_000)
     fill(cluster)
     record = Record(cluster)
-    cluster.pass_ms(12_000)
+    cluster.pass_s(12)
     interrupted = []
 
     def interrupt(source, target, frame):
@@ -170,7 +170,7 @@ def test_what_an_interrupted_copy_has_sent_is_counted(cluster, monkeypatch):
 def test_a_node_that_joins_and_is_never_there_does_not_stay_in_the_record(cluster):
     record = Record(cluster, dead_after_s=30)
     record.change(Join(NodeRecord(id=4, name="n4", peer_port=1)))
-    cluster.pass_ms(20_000)
+    cluster.pass_s(20)
     assert record.state.node(4).state == "joining"
     record.until(lambda: record.state.node(4).state == "removed", 30_000)
 
@@ -181,7 +181,7 @@ def test_a_dead_node_is_rebuilt_elsewhere(cluster):
     join(record)
     record.until(record.ended)
     cluster.stop(3)
-    cluster.pass_ms(20_000)
+    cluster.pass_s(20)
     assert record.state.node(3).state == "live"
     record.until(lambda: record.state.node(3).state == "dead")
     record.until(lambda: len(record.state.jobs) == 2 and record.ended())
@@ -193,7 +193,7 @@ def test_a_dead_node_is_rebuilt_elsewhere(cluster):
 
 def test_a_drained_node_keeps_its_replicas_and_leads_nothing(cluster):
     record = Record(cluster)
-    cluster.pass_ms(12_000)
+    cluster.pass_s(12)
     before = voters(cluster)
     assert any(cluster.leader(shard) == 2 for shard in before)
     record.change(SetState(2, "draining"))
@@ -201,7 +201,7 @@ def test_a_drained_node_keeps_its_replicas_and_leads_nothing(cluster):
     assert voters(cluster) == before
     assert all(cluster.leader(shard) != 2 for shard in before)
     record.change(SetState(2, "live"))
-    cluster.pass_ms(40_000)
+    cluster.pass_s(40)
     assert any(cluster.leader(shard) == 2 for shard in before)
 
 
@@ -261,7 +261,7 @@ def test_nodes_that_return_are_live_for_everybody_even_if_the_record_never_calle
     keepers = small.nodes[1].replicas[META_SHARD].core.members.voters
     for node in keepers:
         small.stop(node)
-    small.pass_ms(12_000)
+    small.pass_s(12)
     watching = [member.liveness for member in small.members.values()]
     assert [one.dead() for one in watching] == [sorted(keepers)] * 3
     for node in keepers:

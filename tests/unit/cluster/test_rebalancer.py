@@ -10,15 +10,8 @@ from quoit.cluster.changes import BeginMerge, BeginSplit, Refused
 from quoit.cluster.messages import Load, NodeReport, ShardReport
 from quoit.cluster.reports import middle
 from quoit.quorum.members import Members
+from tests.seeds import seeds
 from tests.unit.cluster.model import SIZE, Model
-
-
-def seeds(few, all_of_them):
-    """The first ones, and the others for `make test-long`."""
-    return [
-        pytest.param(seed, marks=[pytest.mark.long] if seed >= few else [])
-        for seed in range(all_of_them)
-    ]
 
 
 def test_a_node_that_joins_gets_its_share_by_a_job_of_the_least_size():
@@ -219,7 +212,7 @@ def test_a_crash_of_the_leader_at_any_point_repeats_and_loses_nothing(crash_at):
     model.check_placement()
 
 
-@pytest.mark.parametrize("seed", seeds(20, 60))
+@pytest.mark.parametrize("seed", seeds(6, 60))
 def test_whatever_happens_it_ends_as_planned(seed):
     rng = random.Random(seed)
     model = Model(
@@ -273,7 +266,7 @@ def test_a_shard_splits_and_its_halves_spread():
     assert [one.id for one in model.state.shards] == [0, 1, 2]
 
 
-@pytest.mark.parametrize("seed", seeds(10, 20))
+@pytest.mark.parametrize("seed", seeds(4, 20))
 def test_splits_and_merges_end_whatever_happens(seed):
     model = Model(seed, nodes=3 + seed % 3, shards=1 + seed % 2)
     model.trouble = 0.1

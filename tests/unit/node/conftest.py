@@ -1,4 +1,4 @@
-"""Tests of a node run on both protocols if they are about agreement, and otherwise on one of them."""
+"""Tests of a node run on both protocols if they are about safety in agreement, and otherwise on one."""
 
 from pathlib import Path
 from zlib import crc32
@@ -9,16 +9,22 @@ from tests.unit.node import harness
 
 PROTOCOLS = ["raft", "paxos"]
 
-ABOUT_NO_PROTOCOL = {
+ON_ONE_PROTOCOL = {
+    "test_announcements.py",
     "test_batches.py",
+    "test_channels.py",
     "test_clock_errors.py",
+    "test_compaction.py",
     "test_digests.py",
     "test_expiry.py",
     "test_flow.py",
     "test_forwarding.py",
     "test_freezes.py",
+    "test_full_disk.py",
     "test_holdings.py",
     "test_kept_replies.py",
+    "test_large_removals.py",
+    "test_leadership.py",
     "test_leftovers.py",
     "test_libraries.py",
     "test_links.py",
@@ -29,20 +35,25 @@ ABOUT_NO_PROTOCOL = {
     "test_long_work.py",
     "test_merging.py",
     "test_newer_entries.py",
+    "test_notices.py",
     "test_order.py",
     "test_parking.py",
     "test_repetitions.py",
     "test_scripts.py",
     "test_several_shards.py",
     "test_shard_orders.py",
+    "test_snapshot_orders.py",
+    "test_snapshots.py",
     "test_spanning.py",
     "test_spanning_expiry.py",
     "test_spanning_locks.py",
     "test_spanning_merges.py",
     "test_splitting.py",
     "test_ticks.py",
+    "test_tracking.py",
     "test_transactions.py",
     "test_undeclared_keys.py",
+    "test_waiting.py",
     "test_whole_databases.py",
 }
 """Files whose tests run on one protocol, and on the other one only in `make test-long`. The name of a test
@@ -56,7 +67,7 @@ def pytest_collection_modifyitems(items):
     for item in items:
         if item.path.parent != Path(__file__).parent:
             continue
-        if item.path.name in ABOUT_NO_PROTOCOL | TAKING_TURNS:
+        if item.path.name in ON_ONE_PROTOCOL | TAKING_TURNS:
             number = crc32(item.originalname.encode())
             if item.path.name in TAKING_TURNS:
                 number = item.callspec.params["seed"]

@@ -285,13 +285,17 @@ class Cluster:
         log.note(write)
         self.nodes[number].on_persisted(write)
 
-    def pass_ms(self, milliseconds):
+    def pass_ms(self, milliseconds, tick_ms=10):
         """Time passes in ticks."""
-        for _ in range(0, milliseconds, 10):
-            self.clock.us += 10_000
+        for _ in range(0, milliseconds, tick_ms):
+            self.clock.us += tick_ms * 1000
             for node in list(self.nodes.values()):
                 node.tick()
             self.run()
+
+    def pass_s(self, seconds):
+        """A long time passes. Ticks are about as rare as those of an idle node, which costs far less."""
+        self.pass_ms(seconds * 1000, tick_ms=50)
 
     def settle(self):
         """Until every shard is led."""

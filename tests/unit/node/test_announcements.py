@@ -14,9 +14,9 @@ def test_a_change_is_repeated_often_and_what_stays_the_same_is_not():
             heard.extend(one.term for one in letters(frame) if isinstance(one, Leading))
         return frame
 
-    cluster.pass_ms(6_000)
+    cluster.pass_s(6)
     cluster.edit = edit
-    cluster.pass_ms(5_000)
+    cluster.pass_s(5)
     assert len(heard) == 10
     heard.clear()
     leader = cluster.move_leader()

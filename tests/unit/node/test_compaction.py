@@ -225,7 +225,7 @@ def test_the_log_is_kept_for_a_follower_that_is_catching_up():
     cluster, node, core, begun = catching_up(1 << 20)
     assert core.first_index <= begun + 1
     cluster.release()
-    cluster.pass_ms(8_000)
+    cluster.pass_s(8)
     assert cluster.nodes[node].replicas[0].state.applied_index == core.last_index
     assert sum(one.counters["snapshots_sent"] for one in cluster.nodes.values()) == 1
     fill(cluster, 40)
@@ -423,12 +423,12 @@ def test_the_engine_is_flushed_soon_after_much_was_deleted_but_not_all_the_time(
     cluster = Cluster(1)
     fill(cluster, 1)
     counters = cluster.nodes[1].counters
-    cluster.pass_ms(11_000)
+    cluster.pass_s(11)
     before = counters["flushes"]
     monkeypatch.setattr(type(cluster.engines[1]), "wants_compaction", True)
     cluster.pass_ms(50)
     assert counters["flushes"] == before + 1
-    cluster.pass_ms(9_000)
+    cluster.pass_s(9)
     assert counters["flushes"] == before + 1
     cluster.pass_ms(2_000)
     assert counters["flushes"] == before + 2

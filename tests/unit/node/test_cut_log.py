@@ -8,6 +8,7 @@ from quoit.sim.disk import SimDisk
 from quoit.storage import log_format as form
 from quoit.storage.log import Log, Write
 from quoit.storage.recovery import segment_numbers
+from tests.seeds import seeds
 from tests.unit.node.harness import Client, Cluster
 
 OK = b"+OK\r\n"
@@ -35,7 +36,7 @@ def cut(disk: SimDisk, rng: random.Random) -> None:
     file.truncate(rng.randrange(end // 2))
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(3, 8))
 def test_a_follower_whose_log_was_cut_becomes_whole(seed: int) -> None:
     rng = random.Random(seed)
     cluster = Cluster(flush_log_bytes=rng.choice([2_000, 1 << 20]), log_tail_entries=3)

@@ -361,10 +361,10 @@ def test_the_sweep_rests_at_the_end_of_a_short_index(monkeypatch):
     cluster = Cluster(size=1)
     client = Client(cluster, 1)
     client.ask("SET", "later", "v", "EX", "2592000")
-    cluster.pass_ms(10_000)
+    cluster.pass_s(10)
     begun = []
     engine = cluster.members[1].expiry.engine
     scan = engine.scan
     monkeypatch.setattr(engine, "scan", lambda low, high: begun.append(high) or scan(low, high))
-    cluster.pass_ms(20_000)
+    cluster.pass_s(20)
     assert begun.count(b"y") == 4

@@ -108,7 +108,7 @@ def test_a_client_that_does_not_read_gets_little_and_later_everything_in_order(p
     asked = ask_for_much(reader, kind)
     last = reader.send("APPEND", "a", "2")
     # Longer than anything waits for a leader.
-    cluster.pass_ms(7_000)
+    cluster.pass_s(7)
     assert reader.taken < 3 * limits.REPLIES_BYTES_MAX
     other = Client(cluster, reader.number)
     assert other.ask("SET", "b", "1") == OK
@@ -149,7 +149,7 @@ def test_a_leader_may_change_while_a_client_does_not_read():
     cluster, reader = made("follower")
     reader.reads = False
     asked = ask_for_much(reader)
-    cluster.pass_ms(7_000)
+    cluster.pass_s(7)
     old = cluster.leader()
     new = next(one for one in cluster.followers() if one != reader.number)
     cluster.nodes[old].serving[0].core.transfer(new, cluster.clock.now_us())

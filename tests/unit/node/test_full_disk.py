@@ -50,7 +50,7 @@ def test_a_follower_whose_disk_is_full_leaves_out_entries_and_gets_them_later():
     leader = cluster.nodes[cluster.leader()].replicas[0].core
     assert core.last_index < leader.last_index
     cluster.disks[follower].full(False)
-    cluster.pass_ms(5_000)
+    cluster.pass_s(5)
     assert core.commit_index == leader.commit_index
 
 
@@ -90,7 +90,7 @@ def test_the_engine_is_flushed_while_the_disk_still_has_room_for_it():
     cluster.pass_ms(50)
     assert not cluster.nodes[1].disk.has_room
     assert cluster.nodes[1].counters["flushes"] == flushes + 1
-    cluster.pass_ms(5_000)
+    cluster.pass_s(5)
     assert cluster.nodes[1].counters["flushes"] <= flushes + 2, "nothing was written since"
     del cluster.disks[1].free_bytes
     cluster.pass_ms(50)

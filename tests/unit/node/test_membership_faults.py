@@ -7,6 +7,7 @@ import pytest
 
 from quoit.base.errors import BadRequest, NotLeader
 from quoit.cluster.membership import KINDS, Request
+from tests.seeds import seeds
 from tests.unit.node.harness import Client, Cluster
 
 NODES = 6
@@ -104,7 +105,7 @@ class Story:
         self.note()
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(2, 6))
 def test_members_change_among_faults(seed):
     story = Story(seed)
     cluster = story.cluster

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from quoit.quorum.members import Members
+from tests.seeds import seeds
 from tests.unit.node.harness import Client, Cluster
 
 OK = b"+OK\r\n"
@@ -20,7 +21,7 @@ def power_cut(cluster, kept=0):
     cluster.settle()
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(3, 6))
 def test_what_was_acknowledged_survives_the_loss_of_power_everywhere(seed):
     """Writes go on, held at random; then all nodes lose power, and engines keep what they please."""
     rng = random.Random(seed)

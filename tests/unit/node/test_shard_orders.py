@@ -261,10 +261,10 @@ def test_a_node_that_missed_a_split_gets_the_new_shard_however_late_the_old_one_
 
     cluster.edit = without_copies
     cluster.start(away)
-    cluster.pass_ms(6_000)
+    cluster.pass_s(6)
     assert set(cluster.nodes[away].replicas) == {0}
     cluster.edit = None
-    cluster.pass_ms(8_000)
+    cluster.pass_s(8)
     assert set(cluster.nodes[away].replicas) == {0, 1}
     lead(cluster, 1, away)
     assert values(cluster, away) == {"new"}

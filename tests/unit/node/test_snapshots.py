@@ -263,7 +263,7 @@ def test_a_transfer_goes_on_after_a_lost_connection(behind):
     cluster.disconnect(node, leader)
     watch.lose = lambda source, one: False
     watch.chunks.clear()
-    cluster.pass_ms(20_000)
+    cluster.pass_s(20)
     cluster.connect(node, leader)
     cluster.pass_ms(500)
     assert installed(cluster, node) == 1
@@ -280,7 +280,7 @@ def test_both_ends_forget_a_transfer_that_does_not_move_for_a_minute(behind):
     cluster.pass_ms(300)
     assert cluster.members[node].incoming.incoming
     cluster.disconnect(node, leader)
-    cluster.pass_ms(61_000)
+    cluster.pass_s(61)
     cluster.edit = None
     assert not cluster.members[node].incoming.incoming
     assert not cluster.members[leader].snapshots.sending
@@ -318,7 +318,7 @@ def test_two_transfers_move_at_a_time_and_a_lost_peer_makes_place(monkeypatch):
     cluster.pass_ms(1_000)
     assert (len(begun.sending), len(begun.queue)) == (2, 2)
     cluster.edit = None
-    cluster.pass_ms(9_000)
+    cluster.pass_s(9)
     assert installed(cluster, node) == 4
     assert not begun.sending and not begun.queue
 
@@ -639,7 +639,7 @@ def test_a_follower_whose_flush_takes_long_is_not_sent_everything_again(behind):
     cluster.start(node)
     cluster.pass_ms(1_000)
     Client(cluster, cluster.leader()).ask("SET", "k0", "meanwhile")
-    cluster.pass_ms(9_000)
+    cluster.pass_s(9)
     cluster.still = set()
     cluster.pass_ms(500)
     assert installed(cluster, node) == 1

@@ -178,7 +178,7 @@ def test_a_script_whose_keys_cannot_be_read_in_time_changes_nothing():
     source = f"redis.call('GET', '{far}') return redis.call('INCR', KEYS[1])"
     cluster.power_off(away)
     ticket = client.send("EVAL", source, "1", near)
-    cluster.pass_ms(12_000)
+    cluster.pass_s(12)
     assert b"nothing was changed" in client.replies[ticket]
     assert cluster.nodes[here].config.outcome_wait_us < coordinator._SEARCH_US
 
