@@ -10,9 +10,9 @@ from quoit.sim.command import main
 from quoit.sim.options import BY_SCENARIO, FAULTS, Options, draw
 from quoit.sim.run import run
 
-SEEDS = (1, 148, 288, 383, 475)
+SEEDS = (1, 126, 148, 288, 383, 475)
 """Few and short runs with every kind of fault."""
-LATER_SEEDS = (118, 126, 344, 430, 469)
+LATER_SEEDS = (118, 344, 430, 469)
 
 
 def test_the_seeds_have_all_faults_and_sizes() -> None:

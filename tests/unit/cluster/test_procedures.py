@@ -72,7 +72,7 @@ def test_a_node_that_was_declared_dead_is_removed(action, new_node_first):
     assert states(site) == {"n1": "live", "n2": "live", "n3": "removed", "n4": "live"}
 
 
-@pytest.mark.parametrize("returns", [4, 5])
+@pytest.mark.parametrize("returns", [4, pytest.param(5, marks=pytest.mark.long)])
 def test_a_decommission_waits_for_data_that_only_dead_nodes_have(returns):
     site = Site(size=5, founders=(1, 2, 3, 4, 5), shards=5)
     site.settings(dead_after_s=30)  # Until then, n4 is expected to take replicas of n5.
@@ -103,7 +103,7 @@ def test_a_dead_node_that_returns_is_taken_in_again():
     assert set(states(site).values()) == {"live"}
 
 
-@pytest.mark.parametrize("at", [1, 2])
+@pytest.mark.parametrize("at", [pytest.param(1, marks=pytest.mark.long), 2])
 def test_a_node_that_still_runs_is_replaced(at):
     """The command may be given to the node that leaves."""
     site = Site()
@@ -178,7 +178,7 @@ def test_a_decommissioned_node_is_taken_back():
 # run-a-cluster.md, "Restart nodes", and upgrade.md
 
 
-@pytest.mark.parametrize("drain", [True, False])
+@pytest.mark.parametrize("drain", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_every_node_restarts_in_turn(drain):
     site = Site(size=3)
     for number in (1, 2, 3):
