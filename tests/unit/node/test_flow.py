@@ -97,8 +97,17 @@ def test_the_leader_never_has_much_on_its_way_to_another_node():
     assert [reader.replies[ticket] for ticket, _ in asked] == [reply for _, reply in asked]
 
 
-@pytest.mark.parametrize("kind", ["GET", "EXEC", "MGET"])
-@pytest.mark.parametrize("lease", [True, False])
+@pytest.mark.parametrize(
+    ("lease", "kind"),
+    [
+        (True, "GET"),
+        (False, "MGET"),
+        (True, "EXEC"),
+        pytest.param(False, "GET", marks=pytest.mark.long),
+        pytest.param(True, "MGET", marks=pytest.mark.long),
+        pytest.param(False, "EXEC", marks=pytest.mark.long),
+    ],
+)
 def test_a_client_that_does_not_read_gets_little_and_later_everything_in_order(place, kind, lease):
     cluster, reader = made(place, lease_enabled=lease)
     reader.reads = False
