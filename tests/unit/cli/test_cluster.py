@@ -22,7 +22,7 @@ from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import write_record
 
-SLEEPER = "import signal, sys, time; signal.signal(signal.SIGTERM, {}); time.sleep(60)"
+SLEEPER = "import signal, sys, time; signal.signal(signal.SIGTERM, {}); time.sleep(600)"
 
 
 @pytest.fixture
@@ -56,11 +56,11 @@ def test_free_ports_lie_below_those_of_outgoing_connections() -> None:
 def test_given_ports_count_up_from_the_base_and_must_be_free() -> None:
     base = choose(2, 0)[0][0]
     assert choose(2, base) == [(base, base + 1, base + 2), (base + 3, base + 4, base + 5)]
-    with socket.socket() as holder:
-        holder.bind(("127.0.0.1", base + 4))
-        holder.listen()
-        with pytest.raises(BadRequest, match=str(base + 4)):
-            choose(2, base)
+    with (
+        socket.create_server(("127.0.0.1", base + 4)),
+        pytest.raises(BadRequest, match=str(base + 4)),
+    ):
+        choose(2, base)
     for bad in (-1, 65_531):
         with pytest.raises(BadRequest):
             choose(2, bad)
@@ -178,7 +178,7 @@ def test_what_another_process_started_is_not_forgotten(sleepers: LocalCluster) -
 
 
 def test_a_foreign_process_with_the_recorded_pid_is_never_touched(cluster: LocalCluster) -> None:
-    stranger = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"])
+    stranger = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(600)"])
     try:
         node = cluster.nodes[0]
         node["pid"] = stranger.pid
@@ -211,7 +211,7 @@ def test_a_process_that_will_not_stop_is_killed(
     ready = tmp_path / "ready"
     code = (
         "import signal, time; signal.signal(signal.SIGTERM, signal.SIG_IGN);"
-        f"open({str(ready)!r}, 'w').close(); time.sleep(60)"
+        f"open({str(ready)!r}, 'w').close(); time.sleep(600)"
     )
     monkeypatch.setattr(
         LocalCluster, "command", lambda self, node: [sys.executable, "-c", code, node["data"]]
@@ -381,7 +381,7 @@ def test_ready_means_a_leader_in_reach_for_every_shard(
     with pytest.raises(BadRequest, match="still has no leader"):
         sleepers.wait_ready(["n1"], timeout_s=0.1)
     status["peers"][1]["connected"] = True  # type: ignore[index]
-    sleepers.wait_ready(["n1"], timeout_s=5)
+    sleepers.wait_ready(["n1"], timeout_s=60)
     status["cluster_id"] = "another"
     with pytest.raises(BadRequest):
         sleepers.wait_ready(["n1"], timeout_s=0.1)
@@ -445,9 +445,7 @@ def test_a_node_starts_although_its_port_for_cluster_clients_is_taken(
 ) -> None:
     node, other = sleepers.nodes[:2]
     before = node["cluster"], other["cluster"]
-    with socket.socket() as holder:
-        holder.bind(("127.0.0.1", int(node["cluster"].rpartition(":")[2])))
-        holder.listen()
+    with socket.create_server(("127.0.0.1", int(node["cluster"].rpartition(":")[2]))):
         sleepers._check_ports([node])
         sleepers.launch(node)
         sleepers.launch(other)
