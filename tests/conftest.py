@@ -3,7 +3,7 @@ again; EXPLORE=1 draws new ones."""
 
 import os
 
-from hypothesis import settings
+from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from quoit.cli import ports
@@ -25,8 +25,10 @@ def _own_ports() -> None:
 
 
 _own_ports()
-settings.register_profile("same", derandomize=True, deadline=None)
-settings.register_profile("explore", deadline=None)
+# How long it takes to draw examples depends on how busy the machine is.
+_PATIENT = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("same", _PATIENT, derandomize=True)
+settings.register_profile("explore", _PATIENT)
 if os.environ.get("EXPLORE"):
     settings.load_profile("explore")
 else:

@@ -138,6 +138,7 @@ def _stats(gateway: "RespGateway", status: NodeStatus) -> Facts:
         if client.subscriptions:
             names.update(client.subscriptions.names)
     kinds = Counter(name[:1] for name in names)
+    denied = gateway.access.logins.denials.counts
     return {
         "total_connections_received": gateway.connections_received,
         "total_commands_processed": sum(gateway.calls.values()),
@@ -154,6 +155,10 @@ def _stats(gateway: "RespGateway", status: NodeStatus) -> Facts:
         "pubsubshard_channels": kinds[SHARDED],
         "total_error_replies": sum(gateway.errors.values()),
         "client_output_buffer_limit_disconnections": gateway.output_limit_disconnections,
+        "acl_access_denied_auth": denied["auth"],
+        "acl_access_denied_cmd": denied["command"],
+        "acl_access_denied_key": denied["key"],
+        "acl_access_denied_channel": denied["channel"],
     }
 
 
