@@ -1,6 +1,6 @@
 """Finds out whether a cluster under mixed load needs more and more memory, disk, files or threads.
 
-    python benchmarks/soak.py [--minutes 60] [--rate 300] [--dir DIR]
+    python benchmarks/soak.py [--minutes 60] [--rate 300] [--dir DIR] [--faults [--seed 1] [--every 30]]
 
 It starts three real nodes and sends them commands of all types on a fixed set of keys: caches whose keys
 expire, sessions that are renewed all the time, scripts, transactions, and clients that come and vanish in the
@@ -8,22 +8,38 @@ middle of a command. Each minute it prints what every node uses.
 
 The exit status is 1 if a command failed, or if a node used more in the last third of the time than in the
 third before.
+
+With --faults, every 30 seconds a node is killed, joins or is removed, or a shard splits or merges: faults.py.
+All clients then come from `quoit.connect`, and three more of them know what the store must hold: ledger.py.
+Only the first node is measured, because it is the only one that runs all the time. The exit status is also 1
+if a write was lost or doubled, an event failed, or a node stopped by itself.
+
+After a failure, the nodes' directories stay.
 """
 
 import argparse
+import contextlib
+import logging
 import os
 import random
+import shutil
 import socket
 import tempfile
+import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from statistics import mean
 from typing import Any
 
 import redis
 
+import quoit
+from faults import NODES, SHARDS, EventFailed, Faults, Node, events
+from ledger import Ledger
+from quoit.base.errors import BadRequest
 from quoit.cli.cluster import LocalCluster
 
 KEYS = 500
@@ -31,6 +47,10 @@ SESSIONS = 2_000
 MONTH_S = 30 * 24 * 3600
 GROWTH = {"memory MB": 1.1, "disk MB": 1.25, "files": 1.1, "threads": 1.1}
 """How much more of each a node may use in the last third. The log alone makes the disk go up and down."""
+LEDGERS = 3
+LEDGER_RATE = 6
+"""Writes per second of each ledger."""
+AUDIT_S = 15.0
 
 Client = redis.Redis
 Step = Callable[[Client, random.Random, int], object]
@@ -68,7 +88,10 @@ def _session(client: Client, rng: random.Random, turn: int) -> None:
 
 def _vanish(client: Client, rng: random.Random, turn: int) -> None:
     place = client.connection_pool.connection_kwargs
-    with socket.create_connection((place["host"], place["port"])) as one:
+    with (
+        contextlib.suppress(ConnectionError),  # The node may have been killed.
+        socket.create_connection((place["host"], place["port"])) as one,
+    ):
         one.sendall(b"*3\r\n$3\r\nSET\r\n$4\r\nhalf\r\n$100000\r\n" + b"x" * rng.randrange(100_000))
 
 
@@ -115,33 +138,150 @@ def _used(node: dict[str, Any]) -> dict[str, int]:
     }
 
 
-def soak(cluster: LocalCluster, minutes: float, rate: int) -> tuple[Counter[str], list[str]]:
-    """Send the load. Returns the errors, and what has grown."""
-    places = [node["resp"].rpartition(":") for node in cluster.nodes]
-    clients = [redis.Redis(host, int(port)) for host, _, port in places]
+def soak(
+    clients: Callable[[], list[Client]], measured: list[Node], over: Callable[[], bool], rate: int
+) -> list[str]:
+    """Send the mixed load until it is over. Returns the errors, and what has grown."""
     rng = random.Random(1)
     errors: Counter[str] = Counter()
     samples: list[list[dict[str, int]]] = []
     began = time.monotonic()
     turn = 0
     print("min     turns  each node: " + ", ".join(GROWTH), flush=True)
-    while (now_s := time.monotonic() - began) < minutes * 60:
+    while not over():
+        now_s = time.monotonic() - began
         if now_s >= 60 * len(samples):
-            samples.append([_used(node) for node in cluster.nodes])
+            try:
+                samples.append([_used(node) for node in measured])
+            except (FileNotFoundError, KeyError):
+                return [*_listed(errors), "a node has stopped by itself"]
             columns = "   ".join(" ".join(f"{n:4}" for n in one.values()) for one in samples[-1])
             print(f"{now_s / 60:3.0f} {turn:9,}  {columns}", flush=True)
         if turn > now_s * rate:
-            time.sleep(0.005)
+            time.sleep(1 / rate)
             continue
         turn += 1
-        number = rng.randrange(len(clients))
+        client = rng.choice(clients())
         if rng.random() < 0.01:
-            clients[number].close()
+            client.close()
+        with _counting(errors):
+            rng.choice(STEPS)(client, rng, turn)
+    return [*_listed(errors), *_grown(samples)]
+
+
+@contextlib.contextmanager
+def _counting(errors: Counter[str]) -> Iterator[None]:
+    try:
+        yield
+    except redis.RedisError as error:
+        text = f"{type(error).__name__}: {error}"[:200]
+        errors[text] += 1
+        if errors[text] == 1:
+            print(f"    {text}", flush=True)
+
+
+def _listed(errors: Counter[str]) -> list[str]:
+    return [f"{count} errors: {error}" for error, count in errors.items()]
+
+
+class _Clients:
+    """A client for each member, which prefers that member. They are replaced when the members change."""
+
+    def __init__(self, faults: Faults) -> None:
+        self._faults = faults
+        self._members: tuple[Node, ...] = ()
+        self._clients: list[Client] = []
+
+    def __call__(self) -> list[Client]:
+        if (members := self._faults.members) is not self._members:
+            for client in self._clients:
+                client.close()
+            places = [node["resp"] for node in members]
+            self._members = members
+            self._clients = [
+                quoit.connect("redis://" + ",".join(places[first:] + places[:first]))
+                for first in range(len(places))
+            ]
+        return self._clients
+
+
+def _keep(ledger: Ledger, faults: Faults, over: threading.Event) -> list[str]:
+    """Write and audit until it is over. Returns the errors."""
+    clients, errors = _Clients(faults), Counter[str]()
+    audited, reported = time.monotonic(), 0
+    while not over.wait(1 / LEDGER_RATE):
+        with _counting(errors):
+            ledger.write(random.choice(clients()))
+            if time.monotonic() > audited + AUDIT_S:
+                ledger.audit(random.choice(clients()))
+                audited = time.monotonic()
+        for difference in ledger.wrong[reported:]:
+            print(f"    WRONG: {difference}", flush=True)
+        reported = len(ledger.wrong)
+    return _listed(errors)
+
+
+def _disturb(faults: Faults, options: argparse.Namespace, over: threading.Event) -> list[str]:
+    """Carry out events until the time is up or one fails, and then end the run. Returns the failure."""
+    began = time.monotonic()
+    end = began + 60 * options.minutes
+    done: Counter[str] = Counter()
+    try:
+        for number, event in enumerate(events(random.Random(options.seed)), start=1):
+            due = min(began + number * options.every, end)
+            if over.wait(due - time.monotonic()) or time.monotonic() >= end:
+                break
+            before = time.monotonic()
+            what = faults.carry_out(event)
+            done[event] += 1
+            print(
+                f"    at {before - began:.0f} s: {what} ({time.monotonic() - before:.0f} s); "
+                f"{len(faults.members)} nodes",
+                flush=True,
+            )
+        faults.check_running()
+    except (EventFailed, BadRequest, OSError) as error:
+        return [f"the run ended early: {error}"]
+    finally:
+        over.set()
+        print("events: " + ", ".join(f"{count} x {event}" for event, count in done.items()))
+    return []
+
+
+def _with_faults(cluster: LocalCluster, options: argparse.Namespace) -> list[str]:
+    logging.getLogger("quoit").setLevel(logging.ERROR)  # Each client would warn of each kill.
+    cluster.create(NODES, shards=SHARDS)
+    cluster.start()
+    faults = Faults(cluster, random.Random(options.seed))
+    ledgers = [Ledger(f"ledger{n}", random.Random(f"{options.seed}:{n}")) for n in range(LEDGERS)]
+    over = threading.Event()
+    with ThreadPoolExecutor(1 + LEDGERS) as threads:
+        tasks = [threads.submit(_keep, ledger, faults, over) for ledger in ledgers]
+        tasks.append(threads.submit(_disturb, faults, options, over))
         try:
-            rng.choice(STEPS)(clients[number], rng, turn)
-        except redis.RedisError as error:
-            errors[f"{type(error).__name__}: {error}"[:100]] += 1
-    return errors, _grown(samples)
+            failures = soak(_Clients(faults), [faults.spared], over.is_set, options.rate or 30)
+        finally:
+            over.set()
+    failures += [failure for task in tasks for failure in task.result()]
+    errors: Counter[str] = Counter()
+    for node in faults.members:
+        for ledger in ledgers:
+            with _counting(errors), quoit.connect(f"redis://{node['resp']}") as client:
+                ledger.audit(client)
+    wrong = [difference for ledger in ledgers for difference in ledger.wrong]
+    print(
+        f"ledgers: {sum(one.acknowledged for one in ledgers):,} acknowledged writes, "
+        f"{sum(one.audits for one in ledgers):,} audits, {len(wrong)} differences"
+    )
+    return [*failures, *_listed(errors), *wrong]
+
+
+def _without_faults(cluster: LocalCluster, options: argparse.Namespace) -> list[str]:
+    cluster.create(NODES)
+    cluster.start()
+    clients = [redis.Redis.from_url(f"redis://{node['resp']}") for node in cluster.nodes]
+    end = time.monotonic() + 60 * options.minutes
+    return soak(lambda: clients, cluster.nodes, lambda: time.monotonic() > end, options.rate or 300)
 
 
 def _grown(samples: list[list[dict[str, int]]]) -> list[str]:
@@ -162,22 +302,24 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument(
-        "--rate", type=int, default=300, help="steps per second; some are 10 commands"
+        "--rate", type=int, help="steps per second, some of 10 commands: 300, or 30 with faults"
     )
     parser.add_argument("--dir", type=Path, help="where the nodes keep their data")
+    parser.add_argument("--faults", action="store_true", help="kill, split, merge, join and remove")
+    parser.add_argument("--seed", type=int, default=1, help="chooses the events")
+    parser.add_argument("--every", type=float, default=30, help="seconds between two events")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(dir=options.dir) as place:
-        cluster = LocalCluster(Path(place))
-        cluster.create(3)
-        cluster.start()
-        try:
-            errors, grown = soak(cluster, options.minutes, options.rate)
-        finally:
-            cluster.stop_all()
-    for error, count in errors.items():
-        print(f"{count} errors: {error}")
-    print("\n".join(grown) or "nothing has grown")
-    raise SystemExit(bool(errors or grown))
+    place = Path(tempfile.mkdtemp(prefix="soak-", dir=options.dir))
+    cluster = LocalCluster(place)
+    try:
+        failures = (_with_faults if options.faults else _without_faults)(cluster, options)
+    finally:
+        cluster.stop_all()
+    if failures:
+        print(*failures, f"the nodes' directories are in {place}", sep="\n")
+        raise SystemExit(1)
+    shutil.rmtree(place)
+    print("no command has failed, and nothing has grown")
 
 
 if __name__ == "__main__":
