@@ -262,6 +262,11 @@ local function first_match(subject, pattern, from)
   return search(subject, compile(pattern, anchored and 2 or 1), from, anchored)
 end
 
+-- Lua's own functions take a number wherever they take a string.
+local function text_of(value)
+  return type(value) == 'number' and tostring(value) or value
+end
+
 -- Whether to call Lua's own function, because it is fast enough or will report an invalid argument.
 local function quick(subject, pattern)
   if type(subject) ~= 'string' or type(pattern) ~= 'string' then
@@ -277,6 +282,7 @@ end
 local safe = {}
 
 function safe.find(subject, pattern, from, plain)
+  subject = text_of(subject)
   if type(pattern) == 'string' and (plain or not find(pattern, SPECIALS)) then
     if type(subject) == 'string' and #subject > MANY then
       check()
@@ -299,6 +305,7 @@ function safe.find(subject, pattern, from, plain)
 end
 
 function safe.match(subject, pattern, from)
+  subject = text_of(subject)
   if quick(subject, pattern) then
     return match(subject, pattern, from)
   end
@@ -309,6 +316,7 @@ function safe.match(subject, pattern, from)
 end
 
 function safe.gmatch(subject, pattern)
+  subject = text_of(subject)
   if quick(subject, pattern) then
     return gmatch(subject, pattern)
   end
@@ -325,9 +333,17 @@ function safe.gmatch(subject, pattern)
   end
 end
 
+-- Whether the replacement may take long although the result is short, because it names captures that can be empty.
+local function is_costly(subject, replacement)
+  return type(subject) == 'string' and type(replacement) == 'string' and #subject * #replacement > 10 * STEPS
+    and find(replacement, '%%%d') ~= nil
+end
+
 function safe.gsub(subject, pattern, replacement, most)
+  subject, pattern, replacement = text_of(subject), text_of(pattern), text_of(replacement)
   local kind = type(replacement)
-  if quick(subject, pattern) or not (kind == 'string' or kind == 'table' or kind == 'function') then
+  local is_valid = type(pattern) == 'string' and (kind == 'string' or kind == 'table' or kind == 'function')
+  if not is_valid or quick(subject, pattern) and not is_costly(subject, replacement) then
     return gsub(subject, pattern, replacement, most)
   end
   local anchored = byte(pattern) == 94

@@ -348,6 +348,17 @@ end
 
 local tables = copy(table)
 
+local ELEMENT_BYTES = 16
+
+-- Call this before a function in C goes through all positions of a table. A table with holes can have a length of a
+-- billion and take no memory, so it counts as if it had no holes.
+local function check_length(values)
+  if type(values) == 'table' and #values > 1e4 then
+    check_size(#values * ELEMENT_BYTES)
+    check()
+  end
+end
+
 local function less(one, other)
   return one < other
 end
@@ -367,6 +378,13 @@ local function is_quick(values)
 end
 
 function tables.sort(values, before)
+  check_length(values)
+  if type(before) == 'function' and getinfo(before, 'S').what == 'C' then
+    local compare = before
+    before = function(one, other) -- The hook runs only in Lua code.
+      return compare(one, other)
+    end
+  end
   if before ~= nil or type(values) ~= 'table' or #values < 20 and is_quick(values) then
     return table.sort(values, before)
   end
@@ -389,10 +407,26 @@ function tables.maxn(values)
 end
 
 function tables.insert(values, ...)
-  if select('#', ...) == 2 and tonumber((...)) and tonumber((...)) < 1 then
-    error("bad argument #2 to 'insert' (position out of bounds)", 2)
+  if select('#', ...) == 2 then
+    local position = tonumber((...))
+    if position and (position < 1 or position >= 2 ^ 31) then -- C would take a larger one for a negative one.
+      error("bad argument #2 to 'insert' (position out of bounds)", 2)
+    end
+    check_length(values)
   end
   return table.insert(values, ...)
+end
+
+function tables.remove(values, position)
+  if position then
+    check_length(values)
+  end
+  return table.remove(values, position)
+end
+
+function tables.foreachi(values, visit)
+  check_length(values)
+  return table.foreachi(values, visit)
 end
 
 -- The random numbers of Redis, which are those of lrand48. The state has 48 bits and is stored in two halves, because

@@ -1,0 +1,70 @@
+"""Scripts that would spend minutes in one of Lua's functions in C, where the time limit cannot stop them."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.unit.data.conftest import Shard
+
+
+def with_holes(doublings: int) -> str:
+    """Lua finds the length of a table by doubling an index, so a few elements can make it very long."""
+    elements = ", ".join(f"[{5 << shift}] = 1" for shift in range(doublings))
+    return f"local t = {{1, 1, 1, 1, {elements}}} "
+
+
+ENDLESS = [
+    "return ('a'):rep(100):gsub(('a*'):rep(50) .. 'b', 0)",
+    "return string.find(11111111111111, ('1*'):rep(50) .. 'b')",
+    "return string.match(11111111111111, ('1*'):rep(50) .. 'b')",
+    "return string.gmatch(11111111111111, ('1*'):rep(50) .. 'b')()",
+    "return string.gsub(11111111111111, ('1*'):rep(50) .. 'b', '')",
+    "return ('a'):rep(1e5):gsub('()', ('%0'):rep(1e5))",
+    with_holes(28) + "table.remove(t, 1)",
+    with_holes(28) + "table.insert(t, 1, 1)",
+    with_holes(28) + "table.foreachi(t, getmetatable)",
+    with_holes(28) + "table.sort(t, rawequal)",
+    with_holes(19) + "while true do table.foreachi(t, getmetatable) end",
+]
+RUN = """
+import resource, sys, time
+from tests.unit.data.conftest import Shard
+resource.setrlimit(resource.RLIMIT_CPU, (20, 20))
+shard = Shard()
+shard.scripts.now_us = lambda: time.process_time_ns() // 1000
+shard.scripts.run_us_max = 20_000
+for source in sys.argv[1:]:
+    print(shard.run("EVAL", source, 0).decode().strip(), flush=True)
+"""
+
+
+def test_the_time_limit_ends_them() -> None:
+    """They run in another process, because nothing could interrupt them in this one."""
+    done = subprocess.run(
+        [sys.executable, "-c", RUN, *ENDLESS],
+        capture_output=True, text=True, cwd=Path(__file__).parents[3],
+    )  # fmt: skip
+    replies = done.stdout.splitlines()
+    assert not ENDLESS[len(replies) :], done.stderr
+    assert all("nothing was changed" in reply for reply in replies), replies
+
+
+def test_a_position_that_overflows_in_c_is_refused() -> None:
+    assert b"out of bounds" in Shard().run("EVAL", "table.insert({}, 2^32 - 5, 1)", 0)
+
+
+@pytest.mark.parametrize(
+    ("source", "text"),
+    [
+        ("return (('a'):rep(30):gsub('a*a*a*a*a', 7))", b"7"),
+        ("return string.match(1234567890, '%d*%d*%d*%d*%d*%d*(%d%d)')", b"90"),
+        ("return (string.gsub(1234567890, '%d*%d*%d*%d*%d*%d*5', 0.5))", b"0.567890"),
+        ("local t = {'a', 'b'} return table.remove(t, 1) .. table.remove(t) .. #t", b"ab0"),
+        ("return tostring(select('#', table.remove({})))", b"0"),
+        ("return table.foreachi({'a', 'b'}, function(n, v) return n == 2 and v or nil end)", b"b"),
+    ],
+)
+def test_these_functions_still_work(source: str, text: bytes) -> None:
+    assert Shard().run("EVAL", source, 0) == b"$%d\r\n%b\r\n" % (len(text), text)
