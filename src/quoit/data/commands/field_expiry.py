@@ -7,6 +7,7 @@ different errors for some mistakes. We follow Redis.
 from quoit.data.collections import Hash
 from quoit.data.commands.expiry import UNITS
 from quoit.data.commands.parse import at_least, integer
+from quoit.data.commands.values import values_reply
 from quoit.data.errors import CommandError, expire_error, wrong_arity
 from quoit.data.table import Context, Handler, command
 from quoit.data.view import View
@@ -177,11 +178,6 @@ def hpersist(view: View, args: list[bytes], context: Context) -> bytes:
     return resp.array([resp.integer(result) for result in results])
 
 
-def _reply(values: list[bytes | None], context: Context) -> bytes:
-    null = resp.null(context.proto)
-    return resp.array([null if value is None else resp.bulk(value) for value in values])
-
-
 @command(
     "HGETDEL",
     -5,
@@ -197,7 +193,7 @@ def hgetdel(view: View, args: list[bytes], context: Context) -> bytes:
     fields = _open(view, args, context)
     values = [fields.remove(name) for name in _names(args, 2)]
     fields.save()
-    return _reply(values, context)
+    return values_reply(values, context.proto)
 
 
 @command(
@@ -231,7 +227,7 @@ def hgetex(view: View, args: list[bytes], context: Context) -> bytes:
         elif value is not None and option == b"PERSIST" and fields.expiry(name):
             fields.put(name, value, 0)
     fields.save()
-    return _reply(values, context)
+    return values_reply(values, context.proto)
 
 
 @command(

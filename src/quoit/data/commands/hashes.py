@@ -3,6 +3,7 @@
 from quoit.data.collections import Hash
 from quoit.data.commands.keyspace import scan_options, scan_reply, scan_start
 from quoit.data.commands.parse import INT64_MAX, INT64_MIN, integer, integer_or_none, negatable
+from quoit.data.commands.values import values_reply
 from quoit.data.errors import NOT_A_FLOAT, OVERFLOW, SYNTAX, CommandError, wrong_arity
 from quoit.data.longdouble import format_number, parse_number, total
 from quoit.data.table import Context, command
@@ -189,9 +190,7 @@ def hget(view: View, args: list[bytes], context: Context) -> bytes:
 def hmget(view: View, args: list[bytes], context: Context) -> bytes:
     """HMGET key field [field ...]."""
     fields = _open(view, args, context)
-    null = resp.null(context.proto)
-    values = [fields.get(name) for name in args[2:]]
-    return resp.array([null if value is None else resp.bulk(value) for value in values])
+    return values_reply(map(fields.get, args[2:]), context.proto)
 
 
 @command(

@@ -7,6 +7,7 @@ import msgspec
 
 from quoit.data.collections import Hash, List, Map, SortedSet
 from quoit.data.commands.parse import integer
+from quoit.data.commands.values import bounded, values_reply
 from quoit.data.errors import SYNTAX, WRONGTYPE, CommandError
 from quoit.data.record import HASH, LIST, SET, SORTED_SET, STRING, TYPE
 from quoit.data.table import Context, command
@@ -159,10 +160,9 @@ def _sort(view: View, args: list[bytes], context: Context, storing: bool) -> byt
     elements = elements[start:] if options.count < 0 else elements[start : start + options.count]
     gets = options.gets or [b"#"]
     _require(view, db, gets, elements)
-    values = [_named(view, db, pattern, element) for element in elements for pattern in gets]
+    values = bounded(_named(view, db, pattern, element) for element in elements for pattern in gets)
     if options.target is None:
-        null = resp.null(context.proto)
-        return resp.array([null if value is None else resp.bulk(value) for value in values])
+        return values_reply(values, context.proto)
     view.delete(db, options.target)
     target = List(view, db, options.target)
     if values:

@@ -1,6 +1,8 @@
 """Commands that set and get whole strings."""
 
+from quoit.base import limits
 from quoit.data.commands.expiry import UNITS, deadline
+from quoit.data.commands.values import too_large
 from quoit.data.errors import SYNTAX, WRONGTYPE, CommandError, wrong_arity
 from quoit.data.record import STRING, Record
 from quoit.data.table import Context, command
@@ -255,6 +257,7 @@ def mget(view: View, args: list[bytes], context: Context) -> bytes:
     """MGET key [key ...]."""
     null = resp.null(context.proto)
     parts: list[bytes] = []
+    room = limits.TRANSACTION_REPLIES_BYTES_MAX
     for key in args[1:]:
         try:
             value = view.get_string(context.db, key)
@@ -262,7 +265,13 @@ def mget(view: View, args: list[bytes], context: Context) -> bytes:
             if str(error) != WRONGTYPE:
                 raise
             value = None
-        parts.append(null if value is None else resp.bulk(value))
+        if value is None:
+            parts.append(null)
+            continue
+        room -= len(value)
+        if room < 0:
+            raise too_large()
+        parts.append(resp.bulk(value))
     return resp.array(parts)
 
 
