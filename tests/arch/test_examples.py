@@ -42,7 +42,7 @@ def test_the_shop_sells_each_piece_once(shop: TestClient) -> None:
 
 
 def test_a_job_runs_once_across_ten_processes(tmp_path: Path) -> None:
-    url = f"file:{tmp_path / 'data'}"
+    url = f"file:{tmp_path / 'data'}?idle_s=1"
     done = subprocess.run(
         [sys.executable, EXAMPLES / "run_once.py", url],
         env=os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)},

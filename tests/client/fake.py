@@ -8,8 +8,9 @@ from collections import deque
 from typing import Any
 
 import hiredis
+import redis
 
-__all__ = ["HANG_UP", "SILENCE", "STAND_STILL", "STOP_READING", "FakeNode"]
+__all__ = ["HANG_UP", "SILENCE", "STAND_STILL", "STOP_READING", "FakeNode", "shorten_time_out"]
 
 HANG_UP = b"hang up"
 """Instead of an answer: the command was received, and the connection breaks."""
@@ -32,7 +33,8 @@ class FakeNode:
     greeting   the answer to HELLO
     once       the answer to CLIENT ONCE
     unlucky    the number of connections that will break while they are being opened
-    resume     see STAND_STILL; `resumed` is set when that connection has ended
+    resume     see STAND_STILL
+    ended      is set when a connection has ended
     tls        if set, clients must use TLS
     """
 
@@ -46,7 +48,7 @@ class FakeNode:
         self.once = b"+OK\r\n"
         self.unlucky = 0
         self.resume = threading.Event()
-        self.resumed = threading.Event()
+        self.ended = threading.Event()
         self.tls: ssl.SSLContext | None = None
         self.open: list[socket.socket] = []
         host = "::1" if family == socket.AF_INET6 else "127.0.0.1"
@@ -79,15 +81,18 @@ class FakeNode:
 
     def _serve(self, client: socket.socket) -> None:
         reader = hiredis.Reader(notEnoughData=None)
+        incomplete = 0
         try:
             if self.tls:
                 client = self.tls.wrap_socket(client, server_side=True)
             while data := client.recv(65536):
                 reader.feed(data)
+                incomplete += len(data)
                 while (command := reader.gets()) is not None:
+                    incomplete = 0
                     if not self._answer(client, command):
                         return
-                if len(data) < 65536 or not self.answers:
+                if incomplete < 65536 or not self.answers:
                     continue
                 if self.answers[0] == STOP_READING:
                     self.answers.popleft()
@@ -98,8 +103,7 @@ class FakeNode:
         except OSError:
             return
         finally:
-            if self.resume.is_set():
-                self.resumed.set()
+            self.ended.set()
 
     def _answer(self, client: socket.socket, command: list[Any]) -> bool:
         """False: the connection is over."""
@@ -118,11 +122,18 @@ class FakeNode:
             _break(client)
             return False
         if answer == STAND_STILL:
-            # Less has arrived at once than usual, because the machine is busy.
+            # The command was too short to stop in the middle of it.
             self.resume.wait()
         elif answer != SILENCE:
             client.sendall(answer)
         return True
+
+
+def shorten_time_out(connection: Any) -> None:
+    """Let an open connection wait only briefly from now on, because its node will be silent."""
+    connection.socket_timeout = 0.5
+    if isinstance(connection, redis.Connection):
+        connection.update_current_socket_timeout(0.5)
 
 
 def _break(client: socket.socket) -> None:

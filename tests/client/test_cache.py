@@ -16,6 +16,7 @@ import quoit
 from quoit.client import numbers
 from quoit.client.store import Pipe, store_named
 from tests.client.fake import SILENCE, FakeNode
+from tests.real.nodes import PATIENCE_S, until
 from tests.unit.gateways.harness import encode
 
 _GREETING = b"%3\r\n+server\r\n+redis\r\n+version\r\n+7.4.0\r\n+proto\r\n:3\r\n"
@@ -37,7 +38,7 @@ def test_a_cache_hears_of_changes(url: str) -> None:
     writer = quoit.connect(url)
     for number in range(20):
         writer.set("key", number)
-        end_s = time.monotonic() + 5
+        end_s = time.monotonic() + PATIENCE_S
         while reader.get("key") != b"%d" % number:
             assert time.monotonic() < end_s
     assert reader.get_cache().size == 1
@@ -77,6 +78,8 @@ def test_news_for_the_cache_do_not_count_as_replies() -> None:
     pool = db.connection_pool
     connection = pool.get_connection()
     connection.send_command("ECHO", "x")
+    # Otherwise the next command could get the answer that is meant for this one.
+    until(lambda: len(node.answers) == 1, "the command")
     pool.release(connection)
     assert db.get("b") == b"3"
     assert node.greetings.count([b"HELLO", b"3"]) == 2
@@ -147,7 +150,7 @@ def test_other_threads_do_not_take_the_reply_to_a_command(node: FakeNode) -> Non
     connection.send_command("GET", "a", keys=["a"])
     assert connection.read_response() == b"1"
     connection.send_command("ECHO", "x")
-    assert select.select([connection._conn._sock], [], [], 10)[0], "the reply has come"
+    assert select.select([connection._conn._sock], [], [], PATIENCE_S)[0], "the reply has come"
     with ThreadPoolExecutor(1) as threads:
         assert threads.submit(db.get, "a").result() == b"1"
     assert connection.read_response() == b"x"
@@ -160,6 +163,7 @@ def test_two_threads_may_read_the_same_key_at_once(node: FakeNode) -> None:
     db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
     connection = db.connection_pool.get_connection()
     connection.send_command("GET", "a", keys=["a"])
+    until(lambda: len(node.answers) == 1, "the first command")
     assert db.get("a") == b"2"
     assert connection.read_response() == b"1"
     assert db.get("a") == b"1"
@@ -194,6 +198,6 @@ def test_a_new_connection_does_not_trust_what_the_old_one_has_read(url: str) -> 
     connection._conn.disconnect()
     for value in (b"2", b"3"):
         writer.set("key", value)
-        end_s = time.monotonic() + 5
+        end_s = time.monotonic() + PATIENCE_S
         while db.get("key") != value:
             assert time.monotonic() < end_s

@@ -17,7 +17,15 @@ from quoit.client.packing import Packer
 from quoit.data import commands as data_commands
 from quoit.data.table import COMMANDS
 from quoit.gateways.resp import commands as own_commands
-from tests.client.fake import HANG_UP, SILENCE, STAND_STILL, STOP_READING, FakeNode
+from tests.client.fake import (
+    HANG_UP,
+    SILENCE,
+    STAND_STILL,
+    STOP_READING,
+    FakeNode,
+    shorten_time_out,
+)
+from tests.real.nodes import PATIENCE_S, until
 
 Connect = Callable[..., Any]
 
@@ -33,6 +41,11 @@ DOWN = b"-CLUSTERDOWN shard 0 has no leader; nothing was changed, try again\r\n"
 UNKNOWN = b"-UNKNOWN maybe applied: the outcome of this write was not learned in time\r\n"
 
 
+def time_out_for(answer: bytes) -> float:
+    """A time-out that ends a silence, and nothing else."""
+    return 1 if answer == SILENCE else PATIENCE_S
+
+
 def both(first: FakeNode, second: FakeNode) -> str:
     return f"redis://{first.address},{second.address}"
 
@@ -40,9 +53,10 @@ def both(first: FakeNode, second: FakeNode) -> str:
 @pytest.mark.parametrize("answer", [HANG_UP, SILENCE, UNKNOWN])
 def test_a_write_without_a_clear_answer_is_not_sent_again(connect: Connect, answer: bytes) -> None:
     first, second = FakeNode(answer), FakeNode()
-    db = connect(both(first, second), socket_timeout=1)
+    db = connect(both(first, second), socket_timeout=time_out_for(answer))
     with pytest.raises(quoit.OutcomeUnknown, match="maybe applied"):
         db.incr("n")
+    until(lambda: first.names, "the command")
     assert first.names + second.names == [b"INCRBY"]
 
 
@@ -64,10 +78,12 @@ def test_a_retry_policy_of_the_caller_cannot_repeat_a_write(connect: Connect) ->
     assert node.names == [b"INCRBY"]
 
 
+@pytest.mark.usefixtures("one_time_out")
 @pytest.mark.parametrize("answer", [HANG_UP, SILENCE, DOWN])
 def test_a_read_goes_to_another_node(connect: Connect, answer: bytes) -> None:
     first, second = FakeNode(answer), FakeNode(b"$1\r\nv\r\n")
-    assert connect(both(first, second), socket_timeout=1).get("k") == b"v"
+    assert connect(both(first, second), socket_timeout=time_out_for(answer)).get("k") == b"v"
+    until(lambda: first.names, "the command")
     assert (first.names, second.names) == ([b"GET"], [b"GET"])
 
 
@@ -84,12 +100,12 @@ def test_a_write_that_was_not_sent_completely_goes_to_another_node(connect: Conn
     assert (first.names, second.names) == ([], [b"SET"])
 
 
+@pytest.mark.usefixtures("one_time_out")
 def test_the_rest_of_a_write_does_not_arrive_after_it_was_sent_elsewhere(connect: Connect) -> None:
     first, second = FakeNode(STAND_STILL), FakeNode()
-    # The other node must read everything within this time, also on a busy machine.
-    assert connect(both(first, second), socket_timeout=5).set("k", LARGE) is True
+    assert connect(both(first, second), socket_timeout=1).set("k", LARGE) is True
     first.resume.set()
-    assert first.resumed.wait(60)
+    assert first.ended.wait(PATIENCE_S)
     assert (first.names, second.names) == ([], [b"SET"])
 
 
@@ -204,14 +220,17 @@ def test_the_outcome_of_a_watched_transaction_is_unknown_if_its_node_hangs(
     connect: Connect,
 ) -> None:
     node = FakeNode(b"+OK\r\n", b"+OK\r\n", b"+QUEUED\r\n", SILENCE)
-    db = connect(f"redis://{node.address}", socket_timeout=1, socket_connect_timeout=1)
+    db = connect(f"redis://{node.address}")
     pipeline = db.pipeline()
     pipeline.watch("k")
+    shorten_time_out(pipeline.connection)
+    pipeline.connection.socket_connect_timeout = 0.5
     node.greeting = SILENCE
     pipeline.multi()
     pipeline.incr("k")
     with pytest.raises(quoit.OutcomeUnknown):
         pipeline.execute()
+    until(lambda: b"EXEC" in node.names, "the transaction")
     assert node.names == [b"WATCH", b"MULTI", b"INCRBY", b"EXEC"]
 
 
@@ -275,13 +294,14 @@ def test_a_connection_with_an_unread_reply_is_not_used_again() -> None:
 
 def test_the_time_out_of_an_interrupted_blocking_command_is_for_no_other_command() -> None:
     node = FakeNode(SILENCE)
-    db = quoit.connect(f"redis://{node.address}", socket_timeout=0.5)
+    db = quoit.connect(f"redis://{node.address}", socket_timeout=77)
     connection = db.connection_pool.get_connection()
     connection.send_command("BLPOP", "k", 0)  # An exception comes before the reply is read.
+    until(lambda: node.asked, "the command")
     db.connection_pool.release(connection)
     for _ in range(2):
         db.get("k")
-        assert connection.socket_timeout == 0.5
+        assert connection.socket_timeout == 77
 
 
 def test_commands_of_a_lost_transaction_are_not_run_alone(connect: Connect) -> None:

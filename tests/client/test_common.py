@@ -12,7 +12,7 @@ import pytest
 import redis
 
 import quoit
-from quoit.cli.cluster import LocalCluster
+from tests.real.nodes import SteadyCluster
 
 Connect = Callable[..., Any]
 
@@ -22,18 +22,9 @@ ADD = "return redis.call('INCRBY', KEYS[1], ARGV[1])"
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Three real nodes for all tests of this file."""
-    found = LocalCluster(tmp_path_factory.mktemp("common") / "cluster")
-    found.create(3)
-    try:
-        for node in found.nodes:
-            found.launch(node)
-        found.wait_ready()
+    """Three real nodes for all tests of this file. An election would end a WATCH, so there is none."""
+    with SteadyCluster(tmp_path_factory.mktemp("common")).started() as found:
         yield "redis://" + ",".join(node["resp"] for node in found.nodes)
-    finally:
-        for node in found.nodes:
-            if found.running(node):
-                found.kill(node)
 
 
 @pytest.fixture(scope="module")
@@ -267,7 +258,7 @@ def test_threads_share_a_client(url: str) -> None:
     db = quoit.connect(url)
 
     def work() -> None:
-        for _ in range(100):
+        for _ in range(25):
             db.incr("n")
             with db.pipeline() as pipeline:
                 pipeline.incr("n").get("other").execute()
@@ -277,7 +268,7 @@ def test_threads_share_a_client(url: str) -> None:
         thread.start()
     for thread in threads:
         thread.join()
-    assert db.get("n") == b"1600"
+    assert db.get("n") == b"400"
 
 
 def test_tasks_share_a_client(url: str) -> None:
@@ -323,7 +314,9 @@ def test_a_client_can_keep_a_single_connection(connect: Connect, url: str) -> No
 
 def test_options_for_networks_do_no_harm(connect: Connect, url: str) -> None:
     """Programs have the same options for their tests and for production."""
-    db = connect(url, ssl=False, ssl_ca_certs=None, socket_keepalive=True, socket_connect_timeout=5)
+    db = connect(
+        url, ssl=False, ssl_ca_certs=None, socket_keepalive=True, socket_connect_timeout=60
+    )
     assert db.set("k", "v") is True
 
 

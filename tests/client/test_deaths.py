@@ -15,13 +15,12 @@ import redis
 
 import quoit
 from quoit.cli.processes import ProcessCluster
-from quoit.client.careful import async_retry, sync_retry
+from tests.real.nodes import PATIENCE_S, until
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
-PATIENCE_S = 50.0
-"""On a busy machine, an election may take longer than clients usually wait."""
 KILLS = [1, pytest.param(8, marks=pytest.mark.long)]
+COUNTERS = ["_count", "_pipelines", "_watched", "task:0", "task:1", "task:2"]
 Program = Callable[[Any, str], None]
 
 
@@ -62,16 +61,13 @@ def _watched(db: Any, key: str) -> None:
 
 
 async def _tasks(url: str) -> None:
-    retry = async_retry()
-    retry.patience_s = PATIENCE_S
-
     async def count(key: str) -> None:
         number = 0
         while not _over.is_set():
             number += 1
             assert await db.incr(key) == number
 
-    async with quoit.connect_async(url, retry=retry) as db, asyncio.TaskGroup() as group:
+    async with quoit.connect_async(url) as db, asyncio.TaskGroup() as group:
         for number in range(3):
             group.create_task(count(f"task:{number}"))
 
@@ -87,9 +83,7 @@ def programs() -> Iterator[Callable[[str], list[Future[None]]]]:
 
         def start(url: str) -> list[Future[None]]:
             _wait_until_counted(url)
-            retry = sync_retry()
-            retry.patience_s = PATIENCE_S
-            db = quoit.connect(url, retry=retry)
+            db = quoit.connect(url)
             work: list[Program] = [_count, _pipelines, _watched]
             found = [pool.submit(one, db, one.__name__) for one in work]
             return [*found, pool.submit(lambda: asyncio.run(_tasks(url)))]
@@ -113,9 +107,26 @@ def _wait_until_counted(url: str) -> None:
     raise AssertionError("the cluster does not recognize commands")
 
 
-def _finish(running: list[Future[None]]) -> None:
+def _progress(url: str, running: list[Future[None]]) -> None:
+    """Wait until each program has counted on, or one has failed."""
+    with quoit.connect(url) as db:
+
+        def counts() -> list[int]:
+            return [int(count or 0) for count in db.mget(COUNTERS)]
+
+        before = counts()
+        until(
+            lambda: (
+                any(program.done() for program in running)
+                or all(now >= then + 10 for now, then in zip(counts(), before, strict=True))
+            ),
+            "the programs",
+        )
+
+
+def _finish(url: str, running: list[Future[None]]) -> None:
     """Let the programs go on for a moment, and raise what they have raised."""
-    time.sleep(0.2)
+    _progress(url, running)
     _over.set()
     for program in running:
         program.result(PATIENCE_S)
@@ -125,15 +136,16 @@ def _finish(running: list[Future[None]]) -> None:
 def test_programs_do_not_notice_the_death_of_a_leader(
     quoit_processes: ProcessCluster, programs: Callable[[str], list[Future[None]]], kills: int
 ) -> None:
-    running = programs(quoit_processes.url)
+    url = quoit_processes.url
+    running = programs(url)
     for _ in range(kills):
-        time.sleep(0.2)
-        dead = quoit_processes.leader("a")
+        _progress(url, running)
+        dead = until(lambda: quoit_processes.leader("a"), "a leader")
         quoit_processes.kill(dead)
         quoit_processes.leader("a")
         if kills > 1:
             quoit_processes.restart(dead)
-    _finish(running)
+    _finish(url, running)
 
 
 @pytest.mark.parametrize("kills", KILLS)
@@ -143,7 +155,7 @@ def test_programs_do_not_notice_the_death_of_their_directorys_server(
     url = f"file:{tmp_path}/data?idle_s=1"
     running = programs(url)
     for _ in range(kills):
-        time.sleep(0.2)
+        _progress(url, running)
         with quoit.connect(url) as db:
             os.kill(int(db.info("server")["process_id"]), signal.SIGKILL)
-    _finish(running)
+    _finish(url, running)

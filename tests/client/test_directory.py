@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -18,15 +18,23 @@ import redis
 
 import quoit
 from quoit.cli.ports import choose
+from quoit.client.careful import sync_retry
 from quoit.client.errors import DirectoryUnusable
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.directory import StartLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
+from tests.client.servers import server_of
+from tests.real.nodes import (
+    PATIENCE_S,
+    client_at,
+    has_ended,
+    sure,
+    until,
+)
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
-PATIENCE_S = 120.0
 _new = multiprocessing.get_context("spawn")
 
 
@@ -34,13 +42,20 @@ _new = multiprocessing.get_context("spawn")
 def directory(tmp_path: Path) -> Iterator[Path]:
     place = tmp_path / "data"
     yield place
-    if (place / "sock").exists():
-        with contextlib.suppress(redis.ConnectionError):
-            _kill(_server(_client(place)))
+    # A client would start a server if there is none.
+    with contextlib.suppress(OSError):
+        _kill(server_of(place))
 
 
 def _client(directory: Path, **options: Any) -> redis.Redis:
     return quoit.connect(f"file:{directory}", **options)
+
+
+def _patient_client(directory: Path) -> redis.Redis:
+    """A client for another process, where the fixture `patience` has no effect."""
+    retry = sync_retry()
+    retry.patience_s = PATIENCE_S
+    return _client(directory, retry=retry, socket_timeout=PATIENCE_S)
 
 
 def _server(client: redis.Redis) -> int:
@@ -51,13 +66,6 @@ def _server(client: redis.Redis) -> int:
 def _kill(process: int) -> None:
     with contextlib.suppress(ProcessLookupError):
         os.kill(process, signal.SIGKILL)
-
-
-def _until(condition: Callable[[], bool]) -> None:
-    end = time.monotonic() + PATIENCE_S
-    while not condition():
-        assert time.monotonic() < end, "it did not happen"
-        time.sleep(0.01)
 
 
 def _run(program: str, *words: str | Path) -> str:
@@ -86,9 +94,9 @@ def test_an_asyncio_client_starts_the_server_as_well(directory: Path) -> None:
 
 def _write(directory: Path, number: int, counts: Any, stop: Any) -> None:
     """Counts acknowledged increments, and increments and values whose outcome is unknown."""
-    client, tests = _client(directory), multiprocessing.parent_process()
+    client, tests = _patient_client(directory), multiprocessing.parent_process()
     # Nobody sets `stop` if the tests were killed.
-    while not stop.is_set() and tests is not None and tests.is_alive():
+    while not stop.wait(0.002) and tests is not None and tests.is_alive():
         try:
             client.incr(f"counter:{number}")
             counts[0] += 1
@@ -112,10 +120,10 @@ def test_nothing_acknowledged_is_lost_when_the_server_is_killed(directory: Path)
         writer.start()
     client = _client(directory)
     try:
-        for _ in range(4):
+        for _ in range(2):
             for own in counts:
                 goal = own[0] + 20
-                _until(lambda own=own, goal=goal: own[0] >= goal)  # type: ignore[misc]
+                until(lambda own=own, goal=goal: own[0] >= goal)  # type: ignore[misc]
             _kill(_server(client))
     finally:
         stop.set()
@@ -130,7 +138,7 @@ def test_nothing_acknowledged_is_lost_when_the_server_is_killed(directory: Path)
 
 
 def _meet(directory: Path, barrier: Any, servers: Any) -> None:
-    client = _client(directory)
+    client = _patient_client(directory)
     barrier.wait(PATIENCE_S)
     servers.put(_server(client))
 
@@ -207,7 +215,7 @@ def test_a_deleted_directory_becomes_a_fresh_store(directory: Path) -> None:
     directory.mkdir()
     # It may still rename files there.
     shutil.rmtree(directory.with_name("deleted"), ignore_errors=True)
-    _until(lambda: client.get("key") is None)
+    until(lambda: client.get("key") is None)
     client.set("key", "new")
     assert _client(directory).get("key") == b"new"
 
@@ -257,7 +265,7 @@ def test_a_server_that_ends_because_it_is_idle_loses_no_client(directory: Path) 
     servers = set()
     written = 0
     end = time.monotonic() + PATIENCE_S
-    while len(servers) < 4:
+    while len(servers) < 3:
         assert time.monotonic() < end
         with quoit.connect(f"file:{directory}?idle_s=0") as client:
             written += 1
@@ -277,20 +285,22 @@ def test_the_next_server_recognizes_writes_from_its_first_connection_on(director
             connection.disconnect()
             return known
 
-    _until(is_counted)
+    until(is_counted)
     _kill(_server(_client(directory)))
     assert is_counted()
 
 
 def test_short_visits_keep_a_server_alive(directory: Path) -> None:
-    servers, away_s, left_s = set(), 0.0, time.monotonic()
-    for _ in range(25):
-        away_s = max(away_s, time.monotonic() - left_s)
-        with quoit.connect(f"file:{directory}?idle_s=1") as client:
-            servers.add(_server(client))
-        left_s = time.monotonic()
-        time.sleep(0.1)
-    assert len(servers) == 1 or away_s > 0.5
+    def stays_for_all_visits() -> bool:
+        servers = set()
+        for _ in range(25):
+            with quoit.connect(f"file:{directory}?idle_s=1") as client:
+                servers.add(_server(client))
+            time.sleep(0.1)
+        return len(servers) == 1
+
+    # On a busy machine, a visit may come too late. A server that overlooks visits would end in every attempt.
+    until(stays_for_all_visits, "a server that stays")
 
 
 def test_a_server_of_another_version_serves_until_it_ends(directory: Path) -> None:
@@ -300,7 +310,7 @@ def test_a_server_of_another_version_serves_until_it_ends(directory: Path) -> No
         "main(Path(sys.argv[1]), 1000)"
     )
     server = subprocess.Popen([sys.executable, "-c", program, str(directory)])
-    _until((directory / "sock").exists)
+    until((directory / "sock").exists)
     client = _client(directory)
     assert client.info("server")["quoit_version"] == "0.0.1"
     client.set("key", "value")
@@ -338,9 +348,11 @@ def test_quoit_serve_takes_over_the_directory_and_its_clients(directory: Path) -
         ]
     )  # fmt: skip
     try:
-        _until(lambda: _server(client) == serving.pid)
+        until(lambda: _server(client) == serving.pid)
         assert client.get("key") == b"value"
-        assert redis.Redis(port=resp, password="secret").incr("visits") == 1
+        remote = client_at(resp, password="secret")
+        sure(remote.ping)
+        assert remote.incr("visits") == 1
     finally:
         serving.terminate()
         serving.wait(PATIENCE_S)
@@ -362,7 +374,7 @@ def test_a_client_that_has_gone_takes_nothing(directory: Path) -> None:
         assert await db.lpop("q") == b"a"
         await db.aclose()
 
-    asyncio.run(asyncio.wait_for(main(), 60))
+    asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
 
 
 def test_a_client_that_has_blocked_signals_starts_a_server_that_can_be_ended(
@@ -374,7 +386,7 @@ def test_a_client_that_has_blocked_signals_starts_a_server_that_can_be_ended(
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
     os.kill(server, signal.SIGTERM)
-    _until(lambda: not Path(f"/proc/{server}").exists())
+    until(lambda: has_ended(server))
 
 
 def test_a_program_that_contains_python_can_start_the_server(

@@ -5,8 +5,6 @@ import os
 import random
 import secrets
 import signal
-import socket
-import struct
 import subprocess
 import sys
 import threading
@@ -21,7 +19,6 @@ import pytest
 import redis
 
 import quoit
-from quoit.runtime.directory import connected_socket
 from tests.client.disturbed import (
     OPERATIONS,
     Alarm,
@@ -33,6 +30,7 @@ from tests.client.disturbed import (
     moments,
 )
 from tests.client.plain import Plain
+from tests.client.servers import server_of
 
 Connect = Callable[..., Any]
 
@@ -54,13 +52,6 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> str:
 @pytest.fixture(params=["directory"])
 def url(request: pytest.FixtureRequest) -> Iterator[str]:
     yield request.getfixturevalue(request.param)
-
-
-def server(directory: Path) -> int:
-    """The process that serves `directory`."""
-    with connected_socket(directory) as connection:
-        peer = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
-    return int(struct.unpack("3i", peer)[0])
 
 
 def disturb(db: Any, choose: Callable[[range], Any]) -> None:
@@ -141,7 +132,10 @@ def test_no_interruption_does_harm(connect: Connect, url: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.real
-def test_threads_share_a_client_while_its_server_dies_and_freezes(tmp_path: Path) -> None:
+def test_threads_share_a_client_while_its_server_dies_and_freezes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.undo()  # Commands shall also fail because their client gives up.
     db = quoit.connect(f"file:{tmp_path}?idle_s=5", decode_responses=True, socket_timeout=1)
     db.ping()
     end = time.monotonic() + 15
@@ -165,7 +159,7 @@ def test_threads_share_a_client_while_its_server_dies_and_freezes(tmp_path: Path
         while time.monotonic() < end:
             time.sleep(chance.uniform(0.2, 1))
             with suppress(OSError):
-                process = server(tmp_path)
+                process = server_of(tmp_path)
                 if chance.random() < 0.5:
                     os.kill(process, signal.SIGKILL)
                 else:
@@ -187,7 +181,7 @@ def test_threads_share_a_client_while_its_server_dies_and_freezes(tmp_path: Path
     assert failures == []
     # Commands that a frozen server has not read yet must not run later.
     with suppress(OSError):
-        os.kill(server(tmp_path), signal.SIGKILL)
+        os.kill(server_of(tmp_path), signal.SIGKILL)
     for ledger in ledgers:
         ledger.check(db)
         assert ledger.done

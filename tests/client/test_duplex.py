@@ -30,7 +30,7 @@ def _exchange(db: Any) -> list[bytes]:
 
 def test_a_client_reads_while_it_sends_a_long_pipeline(connect: Connect) -> None:
     node = FakeNode(*_answers())
-    db = connect(f"redis://{node.address}", socket_timeout=5)
+    db = connect(f"redis://{node.address}")
     assert _exchange(db) == [b"%06d" % number for number in range(COUNT)]
     assert db.set("k", "v") is True, "the connection goes on as before"
 
@@ -46,9 +46,7 @@ def test_a_long_pipeline_needs_no_poll(monkeypatch: pytest.MonkeyPatch, connect:
 
 def test_the_parser_of_redis_py_gets_the_early_replies_too() -> None:
     node = FakeNode(*_answers())
-    with quoit.connect(
-        f"redis://{node.address}", socket_timeout=5, parser_class=_RESP3Parser
-    ) as db:
+    with quoit.connect(f"redis://{node.address}", parser_class=_RESP3Parser) as db:
         assert _exchange(db) == [b"%06d" % number for number in range(COUNT)]
         assert db.set("k", "v") is True
 

@@ -24,6 +24,7 @@ from quoit.base.errors import InvariantViolated
 from quoit.client.signals import uninterrupted
 from quoit.client.store import Store, store_named
 from quoit.runtime.seams import RealClock
+from tests.real.nodes import PATIENCE_S
 
 
 @pytest.fixture
@@ -287,7 +288,7 @@ def test_a_finalizer_can_use_the_store_while_a_command_begins(
     def finalizer() -> int:
         monkeypatch.undo()
         # Waiting without a limit would hang the test.
-        assert store_of(db).lock.acquire(timeout=0.1)
+        assert store_of(db).lock.acquire(timeout=PATIENCE_S)
         store_of(db).lock.release()
         db.append("k", "the finalizer")
         return get_ident()
@@ -307,7 +308,7 @@ interpreters.run_string(interpreters.create(), program % sys.path)
 @pytest.mark.skipif(sys.version_info >= (3, 13), reason="the module has another name")
 def test_a_subinterpreter_can_use_a_store() -> None:
     """mod_wsgi runs programs in subinterpreters. They cannot set signal handlers."""
-    subprocess.run([sys.executable, "-c", _SUBINTERPRETER], check=True, timeout=60)
+    subprocess.run([sys.executable, "-c", _SUBINTERPRETER], check=True, timeout=PATIENCE_S)
 
 
 @pytest.mark.parametrize(
@@ -422,7 +423,7 @@ assert statuses == [0], statuses
 def test_a_child_process_gets_the_signal_handlers_of_the_program() -> None:
     """Another thread forks while the main thread runs a command. In this process, other tests may have
     interrupted an import, and Python forks no more after that."""
-    subprocess.run([sys.executable, "-c", FORKS], check=True, timeout=60)
+    subprocess.run([sys.executable, "-c", FORKS], check=True, timeout=PATIENCE_S)
 
 
 def test_a_pooled_client_can_send_a_transaction_as_single_commands(name: str) -> None:
@@ -458,11 +459,11 @@ assert os.waitpid(process, 0)[1] == 0
 def test_a_child_process_that_python_did_not_fork_cannot_write() -> None:
     """Its writes would go to a copy that nobody else sees. uWSGI forks in this way."""
     # Why: other threads of this process could hold Python's locks, and the child would wait for ever.
-    subprocess.run([sys.executable, "-c", _FORKED], check=True, timeout=60)
+    subprocess.run([sys.executable, "-c", _FORKED], check=True, timeout=PATIENCE_S)
 
 
 _IMPATIENT = """
-import os, random, signal, threading, time
+import os, random, signal, sys, threading, time
 import quoit
 
 # A process in a shell's background starts with Ctrl-C switched off.
@@ -471,8 +472,11 @@ db = quoit.connect("memory:")
 ready = threading.Event()
 counted = 0
 
+# Python ignores Ctrl-C in a finalizer, and the user presses it again.
+sys.unraisablehook = lambda lost: lost.exc_type is KeyboardInterrupt and ready.set()
+
 def press():
-    for _ in range(30):
+    while True:
         ready.wait()
         ready.clear()
         time.sleep(random.random() / 200)
@@ -494,7 +498,7 @@ print("fine")
 
 def test_ctrl_c_leaves_the_store_as_it_is() -> None:
     done = subprocess.run(
-        [sys.executable, "-c", _IMPATIENT], capture_output=True, text=True, timeout=60
+        [sys.executable, "-c", _IMPATIENT], capture_output=True, text=True, timeout=PATIENCE_S
     )
     assert done.stdout == "fine\n", done.stderr
 
@@ -506,7 +510,7 @@ def test_a_cancelled_task_waits_no_longer(name: str) -> None:
         db = quoit.connect_async(f"memory:{name}")
         with pytest.raises(asyncio.TimeoutError):
             await asyncio.wait_for(db.blpop(["q"], 0), 0.02)
-        assert await asyncio.wait_for(db.rpush("q", "a"), 5) == 1
+        assert await asyncio.wait_for(db.rpush("q", "a"), PATIENCE_S) == 1
         assert await db.blpop(["q"], 1) == (b"q", b"a")
 
     asyncio.run(main())
@@ -526,15 +530,18 @@ def test_a_command_that_an_exception_has_ended_waits_no_longer(name: str) -> Non
 def test_a_subscriber_in_a_closed_event_loop_disturbs_nobody(name: str) -> None:
     db = quoit.connect(f"memory:{name}")
     loop = asyncio.new_event_loop()
+    subscribed = asyncio.Event()
 
     async def listen() -> None:
         messages = quoit.connect_async(f"memory:{name}").pubsub()
         await messages.subscribe("news")
+        subscribed.set()
         while True:
             await messages.get_message(timeout=None)
 
     task = loop.create_task(listen())
-    loop.run_until_complete(asyncio.sleep(0.02))
+    loop.run_until_complete(subscribed.wait())
+    loop.run_until_complete(asyncio.sleep(0.02))  # Let it wait for a message.
     loop.close()
     assert db.publish("news", "text") == 1
     assert db.ping()
@@ -547,12 +554,12 @@ def test_threads_wait_until_their_own_time_is_over(name: str) -> None:
     found: list[Any] = []
     threads = [
         threading.Thread(target=lambda s=s: found.append((s, db.blpop(["q"], s))))
-        for s in (0.05, 0.1, 20)
+        for s in (0.05, 0.1, PATIENCE_S)
     ]
     for thread in threads:
         thread.start()
     for thread in threads[:2]:
-        thread.join(10)
+        thread.join(PATIENCE_S)
     db.rpush("q", "a")
-    threads[2].join(10)
-    assert sorted(found) == [(0.05, None), (0.1, None), (20, (b"q", b"a"))]
+    threads[2].join(PATIENCE_S)
+    assert sorted(found) == [(0.05, None), (0.1, None), (PATIENCE_S, (b"q", b"a"))]

@@ -5,7 +5,7 @@ import socket
 import ssl
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +16,8 @@ import quoit
 from quoit.client import place
 from tests.client import disturbed
 from tests.client.disturbed import interrupt, moments
-from tests.client.fake import SILENCE, FakeNode
+from tests.client.fake import SILENCE, FakeNode, shorten_time_out
+from tests.real.nodes import PATIENCE_S, until
 
 Connect = Callable[..., Any]
 
@@ -27,35 +28,46 @@ def silent_port() -> tuple[socket.socket, int]:
     return listener, listener.getsockname()[1]
 
 
-def closed_port() -> int:
-    """Where nobody listens."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        return int(listener.getsockname()[1])
+@pytest.fixture
+def closed_port() -> Iterator[int]:
+    """A port where nobody listens. It stays bound, so that no other test gets it."""
+    with socket.socket() as holder:
+        holder.bind(("127.0.0.1", 0))
+        yield holder.getsockname()[1]
 
 
-def test_a_node_that_is_down_is_passed_over(connect: Connect) -> None:
+@pytest.fixture
+def few_attempts(monkeypatch: pytest.MonkeyPatch, patience: None) -> None:
+    """Clients give up after their second failure."""
+    monkeypatch.setattr("quoit.client.retries._PATIENCE_S", 0)
+
+
+def test_a_node_that_is_down_is_passed_over(connect: Connect, closed_port: int) -> None:
     node = FakeNode()
-    assert connect(f"redis://127.0.0.1:{closed_port()},{node.address}").set("k", "v") is True
+    assert connect(f"redis://127.0.0.1:{closed_port},{node.address}").set("k", "v") is True
 
 
 @pytest.mark.parametrize("scheme", ["redis", "rediss"])
 def test_a_node_that_stands_still_costs_less_than_the_time_out_of_a_command(
-    connect: Connect, scheme: str
+    connect: Connect, scheme: str, closed_port: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.undo()  # This test is about the usual time-outs.
     listener, port = silent_port()
     began = time.monotonic()
     with listener:
-        db = connect(f"{scheme}://127.0.0.1:{port},127.0.0.1:{closed_port()}", socket_timeout=60)
+        db = connect(
+            f"{scheme}://127.0.0.1:{port},127.0.0.1:{closed_port}", socket_timeout=PATIENCE_S
+        )
         with pytest.raises(redis.RedisError, match="none of the nodes answers"):
             db.set("k", "v")
-    assert time.monotonic() - began < 30
+    assert time.monotonic() - began < PATIENCE_S
 
 
 def test_the_short_time_out_of_a_login_is_for_no_other_command(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(disturbed, "_INTERRUPTED", ("quoit.client.", "redis.connection"))
-    db = quoit.connect(f"redis://{FakeNode().address}", socket_timeout=7)
+    db = quoit.connect(f"redis://{FakeNode().address}", socket_timeout=77)
 
     def connect() -> None:
         db.connection_pool.disconnect()
@@ -66,7 +78,7 @@ def test_the_short_time_out_of_a_login_is_for_no_other_command(
         interrupt(connect, moment, KeyboardInterrupt())
         db.ping()
         (connection,) = db.connection_pool._available_connections
-        assert connection._sock.gettimeout() == connection._parser._socket_timeout == 7, moment
+        assert connection._sock.gettimeout() == connection._parser._socket_timeout == 77, moment
 
 
 def test_all_connections_avoid_a_node_that_one_of_them_found_dead(connect: Connect) -> None:
@@ -81,18 +93,22 @@ def test_all_connections_avoid_a_node_that_one_of_them_found_dead(connect: Conne
     assert second.names == [b"GET", b"WATCH"]
 
 
+@pytest.mark.usefixtures("one_time_out")
 def test_open_connections_to_a_node_that_stopped_answering_are_not_used_again(
     connect: Connect,
 ) -> None:
     first, second = FakeNode(), FakeNode()
-    db = connect(f"redis://{first.address},{second.address}", socket_timeout=1)
+    db = connect(f"redis://{first.address},{second.address}")
     with db.pipeline() as one, db.pipeline() as other:
         one.watch("k")
         other.watch("k")
     assert len(first.open) == 2
+    for connection in db.connection_pool._available_connections:
+        shorten_time_out(connection)
     first.answers.extend([SILENCE] * 3)
     for _ in range(3):
         db.get("k")
+    until(lambda: b"GET" in first.names, "the first command")
     assert (first.names.count(b"GET"), second.names) == (1, [b"GET"] * 3)
 
 
@@ -104,10 +120,12 @@ def test_after_a_command_its_connection_waits_as_long_as_the_caller_wanted() -> 
     assert connection._sock.gettimeout() == 60
 
 
-def test_an_address_where_nobody_listens_is_named_in_the_error(connect: Connect) -> None:
-    port = closed_port()
-    with pytest.raises(redis.ConnectionError, match=f"{port}"):
-        connect(f"redis://127.0.0.1:{port}").get("k")
+@pytest.mark.usefixtures("few_attempts")
+def test_an_address_where_nobody_listens_is_named_in_the_error(
+    connect: Connect, closed_port: int
+) -> None:
+    with pytest.raises(redis.ConnectionError, match=f"{closed_port}"):
+        connect(f"redis://127.0.0.1:{closed_port}").get("k")
 
 
 def test_a_wrong_password_is_tried_once(connect: Connect) -> None:
@@ -133,17 +151,18 @@ def test_user_password_database_and_options_come_from_the_url(connect: Connect) 
     assert [b"CLIENT", b"SETNAME", b"me"] in node.greetings
 
 
-def test_addresses_of_version_6_work(connect: Connect) -> None:
+def test_addresses_of_version_6_work(connect: Connect, closed_port: int) -> None:
     try:
         node = FakeNode(family=socket.AF_INET6)
     except OSError:
         pytest.skip("this machine has no IPv6")
-    assert connect(f"redis://127.0.0.1:{closed_port()},{node.address}").set("k", "v") is True
+    assert connect(f"redis://127.0.0.1:{closed_port},{node.address}").set("k", "v") is True
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl for a certificate")
+@pytest.mark.usefixtures("few_attempts")
 def test_nodes_with_tls_are_reached_if_their_certificate_is_right(
-    connect: Connect, tmp_path: Path
+    connect: Connect, tmp_path: Path, closed_port: int
 ) -> None:
     key, certificate = tmp_path / "key.pem", tmp_path / "certificate.pem"
     subprocess.run(
@@ -152,7 +171,9 @@ def test_nodes_with_tls_are_reached_if_their_certificate_is_right(
             "req",
             "-x509",
             "-newkey",
-            "rsa:2048",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:prime256v1",
             "-nodes",
             "-subj",
             "/CN=quoit",
@@ -169,11 +190,10 @@ def test_nodes_with_tls_are_reached_if_their_certificate_is_right(
     node = FakeNode()
     node.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     node.tls.load_cert_chain(certificate, key)
-    # On a busy machine, the handshake can take longer than the usual time-out.
-    url = f"rediss://127.0.0.1:{closed_port()},{node.address}?socket_connect_timeout=60"
-    assert connect(f"{url}&ssl_ca_certs={certificate}").set("k", "v") is True
+    url = f"rediss://127.0.0.1:{closed_port},{node.address}"
+    assert connect(f"{url}?ssl_ca_certs={certificate}").set("k", "v") is True
     # redis.Redis knows this way, too.
-    plain = f"redis://{node.address}?socket_connect_timeout=60"
+    plain = f"redis://{node.address}"
     assert connect(plain, ssl=True, ssl_ca_certs=str(certificate)).set("k", "v") is True
     # redis-py 5.0 shows only the number of the error.
     with pytest.raises(redis.ConnectionError, match=r"certificate|Error 1 "):

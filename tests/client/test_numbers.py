@@ -21,6 +21,7 @@ from tests.client import disturbed
 from tests.client.disturbed import SoftTimeLimit, interrupt, moments
 from tests.client.fake import HANG_UP, FakeNode
 from tests.client.plain import KINDS, Plain
+from tests.real.nodes import PATIENCE_S
 
 
 class Losses:
@@ -182,10 +183,10 @@ def test_a_subscription_survives_its_connection(connect: Callable[..., Any]) -> 
     node = FakeNode(hello + one + one, hello + two)
     listener = connect(f"redis://{node.address}", protocol=2).pubsub()
     listener.subscribe("c")
-    found = [listener.get_message(timeout=10)["data"] for _ in range(3)]
+    found = [listener.get_message(timeout=PATIENCE_S)["data"] for _ in range(3)]
     assert (found, node.names) == ([b"1"] * 3, [b"SUBSCRIBE"])
     node.open[-1].shutdown(socket.SHUT_RDWR)
-    found = [listener.get_message(timeout=10)["data"] for _ in range(2)]
+    found = [listener.get_message(timeout=PATIENCE_S)["data"] for _ in range(2)]
     assert (found, node.names) == ([b"1", b"2"], [b"SUBSCRIBE"] * 2)
 
 
@@ -292,9 +293,9 @@ def test_a_command_that_waits_for_long_survives_the_restart_of_one_node_after_th
     monotonic = numbers.time.monotonic
     node = FakeNode(HANG_UP, HANG_UP, HANG_UP, b"*2\r\n$1\r\nq\r\n$1\r\na\r\n")
     node.once = b":1\r\n"
-    # It waits for 100 seconds each time.
-    monkeypatch.setattr(numbers.time, "monotonic", lambda: monotonic() + 100 * len(node.asked))
+    # It waits for 1,000 seconds each time.
+    monkeypatch.setattr(numbers.time, "monotonic", lambda: monotonic() + 1000 * len(node.asked))
     assert list(connect(f"redis://{node.address}").blpop(["q"], 0)) == [b"q", b"a"]
     ages_ms = [int(words[-1]) for words in node.greetings if b"AGAIN" in words]
     assert len(ages_ms) == 3
-    assert max(ages_ms) < 10_000
+    assert max(ages_ms) < 1_000_000

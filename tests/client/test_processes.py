@@ -5,16 +5,20 @@ import time
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import quoit
 from quoit.cli.processes import ProcessCluster
 from quoit.runtime.pulse import FROZEN_US
+from tests.client.fake import shorten_time_out
+from tests.real.nodes import PATIENCE_S, sure, until
 
 pytestmark = pytest.mark.real
 
 
 def test_every_redis_client_understands_the_url_of_the_server(quoit_server: ProcessCluster) -> None:
-    with redis.Redis.from_url(quoit_server.url) as db:
+    with redis.Redis.from_url(quoit_server.url, socket_timeout=PATIENCE_S) as db:
         assert db.incr("visits") == 1
 
 
@@ -22,11 +26,16 @@ def test_the_server_is_empty_again_in_the_next_test(quoit_server: ProcessCluster
     assert quoit_server.client().incr("visits") == 1
 
 
+def _leader(cluster: ProcessCluster) -> int:
+    """`leader` returns 0 if the leader resigns at the wrong moment."""
+    return until(lambda: cluster.leader("a"), "a leader")
+
+
 def _set(cluster: ProcessCluster, value: int) -> None:
     """A busy machine may elect another leader at any time, and SET may be repeated."""
     while True:
         try:
-            cluster.client(cluster.leader("a")).set("a", value)
+            cluster.client(_leader(cluster)).set("a", value)
             return
         except quoit.OutcomeUnknown:
             continue
@@ -34,25 +43,25 @@ def _set(cluster: ProcessCluster, value: int) -> None:
 
 def test_real_nodes_can_be_killed_paused_and_cut_off(quoit_processes: ProcessCluster) -> None:
     cluster = quoit_processes
-    killed = cluster.leader("a")
+    killed = _leader(cluster)
     cluster.kill(killed)
-    assert cluster.leader("a") != killed
+    assert _leader(cluster) != killed
     _set(cluster, 1)
     cluster.restart(killed)
 
-    paused = cluster.leader("a")
+    paused = _leader(cluster)
     cluster.pause(paused)
-    assert cluster.leader("a") != paused
+    assert _leader(cluster) != paused
     _set(cluster, 2)
     cluster.resume(paused)
 
-    lonely = cluster.leader("a")
+    lonely = _leader(cluster)
     cluster.partition(lonely)
-    while cluster.leader("a") == lonely:
-        cluster.run(0.05)
+    cluster.run(0.05)
+    until(lambda: _leader(cluster) != lonely, "another leader")
     _set(cluster, 3)
     with pytest.raises((redis.ConnectionError, redis.TimeoutError)):
-        cluster.client(lonely, socket_timeout=1, retry=None).get("a")
+        cluster.client(lonely, socket_timeout=1, retry=Retry(NoBackoff(), 0)).get("a")
     cluster.heal()
     assert cluster.client(lonely).get("a") == b"3"
 
@@ -64,16 +73,18 @@ def test_a_frozen_node_does_not_run_old_writes_when_it_wakes_up(
 ) -> None:
     cluster = quoit_processes
     _set(cluster, 1)
-    leader = cluster.leader("a")
+    leader = _leader(cluster)
     frozen = leader if role == "leader" else leader % 3 + 1
-    client = cluster.client(frozen, socket_timeout=1)
-    assert client.get("a") == b"1"
+    client = cluster.client(frozen, socket_connect_timeout=1, retry=Retry(NoBackoff(), 0))
+    assert sure(lambda: client.get("a")) == b"1"
+    for connection in client.connection_pool._available_connections:
+        shorten_time_out(connection)
     cluster.pause(frozen)
     until_s = time.monotonic() + 1.5 * FROZEN_US / 1e6
     with pytest.raises(quoit.OutcomeUnknown):
         client.set("a", 2)
     _set(cluster, 3)
-    time.sleep(until_s - time.monotonic())
+    time.sleep(max(0, until_s - time.monotonic()))
     cluster.resume(frozen)
     fresh = cluster.client(frozen)
     for _ in range(10):

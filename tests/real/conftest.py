@@ -3,36 +3,30 @@
 from collections.abc import Iterator
 
 import pytest
-import redis
 
-from quoit.cli.cluster import LocalCluster
+from tests.real.nodes import Cluster, client_at, patience, port_of, sure, unused_ports
+
+__all__ = ["patience", "unused_ports"]
+
+
+@pytest.fixture(autouse=True)
+def independent_of_luck(unused_ports: None, patience: None) -> None:
+    """All tests in this folder need these fixtures."""
 
 
 @pytest.fixture(scope="package", params=["raft", pytest.param("paxos", marks=pytest.mark.long)])
 def shared_cluster(
-    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[LocalCluster]:
-    found = LocalCluster(tmp_path_factory.mktemp("shared") / "cluster")
-    found.create(3, consensus=request.param)
-    try:
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, unused_ports: None
+) -> Iterator[Cluster]:
+    with Cluster(tmp_path_factory.mktemp("shared")).started(consensus=request.param) as found:
         yield found
-    finally:
-        for node in found.nodes:
-            if found.running(node):
-                found.kill(node)
 
 
 @pytest.fixture
-def cluster(shared_cluster: LocalCluster) -> LocalCluster:
+def cluster(shared_cluster: Cluster) -> Cluster:
     """All nodes run, and the cluster is empty."""
-    for node in shared_cluster.nodes:
-        if shared_cluster.paused(node):
-            shared_cluster.kill(node)
-        if not shared_cluster.running(node):
-            shared_cluster.launch(node)
-    shared_cluster.wait_ready()
-    port = int(shared_cluster.nodes[0]["resp"].rpartition(":")[2])
-    with redis.Redis(port=port, socket_timeout=60) as client:
-        client.flushall()
-        client.function_flush()
+    shared_cluster.revive()
+    with client_at(port_of(shared_cluster.nodes[0])) as client:
+        sure(client.flushall)
+        sure(client.function_flush)
     return shared_cluster

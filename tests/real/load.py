@@ -10,14 +10,15 @@ import random
 import threading
 import time
 from dataclasses import dataclass, field
+from functools import partial
+from typing import Self
 
 import redis
 
 from quoit.sim.checkers.linearizable import LEGAL, check
 from quoit.sim.history import FAIL, OK, UNKNOWN, History
 from quoit.sim.history import Operation as Recorded
-
-PROGRESS_S = 60.0
+from tests.real.nodes import PATIENCE_S, client_at, sure, until
 
 # Errors that prove that nothing was applied.
 REFUSED = ("CLUSTERDOWN", "BUSY", "LOADING", "TRYAGAIN")
@@ -39,25 +40,29 @@ class Operation:
 
 @dataclass
 class Load:
-    """Runs `clients` threads against `ports` until `stop`."""
+    """Runs `clients` threads against `ports` while a `with` block runs, or until `stop`."""
 
     ports: list[int]
     clients: int = 8
     keys_per_round: int = 20
-    pause: float = 0.002
+    pause: float = 0.02
     seed: int = 1
     operations: list[Operation] = field(default_factory=list)
     _stopped: threading.Event = field(default_factory=threading.Event)
     _round: int = 0
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
-    def start(self) -> None:
+    def __enter__(self) -> Self:
         self._threads = [
             threading.Thread(target=self._run, args=(number,), daemon=True)
             for number in range(self.clients)
         ]
         for thread in self._threads:
             thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
 
     def rotate_keys(self) -> None:
         """Go on with fresh keys, so that the history of each stays small."""
@@ -66,7 +71,7 @@ class Load:
     def stop(self) -> None:
         self._stopped.set()
         for thread in self._threads:
-            thread.join(timeout=30)
+            thread.join(PATIENCE_S)
             assert not thread.is_alive(), "a client hangs"
 
     def acknowledged(self) -> int:
@@ -75,10 +80,7 @@ class Load:
     def progress(self, count: int) -> None:
         """Wait until `count` more operations were acknowledged: even on a busy machine they must come."""
         wanted = self.acknowledged() + count
-        deadline = time.monotonic() + PROGRESS_S
-        while self.acknowledged() < wanted:
-            assert time.monotonic() < deadline, "clients get no answers any more"
-            time.sleep(0.02)
+        until(lambda: self.acknowledged() >= wanted, "answers to the clients")
 
     def _run(self, number: int) -> None:
         rng = random.Random(self.seed * 1000 + number)
@@ -150,9 +152,9 @@ def check_all(load: Load, ports: list[int]) -> None:
     history = to_history(load)
     keys = sorted({operation.key for operation in load.operations})
     for port in ports:
-        client = redis.Redis(port=port, socket_timeout=30)
+        client = client_at(port)
         now = time.monotonic_ns()
-        found = client.mget(keys)
+        found = sure(partial(client.mget, keys))
         end = time.monotonic_ns()
         for key, value in zip(keys, found, strict=True):
             read = history.invoke(f"last:{port}", "get", key.encode(), now_us=now // 1000)

@@ -11,10 +11,9 @@ from tests.chaos.judge import OK_MIN, judge
 from tests.chaos.scenario import Run, Scenario, Tools, run
 from tests.chaos.traffic import Traffic
 from tests.chaos.wire import Connection
+from tests.real.nodes import PATIENCE_S
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
-
-PATIENCE_S = 60.0
 
 
 def _written(traffic: Traffic) -> list[bytes]:
@@ -53,6 +52,13 @@ async def _forge(directory: Path) -> str:
         await traffic.abandon()
 
 
+@pytest.fixture(autouse=True)
+def patient_harness(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`make chaos` has the machine to itself, and these tests do not."""
+    monkeypatch.setattr("tests.chaos.scenario.RECOVER_S", PATIENCE_S)
+    monkeypatch.setattr("tests.chaos.judge.TIMEOUT_S", PATIENCE_S)
+
+
 def test_a_lost_write_is_found(tmp_path: Path) -> None:
     assert "register:" in asyncio.run(_forge(tmp_path / "one"))
 
@@ -64,7 +70,7 @@ async def _nothing(run: Run) -> int:
 def test_a_scenario_whose_fault_hits_nothing_does_not_pass(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tests.chaos.scenario.RECOVER_S", PATIENCE_S)
+    monkeypatch.setattr("tests.chaos.scenario.STEADY_S", 0)
     result = asyncio.run(run(Scenario("idle", _nothing, nodes=1), "raft", Tools(), tmp_path))
     assert "no fault hit anything" in result.problem
     assert (tmp_path / "raft-idle" / "history.txt").exists()

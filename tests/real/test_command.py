@@ -11,25 +11,31 @@ import signal
 import socket
 import subprocess
 import sys
-import threading
 import time
 import urllib.request
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
 
-from quoit.cli.clients import connect
-from quoit.cli.cluster import LocalCluster
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.cli.process import GRACE_S
+from tests.real.nodes import (
+    PATIENCE_S,
+    Cluster,
+    Repeating,
+    SteadyCluster,
+    client_at,
+    demo_command,
+    port_of,
+    sure,
+    until,
+)
 
 pytestmark = pytest.mark.real
-
-START_S = 60.0
 
 
 def quoit(*words: str, **environment: str) -> "subprocess.CompletedProcess[str]":
@@ -43,6 +49,16 @@ def quoit(*words: str, **environment: str) -> "subprocess.CompletedProcess[str]"
             code = dispatch(list(words))
     said = [stream.buffer.getvalue().decode() for stream in (out, errors)]  # type: ignore[attr-defined]
     return subprocess.CompletedProcess(words, code, *said)
+
+
+def _succeeded(*words: str, **environment: str) -> "subprocess.CompletedProcess[str]":
+    """Repeat a command until its exit code is 0. On a busy machine, a cluster is unwell now and then."""
+
+    def attempt() -> "subprocess.CompletedProcess[str] | None":
+        done = quoit(*words, **environment)
+        return None if done.returncode else done
+
+    return until(attempt, f"the success of {words}")
 
 
 def quoit_process(*words: str, **environment: str) -> "subprocess.CompletedProcess[str]":
@@ -74,11 +90,12 @@ class Serving:
             )  # fmt: skip
 
     def __enter__(self) -> "Serving":
-        deadline = time.monotonic() + START_S
-        while not self.ready.exists():
+        try:
+            until(lambda: self.ready.exists() or self.process.poll() is not None, "the node")
             assert self.process.poll() is None, self.output.read_text()
-            assert time.monotonic() < deadline, self.output.read_text()
-            time.sleep(0.02)
+        except BaseException:
+            self.__exit__()
+            raise
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -96,20 +113,18 @@ def test_a_single_node_serves_and_keeps_its_data_over_a_restart(tmp_path: Path) 
         assert quoit_process("kv", "get", "nothing", QUOIT_URL=url).returncode == 4
         # A password that this node does not ask for does no harm.
         assert quoit("kv", "get", "hello", QUOIT_URL=url, QUOIT_PASSWORD="x").stdout == "world"
-        status = quoit("status", "--check", "--json", QUOIT_ADMIN=f"127.0.0.1:{node.admin}")
-        assert status.returncode == 0
+        status = _succeeded("status", "--check", "--json", QUOIT_ADMIN=f"127.0.0.1:{node.admin}")
         assert json.loads(status.stdout)["data"]["healthy"] is True
         shown = quoit("status", QUOIT_ADMIN=f"127.0.0.1:{node.admin}")
         assert "The only shard has a leader; 1 of 1 nodes live" in shown.stdout
         with urllib.request.urlopen(f"http://127.0.0.1:{node.admin}/metrics") as answer:
             assert b'quoit_shard_has_leader{shard="0"} 1.0' in answer.read()
-        banner = node.output.read_text()
-        assert f"redis://127.0.0.1:{node.resp}/0" in banner
+        until(lambda: url in node.output.read_text(), "the banner")
         node.process.send_signal(signal.SIGTERM)
-        assert node.process.wait(START_S) == 0
+        assert node.process.wait(PATIENCE_S) == 0
         assert not node.ready.exists()
     with Serving(tmp_path) as node:
-        assert redis.Redis(port=node.resp).get("hello") == b"world"
+        assert client_at(node.resp).get("hello") == b"world"
 
 
 def test_a_password_is_asked_for(tmp_path: Path) -> None:
@@ -117,7 +132,7 @@ def test_a_password_is_asked_for(tmp_path: Path) -> None:
     word.write_text("correct horse\n")
     with Serving(tmp_path, "--password-file", str(word)) as node:
         with pytest.raises(redis.AuthenticationError):
-            redis.Redis(port=node.resp).get("a")
+            client_at(node.resp).get("a")
         url = f"redis://127.0.0.1:{node.resp}/0"
         assert quoit("kv", "get", "a", "--url", url).returncode == 7
         assert quoit("kv", "put", "a", "1", QUOIT_URL=url, QUOIT_PASSWORD="wrong").returncode == 7
@@ -125,7 +140,7 @@ def test_a_password_is_asked_for(tmp_path: Path) -> None:
             quoit("kv", "put", "a", "1", QUOIT_URL=url, QUOIT_PASSWORD_FILE=str(word)).returncode
             == 0
         )
-        assert redis.Redis(port=node.resp, password="correct horse").set("a", "b")
+        assert client_at(node.resp, password="correct horse").set("a", "b")
         assert "correct horse" not in node.output.read_text()
 
 
@@ -152,13 +167,13 @@ def test_a_node_that_cannot_start_says_why_and_ends(tmp_path: Path) -> None:
         assert str(node.resp) in same_port.stderr
         same_admin = quoit_process(*other, "--resp-port", ports[0], "--admin-port", str(node.admin))
         assert same_admin.returncode == 1
-        assert redis.Redis(port=node.resp).ping()
+        assert client_at(node.resp).ping()
 
 
 def test_another_clusters_directory_is_refused(tmp_path: Path) -> None:
     with Serving(tmp_path) as node:
         node.process.send_signal(signal.SIGTERM)
-        node.process.wait(START_S)
+        node.process.wait(PATIENCE_S)
     ports = [str(port) for port in choose(1, 0)[0]]
     done = quoit_process(
         "serve", "--data-dir", str(node.data), "--cluster-id", "another", "--resp-port", ports[0],
@@ -173,14 +188,14 @@ def test_a_second_signal_ends_a_node_at_once(tmp_path: Path) -> None:
         # While the process stands still, it cannot end between the two.
         for number in (signal.SIGSTOP, signal.SIGTERM, signal.SIGINT, signal.SIGCONT):
             node.process.send_signal(number)
-        assert node.process.wait(START_S) == 1, "it stopped in order"
+        assert node.process.wait(PATIENCE_S) == 1, "it stopped in order"
 
 
 def test_systemd_is_told(tmp_path: Path) -> None:
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind(path)
-        listener.settimeout(START_S)
+        listener.settimeout(PATIENCE_S)
         with Serving(tmp_path, NOTIFY_SOCKET=path) as node:
             assert listener.recv(100) == b"READY=1"
             node.process.send_signal(signal.SIGTERM)
@@ -191,6 +206,22 @@ def _local(place: Path, *words: str) -> Any:
     done = quoit("local", *words, "--dir", str(place), "--json")
     assert done.returncode == 0, done.stderr
     return json.loads(done.stdout)["data"]
+
+
+def _states(place: Path) -> list[str]:
+    return [node["state"] for node in _local(place, "status")["nodes"]]
+
+
+def _wait_until_missed(place: Path, name: str) -> None:
+    """Wait until no node believes that it is connected to this one."""
+    cluster = Cluster(place)
+    number = cluster.node(name)["id"]
+
+    def is_connected() -> bool:
+        peers = [peer for one in cluster.statuses().values() if one for peer in one["peers"]]
+        return any(peer["connected"] for peer in peers if peer["id"] == number)
+
+    until(lambda: not is_connected(), f"the others to miss {name}")
 
 
 def _started(place: Path, *words: str) -> Any:
@@ -205,18 +236,22 @@ def test_a_local_cluster_is_started_shown_broken_mended_and_stopped(tmp_path: Pa
         nodes = _started(place, "--shards", "2")
         # Ready means ready: writes through every node at once.
         for number, node in enumerate(nodes):
-            port = int(node["resp"].rpartition(":")[2])
-            assert redis.Redis(port=port).set(f"key:{number}", number)
-        rows = _local(place, "status")["nodes"]
-        assert [row["state"] for row in rows] == ["live"] * 3
-        assert sorted(shard for row in rows for shard in row["leads"]) == [0, 1]
+            port = port_of(node)
+            assert client_at(port).set(f"key:{number}", number)
+        assert _states(place) == ["live"] * 3
+
+        def led() -> list[int]:
+            rows = _local(place, "status")["nodes"]
+            return sorted(shard for row in rows for shard in row["leads"])
+
+        until(lambda: led() == [0, 1], "one leader for each shard")
 
         _local(place, "kill", "n2")
         shown = quoit("local", "status", "--dir", str(place))
         assert shown.returncode == 6
         assert "stopped" in shown.stdout
-        port = int(nodes[0]["resp"].rpartition(":")[2])
-        assert redis.Redis(port=port, socket_timeout=START_S).get("key:1") == b"1"
+        port = port_of(nodes[0])
+        assert sure(lambda: client_at(port).get("key:1")) == b"1"
         restarted = _local(place, "restart", "2")
         assert restarted["pid"] != nodes[1]["pid"]
 
@@ -229,8 +264,8 @@ def test_a_local_cluster_is_started_shown_broken_mended_and_stopped(tmp_path: Pa
         again = _local(place, "start")["nodes"]
         assert [node["resp"] for node in again] == [node["resp"] for node in nodes]
         for node in again:
-            port = int(node["resp"].rpartition(":")[2])
-            assert redis.Redis(port=port).mget("key:0", "key:1", "key:2") == [b"0", b"1", b"2"]
+            port = port_of(node)
+            assert client_at(port).mget("key:0", "key:1", "key:2") == [b"0", b"1", b"2"]
     finally:
         quoit("local", "stop", "--dir", str(place))
 
@@ -244,18 +279,17 @@ def test_a_local_cluster_starts_again_without_its_removed_nodes(tmp_path: Path) 
         assert done.returncode == 0, done.stderr
         _local(place, "stop")
         _local(place, "start")
-        states = [node["state"] for node in _local(place, "status")["nodes"]]
-        assert states == ["removed", "live", "live", "live"]
+        assert _states(place) == ["removed", "live", "live", "live"]
         # A dead node is known to be removed at once, although the others write that down later. It must not
         # get a replica before.
         done = quoit("settings", "rebalance", "off", "--admin", new["admin"])
         assert done.returncode == 0, done.stderr
         _local(place, "add")
         _local(place, "kill", "n5")
+        _wait_until_missed(place, "n5")
         done = quoit("node", "remove", "n5", "--admin", new["admin"])
         assert done.returncode == 0, done.stderr
-        states = [node["state"] for node in _local(place, "status")["nodes"]]
-        assert states == ["removed", "live", "live", "live", "removed"]
+        assert _states(place) == ["removed", "live", "live", "live", "removed"]
         refused = quoit("local", "restart", "n5", "--dir", str(place))
         assert refused.returncode == 1
         assert "quoit local add" in refused.stderr
@@ -263,51 +297,25 @@ def test_a_local_cluster_starts_again_without_its_removed_nodes(tmp_path: Path) 
         quoit("local", "stop", "--dir", str(place))
 
 
-def _until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + START_S
-    while not condition():
-        assert time.monotonic() < deadline, "it did not come"
-        time.sleep(0.01)
-
-
-class Sluggish(LocalCluster):
-    """A cluster whose followers wait for eight seconds before they elect a new leader."""
-
-    def command(self, node: dict[str, Any]) -> list[str]:
-        return [*super().command(node), "--election-timeout-ms", "8000"]
-
-
 def test_a_node_that_is_asked_to_stop_hands_over_so_that_nobody_waits(tmp_path: Path) -> None:
-    cluster = Sluggish(tmp_path / "c")
-    cluster.create(3, shards=1)
-    try:
-        cluster.start()
-        leader = cluster.leader(0)
-        assert leader is not None
-        other = next(node for node in cluster.nodes if node is not leader)
-        client = connect(int(other["resp"].rpartition(":")[2]))
+    with SteadyCluster(tmp_path).started() as cluster:
+        leader = cluster.leading()
+        client = client_at(port_of(next(node for node in cluster.nodes if node is not leader)))
         moments: list[float] = []
-        stop = threading.Event()
 
         def write() -> None:
-            while not stop.is_set():
-                client.set("key", len(moments))
-                moments.append(time.monotonic())
+            client.set("key", len(moments))
+            moments.append(time.monotonic())
 
-        writer = threading.Thread(target=write)
-        writer.start()
-        _until(lambda: len(moments) > 20)
-        os.kill(leader["pid"], signal.SIGTERM)
-        _until(lambda: not cluster.running(leader))
-        count = len(moments)
-        _until(lambda: len(moments) > count + 20)
-        stop.set()
-        writer.join()
-        # An election takes eight seconds here at least: a shorter gap is a handover.
-        assert max(after - before for before, after in itertools.pairwise(moments)) < 8
+        with Repeating(write) as writer:
+            writer.progress(20)
+            os.kill(leader["pid"], signal.SIGTERM)
+            until(lambda: not cluster.running(leader), "the end of the leader")
+            writer.progress(20)
+        # Only a handover can be faster than an election.
+        longest_s = max(after - before for before, after in itertools.pairwise(moments))
+        assert longest_s < cluster.ELECTION_S
         assert client.get("key") == b"%d" % (len(moments) - 1), "a write was refused or lost"
-    finally:
-        cluster.stop_all()
 
 
 def _numbers(client: socket.socket) -> list[int]:
@@ -321,16 +329,12 @@ def _numbers(client: socket.socket) -> list[int]:
 
 
 def test_a_node_that_is_asked_to_stop_answers_what_it_was_sent(tmp_path: Path) -> None:
-    cluster = Sluggish(tmp_path / "c")
-    cluster.create(3, shards=1)
-    try:
-        cluster.start()
-        leader = cluster.leader(0)
-        assert leader is not None
-        address = ("127.0.0.1", int(leader["resp"].rpartition(":")[2]))
-        connect(address[1]).set("large", b"x" * 100_000)
+    with SteadyCluster(tmp_path).started() as cluster:
+        leader = cluster.leading()
+        address = ("127.0.0.1", port_of(leader))
+        sure(lambda: client_at(address[1]).set("large", b"x" * 100_000))
         count = 200
-        clients = [socket.create_connection(address, START_S) for _ in range(3)]
+        clients = [socket.create_connection(address, PATIENCE_S) for _ in range(3)]
         for number, client in enumerate(clients):
             # Nobody reads the replies yet, so most of this waits in the node and in the kernel.
             client.sendall(b"INCR n%d\r\nGET large\r\n" % number * count)
@@ -338,12 +342,12 @@ def test_a_node_that_is_asked_to_stop_answers_what_it_was_sent(tmp_path: Path) -
         begun = time.monotonic()
         os.kill(leader["pid"], signal.SIGTERM)
         answers = [[1, *_numbers(client)] for client in clients]
-        _until(lambda: not cluster.running(leader))
+        until(lambda: not cluster.running(leader))
         took = time.monotonic() - begun
         other = next(node for node in cluster.nodes if node is not leader)
-        reader = connect(int(other["resp"].rpartition(":")[2]))
+        reader = client_at(port_of(other))
         for number, numbers in enumerate(answers):
-            applied = int(reader.get(f"n{number}") or 0)
+            applied = int(sure(partial(reader.get, f"n{number}")) or 0)
             assert numbers == [*range(1, len(numbers) + 1)]
             assert len(numbers) <= applied <= count
             # On a machine so busy that the grace was over, the node may have left earlier.
@@ -351,19 +355,17 @@ def test_a_node_that_is_asked_to_stop_answers_what_it_was_sent(tmp_path: Path) -
                 assert len(numbers) == applied, "a command was run and not answered"
             if took < GRACE_S / 2:
                 assert applied == count, "a command was not run"
-    finally:
-        cluster.stop_all()
 
 
 @pytest.mark.slow
 def test_the_demo_tells_its_story_allows_experiments_and_leaves_nothing(tmp_path: Path) -> None:
+    command = [*demo_command(), "--seconds", "0.5"]
     pid, terminal = pty.fork()
     if pid == 0:
-        command = [sys.executable, "-m", "quoit", "demo", "--seconds", "0.5"]
         os.execve(sys.executable, command, {**os.environ, "TMPDIR": str(tmp_path)})
     words = [b"kill 2\n", b"status\n", b"dance\n", b"bye\n"]
     seen = b""
-    deadline = time.monotonic() + 120
+    deadline = time.monotonic() + 5 * PATIENCE_S
     while time.monotonic() < deadline:
         if not select.select([terminal], [], [], 0.5)[0]:
             continue
@@ -374,7 +376,10 @@ def test_the_demo_tells_its_story_allows_experiments_and_leaves_nothing(tmp_path
         if (seen + part).endswith(b"demo> ") and words:
             os.write(terminal, words.pop(0))
         seen += part
+    else:
+        os.kill(pid, signal.SIGTERM)
     _, state = os.waitpid(pid, 0)
+    os.close(terminal)
     text = seen.decode()
     assert os.waitstatus_to_exitcode(state) == 0, text
     assert "n2 killed" in text
@@ -395,8 +400,13 @@ def test_the_demo_tells_its_story_allows_experiments_and_leaves_nothing(tmp_path
 def test_bench_prints_what_it_measured(tmp_path: Path) -> None:
     with Serving(tmp_path) as node:
         url = f"redis://127.0.0.1:{node.resp}/0"
-        done = quoit_process("bench", "--url", url, "--seconds", "0.3", "--clients", "2", "--json")
-        assert done.returncode == 0, done.stderr
-        rows = json.loads(done.stdout)["data"]
-        assert [row["command"] for row in rows] == ["SET", "GET"]
-        assert all(row["per_second"] > 0 and row["errors"] == 0 for row in rows)
+
+        def measured() -> bool:
+            done = quoit("bench", "--url", url, "--seconds", "0.2", "--clients", "2", "--json")
+            assert done.returncode == 0, done.stderr
+            rows = json.loads(done.stdout)["data"]
+            assert [(row["command"], row["errors"]) for row in rows] == [("SET", 0), ("GET", 0)]
+            return all(row["per_second"] > 0 for row in rows)
+
+        # On a busy machine, the time can be over before a client has begun.
+        until(measured, "a measurement")

@@ -2,27 +2,24 @@
 heals without hands, and what it then serves as leader is what was acknowledged, all of it."""
 
 import contextlib
-import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
 import redis
 
-from quoit.cli.cluster import LocalCluster
 from quoit.cli.main import dispatch
 from tests.real.load import Load, check_all
+from tests.real.nodes import Cluster, Node, client_at, log_of, port_of, sure, until
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 KEYS = 3000
-HEAL_S = 60.0
-
-Node = dict[str, Any]
 
 
-class ShortLogs(LocalCluster):
+class ShortLogs(Cluster):
     """Nodes that keep little log, so that what the engine lost can come from peers only."""
 
     def command(self, node: Node) -> list[str]:
@@ -34,30 +31,29 @@ class ShortLogs(LocalCluster):
 
 @pytest.fixture
 def make(tmp_path: Path) -> Iterator[Callable[[str], ShortLogs]]:
-    """Starts a cluster with one shard and some data."""
-    found = ShortLogs(tmp_path / "cluster")
+    """Starts a cluster with one shard and some data, which every node has applied."""
 
     def start(consensus: str) -> ShortLogs:
-        found.create(3, 0, 1, consensus)
-        for node in found.nodes:
-            found.launch(node)
-        found.wait_ready()
-        client = redis.Redis(port=_port(found.nodes[0]))
+        found = stack.enter_context(ShortLogs(tmp_path).started(consensus=consensus))
+        client = client_at(port_of(found.nodes[0]))
         for low in range(0, KEYS, 100):
-            pipe = client.pipeline(transaction=False)
-            for number in range(low, low + 100):
-                pipe.set(f"k{number}", _value(number))
-            assert pipe.execute() == [True] * 100
+            assert sure(partial(_write, client, range(low, low + 100))) == [True] * 100
+        last = max(_shard(found, node)["applied_index"] for node in found.nodes)
+        until(
+            lambda: all(_shard(found, node)["applied_index"] >= last for node in found.nodes),
+            "the followers",
+        )
         return found
 
-    yield start
-    for node in found.nodes:
-        if found.running(node):
-            found.kill(node)
+    with contextlib.ExitStack() as stack:
+        yield start
 
 
-def _port(node: Node) -> int:
-    return int(node["resp"].rpartition(":")[2])
+def _write(client: redis.Redis, numbers: range) -> list[bool]:
+    pipe = client.pipeline(transaction=False)
+    for number in numbers:
+        pipe.set(f"k{number}", _value(number))
+    return pipe.execute()
 
 
 def _value(number: int) -> bytes:
@@ -65,59 +61,76 @@ def _value(number: int) -> bytes:
 
 
 def _said(node: Node, event: str) -> bool:
-    return event in (Path(node["data"]) / "log.txt").read_text()
+    return event in log_of(node)
 
 
-def _until(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + HEAL_S
-    while not condition():
-        assert time.monotonic() < deadline, f"{what} did not come within {HEAL_S:.0f} s"
-        time.sleep(0.02)
-
-
-def _follower(cluster: LocalCluster) -> Node:
-    leader = cluster.leader(0)
+def _follower(cluster: Cluster) -> Node:
+    leader = cluster.leading()
     return next(node for node in reversed(cluster.nodes) if node is not leader)
 
 
-def _shard(cluster: LocalCluster, node: Node) -> dict[str, Any]:
-    status = cluster.status(node)
-    shards: list[dict[str, Any]] = status["shards"] if status else [{"role": "", "first_index": 0}]
-    return shards[0]
+def _shard(cluster: Cluster, node: Node) -> dict[str, Any]:
+    shard: dict[str, Any] = until(
+        lambda: (cluster.status(node) or {}).get("shards"), f"the status of {node['name']}"
+    )[0]
+    return shard
 
 
-def _has_short_log(cluster: LocalCluster, node: Node) -> bool:
+def _has_short_log(cluster: Cluster, node: Node) -> bool:
     return bool(_shard(cluster, node)["first_index"] > 1)
 
 
-def _is_whole(cluster: LocalCluster, node: Node) -> bool:
+def _is_whole(cluster: Cluster, node: Node) -> bool:
     status = cluster.status(node)
     if status is None or status["rebuilding"]:
         return False
     return all(shard["role"] in ("leader", "follower") for shard in status["shards"])
 
 
-def _lead(cluster: LocalCluster, node: Node) -> None:
-    words = ["shard", "leader", "0", "--to", node["name"], "--admin", cluster.nodes[0]["admin"]]
-    _until(lambda: dispatch(words) == 0, f"that {node['name']} leads")
+def _takes_over(node: Node) -> bool:
+    return dispatch(["shard", "leader", "0", "--to", node["name"], "--admin", node["admin"]]) == 0
 
 
-def _check(cluster: LocalCluster, node: Node) -> None:
+def _lead(node: Node) -> None:
+    until(lambda: _takes_over(node), f"{node['name']} to lead")
+
+
+def _check(cluster: Cluster, node: Node) -> None:
     """The node holds everything itself: it answers all reads while it leads in one term."""
-    client = redis.Redis(port=_port(node), socket_timeout=30, retry=None)
-    deadline = time.monotonic() + HEAL_S
-    while True:
-        _lead(cluster, node)
+    client = client_at(port_of(node))
+
+    def read_as_leader() -> tuple[Any, int] | None:
+        _lead(node)
         before = _shard(cluster, node)
-        found = client.mget([f"k{number}" for number in range(KEYS)])
-        count = client.dbsize()
+        found = sure(lambda: client.mget([f"k{number}" for number in range(KEYS)]))
+        count = sure(client.dbsize)
         after = _shard(cluster, node)
-        if before["role"] == after["role"] == "leader" and before["term"] == after["term"]:
-            break
-        assert time.monotonic() < deadline, "it does not stay leader"
+        led = before["role"] == after["role"] == "leader" and before["term"] == after["term"]
+        return (found, count) if led else None
+
+    found, count = until(read_as_leader, "a term without an election")
     assert found == [_value(number) for number in range(KEYS)]
     assert count == KEYS
-    assert client.set("more", "1")
+    assert sure(lambda: client.set("more", "1"))
+
+
+def _read_until_repaired(cluster: Cluster, node: Node) -> None:
+    """Let the node lead and read its data, until it has found the damage and healed. It must not answer
+    with a wrong value."""
+    client = client_at(port_of(node))
+
+    def has_noticed() -> bool:
+        if not _said(node, "engine_damaged") and _takes_over(node):
+            with contextlib.suppress(redis.RedisError):
+                for low in range(0, KEYS, 100):
+                    part = range(low, low + 100)
+                    found = client.mget([f"k{number}" for number in part])
+                    assert found == [_value(number) for number in part]
+        return _said(node, "engine_damaged")
+
+    until(has_noticed, "the node to notice the damage")
+    until(lambda: _said(node, "engine_rebuilt"), "the repair")
+    until(lambda: _is_whole(cluster, node), "the node")
 
 
 def _flip(file: Path, at: int) -> None:
@@ -135,20 +148,22 @@ def _tables(node: Node) -> list[Path]:
 def _flip_table(node: Node) -> None:
     # Among the records: behind the first block, before the index at the end.
     for table in _tables(node):
-        _flip(table, table.stat().st_size // 3)
+        with contextlib.suppress(FileNotFoundError):  # A node that runs may replace its tables.
+            _flip(table, table.stat().st_size // 3)
 
 
+@pytest.mark.long
 def test_data_that_lack_a_file_are_rebuilt_from_its_peers(make: Callable[[str], ShortLogs]) -> None:
     cluster = make("raft")
     node = _follower(cluster)
-    _until(lambda: _has_short_log(cluster, node), "a short log")
+    until(lambda: _has_short_log(cluster, node), "a short log")
     cluster.kill(node)
     next((Path(node["data"]) / "data").glob("MANIFEST-*")).unlink()
     cluster.launch(node)
-    _until(lambda: _said(node, "engine_rebuilt"), "the repair")
-    _until(lambda: _is_whole(cluster, node), "the node")
+    until(lambda: _said(node, "engine_rebuilt"), "the repair")
+    until(lambda: _is_whole(cluster, node), "the node")
     assert _said(node, "engine_damaged") and _said(node, "engine_set_aside")
-    assert not (Path(node["data"]) / "data.damaged").exists()
+    until(lambda: not (Path(node["data"]) / "data.damaged").exists(), "the end of the old data")
     _check(cluster, node)
 
 
@@ -156,62 +171,38 @@ def test_data_that_are_damaged_while_their_leader_runs_are_not_served(
     make: Callable[[str], ShortLogs],
 ) -> None:
     cluster = make("paxos")
-    node = cluster.leader(0)
-    assert node is not None
-    _until(lambda: _has_short_log(cluster, node) and _tables(node), "data in tables")
+    node = cluster.leading()
+    until(lambda: _has_short_log(cluster, node) and _tables(node), "data in tables")
     pid = node["pid"]
     _flip_table(node)
-    client = redis.Redis(port=_port(node), socket_timeout=1, retry=None)
-    for number in range(KEYS):
-        try:
-            assert client.get(f"k{number}") == _value(number)
-        except redis.RedisError:
-            break
-    _until(lambda: _said(node, "engine_rebuilt"), "the repair")
-    _until(lambda: _is_whole(cluster, node), "the node")
+    _read_until_repaired(cluster, node)
     assert node["pid"] == pid and cluster.running(node)
     _check(cluster, node)
 
 
-def _times(node: Node, event: str) -> int:
-    return (Path(node["data"]) / "log.txt").read_text().count(event)
-
-
-def _damage_and_heal(cluster: LocalCluster, node: Node) -> None:
-    before = _times(node, "engine_rebuilt")
-    _until(lambda: _has_short_log(cluster, node), "a short log")
+def _damage_and_heal(cluster: Cluster, node: Node) -> None:
+    until(lambda: _has_short_log(cluster, node), "a short log")
     cluster.kill(node)
     _flip_table(node)
     cluster.launch(node)
-    _until(lambda: _is_whole(cluster, node), "the node")
-    _lead(cluster, node)
+    until(lambda: _is_whole(cluster, node), "the node")
     # The load reads what is in memory; this reads the rest.
-    client = redis.Redis(port=_port(node), socket_timeout=1, retry=None)
-    with contextlib.suppress(redis.RedisError):
-        for low in range(0, KEYS, 100):
-            part = range(low, low + 100)
-            found = client.mget([f"k{number}" for number in part])
-            assert found == [_value(number) for number in part]
-    _until(lambda: _times(node, "engine_rebuilt") > before, "the repair")
-    _until(lambda: _is_whole(cluster, node), "the node")
+    _read_until_repaired(cluster, node)
 
 
+@pytest.mark.long
 def test_a_leader_whose_data_are_damaged_under_load_loses_nothing(
     make: Callable[[str], ShortLogs],
 ) -> None:
     cluster = make("raft")
-    load = Load([_port(node) for node in cluster.nodes], clients=4)
-    load.start()
-    load.progress(150)
-    node = cluster.leader(0)
-    assert node is not None
-    _damage_and_heal(cluster, node)
-    load.progress(150)
-    load.stop()
+    with Load([port_of(node) for node in cluster.nodes], clients=4) as load:
+        load.progress(150)
+        _damage_and_heal(cluster, cluster.leading())
+        load.progress(150)
     # Each node reads its own data only while it leads.
     for node in cluster.nodes:
-        _lead(cluster, node)
-        check_all(load, [_port(node)])
+        _lead(node)
+        check_all(load, [port_of(node)])
 
 
 def _segment(node: Node) -> tuple[Path, int]:
@@ -253,10 +244,10 @@ def test_a_damaged_log_heals_from_its_peers(
     cluster.kill(node)
     damage(node)
     cluster.launch(node)
-    _until(lambda: _is_whole(cluster, node), "the node")
-    assert _said(node, "synced records of the log are damaged")
+    until(lambda: _is_whole(cluster, node), "the node")
+    until(lambda: _said(node, "synced records of the log are damaged"), "the report")
     _check(cluster, node)
     # For good.
     cluster.kill(node)
     cluster.launch(node)
-    _until(lambda: _is_whole(cluster, node), "the node")
+    until(lambda: _is_whole(cluster, node), "the node")

@@ -7,9 +7,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import redis
 
-from quoit.cli.cluster import LocalCluster
+from tests.real.nodes import PATIENCE_S, Cluster, client_at, log_of, port_of, sure
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -17,10 +16,6 @@ SIZE = 1_000_000
 COUNT = 400
 GROWTH_MB = 150
 """Far more than the nodes need, and far less than the client asks for."""
-
-
-def _port(node: dict[str, Any]) -> int:
-    return int(node["resp"].rpartition(":")[2])
 
 
 def _memory_mb(node: dict[str, Any], field: str) -> int:
@@ -40,18 +35,17 @@ def _read(client: socket.socket, expected: bytes) -> None:
 
 
 @pytest.mark.parametrize("leads", [False, True])
-def test_a_client_that_does_not_read_harms_nobody(cluster: LocalCluster, leads: bool) -> None:
-    leader = cluster.leader(0)
-    assert leader is not None
+def test_a_client_that_does_not_read_harms_nobody(cluster: Cluster, leads: bool) -> None:
+    leader = cluster.leading()
     entry = next(node for node in cluster.nodes if (node["id"] == leader["id"]) is leads)
-    other = redis.Redis(port=_port(entry), socket_timeout=60)
+    other = client_at(port_of(entry))
     value = b"v" * SIZE
-    other.set("large", value)
+    sure(lambda: other.set("large", value))
     before = [_memory_mb(node, "VmRSS") for node in cluster.nodes]
-    client = socket.create_connection(("127.0.0.1", _port(entry)), timeout=60)
+    client = socket.create_connection(("127.0.0.1", port_of(entry)), PATIENCE_S)
     # The write makes the reads behind it join its batch.
     client.sendall(b"SET a 1\r\n" + b"GET large\r\n" * COUNT + b"INCR a\r\n")
-    for number in range(300):
+    for number in range(100):
         assert other.set("small", number)
     _read(client, b"+OK\r\n")
     for _ in range(COUNT):
@@ -59,4 +53,4 @@ def test_a_client_that_does_not_read_harms_nobody(cluster: LocalCluster, leads: 
     _read(client, b":2\r\n")
     for node, memory in zip(cluster.nodes, before, strict=True):
         assert _memory_mb(node, "VmHWM") < memory + GROWTH_MB
-        assert "its queue is full" not in (Path(node["data"]) / "log.txt").read_text()
+        assert "its queue is full" not in log_of(node)

@@ -2,25 +2,31 @@
 
 import random
 import subprocess
-import sys
-import threading
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-import redis
 
 from quoit.cli.admin_client import ask
 from quoit.cli.bank import Bank
-from quoit.cli.cluster import LocalCluster
 from quoit.cli.growing import shards_of, wait_for_shards, wait_until_settled
 from quoit.cli.ports import choose
+from tests.real.nodes import (
+    Cluster,
+    Repeating,
+    client_at,
+    demo_command,
+    port_of,
+    until,
+)
+
+pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
+@pytest.mark.long
 def test_a_cluster_grows_while_clients_write() -> None:
     done = subprocess.run(
-        [sys.executable, "-m", "quoit", "demo", "--grow", "--seconds", "0.5"],
-        capture_output=True, text=True, timeout=150,
+        [*demo_command(), "--grow", "--seconds", "0.5"],
+        capture_output=True, text=True, timeout=600,
     )  # fmt: skip
     assert done.returncode == 0, done.stdout + done.stderr
     assert "12 shards after" in done.stdout
@@ -31,11 +37,11 @@ def test_a_cluster_grows_while_clients_write() -> None:
 def test_the_bank_keeps_its_total(tmp_path: Path) -> None:
     """20 kills, two joins, a decommission and ten splits."""
     rng = random.Random(1)
-    cluster = LocalCluster(tmp_path)
+    cluster = Cluster(tmp_path)
     try:
-        cluster.create(3, base_port=choose(5, 0)[0][0])
+        cluster.create(3, base_port=choose(3, 0)[0][0])
         cluster.start()
-        ports = [int(node["resp"].rpartition(":")[2]) for node in cluster.members]
+        ports = [port_of(node) for node in cluster.members]
         bank = Bank(ports)
         bank.start()
         for step in range(20):
@@ -56,8 +62,8 @@ def test_the_bank_keeps_its_total(tmp_path: Path) -> None:
             cluster.kill(victim)
             cluster.launch(victim)
             cluster.wait_ready([victim["name"]])
+        until(lambda: bank.transfers > 100 and bank.audits > 100, "transfers and audits")
         bank.stop()
-        assert bank.transfers > 100 and bank.audits > 100
         assert not bank.wrong
         assert len(shards_of(cluster.members[0]["admin"])) >= 11
     finally:
@@ -68,54 +74,31 @@ COUNT = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])"
 
 
 def test_a_fourth_node_gets_its_share_and_applications_do_not_notice(tmp_path: Path) -> None:
-    cluster = LocalCluster(tmp_path)
-    failures: list[BaseException] = []
-    over = threading.Event()
-    rounds = [0, 0, 0]
-
-    def repeat(number: int, work: Callable[[], object]) -> None:
-        try:
-            while not over.is_set():
-                work()
-                rounds[number] += 1
-        except BaseException as error:
-            failures.append(error)
-
-    try:
-        cluster.create(3, base_port=choose(4, 0)[0][0])
-        cluster.start()
-        clients = [
-            redis.Redis(port=int(node["resp"].rpartition(":")[2]), socket_timeout=30)
-            for node in cluster.members
-        ]
+    with Cluster(tmp_path).started() as cluster:
+        clients = [client_at(port_of(node)) for node in cluster.nodes]
         script = clients[0].register_script(COUNT)
 
         def count_locked() -> None:
-            with clients[1].lock("lock", timeout=60):
+            with clients[1].lock("lock", timeout=3600):
                 clients[1].set("count", int(clients[1].get("count") or 0) + 1)
 
         def use_cache() -> None:
             with clients[2].pipeline() as pipe:
-                pipe.set("cache:page", "x" * 100, ex=100).get("cache:page").ttl("cache:page")
+                pipe.set("cache:page", "x" * 100, ex=3600).get("cache:page").ttl("cache:page")
                 assert pipe.execute()[1] == b"x" * 100
 
-        works = [lambda: script(keys=["a", "b"]), count_locked, use_cache]
-        threads = [threading.Thread(target=repeat, args=pair) for pair in enumerate(works)]
-        for thread in threads:
-            thread.start()
-        node = cluster.add()
-        cluster.launch(node)
-        cluster.wait_ready([node["name"]])
-        admin = cluster.members[0]["admin"]
-        wait_for_shards(admin, 2)
-        wait_until_settled(admin)
-        over.set()
-        for thread in threads:
-            thread.join(60)
-        assert failures == []
-        assert all(count > 100 for count in rounds), rounds
-        assert clients[0].mget("a", "b", "count") == [b"%d" % rounds[0]] * 2 + [b"%d" % rounds[1]]
-        assert any(node["id"] in shard["replicas"] for shard in shards_of(admin))
-    finally:
-        over.set()
-        cluster.stop_all()
+        with Repeating(lambda: script(keys=["a", "b"]), count_locked, use_cache) as programs:
+            programs.progress(20)
+            node = cluster.add()
+            cluster.launch(node)
+            cluster.wait_ready([node["name"]])
+            admin = cluster.nodes[0]["admin"]
+            wait_for_shards(admin, 2)
+            until(
+                lambda: any(node["id"] in shard["replicas"] for shard in shards_of(admin)),
+                "a replica on the new node",
+            )
+            wait_until_settled(admin)
+            programs.progress(20)
+        scripts, locks, _ = programs.rounds
+        assert clients[0].mget("a", "b", "count") == [b"%d" % scripts] * 2 + [b"%d" % locks]

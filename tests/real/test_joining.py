@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import redis
 
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.ports import choose
+from tests.real.nodes import PATIENCE_S, client_at, sure
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -36,7 +36,7 @@ class Nodes:
             )  # fmt: skip
 
     def wait_ready(self, *names: str) -> None:
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + PATIENCE_S
         for name in names:
             while not (self.place / f"{name}.ready").exists():
                 said = (self.place / f"{name}.out").read_text()
@@ -70,14 +70,14 @@ def test_another_machine_takes_the_place_of_a_founder_that_never_came(nodes: Nod
     for number in (1, 2):
         nodes.launch(f"n{number}", "--node-id", str(number), "--cluster-id", "shop", *planned)
     said = nodes.place / "n1.out"
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + PATIENCE_S
     while '"nodes": ["n3"]' not in said.read_text():
         assert time.monotonic() < deadline, said.read_text()
         time.sleep(0.1)
     nodes.launch("n3", "--node-id", "3", "--cluster-id", "shop", *present)
     nodes.wait_ready("n1", "n2", "n3")
     for place in (0, 1, 3):
-        assert redis.Redis(port=ports[place][0], socket_timeout=60).incr("k")
+        assert client_at(ports[place][0]).incr("k")
     found = [one["record"] for one in ask_cluster(f"127.0.0.1:{ports[0][1]}", "/v1/nodes")]
     assert [one["admin_port"] for one in found] == [ports[place][1] for place in (0, 1, 3)]
 
@@ -91,7 +91,7 @@ def test_nodes_that_join_at_once_find_ports_of_their_own(nodes: Nodes) -> None:
     for name in ("b", "c"):
         nodes.launch(name, "--join", first)
     nodes.wait_ready("b", "c")
-    assert redis.Redis(port=resp, socket_timeout=60).set("k", "v")
+    assert sure(lambda: client_at(resp).set("k", "v"))
     found: list[dict[str, Any]] = [one["record"] for one in ask_cluster(first, "/v1/nodes")]
     assert [one["id"] for one in found] == [1, 2, 3]
     taken = {one[name] for one in found for name in ("resp_port", "admin_port", "peer_port")}

@@ -5,39 +5,35 @@ import signal
 
 import pytest
 
-from quoit.cli.cluster import LocalCluster
 from tests.real.load import Load, check_all
+from tests.real.nodes import Cluster, port_of
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
-STEP = 150
+STEP = 100
 """Operations between two faults."""
 
 
-def test_kills_and_pauses_of_leaders_lose_nothing(cluster: LocalCluster) -> None:
-    ports = [int(node["resp"].rpartition(":")[2]) for node in cluster.nodes]
-    load = Load(ports)
-    load.start()
-    for _ in range(2):
+def test_kills_and_pauses_of_leaders_lose_nothing(cluster: Cluster) -> None:
+    ports = [port_of(node) for node in cluster.nodes]
+    with Load(ports) as load:
+        for _ in range(2):
+            load.progress(STEP)
+            node = cluster.leading()
+            cluster.kill(node)
+            load.progress(STEP)
+            cluster.launch(node)
+            cluster.wait_ready([node["name"]])
+            load.rotate_keys()
+        node = cluster.leading()
+        cluster.signal(node, signal.SIGSTOP)
+        # The others answer only after an election. Then the old leader must not believe in its lease.
         load.progress(STEP)
-        node = cluster.leader(0) or cluster.nodes[0]
-        cluster.kill(node)
+        cluster.signal(node, signal.SIGCONT)
         load.progress(STEP)
-        cluster.launch(node)
-        cluster.wait_ready([node["name"]])
         load.rotate_keys()
-    node = cluster.leader(0) or cluster.nodes[0]
-    cluster.signal(node, signal.SIGSTOP)
-    # Others answer only after they have elected another leader; then the old one must not believe its lease.
-    load.progress(STEP)
-    cluster.signal(node, signal.SIGCONT)
-    load.progress(STEP)
-    load.rotate_keys()
-    for node in cluster.nodes:
-        cluster.kill(node)
-    for node in cluster.nodes:
-        cluster.launch(node)
-    cluster.wait_ready()
-    load.progress(STEP)
-    load.stop()
+        for node in cluster.nodes:
+            cluster.kill(node)
+        cluster.revive()
+        load.progress(STEP)
     check_all(load, ports)

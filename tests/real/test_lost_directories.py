@@ -3,71 +3,64 @@ says what to do, and a node that joins takes its replicas. Nothing acknowledged 
 
 import json
 import shutil
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
-from typing import Any
 
 import pytest
-import redis
 
-from quoit.cli.cluster import LocalCluster
 from quoit.cli.main import dispatch
+from tests.real.nodes import (
+    Cluster,
+    Node,
+    client_at,
+    log_of,
+    port_of,
+    sure,
+    until,
+)
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
-Node = dict[str, Any]
-
 
 @pytest.fixture(params=["raft", pytest.param("paxos", marks=pytest.mark.long)])
-def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LocalCluster]:
-    found = LocalCluster(tmp_path / "cluster")
-    found.create(3, 0, 2, request.param)
-    try:
-        for node in found.nodes:
-            found.launch(node)
-        found.wait_ready()
+def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
+    with Cluster(tmp_path / "cluster").started(3, 2, request.param) as found:
         yield found
-    finally:
-        for node in found.nodes:
-            if found.running(node):
-                found.kill(node)
 
 
-def _write(cluster: LocalCluster, low: int, high: int) -> None:
-    client = redis.Redis(port=int(cluster.nodes[0]["resp"].rpartition(":")[2]))
+def _write(cluster: Cluster, low: int, high: int) -> None:
+    client = client_at(port_of(cluster.nodes[0]))
     for number in range(low, high):
-        assert client.set(f"k{number}", f"v{number}")
-
-
-def _said(node: Node) -> str:
-    return (Path(node["data"]) / "log.txt").read_text()
+        assert sure(partial(client.set, f"k{number}", f"v{number}"))
 
 
 def _remembered(node: Node) -> int:
     """How far the third node's log was, as this one wrote it down."""
     body = json.loads((Path(node["data"]) / "peers.json").read_text())["body"]
-    return int(body["marks"]["3"]["synced"])
+    return int(body["marks"].get("3", {"synced": 0})["synced"])
 
 
-def _until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, "it did not come"
-        time.sleep(0.05)
+def _write_until_remembered(cluster: Cluster) -> None:
+    """Write until the first two nodes have noted that the third one's log has grown."""
+    told = [_remembered(node) for node in cluster.nodes[:2]]
+
+    def is_remembered() -> bool:
+        _write(cluster, 0, 5)
+        pairs = zip(cluster.nodes[:2], told, strict=True)
+        return all(_remembered(node) > before + 20 for node, before in pairs)
+
+    until(is_remembered, "a note of the third node's log")
 
 
-def _stops_itself(cluster: LocalCluster, node: Node) -> str:
+def _stops_itself(cluster: Cluster, node: Node) -> str:
     """Start the node, which is to be refused; what it says."""
     cluster.launch(node)
-    deadline = time.monotonic() + 60
-    while cluster.running(node):
-        assert time.monotonic() < deadline, "it was not refused"
-        time.sleep(0.05)
-    return _said(node)
+    until(lambda: not cluster.running(node), "the end of the refused node")
+    return log_of(node)
 
 
-def _replace(cluster: LocalCluster, gone: str) -> None:
+def _replace(cluster: Cluster, gone: str) -> None:
     admin = cluster.nodes[0]["admin"]
     assert dispatch(["settings", "rebalance", "off", "--admin", admin]) == 0
     cluster.launch(cluster.add())
@@ -76,17 +69,17 @@ def _replace(cluster: LocalCluster, gone: str) -> None:
         assert dispatch(["shard", "move", str(shard), gone, "n4", "--admin", admin]) == 0
 
 
-def _read_all(cluster: LocalCluster, count: int) -> None:
+def _read_all(cluster: Cluster, count: int) -> None:
     for node in cluster.nodes:
         if cluster.running(node):
-            client = redis.Redis(port=int(node["resp"].rpartition(":")[2]))
-            assert client.mget([f"k{number}" for number in range(count)]) == [
+            client = client_at(port_of(node))
+            assert sure(partial(client.mget, [f"k{number}" for number in range(count)])) == [
                 b"v%d" % number for number in range(count)
             ]
 
 
 def test_an_older_copy_is_refused_and_a_new_node_takes_over(
-    cluster: LocalCluster, tmp_path: Path
+    cluster: Cluster, tmp_path: Path
 ) -> None:
     third = cluster.nodes[2]
     data = Path(third["data"])
@@ -95,10 +88,10 @@ def test_an_older_copy_is_refused_and_a_new_node_takes_over(
     shutil.copytree(data, tmp_path / "copy", ignore=shutil.ignore_patterns("sock"))
     cluster.launch(third)
     cluster.wait_ready()
-    told = [_remembered(node) for node in cluster.nodes[:2]]
     _write(cluster, 50, 150)
-    for node, before in zip(cluster.nodes[:2], told, strict=True):
-        _until(lambda node=node, before=before: _remembered(node) > before + 20)  # type: ignore[misc]
+    # The first note may be from before the copy, and the second from the node's start.
+    for _ in range(3):
+        _write_until_remembered(cluster)
     cluster.kill(third)
     shutil.rmtree(data)
     shutil.copytree(tmp_path / "copy", data)
@@ -117,7 +110,7 @@ def test_an_older_copy_is_refused_and_a_new_node_takes_over(
     _read_all(cluster, 200)
 
 
-def test_an_emptied_directory_is_refused(cluster: LocalCluster) -> None:
+def test_an_emptied_directory_is_refused(cluster: Cluster) -> None:
     third = cluster.nodes[2]
     data = Path(third["data"])
     _write(cluster, 0, 50)

@@ -83,10 +83,8 @@ def operator(tmp_path: Path) -> Iterator[Operator]:
 
 @pytest.fixture
 def load(operator: Operator) -> Iterator[Load]:
-    found = Load(operator.ports(), clients=4, pause=0.02)
-    found.start()
-    yield found
-    found.stop()
+    with Load(operator.ports(), clients=4) as found:
+        yield found
 
 
 def test_a_dead_node_is_replaced(operator: Operator, load: Load) -> None:

@@ -6,13 +6,20 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
-import redis
 
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.ports import choose
+from tests.real.nodes import (
+    PATIENCE_S,
+    client_at,
+    has_ended,
+    sure,
+    until,
+)
 
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
@@ -42,7 +49,7 @@ class Machine:
         self.wait_ready()
 
     def wait_ready(self) -> None:
-        deadline = time.monotonic() + 60
+        deadline = time.monotonic() + PATIENCE_S
         while not (self.directory / "ready").exists():
             assert time.monotonic() < deadline, self.said()
             time.sleep(0.05)
@@ -51,14 +58,14 @@ class Machine:
         return (self.directory / "out.txt").read_text()
 
     def pids(self) -> list[int]:
-        return [
-            int((self.directory / "data" / f"worker-{one}.ready").read_text()) for one in (1, 2)
-        ]
+        """Wait until both workers have a ready file, and return the numbers in them."""
+        files = [self.directory / "data" / f"worker-{one}.ready" for one in (1, 2)]
+        return sure(lambda: [int(file.read_text()) for file in files], (OSError, ValueError))
 
     def stop(self) -> int:
         assert self.process is not None
         self.process.send_signal(signal.SIGTERM)
-        return self.process.wait(60)
+        return self.process.wait(PATIENCE_S)
 
 
 @pytest.fixture
@@ -70,49 +77,33 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
         found.process.kill()
 
 
-def _runs(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except ProcessLookupError:
-        return False
-    return True
-
-
-def _until(true: object, seconds: float = 60) -> None:
-    assert callable(true)
-    deadline = time.monotonic() + seconds
-    while not true():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-
-
 def test_two_workers_live_and_die_together(machine: Machine) -> None:
     for count, port in enumerate((machine.resp, machine.resp + 10)):
-        client = redis.Redis(port=port, socket_timeout=60)
-        assert all(client.set(f"k{count}:{one}", "v") for one in range(50))
+        client = client_at(port)
+        assert all(sure(partial(client.set, f"k{count}:{one}", "v")) for one in range(50))
     nodes = ask_cluster(f"127.0.0.1:{machine.admin}", "/v1/nodes")
     assert len({one["record"]["zone"] for one in nodes}) == 1
     assert [one["record"]["name"] for one in nodes] == ["n1", "n2"]
     # A worker that is killed comes back.
     first = machine.pids()[1]
     os.kill(first, signal.SIGKILL)
-    ready = machine.directory / "data" / "worker-2.ready"
-    _until(lambda: ready.exists() and machine.pids()[1] != first)
-    assert "worker_crashed" in machine.said()
+    until(lambda: machine.pids()[1] != first, "a new worker")
+    until(lambda: "worker_crashed" in machine.said(), "the report of the crash")
     assert "SIGKILL" in machine.said()
     # One signal stops all, and the data are there again.
     pids = machine.pids()
     assert machine.stop() == 0
-    assert not any(map(_runs, pids))
+    assert all(map(has_ended, pids))
     machine.launch()
-    client = redis.Redis(port=machine.resp, socket_timeout=60)
-    assert client.mget([f"k{count}:{one}" for count in (0, 1) for one in range(50)]) == [b"v"] * 100
+    client = client_at(machine.resp)
+    keys = [f"k{count}:{one}" for count in (0, 1) for one in range(50)]
+    assert sure(lambda: client.mget(keys)) == [b"v"] * 100
     # Workers do not outlive their supervisor.
     pids = machine.pids()
     assert machine.process is not None
     machine.process.kill()
-    machine.process.wait(60)
-    _until(lambda: not any(map(_runs, pids)))
+    machine.process.wait(PATIENCE_S)
+    until(lambda: all(map(has_ended, pids)))
 
 
 def test_workers_survive_whoever_reads_their_messages(tmp_path: Path) -> None:
@@ -126,9 +117,8 @@ def test_workers_survive_whoever_reads_their_messages(tmp_path: Path) -> None:
         os.kill(machine.pids()[0], signal.SIGHUP)
         crashed = machine.pids()[1]
         os.kill(crashed, signal.SIGKILL)
-        ready = machine.directory / "data" / "worker-2.ready"
-        _until(lambda: ready.exists() and machine.pids()[1] != crashed)
-        assert redis.Redis(port=machine.resp, socket_timeout=60).ping()
+        until(lambda: machine.pids()[1] != crashed, "a new worker")
+        assert client_at(machine.resp).ping()
         assert machine.stop() == 0
     finally:
         os.close(writer)

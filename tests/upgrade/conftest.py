@@ -3,7 +3,10 @@ and with those in between, which speak the newest one's protocol, only in `make 
 
 import pytest
 
+from tests.real.nodes import patience, unused_ports
 from tests.upgrade.releases import RELEASED, next_release, released, unpack
+
+__all__ = ["patience", "unused_ports"]
 
 
 @pytest.fixture(

@@ -5,29 +5,31 @@ import os
 import shutil
 import subprocess
 import threading
-import time
 from pathlib import Path
 
 import pytest
 import redis
 
-from quoit.cli.cluster import LocalCluster
 from quoit.wire.handshake import PROTOCOL
+from tests.real.nodes import Cluster, client_at, log_of, port_of, sure, until
 from tests.upgrade.releases import PROJECT, RELEASED
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [
+    pytest.mark.real,
+    pytest.mark.slow,
+    pytest.mark.usefixtures("unused_ports", "patience"),
+]
 
 
-class Mixed(LocalCluster):
+class Mixed(Cluster):
     """old       the `src` folder of the release from which the cluster is upgraded
     releases  the name of a node -> the `src` folder of the release that it runs from its next start
     """
 
     def __init__(self, directory, release):
         super().__init__(directory)
-        self.create(3)
         self.old = release
-        self.releases = dict.fromkeys([node["name"] for node in self.nodes], release)
+        self.releases = dict.fromkeys(["n1", "n2", "n3"], release)
 
     def command(self, node):
         """The older release does not know the port for clients of Redis Cluster."""
@@ -59,18 +61,11 @@ class Mixed(LocalCluster):
         self.stop(node)
         self.launch(node)
         self.wait_ready()
-        until(lambda: all(peer["connected"] for peer in self.status(node)["peers"]))
+        self.wait_connected(node)
 
     def levels(self):
         """By node; None for 6bffdb3."""
         return [status and status.get("level") for status in self.statuses().values()]
-
-
-def until(condition, timeout_s=60):
-    deadline = time.monotonic() + timeout_s
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)
 
 
 class Counter(threading.Thread):
@@ -78,17 +73,17 @@ class Counter(threading.Thread):
 
     def __init__(self, cluster):
         super().__init__()
-        self.ports = [int(node["resp"].rpartition(":")[2]) for node in cluster.nodes]
+        self.ports = [port_of(node) for node in cluster.nodes]
         self.counted = self.unknown = 0
         self.ended = threading.Event()
 
     def run(self):
         turn, client = 0, None
-        while not self.ended.wait(0.002):
+        while not self.ended.wait(0.01):
             try:
                 if client is None:
                     port = self.ports[turn % len(self.ports)]
-                    client = redis.Redis(port=port, socket_timeout=10, retry=None)
+                    client = client_at(port)
                 client.incr("count")
                 self.counted += 1
             except redis.RedisError as error:
@@ -98,17 +93,21 @@ class Counter(threading.Thread):
                 client, turn = None, turn + 1
 
     def check(self):
-        """Stop, and compare the count with the replies."""
-        self.ended.set()
-        self.join()
-        value = int(redis.Redis(port=self.ports[0]).get("count"))
-        assert self.counted > 100
+        """Count on for a while, stop, and compare the count with the replies."""
+        wanted = self.counted + 50
+        try:
+            until(lambda: self.counted >= wanted, "replies")
+        finally:
+            self.ended.set()
+            self.join()
+        value = int(sure(lambda: client_at(self.ports[0]).get("count")))
         assert self.counted <= value <= self.counted + self.unknown
 
 
 def copied(source, place, name, before, after):
     """A copy of this release in which one text is another."""
-    shutil.copytree(source, place, ignore=shutil.ignore_patterns("__pycache__"))
+    # The compiled modules save each node a second. Another process may be writing one under a longer name.
+    shutil.copytree(source, place, ignore=shutil.ignore_patterns("*.pyc.*"))
     text = (place / name).read_text()
     assert text.count(before) == 1
     (place / name).write_text(text.replace(before, after))
@@ -135,16 +134,8 @@ def impatient(tmp_path_factory, patient):
 
 @pytest.fixture
 def cluster(tmp_path, old_root):
-    found = Mixed(tmp_path / "cluster", old_root / "src")
-    try:
-        for node in found.nodes:
-            found.launch(node)
-        found.wait_ready()
+    with Mixed(tmp_path, old_root / "src").started() as found:
         yield found
-    finally:
-        for node in found.nodes:
-            if found.running(node):
-                found.kill(node)
 
 
 def check_that_no_node_can_go_back(cluster, old_root, protocol):
@@ -154,12 +145,14 @@ def check_that_no_node_can_go_back(cluster, old_root, protocol):
     cluster.stop(node)
     cluster.launch(node)
     until(lambda: not cluster.running(node))
-    said = (Path(node["data"]) / "log.txt").read_text()
+    said = log_of(node)
     assert f"this data directory has format {protocol}" in said
     cluster.replace("n3", newer)
 
 
-@pytest.mark.parametrize("old_commit", RELEASED[-1:], indirect=True)
+@pytest.mark.parametrize(
+    "old_commit", [RELEASED[0], pytest.param(RELEASED[-1], marks=pytest.mark.long)], indirect=True
+)
 def test_an_upgrade_under_writes(cluster, old_root, new, impatient):
     counter = Counter(cluster)
     counter.start()
