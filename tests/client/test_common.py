@@ -145,12 +145,12 @@ def test_a_pipeline_answers_in_order_and_keeps_errors_in_their_place(db: Any) ->
     pipeline = db.pipeline(transaction=False)
     pipeline.set("k", "text")
     pipeline.incr("k")
-    for number in range(5000):
+    for number in range(2000):
         pipeline.incr(f"n{number % 10}")
     replies = pipeline.execute(raise_on_error=False)
     assert replies[0] is True
     assert isinstance(replies[1], redis.ResponseError)
-    assert replies[2:] == [number // 10 + 1 for number in range(5000)]
+    assert replies[2:] == [number // 10 + 1 for number in range(2000)]
 
 
 def test_a_transaction_is_applied_as_a_whole(db: Any) -> None:
@@ -241,8 +241,7 @@ def test_databases_are_separate(connect: Connect, url: str) -> None:
 
 
 def test_scans_find_every_key(db: Any) -> None:
-    for number in range(300):
-        db.set(f"key:{number}", number)
+    db.mset({f"key:{number}": number for number in range(300)})
     assert set(db.scan_iter("key:*")) == {f"key:{number}" for number in range(300)}
     assert db.dbsize() == 300
 

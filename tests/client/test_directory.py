@@ -109,6 +109,7 @@ def _write(directory: Path, number: int, counts: Any, stop: Any) -> None:
             counts[2] += 1
 
 
+@pytest.mark.long
 def test_nothing_acknowledged_is_lost_when_the_server_is_killed(directory: Path) -> None:
     stop = _new.Event()
     counts = [_new.Array("q", 3) for _ in range(3)]
@@ -120,7 +121,7 @@ def test_nothing_acknowledged_is_lost_when_the_server_is_killed(directory: Path)
         writer.start()
     client = _client(directory)
     try:
-        for _ in range(2):
+        for _ in range(4):
             for own in counts:
                 goal = own[0] + 20
                 until(lambda own=own, goal=goal: own[0] >= goal)  # type: ignore[misc]
@@ -137,21 +138,24 @@ def test_nothing_acknowledged_is_lost_when_the_server_is_killed(directory: Path)
         assert acknowledged - unknown_values <= found <= acknowledged
 
 
-def _meet(directory: Path, barrier: Any, servers: Any) -> None:
-    client = _patient_client(directory)
-    barrier.wait(PATIENCE_S)
-    servers.put(_server(client))
+MEET = """
+import os, quoit, sys
+servers, told = os.pipe()
+signal, give = os.pipe()
+for _ in range(4):
+    if os.fork() == 0:
+        client = quoit.connect(sys.argv[1], socket_timeout=120)
+        os.read(signal, 1)
+        os.write(told, b"%d " % client.info("server")["process_id"])
+        os._exit(0)
+os.close(told)
+os.write(give, b"1234")
+print([os.wait()[1] for _ in range(4)], len(set(os.read(servers, 1000).split())))
+"""
 
 
 def test_clients_that_start_at_the_same_moment_start_one_server(directory: Path) -> None:
-    barrier, servers = _new.Barrier(4), _new.Queue()
-    clients = [_new.Process(target=_meet, args=(directory, barrier, servers)) for _ in range(4)]
-    for client in clients:
-        client.start()
-    found = {servers.get(timeout=PATIENCE_S) for _ in clients}
-    for client in clients:
-        client.join(PATIENCE_S)
-    assert len(found) == 1
+    assert _run(MEET, f"file:{directory}") == "[0, 0, 0, 0] 1\n"
 
 
 FORKS = """

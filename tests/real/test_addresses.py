@@ -14,7 +14,7 @@ from tests.real.nodes import (
     sure,
 )
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 @pytest.fixture

@@ -152,6 +152,7 @@ def test_an_open_door_is_refused_before_anything_is_touched(tmp_path: Path) -> N
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.long
 def test_a_node_that_cannot_start_says_why_and_ends(tmp_path: Path) -> None:
     with Serving(tmp_path) as node:
         ports = [str(port) for port in choose(1, 0)[0]]
@@ -170,6 +171,7 @@ def test_a_node_that_cannot_start_says_why_and_ends(tmp_path: Path) -> None:
         assert client_at(node.resp).ping()
 
 
+@pytest.mark.long
 def test_another_clusters_directory_is_refused(tmp_path: Path) -> None:
     with Serving(tmp_path) as node:
         node.process.send_signal(signal.SIGTERM)
@@ -270,6 +272,7 @@ def test_a_local_cluster_is_started_shown_broken_mended_and_stopped(tmp_path: Pa
         quoit("local", "stop", "--dir", str(place))
 
 
+@pytest.mark.long
 def test_a_local_cluster_starts_again_without_its_removed_nodes(tmp_path: Path) -> None:
     place = tmp_path / "c"
     try:
@@ -328,6 +331,7 @@ def _numbers(client: socket.socket) -> list[int]:
     return found
 
 
+@pytest.mark.long
 def test_a_node_that_is_asked_to_stop_answers_what_it_was_sent(tmp_path: Path) -> None:
     with SteadyCluster(tmp_path).started() as cluster:
         leader = cluster.leading()

@@ -229,13 +229,8 @@ def _cut_log(node: Node) -> None:
         opened.truncate(end // 2)
 
 
-_DAMAGED_LOGS = [
-    (_flip_log, "raft"),
-    pytest.param(_cut_log, "paxos", marks=pytest.mark.long),
-]
-
-
-@pytest.mark.parametrize(("damage", "consensus"), _DAMAGED_LOGS)
+@pytest.mark.long
+@pytest.mark.parametrize(("damage", "consensus"), [(_flip_log, "raft"), (_cut_log, "paxos")])
 def test_a_damaged_log_heals_from_its_peers(
     make: Callable[[str], ShortLogs], damage: Callable[[Node], None], consensus: str
 ) -> None:

@@ -34,7 +34,7 @@ def _read(client: socket.socket, expected: bytes) -> None:
         at += len(data)
 
 
-@pytest.mark.parametrize("leads", [False, True])
+@pytest.mark.parametrize("leads", [False, pytest.param(True, marks=pytest.mark.long)])
 def test_a_client_that_does_not_read_harms_nobody(cluster: Cluster, leads: bool) -> None:
     leader = cluster.leading()
     entry = next(node for node in cluster.nodes if (node["id"] == leader["id"]) is leads)

@@ -14,7 +14,7 @@ from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.ports import choose
 from tests.real.nodes import PATIENCE_S, client_at, sure
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 class Nodes:
@@ -54,7 +54,6 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
         process.wait()
 
 
-@pytest.mark.long
 def test_another_machine_takes_the_place_of_a_founder_that_never_came(nodes: Nodes) -> None:
     """Nothing changes for the other founders. docs/how-to/run-a-cluster.md"""
     ports = choose(4, 0)

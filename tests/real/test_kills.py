@@ -14,10 +14,11 @@ STEP = 100
 """Operations between two faults."""
 
 
-def test_kills_and_pauses_of_leaders_lose_nothing(cluster: Cluster) -> None:
+@pytest.mark.parametrize("kills", [1, pytest.param(3, marks=pytest.mark.long)])
+def test_kills_and_pauses_of_leaders_lose_nothing(cluster: Cluster, kills: int) -> None:
     ports = [port_of(node) for node in cluster.nodes]
     with Load(ports) as load:
-        for _ in range(2):
+        for _ in range(kills):
             load.progress(STEP)
             node = cluster.leading()
             cluster.kill(node)

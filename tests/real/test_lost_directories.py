@@ -78,6 +78,7 @@ def _read_all(cluster: Cluster, count: int) -> None:
             ]
 
 
+@pytest.mark.long
 def test_an_older_copy_is_refused_and_a_new_node_takes_over(
     cluster: Cluster, tmp_path: Path
 ) -> None:

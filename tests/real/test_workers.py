@@ -106,6 +106,7 @@ def test_two_workers_live_and_die_together(machine: Machine) -> None:
     until(lambda: all(map(has_ended, pids)))
 
 
+@pytest.mark.long
 def test_workers_survive_whoever_reads_their_messages(tmp_path: Path) -> None:
     machine = Machine(tmp_path)
     reader, writer = os.pipe()

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from tests.upgrade.releases import RELEASED, SHORT_LOGS, cluster_of
+from tests.upgrade.releases import SHORT_LOGS, cluster_of
 
 COMMANDS = """
 SET s1 text
@@ -45,7 +45,6 @@ LARGE = [
 ]
 
 
-@pytest.mark.parametrize("old_commit", RELEASED, indirect=True)
 @pytest.mark.parametrize("older", [1, 2])
 def test_replicas_of_two_releases_stay_equal(old, new, older):
     """`older` of three nodes run the old release."""

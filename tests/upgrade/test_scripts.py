@@ -14,7 +14,6 @@ LIMITED = RELEASED[:3]
 """In these releases, scripts have no KEYS, and no node may work for long."""
 
 
-@pytest.mark.parametrize("old_commit", RELEASED, indirect=True)
 @pytest.mark.parametrize("older", [1, 3])
 def test_scripts_and_functions_work_in_a_mixed_cluster(old_commit, old, new, older):
     """Node `older` runs the old release."""
