@@ -31,6 +31,7 @@ from tests.client.disturbed import (
 )
 from tests.client.plain import Plain
 from tests.client.servers import server_of
+from tests.real.nodes import PATIENCE_S
 
 Connect = Callable[..., Any]
 
@@ -137,14 +138,21 @@ def test_threads_share_a_client_while_its_server_dies_and_freezes(
 ) -> None:
     monkeypatch.undo()  # Commands shall also fail because their client gives up.
     db = quoit.connect(f"file:{tmp_path}?idle_s=5", decode_responses=True, socket_timeout=1)
-    db.ping()
-    end = time.monotonic() + 15
     ledgers = [Ledger(f"thread{number}") for number in range(4)]
+    patient = quoit.connect(
+        f"file:{tmp_path}?idle_s=5", decode_responses=True, socket_timeout=PATIENCE_S
+    )
+    for ledger in ledgers:
+        # The operation that expects an error would turn a missing list into a number.
+        ledger.sent.add("first")
+        patient.rpush(ledger.name, "first")
+    end = time.monotonic() + 15
     failures: list[BaseException] = []
 
     def work(ledger: Ledger, run: Callable[[Callable[[], None]], None]) -> None:
         chance = random.Random(ledger.name)
-        while time.monotonic() < end and not failures:
+        while (time.monotonic() < end or not ledger.done) and not failures:
+            assert time.monotonic() < end + PATIENCE_S
             with suppress(redis.RedisError):
                 run(partial(chance.choice(OPERATIONS), db, ledger))
 
@@ -183,5 +191,5 @@ def test_threads_share_a_client_while_its_server_dies_and_freezes(
     with suppress(OSError):
         os.kill(server_of(tmp_path), signal.SIGKILL)
     for ledger in ledgers:
-        ledger.check(db)
+        ledger.check(patient)
         assert ledger.done

@@ -16,9 +16,15 @@ from quoit.shard.intents import is_intent
 from quoit.storage.log import Log
 from tests.released.contents import contents
 from tests.released.record import HERE, PROTOCOLS, RECORDED, unpack
+from tests.upgrade.releases import RELEASED
 
+COMMITS = [
+    pytest.param(commit, marks=[pytest.mark.long] if commit in RELEASED[1:-1] else [])
+    for commit in RECORDED
+]
+"""`make test` opens the directories of the oldest and the newest release."""
 pytestmark = [
-    pytest.mark.parametrize("commit", RECORDED),
+    pytest.mark.parametrize("commit", COMMITS),
     pytest.mark.parametrize("protocol", PROTOCOLS),
 ]
 
