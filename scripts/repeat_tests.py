@@ -10,7 +10,8 @@ import sys
 import time
 
 BUSY = [sys.executable, "-c", "while True: pass"]
-TESTS = [sys.executable, "-m", "pytest", "-n", "2", "--dist", "worksteal", "-q", "tests/real"]
+FOLDERS = ["tests/real", "tests/client"]
+TESTS = [sys.executable, "-m", "pytest", "-n", "2", "--dist", "worksteal", "-q", *FOLDERS]
 
 
 def run(busy: bool) -> tuple[bool, str]:

@@ -26,16 +26,11 @@ def test_the_server_is_empty_again_in_the_next_test(quoit_server: ProcessCluster
     assert quoit_server.client().incr("visits") == 1
 
 
-def _leader(cluster: ProcessCluster) -> int:
-    """`leader` returns 0 if the leader resigns at the wrong moment."""
-    return until(lambda: cluster.leader("a"), "a leader")
-
-
 def _set(cluster: ProcessCluster, value: int) -> None:
     """A busy machine may elect another leader at any time, and SET may be repeated."""
     while True:
         try:
-            cluster.client(_leader(cluster)).set("a", value)
+            cluster.client(cluster.leader("a")).set("a", value)
             return
         except quoit.OutcomeUnknown:
             continue
@@ -43,22 +38,22 @@ def _set(cluster: ProcessCluster, value: int) -> None:
 
 def test_real_nodes_can_be_killed_paused_and_cut_off(quoit_processes: ProcessCluster) -> None:
     cluster = quoit_processes
-    killed = _leader(cluster)
+    killed = cluster.leader("a")
     cluster.kill(killed)
-    assert _leader(cluster) != killed
+    assert cluster.leader("a") != killed
     _set(cluster, 1)
     cluster.restart(killed)
 
-    paused = _leader(cluster)
+    paused = cluster.leader("a")
     cluster.pause(paused)
-    assert _leader(cluster) != paused
+    assert cluster.leader("a") != paused
     _set(cluster, 2)
     cluster.resume(paused)
 
-    lonely = _leader(cluster)
+    lonely = cluster.leader("a")
     cluster.partition(lonely)
     cluster.run(0.05)
-    until(lambda: _leader(cluster) != lonely, "another leader")
+    until(lambda: cluster.leader("a") != lonely, "another leader")
     _set(cluster, 3)
     with pytest.raises((redis.ConnectionError, redis.TimeoutError)):
         cluster.client(lonely, socket_timeout=1, retry=Retry(NoBackoff(), 0)).get("a")
@@ -73,7 +68,7 @@ def test_a_frozen_node_does_not_run_old_writes_when_it_wakes_up(
 ) -> None:
     cluster = quoit_processes
     _set(cluster, 1)
-    leader = _leader(cluster)
+    leader = cluster.leader("a")
     frozen = leader if role == "leader" else leader % 3 + 1
     client = cluster.client(frozen, socket_connect_timeout=1, retry=Retry(NoBackoff(), 0))
     assert sure(lambda: client.get("a")) == b"1"

@@ -30,6 +30,7 @@ from tests.mutants.table_replicas import REPLICA_MUTANTS
 from tests.mutants.table_splitting import SPLITTING_MUTANTS
 from tests.mutants.table_tested import TESTED_MUTANTS
 from tests.mutants.table_transactions import TRANSACTION_MUTANTS
+from tests.mutants.table_users import USER_MUTANTS
 from tests.mutants.table_waiting import WAITING_MUTANTS
 
 __all__ = ["MUTANTS", "Hunt", "find", "hunt"]
@@ -38,6 +39,7 @@ RUNS_MAX = 500
 MUTANTS = [
     *GENERAL_MUTANTS, *PAXOS_MUTANTS, *TRANSACTION_MUTANTS, *SPLITTING_MUTANTS, *MEMBER_MUTANTS,
     *EXPIRY_MUTANTS, *DATA_MUTANTS, *REPLICA_MUTANTS, *LOAD_MUTANTS,
+    *USER_MUTANTS,
     *LOCK_MUTANTS, *COMMAND_MUTANTS, *WAITING_MUTANTS, *RECORD_MUTANTS, *DISK_MUTANTS, *CLIENT_MUTANTS,
     *ONCE_MUTANTS, *TESTED_MUTANTS,
 ]  # fmt: skip

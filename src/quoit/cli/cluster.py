@@ -199,15 +199,22 @@ class LocalCluster:
             number = max(node["id"] for node in self.nodes) + 1
             resp, admin, peer = default_ports(number)
             usual = self.nodes[0]["resp"] == f"127.0.0.1:{default_ports(1)[0]}"
-            if not usual or in_use((resp, admin, peer)):
-                ((resp, admin, peer),) = choose(1, 0)
+            # The ports of a stopped node are free, but it needs them again.
+            taken = {
+                int(node[name].rpartition(":")[2])
+                for node in self.nodes
+                for name in ("resp", "admin", "peer", "cluster")
+                if name in node
+            }
+            while not usual or in_use((resp, admin, peer)) or taken & {resp, admin, peer}:
+                ((resp, admin, peer),), usual = choose(1, 0), True
             node = {
                 "name": f"n{number}", "id": number, "pid": 0, "resp": f"127.0.0.1:{resp}",
                 "peer": f"127.0.0.1:{peer}", "admin": f"127.0.0.1:{admin}",
                 "data": str(self.directory / f"n{number}"), "joins": True,
             }  # fmt: skip
             if "cluster" in self.nodes[0]:
-                node["cluster"] = f"127.0.0.1:{cluster_ports([(resp, admin, peer)])[0]}"
+                node["cluster"] = f"127.0.0.1:{cluster_ports([(resp, admin, peer)], taken)[0]}"
             self.nodes.append(node)
             self._save()
         return node

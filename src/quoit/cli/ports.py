@@ -54,15 +54,16 @@ def choose(count: int, base_port: int) -> list[Ports]:
     return [(numbers[i], numbers[i + 1], numbers[i + 2]) for i in range(0, 3 * count, 3)]
 
 
-def cluster_ports(nodes: list[Ports]) -> list[int]:
+def cluster_ports(nodes: list[Ports], reserved: Iterable[int] = ()) -> list[int]:
     """A free port for clients of Redis Cluster for each of the nodes that will have these ports. It is STRIDE
-    higher for each further node if they have the default ports, and otherwise any free one."""
+    higher for each further node if they have the default ports, and otherwise any free one that is not
+    `reserved`."""
     usual = default_ports(1)[0]
     numbers = [CLUSTER_PORT + resp - usual for resp, _, _ in nodes]
     if all(ports == default_ports((ports[0] - usual) // STRIDE + 1) for ports in nodes):
         if not in_use(numbers):
             return numbers
-    taken = {port for ports in nodes for port in ports}
+    taken = {port for ports in nodes for port in ports}.union(reserved)
     while taken.intersection(numbers := _free_run(len(nodes))):
         pass
     return numbers

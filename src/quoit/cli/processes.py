@@ -75,8 +75,8 @@ class ProcessCluster:
     def leader(self, key: str | bytes) -> int:
         """The node that leads the key's shard. This waits until there is one."""
         # `create` makes a single shard, so the key does not matter.
-        _wait(self._leader, f"no node can lead the shard of {key!r}; is a majority running?")
-        return self._leader()
+        problem = f"no node can lead the shard of {key!r}; is a majority running?"
+        return _wait(self._leader, problem)
 
     def _leader(self) -> int:
         terms = {0: 0}
@@ -168,9 +168,11 @@ def _port(address: str) -> int:
     return int(address.rpartition(":")[2])
 
 
-def _wait(done: Callable[[], object], problem: str) -> None:
+def _wait(done: Callable[[], int], problem: str) -> int:
+    """The first result of `done` that is true."""
     deadline = time.monotonic() + _PATIENCE_S
-    while not done():
+    while not (result := done()):
         if time.monotonic() > deadline:
             raise RuntimeError(problem)
         time.sleep(0.02)
+    return result

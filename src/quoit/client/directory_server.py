@@ -30,7 +30,7 @@ __all__ = ["log_to", "main"]
 
 _STDOUT = 1
 _IDLE_POLL_S = 0.1
-_LEVEL_S = 2.0
+_LEVEL_S = 10.0
 """How long to wait until the node knows the level at which its directory is sealed."""
 _FIRST_S = 10.0
 """The server waits at least this long for its first client."""

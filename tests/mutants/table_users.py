@@ -1,0 +1,59 @@
+"""The mutants of users and their rights.
+
+`Mutant` in patch.py explains the fields.
+"""
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["USER_MUTANTS"]
+
+_SCRIPTS = "tests/users/test_secrecy.py::test_a_script_has_the_rights_of_its_user_in_every_shard"
+_REVOCATION = "tests/users/test_revocation.py::"
+
+
+def _mutant(number, what, place, old, new, test):
+    module, function = place.split(":")
+    return Mutant(
+        id=f"xACL{number}", what=what, module=f"quoit.{module}", function=function, old=old, new=new,
+        checks="test", test=test,
+    )  # fmt: skip
+
+
+USER_MUTANTS = [
+    _mutant(
+        1, "a script's context forgets the rights", "data.scripts.interpreter:Interpreter._prepare",
+        "rights=context.rights", "rights=None", _SCRIPTS,
+    ),
+    _mutant(
+        2, "a transaction over several shards forgets the rights", "shard.batch:Transaction.unwatched",
+        "self.rights", 'b""', _SCRIPTS,
+    ),
+    _mutant(
+        3, "a forwarded script loses its rights", "node.forwarding:Forwarder._received_transaction",
+        "message.rights", 'b""', _SCRIPTS,
+    ),
+    _mutant(
+        4, "EXEC does not check again", "gateways.resp.transaction:Transaction.execute",
+        "(denial := self._denial(rights))", "(denial := None)", _REVOCATION + "test_exec_checks_again",
+    ),
+    _mutant(
+        5, "a node confirms new rules before running commands have ended", "cluster.users:Users.received",
+        "elif self.is_drained():", "else:",
+        _REVOCATION + "test_no_write_takes_effect_after_its_right_is_gone",
+    ),
+    _mutant(
+        6, "an older record replaces a newer one", "cluster.record:ClusterRecord._replace",
+        "state.version <= self.state.version", "state.version == self.state.version",
+        _REVOCATION + "test_an_older_record_does_not_bring_a_right_back",
+    ),
+    _mutant(
+        7, "a removed password still works", "gateways.passwords:Passwords._answer",
+        "self._right.get(mark) not in hashes", "mark not in self._right",
+        "tests/users/test_users.py::test_a_removed_password_stops_working_at_once",
+    ),
+    _mutant(
+        8, "a malformed command passes because it shows no keys", "data.rights:_Compiled._key_denial",
+        'if not keys and "no_mandatory_keys" not in spec.flags:', "if False:",
+        "tests/users/test_secrecy.py::test_a_malformed_command_does_not_pass_because_it_shows_no_keys",
+    ),
+]  # fmt: skip
