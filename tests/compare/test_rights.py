@@ -15,8 +15,9 @@ from tests.compare.real import COMMANDS, SEED, Connection
 
 WORDS = [b"a", b"b1", b"c:x", b"r1", b"w1", b"1", b"2", b"GET", b"STORE", b"SET", b"STREAMS", b"0"]
 PATTERNS = [
-    "~a", "~b*", "%R~r*", "%W~w*", "%RW~c:*", "%R~b?", "%W~a", "%R~a", "allkeys", "resetkeys", "%R~*", "~[ab]*",
-    "&a", "&b*", "allchannels", "resetchannels", "%X~a", "+select|1", "-select|1", "+nothing", "+@nothing",
+    "~a", "~b*", "%R~r*", "%W~w*", "%RW~c:*", "%R~b?", "%W~a", "%R~a", "allkeys", "resetkeys", "%R~*",
+    "~[ab]*", "&a", "&b*", "allchannels", "resetchannels", "%X~a", "+select|1",
+    "-select|1", "+nothing", "+@nothing",
 ]  # fmt: skip
 SHOW_OTHERS = ("cluster|getkeysinslot", "monitor", "slowlog|get")
 ALWAYS = ("auth", "hello", "quit", "reset")
