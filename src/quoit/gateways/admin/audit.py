@@ -1,0 +1,118 @@
+"""Writes the changes that come through the admin port into the audit log, and has the routes that read it.
+
+A request gets a line before it runs, and is refused if that cannot be written. A second line has its status.
+"""
+
+import asyncio
+import contextlib
+import functools
+import json
+from typing import Protocol
+
+import msgspec
+from aiohttp import web
+
+from quoit.cluster.state import Settings
+from quoit.gateways.admin.answers import as_json, error
+from quoit.gateways.admin.routes import Handler, Route, errors
+from quoit.runtime.audit import Audit, NotAudited
+
+__all__ = ["USER", "audit_routes", "audited"]
+
+USER = "user"
+"""The key under which a request has the name of the user who has logged in."""
+
+_SHOWN = frozenset(
+    (
+        "at", "dry_run", "host", "id", "job", "kind", "minutes", "name", "node", "peer_port", "slot",
+        "source", "weight", "zone", *Settings.__struct_fields__,
+    )
+)  # fmt: skip
+"""The fields of a request's body that go into the log. Others may be secret."""
+
+
+class Host(Protocol):
+    """The node behind the gateway."""
+
+    @property
+    def audit(self) -> Audit:
+        """Its audit log."""
+        ...
+
+
+class AuditFiles(msgspec.Struct):
+    """The files of a node's audit log, oldest first."""
+
+    files: list[str]
+
+
+def audit_routes(host: Host) -> list[Route]:
+    """The routes that read this node's audit log."""
+
+    async def audit_files(request: web.Request) -> web.Response:
+        try:
+            return as_json(AuditFiles(await asyncio.to_thread(host.audit.files)))
+        except OSError as reason:
+            return _unreadable(reason)
+
+    async def audit_file(request: web.Request) -> web.Response:
+        try:
+            data = await asyncio.to_thread(host.audit.read, request.match_info["file"])
+        except FileNotFoundError:
+            return error(404, "NOT_FOUND", "there is no such file; GET /v1/audit lists them")
+        except OSError as reason:
+            return _unreadable(reason)
+        return web.Response(body=data, content_type="application/x-ndjson")
+
+    return [
+        Route("GET", "/v1/audit", audit_files, "The files of this node's audit log", answer=AuditFiles),
+        Route("GET", "/v1/audit/{file}", audit_file, "One file of this node's audit log",
+              answer="application/x-ndjson", errors=errors(404)),
+    ]  # fmt: skip
+
+
+def _unreadable(reason: OSError) -> web.Response:
+    return error(500, "AUDIT", f"the audit log cannot be read: {reason.strerror}")
+
+
+def audited(routes: list[Route], audit: Audit | None) -> list[Route]:
+    """The same routes, of which all that may change something write to `audit`."""
+    return [
+        route
+        if audit is None or route.method == "GET"
+        else msgspec.structs.replace(route, handler=_audited(route.handler, audit))
+        for route in routes
+    ]
+
+
+def _audited(handler: Handler, audit: Audit) -> Handler:
+    what = f"admin.{handler.__name__}"
+
+    @functools.wraps(handler)
+    async def handle(request: web.Request) -> web.StreamResponse:
+        by, path = str(request.get(USER, "anonymous")), request.path
+        facts = _facts(await request.read())
+        # The sync takes place in another thread, so that the node goes on serving clients.
+        try:
+            await asyncio.to_thread(
+                audit.record, what, by, address=request.remote, path=path, **facts
+            )
+        except NotAudited as reason:
+            return error(507, "AUDIT", str(reason))
+        response = await handler(request)
+        with contextlib.suppress(NotAudited):  # The change cannot be taken back.
+            await asyncio.to_thread(
+                audit.record, "admin.answered", by, path=path, status=response.status
+            )
+        return response
+
+    return handle
+
+
+def _facts(body: bytes) -> dict[str, object]:
+    try:
+        # The handlers' decoder must not understand a body that this one does not.
+        fields = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
+        return {name: json.loads(bytes(raw)) for name, raw in fields.items() if name in _SHOWN}
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return {}

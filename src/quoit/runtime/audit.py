@@ -1,0 +1,281 @@
+"""The audit log of a node: who changed what, as a chain of hashes in the directory `audit`.
+
+A line is a JSON object that ends with its hash:
+
+    {"n":812,"at":1798223254.120,"node":"n1","what":"admin.settings","by":"ada",...,"hash":"..."}
+
+    n     counts the lines of this node from 1
+    hash  the first 32 hex digits of SHA-256(hash of the line before + this line up to `,"hash":`)
+
+So a changed, removed or inserted line breaks the chain. Whoever may write the files could make a whole new
+chain, or cut off its end. Therefore nodes write each other's newest hashes into their own logs
+(node/services/witnesses.py), and audit_check.py compares them.
+
+A file is named after its first line. The oldest file is deleted only after a line has announced that, so a
+log whose beginning is missing for another reason does not pass the check.
+"""
+
+import contextlib
+import hashlib
+import json
+import os
+import re
+from collections.abc import Callable
+from concurrent.futures import Executor
+from pathlib import Path
+from threading import Lock
+from typing import Any
+
+import structlog
+
+from quoit.base.errors import DiskFault, QuoitError
+from quoit.runtime.disk import RealDisk
+
+__all__ = ["DROPPED", "START", "WITNESS", "Audit", "Head", "NotAudited", "chained", "parsed"]
+
+Head = tuple[int, str]
+"""The number of a line, and its hash."""
+Event = dict[str, object]
+
+START: Head = (0, "0" * 32)
+WITNESS = "audit.witness"
+DROPPED = "audit.dropped"
+
+_FILE_BYTES = 8 * 1024 * 1024
+_FILES = 8
+_SUM_MS = 60_000
+_SUMS_MAX = 32
+"""How many different events are counted in a minute. All others become one line, so that an attacker can fill
+neither the memory nor, within days, the log."""
+_RETRY_MS = 10_000
+_TEXT_MAX = 1000
+_COUNTED_TEXT_MAX = 64
+_NAME = re.compile(r"audit-\d{12}\.log")
+_HASH = b',"hash":"'
+_OWN_FIELDS = frozenset(("n", "at", "node", "hash", "times"))
+_SECRET_FIELDS = frozenset(("password", "passwords", "secret", "token", "proof", "value"))
+
+logger = structlog.get_logger("quoit")
+
+
+class NotAudited(QuoitError):
+    """A line could not be written, so the change that it describes must not be made."""
+
+
+def chained(before: str, line: bytes) -> str:
+    """The hash with which `line` must end if it follows the line with the hash `before`."""
+    return hashlib.sha256(before.encode() + line.rpartition(_HASH)[0]).hexdigest()[:32]
+
+
+def parsed(line: bytes) -> dict[str, Any] | None:
+    """The fields of a line, or None if it is not a line of an audit log."""
+    try:
+        event = json.loads(line)
+    except (ValueError, RecursionError):
+        return None
+    kinds = {"n": int, "at": float, "node": str, "what": str, "by": str, "hash": str}
+    if not isinstance(event, dict) or any(type(event.get(k)) is not v for k, v in kinds.items()):
+        return None
+    return event if line.endswith(_HASH + ascii(event["hash"])[1:-1].encode() + b'"}') else None
+
+
+class Audit:
+    """Writes the log. Any thread may call `record`, `files` and `read`; the rest belongs to the event loop.
+
+    head       the newest durable line that is not a witness. Peers do not repeat witnesses, or two idle nodes
+               would answer each other for ever
+    _last      the newest durable line; None until the files have been read
+    _name, _size  the file that has this line, and its size up to there. A failed write may have left more
+    _sums      what `count` has seen since `_since_ms` -> how often
+    _heads     peer -> its newest head, if that is not written yet
+    _witnessed  peer -> the head that was written last
+    _waiting   lines that the other thread is writing, or has to try again at `_retry_ms`
+    _lock      is held while the files are read or written
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        node: str,
+        wall_ms: Callable[[], int],
+        file_bytes: int = _FILE_BYTES,
+    ) -> None:
+        """`directory` is the node's data directory. This also succeeds on a full or damaged disk."""
+        self.place = directory / "audit"
+        self.head = START
+        self._node = node
+        self._wall_ms = wall_ms
+        self._file_bytes = file_bytes
+        self._last: Head | None = None
+        self._name, self._size = "", 0
+        self._sums: dict[tuple[tuple[str, object], ...], int] = {}
+        self._since_ms = self._retry_ms = 0
+        self._heads: dict[int, Head] = {}
+        self._witnessed: dict[int, Head] = {}
+        self._waiting: list[Event] = []
+        self._is_writing = False
+        self._lock = Lock()
+        with contextlib.suppress(OSError):
+            self._last = self._recover()
+
+    def record(self, what: str, by: str, **facts: object) -> None:
+        """Write a line durably, before the change that it describes. Blocks for one sync. Raises NotAudited.
+        Facts whose names announce a secret, such as `password`, are left out."""
+        self._append([_event(what, by, facts, _TEXT_MAX)])
+
+    def count(self, what: str, by: str, **facts: object) -> None:
+        """Note an event that may come very often. Equal ones within a minute become one line with the field
+        `times`. Does no I/O and never raises."""
+        key = tuple(_event(what, by, facts, _COUNTED_TEXT_MAX).items())
+        if not self._sums:
+            self._since_ms = self._wall_ms()
+        elif key not in self._sums and len(self._sums) >= _SUMS_MAX:
+            key = (("what", "audit.others"), ("by", "quoit"))
+        self._sums[key] = self._sums.get(key, 0) + 1
+
+    def witness(self, peer: int, head: Head) -> None:
+        """Write a peer's newest hash soon."""
+        if self._witnessed.get(peer) != head:
+            self._heads[peer] = head
+
+    def tick(self, executor: Executor) -> None:
+        """Let `executor` write the witnesses and the sums that are due."""
+        if self._is_writing or not (self._waiting or self._heads or self._sums):
+            return
+        now_ms = self._wall_ms()
+        if not self._waiting:
+            self._waiting = self._take(sums=abs(now_ms - self._since_ms) >= _SUM_MS)
+        elif 0 < self._retry_ms - now_ms <= _RETRY_MS:
+            return
+        if self._waiting:
+            self._retry_ms = now_ms + _RETRY_MS
+            self._is_writing = True
+            executor.submit(self._write_waiting)
+
+    def close(self) -> None:
+        """Write what still waits. Call it in the thread of `tick`'s executor, after the last tick."""
+        self._waiting += self._take(sums=True)
+        if self._waiting:
+            self._write_waiting()
+
+    def files(self) -> list[str]:
+        """The names of the files in `place`, oldest first. Raises OSError."""
+        try:
+            return sorted(name for name in os.listdir(self.place) if _NAME.fullmatch(name))
+        except FileNotFoundError:
+            return []
+
+    def read(self, name: str) -> bytes:
+        """The whole lines in one of `files`. Blocks. Raises OSError."""
+        if not _NAME.fullmatch(name):
+            raise FileNotFoundError(name)
+        data = (self.place / name).read_bytes()
+        return data[: data.rfind(b"\n") + 1]
+
+    def _take(self, *, sums: bool) -> list[Event]:
+        events: list[Event] = [
+            {"what": WITNESS, "by": "quoit", "peer": peer, "line": number, "head": digest}
+            for peer, (number, digest) in self._heads.items()
+        ]
+        self._witnessed |= self._heads
+        self._heads = {}
+        if sums:
+            events += [{**dict(key), "times": times} for key, times in self._sums.items()]
+            self._sums = {}
+        return events
+
+    def _write_waiting(self) -> None:
+        try:
+            self._append(self._waiting)
+            self._waiting = []
+        except NotAudited as error:
+            logger.warning("audit_not_written", reason=str(error.__cause__))
+        finally:
+            self._is_writing = False
+
+    def _recover(self) -> Head:
+        """Find the newest line. Bytes after the last line break were never synced, so nobody relies on them.
+        Damaged lines stay for the check to report."""
+        last = None
+        self._name, self._size = "", 0
+        for name in reversed(self.files()):
+            data = self.read(name)
+            if not self._name:
+                self._name, self._size = name, len(data)
+            for event in filter(None, map(parsed, reversed(data.splitlines()))):
+                last = last or (event["n"], event["hash"])
+                if event["what"] != WITNESS:
+                    self.head = (event["n"], event["hash"])
+                    return last
+        return last or START
+
+    def _append(self, events: list[Event]) -> None:
+        with self._lock:
+            try:
+                self._write(events)
+            except (OSError, DiskFault) as error:
+                cause = error if isinstance(error, OSError) else error.__cause__
+                reason = getattr(cause, "strerror", None) or str(error)
+                raise NotAudited(
+                    f"AUDIT cannot be written on node {self._node} ({reason}), so nothing was changed; make "
+                    "room on its disk or repair it, and try again"
+                ) from error
+
+    def _write(self, events: list[Event]) -> None:
+        number, digest = self._last = self._last or self._recover()
+        disk = RealDisk(str(self.place))
+        name, size, head = self._name, self._size, self.head
+        dropped: list[str] = []
+        if not name or size >= self._file_bytes:
+            name, size = f"audit-{number + 1:012}.log", 0
+        if not size:
+            older = [one for one in self.files() if one < name]
+            if dropped := older[: 1 - _FILES]:
+                first = int(older[len(dropped)][6:-4])
+                # The check needs the last hash that is dropped for the first line that is kept.
+                follows = self.read(dropped[-1])[-35:-3].decode(errors="replace")
+                note = {"what": DROPPED, "by": "quoit", "first_kept": first, "follows": follows}
+                events = [note, *events]
+        data = b""
+        for event in events:
+            number += 1
+            fields = {"n": number, "at": self._wall_ms() / 1000, "node": self._node, **event}
+            line = json.dumps(fields, separators=(",", ":")).encode()[:-1] + _HASH
+            digest = chained(digest, line)
+            data += line + digest.encode() + b'"}\n'
+            if event["what"] != WITNESS:
+                head = (number, digest)
+        with contextlib.closing(disk.open(name, create=True)) as file:
+            # Somebody may have cut or deleted the file. The check then finds the gap.
+            size = min(size, file.size())
+            try:
+                file.truncate(size)
+                file.pwrite(size, data)
+                file.sync()
+                if not size:
+                    disk.sync_directory()
+            except DiskFault:
+                with contextlib.suppress(DiskFault):
+                    file.truncate(size)
+                raise
+        self._name, self._size = name, size + len(data)
+        self._last, self.head = (number, digest), head
+        for old in dropped:
+            with contextlib.suppress(OSError, DiskFault):  # The next rotation tries it again.
+                disk.remove(old)
+
+
+def _event(what: str, by: str, facts: dict[str, object], most: int) -> Event:
+    event: Event = {"what": what, "by": str(_plain(by, most))}
+    for name, fact in facts.items():
+        if name not in _SECRET_FIELDS:
+            event[f"{name}_" if name in _OWN_FIELDS else name] = _plain(fact, most)
+    return event
+
+
+def _plain(fact: object, most: int) -> object:
+    """The fact as a number, or as a text of at most `most` characters."""
+    if fact is None or (isinstance(fact, (int, float)) and abs(fact) < 1 << 64):
+        return fact
+    text = fact[: most + 1].decode(errors="replace") if isinstance(fact, bytes) else str(fact)
+    return text if len(text) <= most else text[: most - 3] + "..."
