@@ -1,4 +1,4 @@
-"""`quoit audit` shows the audit logs of all nodes in the order of time, and `quoit audit verify` checks them."""
+"""`quoit audit` merges the audit logs of all nodes, and `quoit audit verify` checks them."""
 
 import json as json_module
 import sys

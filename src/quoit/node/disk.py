@@ -34,6 +34,8 @@ class Disk:
     """updates  for the next log write; marks and after: what to tell the cores and the peers behind it
     write    the log write that is not durable yet, or None; write_marks and write_after belong to it
     stuck    shards that hold old segments, because entries of theirs can be neither applied nor removed
+    ends_segment  whether the log should begin a new segment, and has not done so yet
+    _removes     whether a write is wanted even without updates, because it removes old segments
     has_room     whether the disk has room for new writes
     can_delete   whether it has at least room for commands that only delete
     is_ample     whether the log certainly has room for everything that one log write can contain
@@ -44,11 +46,35 @@ class Disk:
     """
 
     __slots__ = (
-        "_ask_for_room_us", "_claimed", "_compact_us", "_flush_us", "_growth", "_listeners", "_most_free",
-        "_slowest_us", "_started_us", "_submitted_us", "_waiting", "after", "can_delete", "clock",
-        "compaction", "counters",
-        "engine", "has_room", "is_ample", "links", "log", "marks", "stuck", "updates", "write",
-        "write_after", "write_marks",
+        "_ask_for_room_us",
+        "_claimed",
+        "_compact_us",
+        "_flush_us",
+        "_growth",
+        "_listeners",
+        "_most_free",
+        "_removes",
+        "_slowest_us",
+        "_started_us",
+        "_submitted_us",
+        "_waiting",
+        "after",
+        "can_delete",
+        "clock",
+        "compaction",
+        "counters",
+        "ends_segment",
+        "engine",
+        "has_room",
+        "is_ample",
+        "links",
+        "log",
+        "marks",
+        "stuck",
+        "updates",
+        "write",
+        "write_after",
+        "write_marks",
     )  # fmt: skip
 
     def __init__(
@@ -73,6 +99,7 @@ class Disk:
         self.write_marks: list[Mark] = []
         self.write_after: list[Message] = []
         self.stuck: list[int] = []
+        self.ends_segment = self._removes = False
         self.has_room = self.can_delete = self.is_ample = True
         self._started_us = self._submitted_us = 0
         self._slowest_us = 0
@@ -122,8 +149,14 @@ class Disk:
             return None
         self._claimed = 0
         now = self.clock.now_us()
-        if not self.updates and not self._asks_for_room(now):
+        # On a small disk, entries may have counted on the rest of the present segment.
+        ends = self.ends_segment and self.has_room and (self.is_ample or not self.updates)
+        if not (self.updates or ends or self._removes or self._asks_for_room(now)):
             return None
+        self._removes = False
+        if ends:
+            self.ends_segment = False
+            self.log.end_segment()
         updates, self.updates = self.updates, []
         if self.stuck:
             updates = self._move_stuck(updates) + updates
@@ -308,6 +341,24 @@ class Disk:
                 self.updates.append(update)
             elif replica.id in holding and self.compaction.is_stuck(replica):
                 self.stuck.append(replica.id)
+
+    # Erasing deleted data (runtime/erasure.py)
+
+    def end_segment(self) -> None:
+        """Let the log begin a new segment soon, so that the present one can be removed."""
+        self.ends_segment = True
+
+    def forget_entries(
+        self, replicas: dict[int, Replica], reach: dict[int, int], *, waits: bool
+    ) -> None:
+        """Remove each shard's entries up to its index in `reach`, as far as that is possible now (see
+        `Compaction.erase`), and the segments that nobody needs any more."""
+        for shard, index in reach.items():
+            if shard in replicas:
+                update = self.compaction.erase(replicas[shard], index, waits=waits)
+                if update is not None:
+                    self.updates.append(update)
+        self._removes = self.has_room
 
     def _followers(self, replica: Replica) -> list[Behind]:
         """The followers that get a snapshot from this node, and the connected ones if it leads the shard. The

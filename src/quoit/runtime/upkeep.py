@@ -82,6 +82,20 @@ class Upkeep:
         elif self._compacts_again:
             self.compact()
 
+    async def erase(self) -> None:
+        """Let the engine write all its tables again, without what was deleted before the last flush. On a disk
+        with little room, it may do nothing."""
+        try:
+            await self._loop.run_in_executor(None, self._erase)
+        except QuoitError as error:
+            self.fail(f"the engine could not erase deleted data: {error}", error)
+            raise
+
+    def _erase(self) -> None:
+        with self._lock:
+            if not self._runner.ended:
+                self._engine.erase()
+
     def save(self) -> None:
         """Write everything to the disk, because the process ends without `close`. Blocks. If that fails, the
         next start depends on the log."""

@@ -1,0 +1,113 @@
+"""`quoit key` changes the master key of an encrypted data directory, and reports on the data at rest. This
+module also opens such a directory for `quoit serve`."""
+
+import os
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from quoit.base.errors import BadRequest, QuoitError
+from quoit.cli.admin_client import ask
+from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, since
+from quoit.cli.config import WORKER, settled
+from quoit.cli.every_node import ask_each, places
+from quoit.cli.shared import FAILED, OK, UNHEALTHY, USAGE, fail, new_app, print_json, run_app
+from quoit.runtime import sealed_directory
+from quoit.runtime.paths import expanded
+
+__all__ = ["at_rest_text", "main", "unsealed"]
+
+app = new_app("Manage the keys of encrypted data directories.", group=True)
+
+_KEY_SETTINGS = ("key", "key_file", "key_command")
+
+
+def unsealed(values: dict[str, Any]) -> dict[str, Any]:
+    """The values of `quoit serve` without the key, and with the directory that it opens as `data_dir`. Raises
+    BadRequest."""
+    config = settled(values)
+    rest = {name: value for name, value in values.items() if name not in _KEY_SETTINGS}
+    if WORKER in os.environ:
+        return rest  # The supervisor has opened the directory of all workers.
+    master = sealed_directory.master_key(config.key, expanded(config.key_file), config.key_command)
+    directory = sealed_directory.unseal(Path(config.data_dir), master)
+    return rest if master is None else {**rest, "data_dir": str(directory)}
+
+
+@app.command()
+def rotate(
+    data_dir: Annotated[str, typer.Option(envvar="QUOIT_DATA_DIR", help="The node's directory.")],
+    key_file: Annotated[
+        str, typer.Option(envvar="QUOIT_KEY_FILE", help="File with the present key.")
+    ] = "",
+    key_command: Annotated[
+        str, typer.Option(envvar="QUOIT_KEY_COMMAND", help="Command that prints the present key.")
+    ] = "",
+    new_key_file: Annotated[str, typer.Option(help="File with the new key.")] = "",
+    new_key_command: Annotated[str, typer.Option(help="Command that prints the new key.")] = "",
+    keep_old: Annotated[
+        bool, typer.Option("--keep-old", help="Let the present key work, too.")
+    ] = False,
+    json: AsJson = False,
+) -> None:
+    """Give a data directory a new master key. The node may be running. Example:
+
+    \b
+      quoit key rotate --data-dir data --key-file old.key --new-key-file new.key"""
+    try:
+        given = "" if key_file or key_command else os.environ.get("QUOIT_KEY", "")
+        old = sealed_directory.master_key(given, expanded(key_file), key_command)
+        new = sealed_directory.master_key("", expanded(new_key_file), new_key_command)
+        if old is None or new is None:
+            raise BadRequest("give the present key and the new one; see quoit key rotate --help")
+        sealed_directory.rotate(Path(expanded(data_dir)), old, new, keep_old=keep_old)
+    except BadRequest as error:
+        fail(USAGE, "USAGE", str(error), as_json=json)
+    except (QuoitError, OSError) as error:
+        hint = "keep both keys until this command has succeeded"
+        fail(FAILED, "NOT_ROTATED", str(error), hint, as_json=json)
+    if json:
+        print_json("KeyRotation", {"directory": data_dir, "old_key_works": keep_old})
+    elif keep_old:
+        print(f"both keys open {data_dir}")
+    else:
+        print(f"only the new key opens {data_dir}; give it to the node before its next start")
+
+
+@app.command()
+def status(admin: Admin = DEFAULT, json: AsJson = False) -> int:
+    """Show which nodes encrypt their files, and when deleted data last left them."""
+    answers, silent = ask_each(
+        places(admin, as_json=json), lambda node: ask(node.admin, "/v1/at-rest")
+    )
+    nodes = {node.name: answer for node, answer in answers.items()}
+    if json:
+        print_json("AtRest", {"nodes": nodes, "silent": silent})
+    else:
+        print(at_rest_text(nodes, list(silent)))
+        for name, one in nodes.items():
+            problem = f"; the last round failed: {text}" if (text := one["erase_problem"]) else ""
+            print(f"{name}: last erased {since(one['erased_ms'])} ago{problem}")
+    return UNHEALTHY if silent or any(one["erase_problem"] for one in nodes.values()) else OK
+
+
+def at_rest_text(nodes: dict[str, dict[str, Any]], silent: list[str]) -> str:
+    """One line about the answers of these nodes to GET /v1/at-rest. The `silent` ones gave none."""
+    encrypted = [name for name, one in nodes.items() if one["encryption"]]
+    plain = [name for name in nodes if name not in encrypted]
+    groups = (
+        (encrypted, "encrypted (fscrypt)"),
+        (plain, "not" if encrypted else "not encrypted by quoit"),
+        (silent, "unknown"),
+    )
+    return "data at rest: " + ", ".join(f"{_listed(one)} {text}" for one, text in groups if one)
+
+
+def _listed(names: list[str]) -> str:
+    return f"{', '.join(names[:-1])} and {names[-1]}" if len(names) > 1 else names[0]
+
+
+def main(argv: list[str]) -> int:
+    """Run the command and return its exit code."""
+    return run_app(app, argv, "key")

@@ -1,0 +1,243 @@
+"""Makes deleted and overwritten data leave the node's files within `erase_after_days`.
+
+A round removes what was deleted before it began. One begins when half of that time has passed at the latest,
+so there is time for a long round, and to repeat one that has failed:
+
+1. The replicas catch up, and expired keys are deleted. Leaders drop the replies from old receipts.
+2. The log begins a new segment, and the engine is flushed.
+3. The engine writes all its tables again. That takes long, so slow followers get the older entries meanwhile.
+4. The log gives up all entries in the older segments, and removes these.
+
+The round is done when the files that it found at step 2 are gone, with their spare copies. Only then does
+`erased.json` get the time at which it began: {"begun_ms": Unix time}. So a process that ends early leaves the
+round to the next one.
+"""
+
+import asyncio
+import contextlib
+import json
+import random
+from collections.abc import Callable
+from concurrent.futures import Executor
+from pathlib import Path
+
+import structlog
+
+from quoit.base.errors import DiskFault, QuoitError
+from quoit.cluster.member import Member
+from quoit.node.runner import Runner
+from quoit.runtime.opening import DataDirectory
+from quoit.runtime.upkeep import Upkeep
+from quoit.storage.log_format import segment_number
+from quoit.storage.small_file import read_file, replace_file
+
+__all__ = ["Erasure"]
+
+_NAME = "erased.json"
+_DAY_MS = 86_400_000
+_REPLY_MS = 3_600_000
+"""The age at which a receipt loses its reply. A shard without writes would keep it for ever."""
+_LOOK_S = 60.0
+_POLL_S = 0.05
+_PATIENCE_S = 60.0
+"""How long a step waits for something that usually takes a moment."""
+_FOLLOWERS_S = 30.0
+"""How long slow followers may keep old entries. Afterwards they need a snapshot."""
+_ATTEMPTS = 16
+"""A round that fails is repeated after this part of `erase_after_days`."""
+
+logger = structlog.get_logger("quoit")
+
+
+class _Unfinished(QuoitError):
+    """The round cannot be completed now."""
+
+
+class Erasure:
+    """Runs the rounds of one node.
+
+    begun_ms  when the last complete round began, or when the directory was first used with this release
+    problem   why the last round has failed, as text for people, or ""
+    _share    the part of `erase_after_days` between two rounds. It is random, so that the nodes of a cluster
+              do not all write their tables at once
+    _failed_ms  when the last round has failed, or 0
+    """
+
+    def __init__(
+        self,
+        member: Member,
+        directory: DataDirectory,
+        upkeep: Upkeep,
+        executor: Executor,
+        runner: Runner,
+        kick: Callable[[], None],
+    ) -> None:
+        """`executor` is the thread that flushes the engine, and `kick` asks for a turn of the node."""
+        self.problem = ""
+        self._member = member
+        self._directory = directory
+        self._upkeep = upkeep
+        self._executor = executor
+        self._runner = runner
+        self._kick = kick
+        self._loop = asyncio.get_running_loop()
+        self._share = random.SystemRandom().uniform(0.4, 0.5)
+        self._failed_ms = 0
+        self._look_s = 0.0
+        self._round: asyncio.Task[None] | None = None
+        self.begun_ms = self._read()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a round is under way. A process that may choose when it ends should wait for it."""
+        return self._round is not None and not self._round.done()
+
+    def tick(self) -> None:
+        """Begin a round if one is due."""
+        if self._loop.time() < self._look_s:
+            return
+        self._look_s = self._loop.time() + _LOOK_S
+        # The followers' rounds depend on this, so it does not wait for a round of this node.
+        self._drop_replies()
+        now_ms = self._member.clock.wall_ms()
+        within_ms = self._member.cluster.state.settings.erase_after_days * _DAY_MS
+        # If the clock was set back, nobody knows how long ago the last round was.
+        is_due = abs(now_ms - self.begun_ms) >= within_ms * self._share
+        rests = self._failed_ms and abs(now_ms - self._failed_ms) < within_ms // _ATTEMPTS
+        if is_due and not rests and not self.is_running:
+            self._round = self._loop.create_task(self._try(now_ms))
+
+    def stop(self) -> None:
+        """Give up the round that is under way."""
+        if self._round is not None:
+            self._round.cancel()
+
+    def _read(self) -> int:
+        try:
+            data = read_file(self._directory.files, _NAME)
+            if data is not None:
+                return int(json.loads(data)["begun_ms"])
+        except (DiskFault, ValueError, TypeError, KeyError, OverflowError):
+            return 0
+        now_ms = self._member.clock.wall_ms()
+        with contextlib.suppress(DiskFault):  # A node must also start on a full disk.
+            self._write(now_ms)
+        return now_ms
+
+    def _write(self, begun_ms: int) -> None:
+        replace_file(self._directory.files, _NAME, b'{"begun_ms":%d}\n' % begun_ms)
+
+    async def _try(self, begun_ms: int) -> None:
+        try:
+            await self._erase()
+            await self._loop.run_in_executor(self._executor, self._write, begun_ms)
+        except (QuoitError, OSError) as error:
+            self._failed_ms = self._member.clock.wall_ms()
+            self.problem = self._directory.named(str(error))
+            logger.warning("not_erased", reason=self.problem)
+        else:
+            self.begun_ms, self._failed_ms, self.problem = begun_ms, 0, ""
+            logger.info("erased", seconds=(self._member.clock.wall_ms() - begun_ms) / 1000)
+
+    async def _erase(self) -> None:
+        disk, replicas = self._member.disk, self._member.shards.replicas
+        # A shard without a leader must not keep the data of all others on the disk.
+        is_current = await self._until(self._is_current)
+        if not disk.has_room:
+            raise _Unfinished("the disk is full")
+        segments = await asyncio.to_thread(self._segments)
+        disk.end_segment()
+        if not await self._until(lambda: not disk.ends_segment):
+            raise _Unfinished("the log cannot begin a new segment")
+        reach = {shard: disk.log.reach(shard) for shard in replicas}
+        await self._flush()
+        tables = await asyncio.to_thread(self._tables)
+        await self._upkeep.erase()
+        await self._flush()
+        hurry_s = self._loop.time() + _FOLLOWERS_S
+
+        def forget() -> None:
+            disk.forget_entries(replicas, reach, waits=self._loop.time() < hurry_s)
+
+        if not await self._until_gone(segments, lambda: self._runner.run(forget)):
+            raise _Unfinished("a shard without a leader, or a copy, still needs old log entries")
+        spares = [table.parent / "spare" / table.name for table in tables]
+        if not await self._until_gone(
+            tables + spares, lambda: self._executor.submit(self._directory.keep_spares)
+        ):
+            raise _Unfinished("the disk has too little room, or a copy still reads old tables")
+        if not is_current:
+            raise _Unfinished("a replica is behind, so it may not know of some deletions")
+
+    def _is_current(self) -> bool:
+        """Whether the engine has all deletions that were due when the round began."""
+        for replica in self._member.shards.replicas.values():
+            core = replica.core
+            if not core.leader or core.damaged or core.incomplete:
+                return False
+            if core.is_leader and not replica.was_serving:
+                return False
+            # A busy replica always has entries that are not applied yet, but it has applied recent ones.
+            is_recent = self._member.clock.wall_ms() - replica.state.stamp_ms < _REPLY_MS
+            if replica.state.applied_index < core.last_index and not is_recent:
+                return False
+            if core.term_at(replica.state.applied_index) != core.term:
+                return False
+        return not self._drop_replies() and not self._has_expired_keys()
+
+    def _has_expired_keys(self) -> bool:
+        """Whether keys have expired long ago, for example while no process served the directory."""
+        before_ms = max(0, self._member.clock.wall_ms() - _REPLY_MS)
+        found = []
+        self._runner.run(lambda: found.append(self._member.expiry.has_due(before_ms)))
+        return any(found)
+
+    def _drop_replies(self) -> bool:
+        """Let the leaders here drop old replies. Returns whether any of them still has some."""
+        found = []
+
+        def drop() -> None:
+            for replica in self._member.shards.serving.values():
+                found.append(replica.drop_replies(_REPLY_MS, self._member.clock.now_us()))
+
+        if self._member.disk.has_room:
+            self._runner.run(drop)
+        return any(found)
+
+    async def _flush(self) -> None:
+        done = asyncio.Event()
+        self._member.disk.when_flushed(lambda now_us: done.set())
+        self._kick()
+        await done.wait()
+
+    async def _until(self, is_done: Callable[[], bool]) -> bool:
+        end_s = self._loop.time() + _PATIENCE_S
+        while not is_done():
+            if not await self._pause(end_s):
+                return False
+        return True
+
+    async def _until_gone(self, files: list[Path], push: Callable[[], object]) -> bool:
+        end_s = self._loop.time() + _PATIENCE_S
+        pause_s = _POLL_S
+        while await asyncio.to_thread(lambda: any(map(Path.exists, files))):
+            push()
+            if not await self._pause(end_s, pause_s):
+                return False
+            pause_s = min(2 * pause_s, 1.0)
+        return True
+
+    async def _pause(self, end_s: float, pause_s: float = _POLL_S) -> bool:
+        """Let the node work for a moment. Returns whether there is time for another attempt."""
+        if self._runner.ended:
+            raise asyncio.CancelledError
+        self._kick()
+        await asyncio.sleep(pause_s)
+        return self._loop.time() < end_s
+
+    def _segments(self) -> list[Path]:
+        log = self._directory.lock.place / "log"
+        return [path for path in log.iterdir() if segment_number(path.name) is not None]
+
+    def _tables(self) -> list[Path]:
+        return list((self._directory.lock.place / "data").glob("*.sst"))

@@ -1,0 +1,245 @@
+"""Encrypts a data directory with the file system's own encryption (fscrypt, policy version 2).
+
+The kernel encrypts the contents and names of everything in `sealed`, so the log and the engine need no code
+of their own for it. This needs Linux 5.4 and a file system with the feature `encrypt`, but not root.
+
+    key.json   {"version": 1, "wraps": {name of a master key: nonce (12 bytes) and AES-256-GCM of the data
+               key, in hex}}. `key.json.copy` is the same, because one bad block must not cost all data
+    sealed/    the node's directory
+    lock/      an empty directory. Every release needs a file with this name, so a process that does not know
+               of the key stops instead of beginning an empty store beside the real one
+
+The data key is random and never changes. The master key is the operator's, and is never stored.
+"""
+
+import contextlib
+import errno
+import fcntl
+import hmac
+import json
+import os
+import struct
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+from quoit.base.errors import BadRequest, DiskFault
+from quoit.runtime.disk import RealDisk
+from quoit.storage.small_file import replace_file
+
+__all__ = ["is_encrypted", "is_sealed", "master_key", "rotate", "unseal"]
+
+_FILES = ("key.json", "key.json.copy")
+_SEALED = "sealed"
+_GUARD = "lock"
+_SIGNS_OF_DATA = ("node.json", "nodes.json", "workers.json", "log", "data")
+_MASTER_BYTES_MIN = 32
+_COMMAND_S = 60.0
+_NONCE_BYTES = 12
+
+# From linux/fscrypt.h.
+_ADD_KEY, _SET_POLICY, _GET_POLICY = 0xC0506617, 0x800C6613, 0xC0096616
+_BY_IDENTIFIER = 2
+_POLICY_V2, _AES_256_XTS, _AES_256_CTS, _PAD_32 = 2, 1, 4, 3
+_DATA_KEY_BYTES = 64
+
+
+def master_key(key: str = "", file: str = "", command: str = "") -> bytes | None:
+    """The master key from the one source that is given, or None without any. Raises BadRequest, whose message
+    never contains the key or the command's output."""
+    if sum(map(bool, (key, file, command))) > 1:
+        raise BadRequest("give only one of key_file, key_command and QUOIT_KEY")
+    if file:
+        try:
+            found = Path(file).read_bytes()
+        except OSError as error:
+            raise BadRequest(f"the key file {file} cannot be read: {error.strerror}") from None
+    elif command:
+        found = _output_of(command)
+    elif key:
+        found = os.fsencode(key)
+    else:
+        return None
+    if len(found.strip()) < _MASTER_BYTES_MIN:
+        raise BadRequest(
+            f"the key must have at least {_MASTER_BYTES_MIN} characters; make one with: openssl rand -hex 32"
+        )
+    return found.strip()
+
+
+def _output_of(command: str) -> bytes:
+    try:
+        ended = subprocess.run(
+            ["/bin/sh", "-c", command], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL, timeout=_COMMAND_S, check=False,
+        )  # fmt: skip
+    except subprocess.TimeoutExpired:
+        raise BadRequest(f"key_command did not end within {_COMMAND_S:.0f} s") from None
+    if ended.returncode:
+        raise BadRequest(
+            f"key_command ended with exit code {ended.returncode}; run it yourself to see its output"
+        )
+    return ended.stdout
+
+
+def is_sealed(directory: Path) -> bool:
+    """Whether this data directory needs a key."""
+    return any(os.path.exists(directory / name) for name in _FILES)
+
+
+def is_encrypted(directory: Path) -> bool:
+    """Whether the kernel encrypts the files in this directory with fscrypt, whoever has set that up."""
+    try:
+        with _opened(directory) as fd:
+            fcntl.ioctl(fd, _GET_POLICY, bytearray(struct.pack("=Q24x", 24)))
+    except OSError:
+        return False
+    return True
+
+
+def unseal(directory: Path, master: bytes | None) -> Path:
+    """The directory for the node's files, ready for use. With a key, a new directory is encrypted. Raises
+    BadRequest if the key is missing or wrong, or if the directory cannot be encrypted."""
+    if master is None:
+        if is_sealed(directory):
+            raise BadRequest(
+                f"{directory} is encrypted; give its key with --key-file, --key-command or QUOIT_KEY"
+            )
+        return directory
+    if not is_sealed(directory) and any((directory / name).exists() for name in _SIGNS_OF_DATA):
+        raise BadRequest(
+            f"{directory} has data that are not encrypted, and only an empty directory can be encrypted; "
+            "start the node without a key, or replace it by one with an empty --data-dir"
+        )
+    try:
+        with _guarded(directory):
+            if is_sealed(directory):
+                key, wraps = _unwrap(directory, master)
+                _unlock(directory / _SEALED, key)
+                if _read(directory / _FILES[0]) != _read(directory / _FILES[1]):
+                    with contextlib.suppress(DiskFault):  # A node must also start on a full disk.
+                        _write(directory, wraps)
+            else:
+                _create(directory, master)
+    except OSError as error:
+        raise BadRequest(_explained(directory, error)) from None
+    return directory / _SEALED
+
+
+def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -> None:
+    """Let the master key `new` open the directory, and no other one unless `keep_old`. The node may be running.
+    Raises BadRequest, DiskFault or OSError. After a failure, one of the two keys opens the directory."""
+    if not is_sealed(directory):
+        raise BadRequest(f"{directory} is not an encrypted data directory")
+    with _guarded(directory):
+        key, wraps = _unwrap(directory, old)
+        _write(directory, (wraps if keep_old else {}) | _wrap(key, new))
+
+
+def _explained(directory: Path, error: OSError) -> str:
+    if error.errno in (errno.EOPNOTSUPP, errno.ENOTTY):
+        return (
+            f"the file system of {directory} cannot encrypt; for ext4, run once as root: tune2fs -O encrypt "
+            "DEVICE. Or use an encrypted volume, and start the node without a key"
+        )
+    return f"{directory} cannot be opened with a key: {error}"
+
+
+@contextlib.contextmanager
+def _opened(directory: Path) -> Iterator[int]:
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        yield fd
+    finally:
+        os.close(fd)
+
+
+@contextlib.contextmanager
+def _guarded(directory: Path) -> Iterator[None]:
+    """Keep other processes from changing the keys meanwhile."""
+    guard = directory / _GUARD
+    RealDisk(str(guard))
+    with _opened(guard) as fd:
+        fcntl.flock(fd, fcntl.LOCK_EX)
+        try:
+            yield
+        finally:
+            if not is_sealed(directory) and not (directory / _SEALED).exists():
+                guard.rmdir()
+
+
+def _create(directory: Path, master: bytes) -> None:
+    sealed = directory / _SEALED
+    if sealed.exists():
+        if any(sealed.iterdir()):
+            raise BadRequest(
+                f"{directory / _FILES[0]} is missing, and the data cannot be read without it; restore it, or "
+                "replace the node"
+            )
+        sealed.rmdir()  # The process that made it ended before it had stored the key.
+    key = os.urandom(_DATA_KEY_BYTES)
+    RealDisk(str(sealed))
+    try:
+        _unlock(sealed, key)
+    except OSError:
+        sealed.rmdir()
+        raise
+    _write(directory, _wrap(key, master))
+
+
+def _unlock(sealed: Path, key: bytes) -> None:
+    """Give the kernel the key, which it keeps until the file system is unmounted. An empty directory becomes
+    encrypted. Raises OSError for any other one that is not encrypted with this key."""
+    with _opened(sealed) as fd:
+        argument = bytearray(struct.pack("=II32sII32x", _BY_IDENTIFIER, 0, b"", len(key), 0) + key)
+        fcntl.ioctl(fd, _ADD_KEY, argument)
+        modes = (_POLICY_V2, _AES_256_XTS, _AES_256_CTS, _PAD_32)
+        fcntl.ioctl(fd, _SET_POLICY, struct.pack("=BBBB4x16s", *modes, bytes(argument[8:24])))
+        os.fsync(fd)
+
+
+def _derived(master: bytes) -> tuple[str, bytes]:
+    """The name of a master key, and the key of its wrap."""
+    name = hmac.digest(master, b"quoit key name 1", "sha256").hex()[:16]
+    return name, hmac.digest(master, b"quoit key wrap 1", "sha256")
+
+
+def _wrap(key: bytes, master: bytes) -> dict[str, str]:
+    # This import takes long, and stores without a key must not pay for it.
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    name, wrapping = _derived(master)
+    nonce = os.urandom(_NONCE_BYTES)
+    return {name: (nonce + AESGCM(wrapping).encrypt(nonce, key, None)).hex()}
+
+
+def _unwrap(directory: Path, master: bytes) -> tuple[bytes, dict[str, str]]:
+    """The data key, and all wraps of the file that had it."""
+    from cryptography.exceptions import InvalidTag
+    from cryptography.hazmat.primitives.ciphers.aead import AESGCM
+
+    name, wrapping = _derived(master)
+    for file in _FILES:
+        wraps = _read(directory / file)
+        with contextlib.suppress(KeyError, TypeError, ValueError, InvalidTag):
+            wrap = bytes.fromhex(wraps[name])
+            return AESGCM(wrapping).decrypt(wrap[:_NONCE_BYTES], wrap[_NONCE_BYTES:], None), wraps
+    raise BadRequest(
+        f"this key does not open {directory}, or {_FILES[0]} and its copy are damaged; nothing was changed. "
+        "If the right key is lost, so are this node's data: replace the node"
+    )
+
+
+def _read(file: Path) -> dict[str, str]:
+    """The wraps in a file. Empty if it is missing or damaged."""
+    try:
+        found = json.loads(file.read_bytes())
+        return dict(found["wraps"]) if found["version"] == 1 else {}
+    except (OSError, ValueError, TypeError, KeyError):
+        return {}
+
+
+def _write(directory: Path, wraps: dict[str, str]) -> None:
+    for file in _FILES:
+        data = json.dumps({"version": 1, "wraps": wraps}).encode() + b"\n"
+        replace_file(RealDisk(str(directory)), file, data)
