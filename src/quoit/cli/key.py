@@ -10,7 +10,7 @@ import typer
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli.admin_client import ask
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, since
-from quoit.cli.config import WORKER, settled
+from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.every_node import ask_each, places
 from quoit.cli.shared import FAILED, OK, UNHEALTHY, USAGE, fail, new_app, print_json, run_app
 from quoit.runtime import sealed_directory
@@ -26,12 +26,13 @@ _KEY_SETTINGS = ("key", "key_file", "key_command")
 def unsealed(values: dict[str, Any]) -> dict[str, Any]:
     """The values of `quoit serve` without the key, and with the directory that it opens as `data_dir`. Raises
     BadRequest."""
-    config = settled(values)
     rest = {name: value for name, value in values.items() if name not in _KEY_SETTINGS}
     if WORKER in os.environ:
         return rest  # The supervisor has opened the directory of all workers.
-    master = sealed_directory.master_key(config.key, expanded(config.key_file), config.key_command)
-    directory = sealed_directory.unseal(Path(config.data_dir), master)
+    key, file, command = (str(values.get(name, "")) for name in _KEY_SETTINGS)
+    master = sealed_directory.master_key(key, expanded(file), command)
+    outer = expanded(str(values.get("data_dir", ServeConfig().data_dir)))
+    directory = sealed_directory.unseal(Path(outer), master)
     return rest if master is None else {**rest, "data_dir": str(directory)}
 
 

@@ -353,11 +353,17 @@ class Disk:
     ) -> None:
         """Remove each shard's entries up to its index in `reach`, as far as that is possible now (see
         `Compaction.erase`), and the segments that nobody needs any more."""
+        holding = self.log.holding(1)
         for shard, index in reach.items():
-            if shard in replicas:
-                update = self.compaction.erase(replicas[shard], index, waits=waits)
-                if update is not None:
-                    self.updates.append(update)
+            replica = replicas.get(shard)
+            if replica is None:
+                continue
+            update = self.compaction.erase(replica, index, waits=waits)
+            if update is not None:
+                self.updates.append(update)
+            elif shard in holding and not replica.core.leader and shard not in self.stuck:
+                if self.compaction.is_stuck(replica):
+                    self.stuck.append(shard)
         self._removes = self.has_room
 
     def _followers(self, replica: Replica) -> list[Behind]:

@@ -16,6 +16,7 @@ round to the next one.
 import asyncio
 import contextlib
 import json
+import math
 import random
 from collections.abc import Callable
 from concurrent.futures import Executor
@@ -41,6 +42,7 @@ _LOOK_S = 60.0
 _POLL_S = 0.05
 _PATIENCE_S = 60.0
 """How long a step waits for something that usually takes a moment."""
+_CATCH_UP_S = 60.0
 _FOLLOWERS_S = 30.0
 """How long slow followers may keep old entries. Afterwards they need a snapshot."""
 _ATTEMPTS = 16
@@ -108,7 +110,8 @@ class Erasure:
             self._round = self._loop.create_task(self._try(now_ms))
 
     def stop(self) -> None:
-        """Give up the round that is under way."""
+        """Give up the round that is under way, and begin no other one."""
+        self._look_s = math.inf
         if self._round is not None:
             self._round.cancel()
 
@@ -142,12 +145,12 @@ class Erasure:
     async def _erase(self) -> None:
         disk, replicas = self._member.disk, self._member.shards.replicas
         # A shard without a leader must not keep the data of all others on the disk.
-        is_current = await self._until(self._is_current)
+        is_current = await self._until(self._is_current, _CATCH_UP_S)
         if not disk.has_room:
             raise _Unfinished("the disk is full")
         segments = await asyncio.to_thread(self._segments)
         disk.end_segment()
-        if not await self._until(lambda: not disk.ends_segment):
+        if not await self._until(lambda: not disk.ends_segment, _PATIENCE_S):
             raise _Unfinished("the log cannot begin a new segment")
         reach = {shard: disk.log.reach(shard) for shard in replicas}
         await self._flush()
@@ -210,8 +213,8 @@ class Erasure:
         self._kick()
         await done.wait()
 
-    async def _until(self, is_done: Callable[[], bool]) -> bool:
-        end_s = self._loop.time() + _PATIENCE_S
+    async def _until(self, is_done: Callable[[], bool], patience_s: float) -> bool:
+        end_s = self._loop.time() + patience_s
         while not is_done():
             if not await self._pause(end_s):
                 return False

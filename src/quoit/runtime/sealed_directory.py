@@ -127,8 +127,8 @@ def unseal(directory: Path, master: bytes | None) -> Path:
 
 
 def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -> None:
-    """Let the master key `new` open the directory, and no other one unless `keep_old`. The node may be running.
-    Raises BadRequest, DiskFault or OSError. After a failure, one of the two keys opens the directory."""
+    """Let the master key `new` open the directory, and no other one unless `keep_old`. The node may be
+    running. Raises BadRequest, DiskFault or OSError. After a failure, one of the two keys still works."""
     if not is_sealed(directory):
         raise BadRequest(f"{directory} is not an encrypted data directory")
     with _guarded(directory):

@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from threading import Lock
 
-from quoit.base.errors import DiskFull, EngineDamaged, QuoitError
+from quoit.base.errors import DiskFault, DiskFull, EngineDamaged, QuoitError
 from quoit.node.runner import Runner
 from quoit.storage.api import Engine
 
@@ -83,13 +83,14 @@ class Upkeep:
             self.compact()
 
     async def erase(self) -> None:
-        """Let the engine write all its tables again, without what was deleted before the last flush. On a disk
-        with little room, it may do nothing."""
+        """Let the engine write all its tables again, without what was deleted before the last flush. On a
+        disk with little room, it may do nothing. Raises DiskFault after it has stopped the node."""
         try:
             await self._loop.run_in_executor(None, self._erase)
-        except QuoitError as error:
-            self.fail(f"the engine could not erase deleted data: {error}", error)
-            raise
+        except Exception as error:
+            message = f"the engine could not erase deleted data: {error}"
+            self.fail(message, error)
+            raise DiskFault(message) from error
 
     def _erase(self) -> None:
         with self._lock:

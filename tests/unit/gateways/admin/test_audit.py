@@ -1,0 +1,91 @@
+"""Three nodes with admin ports: what is audited, and what `quoit audit` makes of it."""
+
+import asyncio
+import json
+
+import msgspec
+import pytest
+
+from quoit.cli.admin_client import AdminError, ask
+from quoit.cli.cluster_client import ask_cluster
+from quoit.cli.main import dispatch
+from quoit.cli.ports import choose
+from quoit.gateways.admin.server import serve_admin
+from quoit.runtime.driver import Driver
+from tests.unit.runtime.test_driver import Client, options
+from tests.unit.runtime.test_erasure import until
+
+
+def test_changes_are_audited_and_peers_notice_a_log_that_was_cut_short(tmp_path, capsys):
+    ports = choose(3, 0)
+    peers, admins = [one[0] for one in ports], [one[1] for one in ports]
+    admin = f"127.0.0.1:{admins[0]}"
+
+    async def quoit(*words):
+        capsys.readouterr()
+        code = await asyncio.to_thread(dispatch, [*words, "--admin", admin])
+        return code, capsys.readouterr().out
+
+    def witnessed(driver, head):
+        return any(head.encode() in driver.audit.read(name) for name in driver.audit.files())
+
+    async def main():
+        drivers, servers = [], []
+        for number, port in enumerate(admins, 1):
+            given = options(tmp_path, number, peers, election_timeout_us=1_000_000)
+            nodes = zip(given.node.nodes, admins, strict=True)
+            given.node = msgspec.structs.replace(
+                given.node,
+                nodes=tuple(msgspec.structs.replace(one, admin_port=at) for one, at in nodes),
+            )
+            drivers.append(driver := Driver(given))
+            await driver.start()
+            servers.append(await serve_admin(driver, "127.0.0.1", port, audit=driver.audit))
+        await until(lambda: all(one.member.cluster.state.nodes for one in drivers))
+        await asyncio.to_thread(ask_cluster, admin, "/v1/settings", {"dead_after_s": 123})
+        token = await asyncio.to_thread(ask_cluster, admin, "/v1/tokens", {})
+        with pytest.raises(AdminError):
+            await asyncio.to_thread(ask, admin, "/v1/nodes", {**token, "host": "a\x1bb"}, 60)
+
+        code, text = await quoit("audit", "--last", "1000")
+        assert code == 0
+        assert (
+            "anonymous  admin.set_settings  address=127.0.0.1 path=/v1/settings dead_after_s=123"
+            in text
+        )
+        assert "path=/v1/settings status=200" in text
+        assert 'host="a\\u001bb"' in text
+        assert token["token"] not in text
+
+        first = drivers[0].audit
+        await until(lambda: all(witnessed(one, first.head[1]) for one in drivers[1:]))
+        code, text = await quoit("audit", "verify")
+        assert (code, text[:7]) == (0, "intact:")
+        path = first.place / first.files()[0]
+        path.write_bytes(b"".join(path.read_bytes().splitlines(True)[: first.head[0] - 1]))
+        code, text = await quoit("audit", "verify", "--json")
+        assert code == 1
+        assert any(
+            problem.startswith("n1: line ")
+            for problem in json.loads(text[text.rfind('{"api') :])["data"]["problems"]
+        )
+
+        # A log that cannot be written stops changes of settings, but not of data.
+        first.place = tmp_path / "n1/node.json/audit"
+        with pytest.raises(AdminError, match=r"^AUDIT cannot be written") as refused:
+            await asyncio.to_thread(ask, admin, "/v1/settings", {"dead_after_s": 5}, 60)
+        assert refused.value.status == 507
+        assert all(one.member.cluster.state.settings.dead_after_s != 5 for one in drivers)
+        while (reply := await Client(drivers[0]).ask("SET", "a", "1")) != b"+OK\r\n":
+            assert b"AUDIT" not in reply
+
+        await servers.pop().cleanup()
+        code, text = await quoit("key", "status")
+        assert code == 6
+        assert "n3 unknown" in text
+        for server in servers:
+            await server.cleanup()
+        for driver in drivers:
+            await driver.stop()
+
+    asyncio.run(main())

@@ -1,0 +1,156 @@
+"""The audit log: its chain, its bounds, bad disks, and what the check notices."""
+
+import errno
+import json
+import os
+import shutil
+from concurrent.futures import Executor
+
+import pytest
+
+from quoit.runtime.audit import Audit, NotAudited
+from quoit.runtime.audit_check import AuditCheck
+
+
+class AtOnce(Executor):
+    def submit(self, work, /, *args):
+        work(*args)
+
+
+class Log(Audit):
+    """A log with a clock that the test sets."""
+
+    def __init__(self, directory, file_bytes=1 << 20):
+        self.now_ms = 1_800_000_000_000
+        super().__init__(directory, directory.name, lambda: self.now_ms, file_bytes)
+
+    def lines(self):
+        return [line for name in self.files() for line in self.read(name).splitlines()]
+
+    def events(self):
+        return [json.loads(line) for line in self.lines()]
+
+    def fill(self, lines, by="ada"):
+        for number in range(lines):
+            self.record("acl.setuser", by, user=f"u{number}")
+        return self
+
+    def rewrite(self, change, file=-1):
+        path = self.place / self.files()[file]
+        path.write_bytes(b"".join(change(path.read_bytes().splitlines(True))))
+
+
+def problems(*logs):
+    check = AuditCheck()
+    for number, log in enumerate(logs, 1):
+        check.witnesses_of(f"n{number}", log.lines())
+        check.add(number, f"n{number}", log.lines())
+    return check.problems()
+
+
+@pytest.mark.parametrize(
+    ("change", "found"),
+    [
+        (lambda lines: [one.replace(b"u2", b"u7") for one in lines], "line 3 was changed"),
+        (lambda lines: [one.replace(b"u0", b"u7") for one in lines], "line 1 was changed"),
+        (lambda lines: lines[:2] + lines[3:], "line 4 follows line 2"),
+        (lambda lines: lines[:2] + lines[1:], "line 2 follows line 2"),
+        (lambda lines: lines[2:], "lines 1 to 2 are missing"),
+        (lambda lines: [*lines, b"\xff[\n"], "the line after line 5 cannot be read"),
+    ],
+)
+def test_the_check_finds_a_broken_chain(tmp_path, change, found):
+    log = Log(tmp_path / "n1").fill(5)
+    assert not problems(log)
+    log.rewrite(change)
+    assert problems(log) == [f"n1: {found}"]
+
+
+def test_only_a_witness_notices_a_log_that_was_cut_short_or_made_anew(tmp_path):
+    log, peer = Log(tmp_path / "n1").fill(5), Log(tmp_path / "n2")
+    for _ in range(2):
+        peer.witness(1, log.head)
+        peer.tick(AtOnce())
+    assert len(peer.lines()) == 1
+    assert peer.head[0] == Log(tmp_path / "n2").head[0] == 0
+    assert not problems(log, peer)
+    log.rewrite(lambda lines: lines[:-1])
+    assert not problems(log)
+    assert problems(log, peer) == ["n1: line 5 is missing, says n2"]
+    shutil.rmtree(log.place)
+    forged = Log(tmp_path / "n1").fill(6, "bob")
+    assert problems(forged, peer) == ["n1: line 5 was replaced, says n2"]
+
+
+def test_the_chain_goes_on_after_a_line_that_was_torn_anywhere(tmp_path):
+    log = Log(tmp_path / "n1").fill(2)
+    path = log.place / log.files()[0]
+    whole = path.read_bytes()
+    for size in (*range(0, len(whole), 13), len(whole) - 1):
+        path.write_bytes(whole[:size] + bytes(size % 2 * 500))
+        again = Log(tmp_path / "n1").fill(1)
+        assert len(again.lines()) == whole[:size].count(b"\n") + 1
+        assert path.read_bytes().endswith(b"\n")
+        assert not problems(again)
+
+
+def test_rotation_bounds_the_size_and_keeps_the_chain(tmp_path):
+    for _ in range(6):
+        log = Log(tmp_path / "n1", 400).fill(7)
+        assert not problems(log)
+    assert len(log.files()) == 8
+    first = log.events()[0]["n"]
+    assert first > 1
+    log.rewrite(lambda lines: [lines[0].replace(b'"by":"', b'"by":"x'), *lines[1:]], 0)
+    assert problems(log) == [f"n1: line {first} was changed"]
+    (log.place / log.files()[0]).unlink()
+    assert problems(log) == [f"n1: lines {first} to {log.events()[0]['n'] - 1} are missing"]
+
+
+def test_a_full_disk_refuses_records_and_keeps_sums_for_later(tmp_path, monkeypatch):
+    log, write = Log(tmp_path / "n1").fill(1), os.pwrite
+
+    def half(fd, data, offset):
+        write(fd, data[: len(data) // 2], offset)
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "pwrite", half)
+        with pytest.raises(NotAudited, match=r"^AUDIT cannot be written on node n1 \(No space"):
+            log.record("flushall", "ada")
+        log.count("denied", "bob")
+        log.now_ms += 60_000
+        log.tick(AtOnce())
+    assert log.head[0] == 1
+    log.now_ms += 60_000
+    log.tick(AtOnce())
+    assert [event["what"] for event in log.events()] == ["acl.setuser", "denied"]
+    assert not problems(log)
+
+
+def test_frequent_events_become_a_bounded_number_of_lines_per_minute(tmp_path):
+    log = Log(tmp_path / "n1")
+    for number in range(1000):
+        log.count("denied", "bob", command=b"get")
+        log.count("auth.failed", f"guess{number}" + "x" * 1000, rules=["a"])
+    log.tick(AtOnce())
+    assert not log.lines()
+    log.now_ms += 60_000
+    log.tick(AtOnce())
+    events = log.events()
+    assert len(events) == 33
+    assert (events[0]["command"], events[0]["times"]) == ("get", 1000)
+    assert sum(event["times"] for event in events) == 2000
+    assert max(map(len, log.lines())) < 250
+    log.count("denied", "bob")
+    log.close()
+    assert len(log.lines()) == 34
+
+
+def test_facts_can_neither_carry_a_password_nor_fake_a_line(tmp_path):
+    log = Log(tmp_path / "n1")
+    log.record("x", 'a\n,"hash":"\udcff', password="hunter2", n=7, node="n9", hash="0", key=b"\xff")
+    (event,) = log.events()
+    assert (event["n"], event["node"], event["node_"]) == (1, "n1", "n9")
+    assert "hunter2" not in str(event)
+    assert not problems(log)

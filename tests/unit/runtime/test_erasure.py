@@ -1,0 +1,255 @@
+"""Deleted values leave all files of a node. The tests set the clock ahead, and search the files."""
+
+import asyncio
+import json
+import os
+import secrets
+import time
+
+import pytest
+
+import quoit
+from quoit.base.errors import BadRequest
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from quoit.runtime import erasure
+from quoit.runtime.directory import DirectoryLock
+from quoit.runtime.driver import Driver
+from quoit.runtime.seams import RealClock
+from quoit.shard.receipts import LEVEL, Once
+from tests.unit.runtime.test_driver import Client, free_ports, options
+
+DAY_MS = 86_400_000
+
+
+@pytest.fixture
+def later(monkeypatch):
+    """Sets the clocks of all nodes ahead by some days."""
+    ahead, real = [0], RealClock.wall_ms
+    monkeypatch.setattr(RealClock, "wall_ms", lambda self: real(self) + sum(ahead))
+    monkeypatch.setattr(erasure, "_LOOK_S", 0.01)
+    return lambda days: ahead.append(int(days * DAY_MS))
+
+
+def files_with(directory, word):
+    found = []
+    for place, _, names in os.walk(directory):
+        for name in names:
+            path = os.path.join(place, name)
+            if os.path.isfile(path):
+                with open(path, "rb") as file:
+                    if word.encode() in file.read(4 << 20):
+                        found.append(os.path.relpath(path, directory))
+    return found
+
+
+async def until(holds):
+    end = time.monotonic() + 120
+    while not holds():
+        assert time.monotonic() < end
+        await asyncio.sleep(0.01)
+
+
+async def flushed(driver):
+    done = []
+    driver.member.disk.when_flushed(done.append)
+    await until(lambda: done)
+
+
+async def erased(driver, since_ms):
+    await until(lambda: driver.erasure.begun_ms > since_ms or driver.erasure.problem)
+    assert not driver.erasure.problem
+    assert not driver.failed.done()
+
+
+@pytest.mark.parametrize(
+    ("nodes", "consensus"),
+    [(1, "raft"), (3, "raft"), pytest.param(3, "paxos", marks=pytest.mark.long)],
+)
+def test_what_was_deleted_leaves_every_file_of_idle_nodes(tmp_path, later, nodes, consensus):
+    words = {how: secrets.token_hex(16) for how in ("del", "set", "hash", "ttl", "flush", "kept")}
+
+    async def main():
+        ports = free_ports(nodes)
+        settings = {"shards": 2, "consensus": consensus, "election_timeout_us": 1_000_000}
+        drivers = [
+            Driver(options(tmp_path, n + 1, ports, "rocks", **settings)) for n in range(nodes)
+        ]
+        for driver in drivers:
+            await driver.start()
+        client = Client(drivers[0])
+
+        async def do(*command):
+            end = time.monotonic() + 120
+            while (reply := await client.ask(*command)).startswith(b"-"):
+                assert time.monotonic() < end, reply
+            return reply
+
+        async def flush_all():
+            await until(lambda: len({str(applied(one)) for one in drivers}) == 1)
+            for driver in drivers:
+                await flushed(driver)
+
+        await do("SET", "flush", words["flush"])
+        await flush_all()
+        await do("FLUSHALL")
+        for how in ("del", "set", "kept"):
+            await do("SET", how, words[how])
+        await do("SET", "ttl", words["ttl"], "EX", "3600")
+        await do("HSET", "hash", "f", words["hash"], *map(str, range(2000)))
+        await flush_all()
+        await do("GETDEL", "del")
+        await do("SET", "set", "new", "GET")
+        await do("DEL", "hash")
+        await flush_all()
+        for how, word in words.items():
+            assert any("log" in name for name in files_with(tmp_path, word)), how
+        assert any(name.endswith(".sst") for name in files_with(tmp_path, words["set"]))
+        # A follower's round may come before its leader has dropped the replies, but the next one cannot.
+        for _ in range(min(nodes, 2)):
+            before_ms = drivers[0].clock.wall_ms()
+            later(3.5)
+            for driver in drivers:
+                await erased(driver, before_ms)
+        assert words["kept"].encode() in await do("GET", "kept")
+        for driver in drivers:
+            await driver.stop()
+        left = {how for how, word in words.items() if files_with(tmp_path, word)}
+        assert left == {"kept"}
+
+    asyncio.run(main())
+
+
+@pytest.mark.long
+def test_a_node_without_a_majority_erases_what_it_knows_to_be_deleted(tmp_path, later, monkeypatch):
+    word = secrets.token_hex(16)
+    monkeypatch.setattr(erasure, "_CATCH_UP_S", 0.0)
+
+    async def main():
+        ports = free_ports(3)
+        drivers = [Driver(options(tmp_path, n, ports, "rocks")) for n in (1, 2, 3)]
+        for driver in drivers:
+            await driver.start()
+        for command in (("SET", "a", word), ("DEL", "a")):
+            while (await Client(drivers[0]).ask(*command)).startswith(b"-"):
+                pass
+        await until(lambda: any(0 in one.node.serving for one in drivers))
+        left = next(one for one in drivers if 0 in one.node.serving)
+        others = [one for one in drivers if one is not left]
+        for driver in others:
+            driver.runner.ended = True
+        Client(left).send("SET", "b", "never committed")
+        await until(lambda: not left.node.replicas[0].core.leader)
+        later(4)
+        await until(lambda: left.erasure.problem)
+        assert "a replica is behind" in left.erasure.problem
+        assert not files_with(left.options.data_dir, word)
+        for driver in drivers:
+            await driver.stop(0)
+
+    asyncio.run(main())
+
+
+def applied(driver):
+    return sorted((shard, one.state.applied_index) for shard, one in driver.node.replicas.items())
+
+
+def test_a_round_that_was_interrupted_is_repeated_by_the_next_process(tmp_path, later):
+    word = secrets.token_hex(16)
+
+    async def started():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        return driver
+
+    async def main():
+        driver = await started()
+        await Client(driver).ask("SET", "a", word)
+        await Client(driver).ask("SET", "b", "stays")
+        await driver.stop()
+        driver = await started()
+        await Client(driver).ask("DEL", "a")
+        assert not driver.erasure.is_running
+        await driver.stop()
+        before_ms = driver.clock.wall_ms()
+        later(4)
+        driver = await started()
+        assert driver.erasure.is_running
+        await driver.stop()
+        assert files_with(tmp_path, word)
+        driver = await started()
+        await erased(driver, before_ms)
+        assert not files_with(tmp_path, word)
+        await driver.stop()
+        driver = await started()
+        assert not driver.erasure.is_running
+        assert await Client(driver).ask("GET", "b") == b"$5\r\nstays\r\n"
+        await driver.stop()
+
+    asyncio.run(main())
+
+
+def test_an_old_receipt_loses_its_reply_but_its_write_does_not_run_again(tmp_path, later):
+    word = secrets.token_hex(16)
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        await driver.serve_directory(RespGateway(RespSettings()))
+        await until(lambda: driver.commands.level >= LEVEL)
+        store = quoit.connect_async(f"file:{tmp_path}/n1")
+        await store.set("a", word)
+        await store.getdel("a")
+        await store.aclose()
+        receipts = driver.node.replicas[0].receipts
+        (key,) = [key for key, one in receipts._applied.items() if word.encode() in one]
+        again = Once(key[5:], int.from_bytes(receipts._applied[key][:8], "big"), is_again=True)
+        before_ms = driver.clock.wall_ms()
+        later(3.5)
+        await erased(driver, before_ms)
+        assert receipts.answer(again, [], None)[0].startswith(b"-UNKNOWN this was applied")
+        assert not files_with(tmp_path, word)
+        await driver.stop()
+
+    asyncio.run(main())
+
+
+def test_a_round_that_cannot_remove_the_tables_says_so_and_does_not_count(
+    tmp_path, later, monkeypatch
+):
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        await Client(driver).ask("SET", "a", "1")
+        monkeypatch.setattr(type(driver.directory.engine), "erase", lambda self: None)
+        monkeypatch.setattr(erasure, "_PATIENCE_S", 0.3)
+        begun_ms = driver.erasure.begun_ms
+        later(4)
+        await until(lambda: driver.erasure.problem or driver.erasure.begun_ms != begun_ms)
+        assert json.loads((tmp_path / "n1/erased.json").read_text()) == {"begun_ms": begun_ms}
+        await driver.stop()
+
+    asyncio.run(main())
+
+
+@pytest.mark.long
+def test_the_server_of_a_file_store_finishes_its_round_before_it_ends(tmp_path):
+    word = secrets.token_hex(16)
+
+    def visit(work):
+        with quoit.connect(f"file:{tmp_path}", idle_s=0) as store:
+            work(store)
+        asyncio.run(until(is_unused))
+
+    def is_unused():
+        try:
+            DirectoryLock(tmp_path).release()
+        except BadRequest:
+            return False
+        return True
+
+    visit(lambda store: store.set("a", word))
+    visit(lambda store: store.delete("a"))
+    assert files_with(tmp_path, word)
+    (tmp_path / "erased.json").write_text(f'{{"begun_ms":{int(time.time() * 1000) - 4 * DAY_MS}}}')
+    visit(lambda store: store.ping())
+    assert not files_with(tmp_path, word)

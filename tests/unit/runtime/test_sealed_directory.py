@@ -1,0 +1,66 @@
+"""Master keys, and directories that cannot be encrypted. tests/real/test_at_rest.py has those that can."""
+
+import errno
+import fcntl
+import subprocess
+import sys
+
+import pytest
+
+from quoit.base.errors import BadRequest
+from quoit.cli.key import at_rest_text
+from quoit.runtime.sealed_directory import master_key, unseal
+
+KEY = "k" * 32
+
+
+def test_all_sources_give_the_same_key(tmp_path):
+    (tmp_path / "key").write_text(KEY + "\n")
+    assert master_key() is None
+    assert master_key(KEY) == master_key(file=str(tmp_path / "key")) == KEY.encode()
+    assert master_key(command=f"echo {KEY}") == KEY.encode()
+
+
+@pytest.mark.parametrize(
+    ("sources", "message"),
+    [
+        ({"key": "kkkk"}, "at least 32"),
+        ({"command": "true"}, "at least 32"),
+        ({"key": KEY, "command": "true"}, "only one"),
+        ({"command": f"echo {KEY}; echo {KEY} >&2; exit 3"}, "exit code 3"),
+    ],
+)
+def test_a_bad_key_is_refused_without_being_shown(sources, message, capfd):
+    with pytest.raises(BadRequest, match=message) as refused:
+        master_key(**sources)
+    assert "kkkk" not in str(refused.value) + str(capfd.readouterr())
+
+
+def test_a_file_system_that_cannot_encrypt_is_refused_and_left_empty(tmp_path, monkeypatch):
+    def refuse(*args):
+        raise OSError(errno.EOPNOTSUPP, "not supported")
+
+    monkeypatch.setattr(fcntl, "ioctl", refuse)
+    with pytest.raises(BadRequest, match="tune2fs"):
+        unseal(tmp_path, KEY.encode())
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_key_does_not_hide_the_data_that_a_directory_has_already(tmp_path):
+    (tmp_path / "node.json").touch()
+    with pytest.raises(BadRequest, match="not encrypted"):
+        unseal(tmp_path, KEY.encode())
+    assert unseal(tmp_path, None) == tmp_path
+
+
+def test_stores_without_a_key_do_not_import_cryptography():
+    code = "import sys, quoit.client.directory_server, quoit.client.memory; print(*sys.modules)"
+    modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()
+    # redis-py imports the empty top of the package, to see whether it is installed.
+    assert not [name for name in modules if name.startswith("cryptography.hazmat")]
+
+
+def test_the_report_names_the_nodes_of_each_kind():
+    nodes = {name: {"encryption": "fscrypt"} for name in ("n1", "n2")} | {"n3": {"encryption": ""}}
+    text = "data at rest: n1 and n2 encrypted (fscrypt), n3 not, n4 unknown"
+    assert at_rest_text(nodes, ["n4"]) == text
