@@ -89,7 +89,8 @@ def status(admin: Admin = DEFAULT, json: AsJson = False) -> int:
         print(at_rest_text(nodes, list(silent)))
         for name, one in nodes.items():
             problem = f"; the last round failed: {text}" if (text := one["erase_problem"]) else ""
-            print(f"{name}: last erased {since(one['erased_ms'])} ago{problem}")
+            ago = since(one["erased_ms"])
+            print(f"{name}: {ago} since the last round of erasure, or the first start{problem}")
     return UNHEALTHY if silent or any(one["erase_problem"] for one in nodes.values()) else OK
 
 
