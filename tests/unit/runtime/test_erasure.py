@@ -5,6 +5,7 @@ import json
 import os
 import secrets
 import time
+from contextlib import suppress
 
 import pytest
 
@@ -31,13 +32,17 @@ def later(monkeypatch):
 
 
 def files_with(directory, word):
+    """Compression may break up a word in a table, so any quarter of it counts."""
+    parts = [word[at : at + 12].encode() for at in range(0, 48, 12)]
     found = []
     for place, _, names in os.walk(directory):
         for name in names:
             path = os.path.join(place, name)
             if os.path.isfile(path):
-                with open(path, "rb") as file:
-                    if word.encode() in file.read(4 << 20):
+                # The rest of a log segment is empty. A running node may just have removed the file.
+                with suppress(FileNotFoundError), open(path, "rb") as file:
+                    data = file.read(1 << 20)
+                    if any(part in data for part in parts):
                         found.append(os.path.relpath(path, directory))
     return found
 
@@ -66,7 +71,9 @@ async def erased(driver, since_ms):
     [(1, "raft"), (3, "raft"), pytest.param(3, "paxos", marks=pytest.mark.long)],
 )
 def test_what_was_deleted_leaves_every_file_of_idle_nodes(tmp_path, later, nodes, consensus):
-    words = {how: secrets.token_hex(16) for how in ("del", "set", "hash", "ttl", "flush", "kept")}
+    words = {
+        how: secrets.token_urlsafe(36) for how in ("del", "set", "hash", "ttl", "flush", "kept")
+    }
 
     async def main():
         ports = free_ports(nodes)
@@ -97,13 +104,13 @@ def test_what_was_deleted_leaves_every_file_of_idle_nodes(tmp_path, later, nodes
         await do("SET", "ttl", words["ttl"], "EX", "3600")
         await do("HSET", "hash", "f", words["hash"], *map(str, range(2000)))
         await flush_all()
+        await until(lambda: any(".sst" in name for name in files_with(tmp_path, words["set"])))
         await do("GETDEL", "del")
         await do("SET", "set", "new", "GET")
         await do("DEL", "hash")
         await flush_all()
         for how, word in words.items():
             assert any("log" in name for name in files_with(tmp_path, word)), how
-        assert any(name.endswith(".sst") for name in files_with(tmp_path, words["set"]))
         # A follower's round may come before its leader has dropped the replies, but the next one cannot.
         for _ in range(min(nodes, 2)):
             before_ms = drivers[0].clock.wall_ms()
@@ -121,7 +128,7 @@ def test_what_was_deleted_leaves_every_file_of_idle_nodes(tmp_path, later, nodes
 
 @pytest.mark.long
 def test_a_node_without_a_majority_erases_what_it_knows_to_be_deleted(tmp_path, later, monkeypatch):
-    word = secrets.token_hex(16)
+    word = secrets.token_urlsafe(36)
     monkeypatch.setattr(erasure, "_CATCH_UP_S", 0.0)
 
     async def main():
@@ -154,7 +161,7 @@ def applied(driver):
 
 
 def test_a_round_that_was_interrupted_is_repeated_by_the_next_process(tmp_path, later):
-    word = secrets.token_hex(16)
+    word = secrets.token_urlsafe(36)
 
     async def started():
         driver = Driver(options(tmp_path, engine="rocks"))
@@ -189,7 +196,7 @@ def test_a_round_that_was_interrupted_is_repeated_by_the_next_process(tmp_path, 
 
 
 def test_an_old_receipt_loses_its_reply_but_its_write_does_not_run_again(tmp_path, later):
-    word = secrets.token_hex(16)
+    word = secrets.token_urlsafe(36)
 
     async def main():
         driver = Driver(options(tmp_path, engine="rocks"))
@@ -233,7 +240,7 @@ def test_a_round_that_cannot_remove_the_tables_says_so_and_does_not_count(
 
 @pytest.mark.long
 def test_the_server_of_a_file_store_finishes_its_round_before_it_ends(tmp_path):
-    word = secrets.token_hex(16)
+    word = secrets.token_urlsafe(36)
 
     def visit(work):
         with quoit.connect(f"file:{tmp_path}", idle_s=0) as store:
