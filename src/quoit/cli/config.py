@@ -68,6 +68,13 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     cluster is created."""
     data_dir: Annotated[str, Option(help="[default: quoit-data]")] = "quoit-data"
     """The directory for the node's data. It always belongs to the same node of the same cluster."""
+    key: str = ""
+    """The master key, of at least 32 characters, that
+    [encrypts the data directory](../how-to/audit-and-erase.md#encrypt-a-data-directory)."""
+    key_file: Annotated[str, Option(help="File with the key that encrypts the data.")] = ""
+    """A file that contains the master key."""
+    key_command: Annotated[str, Option(help="Shell command that prints that key.")] = ""
+    """A shell command that prints the master key."""
     cluster_id: Annotated[str, Option(help="Cluster name. [default: local]")] = "local"
     """The cluster's name, which must be the same on every node."""
     secret: str = ""

@@ -21,6 +21,8 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "job": ("quoit.cli.job", "follow or cancel the jobs that move replicas"),
     "settings": ("quoit.cli.settings", "show or change the settings of the whole cluster"),
     "shard": ("quoit.cli.shard", "list the shards; move, add or remove their replicas"),
+    "audit": ("quoit.cli.audit", "show who changed what, and check that log"),
+    "key": ("quoit.cli.key", "change the key of an encrypted directory; show data at rest"),
     "kv": ("quoit.cli.kv", "get, put, delete and list keys"),
     "repair": ("quoit.cli.repair", "repair the log of a node that has no peers"),
     "bench": ("quoit.cli.bench", "measure the throughput and latency of a running cluster"),

@@ -146,7 +146,7 @@ class _Process:
                 )
         return await serve_admin(
             self.driver, settings.admin_host, settings.admin_port, settings.password,
-            self.driver.sockets.get(settings.admin_port, ()), gateway.keepalive,
+            self.driver.sockets.get(settings.admin_port, ()), gateway.keepalive, audit=self.driver.audit,
         )  # fmt: skip
 
     def _on_signal(self) -> None:

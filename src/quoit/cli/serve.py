@@ -10,6 +10,7 @@ import typer
 from quoit.base.errors import QuoitError
 from quoit.cli.config import ServeConfig, merged, node_options, settled
 from quoit.cli.join import joined
+from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, open_ports
 from quoit.cli.shared import FAILED, USAGE, new_app, run_app
 from quoit.cli.worker_settings import check_directory, workers_of
@@ -58,7 +59,7 @@ def serve(
     Each option can also be set by an environment variable (QUOIT_DATA_DIR) or in the TOML file (data_dir)."""
     flags = {name: value for name, value in given.items() if value not in (None, [])}
     try:
-        values = merged(flags, None, config)
+        values = unsealed(merged(flags, None, config))
         settings = settled(values)
         if settings.workers > 1:
             passed = {**flags, **({"config": config} if config else {})}

@@ -25,6 +25,7 @@ from quoit.runtime.nodes_file import config_of, read_view
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
 from quoit.runtime.process import run_process, start_again, started
+from quoit.runtime.sealed_directory import is_sealed
 
 __all__ = ["log_to", "main"]
 
@@ -76,6 +77,10 @@ def log_to(stream: TextIO) -> Output:
 def _lock(directory: Path) -> DirectoryLock | None:
     """Lock the directory, after waiting for a server that is ending. Returns None if another process serves
     the directory. Raises BadRequest if one holds the lock without serving."""
+    if is_sealed(directory):
+        raise BadRequest(
+            f"it is encrypted; start its node with the key, and use {directory}/sealed"
+        )
     end = time.monotonic() + _LOCK_S
     while True:
         try:
@@ -147,7 +152,7 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
     while not (stop.is_set() or driver.failed.done()):
         if gateway.clients or gateway.connections_received != received:
             busy_s, received = time.monotonic(), gateway.connections_received
-        elif time.monotonic() - busy_s >= max(
+        elif not driver.erasure.is_running and time.monotonic() - busy_s >= max(
             idle_s, 0 if gateway.connections_received else _FIRST_S
         ):
             break

@@ -46,6 +46,7 @@ _LARGE = 1024
 _FORGOTTEN_MAX = 1000
 """How many receipts one entry of the log deletes at most, and how many large replies."""
 _TOO_LARGE = b"-UNKNOWN this was applied, but its reply was too large to be kept and is lost\r\n"
+_TOO_OLD = b"-UNKNOWN this was applied long ago, and its reply is lost\r\n"
 OVERTAKEN = (
     b"-UNKNOWN this write is older than the newest one of its connection; its reply is lost\r\n"
 )
@@ -237,6 +238,17 @@ class Receipts:
         return {
             key: receipt for key, receipt in old.items() if not any(key in kept for kept in below)
         }
+
+    def without_replies(self, before_ms: int) -> Kept:
+        """Some of the receipts from before this time without their replies, which may contain deleted values.
+        They still say that their commands have run, so it does no harm if the time has jumped."""
+        old: Kept = {}
+        for key, receipt in self._applied.items():
+            if _head.unpack_from(receipt)[1] >= before_ms or len(old) == _FORGOTTEN_MAX:
+                break
+            if receipt[_head.size :] not in (_TOO_OLD, b"+OK\r\n"):
+                old[key] = receipt[: _head.size] + _TOO_OLD
+        return old
 
     def _drop_large(self, old: Kept) -> None:
         left = self._large_bytes

@@ -124,6 +124,9 @@ class SimEngine:
         """Always False, because deleted data need no room."""
         return False
 
+    def erase(self) -> None:
+        """See Engine. There is nothing to do."""
+
     def compact(self) -> None:
         """See Engine. There is nothing to do."""
 

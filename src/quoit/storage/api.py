@@ -88,6 +88,11 @@ class Engine(Protocol):
         over what was deleted. Blocks, perhaps for long."""
         ...
 
+    def erase(self) -> None:
+        """Like `compact`, but write all files again, so that none has what was deleted or overwritten before
+        the last flush."""
+        ...
+
     @property
     def reserve_bytes(self) -> int:
         """How much space `compact` needs on the disk at least, to give more back."""

@@ -347,6 +347,10 @@ class BufferedEngine:
         """See Engine."""
         self._engine.compact()
 
+    def erase(self) -> None:
+        """See Engine."""
+        self._engine.erase()
+
     @property
     def reserve_bytes(self) -> int:
         """See Engine."""

@@ -306,6 +306,14 @@ class RocksEngine:
         finally:
             self._look_ahead()
 
+    def erase(self) -> None:
+        """See Engine, and `compact` for disks with little space."""
+        self._reserve = 0
+        try:
+            self._compact(erases=True)
+        finally:
+            self._look_ahead()
+
     def _merge_new(self) -> None:
         """Merge the new tables with the next level. They can only be merged all at once."""
         free = self._free_bytes()
@@ -315,9 +323,9 @@ class RocksEngine:
             options.set_exclusive_manual_compaction(False)
             self._db.compact_range(new[0], new[0], options)
 
-    def _compact(self) -> None:
+    def _compact(self, *, erases: bool = False) -> None:
         free = self._free_bytes()
-        merges_all = free < _SCARCE_BYTES or self._has_many_marks()
+        merges_all = erases or free < _SCARCE_BYTES or self._has_many_marks()
         if not (merges_all or self._dropped):
             return
         self._lacked = 0
@@ -329,7 +337,7 @@ class RocksEngine:
             room = free - free // 8
             if self._largest_step() <= room:
                 # All data are written again, and clients may go on to delete.
-                self._postponed = self._now_s() < self._pause_s
+                self._postponed = not erases and self._now_s() < self._pause_s
                 if self._postponed:
                     return
             elif not self._has_room_for_all(room):
@@ -342,7 +350,11 @@ class RocksEngine:
             self._deletions = 0
             self._dropped.clear()
             # Otherwise, marks would stay in tables that need not be merged with others.
-            options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+            # The optimized way leaves out some tables that RocksDB has just written by itself.
+            kinds = BottommostLevelCompaction
+            options.set_bottommost_level_compaction(
+                kinds.force() if erases else kinds.force_optimized()
+            )
             self._db.compact_range(None, None, options)
         while self._dropped and not self._interrupted:
             (low, high), _ = self._dropped.popitem()

@@ -92,6 +92,7 @@ class Log:
     amnesia   whether earlier damage may have erased all records of some shard
     volatile  whether it keeps nothing (volatile.py)
     _unheard  whether no peer has heard of this process (unheard.py)
+    _ends     whether the next record begins a new segment, even if it fits into the present one
     """
 
     volatile = False
@@ -120,6 +121,7 @@ class Log:
         self.amnesia = found.amnesia
         self._outstanding = False
         self._unheard = True
+        self._ends = False
         self._shards: dict[ShardId, _Shard] = {}
 
     @classmethod
@@ -209,8 +211,9 @@ class Log:
             raise DiskFault(self.dead)
         offset = self._offset + form.RECORD_HEAD
         parts: list[bytes] = []
-        fresh = offset + _size(updates) > self._segments.capacity
+        fresh = self._ends or offset + _size(updates) > self._segments.capacity
         if fresh:
+            self._ends = False
             self._segment += 1
             self._offset = 0
             self._highest[self._segment] = {}
@@ -426,6 +429,10 @@ class Log:
         return (known.base, known.locations) if known else (0, array("Q"))
 
     # Removing old segments
+
+    def end_segment(self) -> None:
+        """Let the next record begin a new segment."""
+        self._ends = True
 
     def release(self) -> int:
         """Release the segments whose entries are all compacted, and return how many. The next write removes

@@ -16,13 +16,17 @@ from quoit.cluster.member import Member
 from quoit.cluster.status import NodeStatus
 from quoit.gateways.admin.access import HEALTH, host_is_local, is_loopback, token_fits
 from quoit.gateways.admin.answers import as_json
+from quoit.gateways.admin.at_rest import at_rest_routes
+from quoit.gateways.admin.audit import audit_routes, audited
 from quoit.gateways.admin.health import find_node, leaderless, losses, readiness
 from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.nodes import node_routes
 from quoit.gateways.admin.ring import ring_routes
 from quoit.gateways.admin.routes import Handler, Route, add_routes, openapi
 from quoit.gateways.admin.shards import shard_routes
+from quoit.runtime.audit import Audit
 from quoit.runtime.descriptors import others_possible
+from quoit.runtime.erasure import Erasure
 from quoit.runtime.keepalive import Keepalive
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.transport import listen
@@ -40,6 +44,8 @@ class Host(Protocol):
     """The node behind the gateway."""
 
     options: NodeOptions
+    audit: Audit
+    erasure: Erasure
 
     @property
     def member(self) -> Member:
@@ -54,6 +60,7 @@ async def serve_admin(
     password: str = "",
     sockets: Sequence[socket.socket] = (),
     keepalive: Keepalive | None = None,
+    audit: Audit | None = None,
 ) -> web.AppRunner:
     """Listen on `address:port`, or on `sockets` if the port is open already. Unless the address is a loopback
     address, all requests but health checks need `password`. The caller must call `cleanup()` on the result.
@@ -67,7 +74,7 @@ async def serve_admin(
     app = web.Application(
         middlewares=[_guard(is_loopback(address), password)], client_max_size=_REQUEST_BYTES_MAX
     )
-    add_routes(app, all_routes(host))
+    add_routes(app, audited(all_routes(host), audit))
     app.on_shutdown.append(close)
     runner = web.AppRunner(
         app, access_log=None, handle_signals=False, shutdown_timeout=1.0, keepalive_timeout=_IDLE_S
@@ -117,6 +124,8 @@ def all_routes(host: Host) -> list[Route]:
         *node_routes(host),
         *ring_routes(host),
         *shard_routes(host),
+        *audit_routes(host),
+        *at_rest_routes(host),
     ]  # fmt: skip
 
 

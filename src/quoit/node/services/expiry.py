@@ -93,6 +93,10 @@ class Expiry(Service):
         """Each tick deletes some of the expired keys."""
         return bool(self.cursor)
 
+    def has_due(self, before_ms: int) -> bool:
+        """Whether the index has an entry from before this time."""
+        return any(self.engine.scan(_INDEX_LOW, _INDEX_LOW + before_ms.to_bytes(8, "big")))
+
     def tick(self, now_us: int) -> None:
         """Begin the next step if it is time and the last one has ended."""
         if now_us >= self.sweep_us:
