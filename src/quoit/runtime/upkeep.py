@@ -7,7 +7,7 @@ from contextlib import suppress
 from functools import partial
 from threading import Lock
 
-from quoit.base.errors import DiskFull, EngineDamaged, QuoitError
+from quoit.base.errors import DiskFault, DiskFull, EngineDamaged, QuoitError
 from quoit.node.runner import Runner
 from quoit.storage.api import Engine
 
@@ -81,6 +81,21 @@ class Upkeep:
             self.fail(f"the engine could not make room: {error}", error)
         elif self._compacts_again:
             self.compact()
+
+    async def erase(self) -> None:
+        """Let the engine write all its tables again, without what was deleted before the last flush. On a
+        disk with little room, it may do nothing. Raises DiskFault after it has stopped the node."""
+        try:
+            await self._loop.run_in_executor(None, self._erase)
+        except Exception as error:
+            message = f"the engine could not erase deleted data: {error}"
+            self.fail(message, error)
+            raise DiskFault(message) from error
+
+    def _erase(self) -> None:
+        with self._lock:
+            if not self._runner.ended:
+                self._engine.erase()
 
     def save(self) -> None:
         """Write everything to the disk, because the process ends without `close`. Blocks. If that fails, the

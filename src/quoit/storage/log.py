@@ -93,6 +93,7 @@ class Log:
     volatile  whether it keeps nothing (volatile.py)
     _unheard  whether no peer has heard of this process (unheard.py)
     _padding_max  how many bytes a record may need to fill its last page; 0 if records may share a page
+    _ends     whether the next record begins a new segment, even if it fits into the present one
     """
 
     volatile = False
@@ -122,6 +123,7 @@ class Log:
         self._outstanding = False
         self._unheard = True
         self._padding_max = form.PAGE + form.ITEM_HEAD if form.WHOLE_PAGES in disk.list() else 0
+        self._ends = False
         self._shards: dict[ShardId, _Shard] = {}
 
     @classmethod
@@ -211,8 +213,10 @@ class Log:
             raise DiskFault(self.dead)
         offset = self._offset + form.RECORD_HEAD
         parts: list[bytes] = []
-        fresh = offset + _size(updates) + self._padding_max > self._segments.capacity
+        end = offset + _size(updates) + self._padding_max
+        fresh = self._ends or end > self._segments.capacity
         if fresh:
+            self._ends = False
             self._segment += 1
             self._offset = 0
             self._highest[self._segment] = {}
@@ -439,6 +443,10 @@ class Log:
         return (known.base, known.locations) if known else (0, array("Q"))
 
     # Removing old segments
+
+    def end_segment(self) -> None:
+        """Let the next record begin a new segment."""
+        self._ends = True
 
     def release(self) -> int:
         """Release the segments whose entries are all compacted, and return how many. The next write removes
