@@ -9,13 +9,14 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from hmac import compare_digest
-from typing import Any
+from typing import Any, Protocol
 
+from quoit.data.rights import Denial
 from quoit.data.users import DEFAULT, EVERYTHING, User
 from quoit.gateways.denials import Denials
 from quoit.gateways.passwords import RIGHT, WRONG, Offload, Passwords
 
-__all__ = ["Logins", "on_a_thread"]
+__all__ = ["AuditLog", "Logins", "on_a_thread"]
 
 _OF_SETTINGS = "*"
 """Stands for the hash of the password in the node's settings."""
@@ -32,9 +33,24 @@ def on_a_thread(work: Callable[[], Any], done: Callable[[Any], None]) -> None:
     future.add_done_callback(lambda ended: done(ended.result()))
 
 
+class AuditLog(Protocol):
+    """What the gateways use of `quoit.runtime.audit.Audit`."""
+
+    def record(self, what: str, by: str, **facts: object) -> None:
+        """Write a line durably. Blocks. Raises QuoitError."""
+
+    def count(self, what: str, by: str, **facts: object) -> None:
+        """Note an event that may come very often."""
+
+
+class _NoAudit(AuditLog):
+    """The audit log of a node without files."""
+
+
 class Logins:
     """stored  the users of the cluster's record
     first   the user `default` while the record has none
+    audit   the node's audit log; its process sets this
     """
 
     def __init__(self, password: bytes, offload: Offload) -> None:
@@ -44,6 +60,7 @@ class Logins:
         hashes = (_OF_SETTINGS,) if password else ()
         self.first = User(True, not password, hashes, (EVERYTHING,))
         self.denials = Denials()
+        self.audit: AuditLog = _NoAudit()
         self._passwords = Passwords(offload)
 
     def user(self, name: str) -> User | None:
@@ -77,3 +94,19 @@ class Logins:
 
             hashes = user.passwords if user is not None and user.on else ()
             self._passwords.check(name, password, hashes, address, checked)
+
+    def refused(
+        self, denial: Denial, context: str, user: str, client: tuple[str, str], now_ms: int
+    ) -> None:
+        """Note a log-in or command that was refused. `client` is its address and its description."""
+        self.denials.add(denial, context, user, client[1], now_ms)
+        if denial.reason == "auth":
+            # People type passwords in place of names.
+            known = user if self.user(user) is not None else "unknown"
+            self.audit.count("login.failed", known, address=client[0])
+        else:
+            # The names of keys and channels are data.
+            command = denial.name.decode("latin-1") if denial.reason == "command" else ""
+            self.audit.count(
+                "denied", user, address=client[0], reason=denial.reason, command=command
+            )

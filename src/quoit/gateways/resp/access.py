@@ -14,6 +14,7 @@ from quoit.gateways.passwords import RIGHT, TOO_MANY
 from quoit.gateways.resp.commands.client import describe
 from quoit.gateways.resp.splice import elements
 from quoit.node.services.channels import PATTERN
+from quoit.node.session import Session
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -98,8 +99,7 @@ class Access:
             if connection.completing:
                 connection.complete(ticket, answers[0])
 
-        address = connection.address("peername").rpartition(":")[0]
-        self.logins.check(name, credentials[1], address, checked)
+        self.logins.check(name, credentials[1], _host(connection), checked)
         if answers:
             return answers[0]
         connection.completing = True
@@ -126,9 +126,14 @@ class Access:
     ) -> None:
         """Add a denial to the node's list."""
         now_ms = connection.host.commands.wall_ms
-        self.logins.denials.add(
-            denial, context, user or connection.user, describe(connection), now_ms
-        )
+        client = (_host(connection), describe(connection))
+        self.logins.refused(denial, context, user or connection.user, client, now_ms)
+
+    def note_flush(self, session: Session, command: str) -> None:
+        """Write to the audit log that a client has sent FLUSHALL or FLUSHDB."""
+        client = self._clients.get(session.id)
+        if client is not None:
+            self.logins.audit.count(command.lower(), client.user, address=_host(client))
 
     def submit(
         self,
@@ -237,3 +242,8 @@ class Access:
 def _seen(rights: Rights, encoded: bytes) -> bool:
     """Whether the user may see the key in this bulk string."""
     return rights.sees(encoded[encoded.index(b"\r\n") + 2 : -2])
+
+
+def _host(connection: "RespConnection") -> str:
+    """The client's address without its port."""
+    return connection.address("peername").rpartition(":")[0]

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from quoit.base import limits
+from quoit.base.errors import QuoitError
 from quoit.cluster.changes import ChangeUser, DeleteUsers
 from quoit.cluster.record import UNKNOWN
 from quoit.data.categories import ADMIN_PORT, CATEGORIES, categories, parts
@@ -18,7 +19,6 @@ from quoit.gateways.resp.own import own, plain, wrong_arity
 from quoit.wire import resp
 
 if TYPE_CHECKING:
-    from quoit.cluster.users import Users
     from quoit.gateways.resp.connection import RespConnection
 
 __all__: list[str] = []
@@ -114,67 +114,79 @@ def _set_user(connection: "RespConnection", args: list[bytes], ticket: int) -> N
         raise CommandError("ERR Usernames can't contain spaces or null characters")
     if not 0 < len(name) <= limits.USER_NAME_BYTES_MAX:
         raise CommandError(f"ERR the name of a user has 1 to {limits.USER_NAME_BYTES_MAX} bytes")
-    users, answer = _begin_change(connection, ticket)
     known = logins.user(name) or User()
 
-    def prepare() -> ChangeUser | RuleError:
+    def prepare() -> ChangeUser:
         """No password leaves this node, only its hash."""
-        try:
-            user = first = User()
-            if known is not logins.first:
-                user = known
-            else:
-                own_password = f">{_text(logins.password)}" if logins.password else "nopass"
-                rules = hashed_modifiers(["on", own_password, "~*", "&*", "+@all"], ())
-                user = first = changed(first, rules)
-            modifiers = hashed_modifiers(list(modifiers_of(map(_text, args[3:]))), user.passwords)
-            changed(user, modifiers)
-        except RuleError as error:
-            return error
+        user, first = known, User()
+        if known is logins.first:
+            own_password = f">{_text(logins.password)}" if logins.password else "nopass"
+            rules = hashed_modifiers(["on", own_password, "~*", "&*", "+@all"], ())
+            user = first = changed(first, rules)
+        modifiers = hashed_modifiers(list(modifiers_of(map(_text, args[3:]))), user.passwords)
+        changed(user, modifiers)
         return ChangeUser(name, tuple(modifiers), first)
 
-    def prepared(change: ChangeUser | RuleError) -> None:
-        if isinstance(change, RuleError):
-            answer(_error(f"ERR {change}"))
-        else:
-            users.change(change, lambda outcome: answer(_reply(outcome, resp.OK)))
-        connection.kick()
-
-    logins.offload(prepare, prepared)
+    _change(connection, ticket, prepare, resp.OK)
 
 
 def _delete_users(connection: "RespConnection", args: list[bytes], ticket: int) -> None:
     names = tuple(dict.fromkeys(map(_text, args[2:])))
     if DEFAULT in names:
         raise CommandError("ERR The 'default' user cannot be removed")
-    users, answer = _begin_change(connection, ticket)
-    count = resp.integer(sum(name in users.all for name in names))
-    users.change(DeleteUsers(names), lambda outcome: answer(_reply(outcome, count)))
-    connection.kick()
+    count = sum(name in connection.gateway.access.logins.stored for name in names)
+    _change(connection, ticket, lambda: DeleteUsers(names), resp.integer(count))
 
 
-def _begin_change(
-    connection: "RespConnection", ticket: int
-) -> "tuple[Users, Callable[[bytes], None]]":
-    """Let the client's next commands wait for this one. Also returns a function that answers it."""
+def _change(
+    connection: "RespConnection",
+    ticket: int,
+    prepare: Callable[[], ChangeUser | DeleteUsers],
+    success: bytes,
+) -> None:
+    """Make the change that `prepare` returns, and answer later. The client's next commands wait for that.
+    `prepare` runs on another thread, and may raise RuleError."""
     access = connection.gateway.access
-    if access.users is None or not access.users.can_change:
+    users, audit, by = access.users, access.logins.audit, connection.user
+    address = connection.address("peername")
+    if users is None or not users.can_change:
         raise CommandError("ERR a store in memory has no users; use a directory or a cluster")
     if ticket < 0:
         raise CommandError("ERR users cannot be changed inside a transaction")
-    connection.completing = True
-    access.changing.add(connection)
 
-    def go_on(reply: bytes) -> bytes:
-        connection.completing = False
-        return reply
+    def audited() -> ChangeUser | DeleteUsers | bytes:
+        try:
+            change = prepare()
+            if isinstance(change, ChangeUser):
+                rules = " ".join(one[:1] if one[:1] in "#!" else one for one in change.modifiers)
+                audit.record("acl.setuser", by, address=address, user=change.name, rules=rules)
+            else:
+                audit.record("acl.deluser", by, address=address, users=" ".join(change.names))
+        except RuleError as error:
+            return _error(f"ERR {error}")
+        except QuoitError as error:
+            return resp.error(str(error))
+        return change
+
+    def propose(change: ChangeUser | DeleteUsers | bytes) -> None:
+        if isinstance(change, bytes):
+            answer(change)
+        else:
+            users.change(change, lambda outcome: answer(_reply(outcome, success)))
+        connection.kick()
 
     def answer(reply: bytes) -> None:
         access.changing.discard(connection)
         connection.host.commands.reply(connection.session, ticket, reply)
 
+    def go_on(reply: bytes) -> bytes:
+        connection.completing = False
+        return reply
+
+    connection.completing = True
     connection.change_reply(ticket, go_on)
-    return access.users, answer
+    access.changing.add(connection)
+    access.logins.offload(audited, propose)
 
 
 def _reply(outcome: str, success: bytes) -> bytes:
