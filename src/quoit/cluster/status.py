@@ -2,7 +2,7 @@
 
 import msgspec
 
-__all__ = ["NodeStatus", "PeerStatus", "ShardStatus", "UpgradeStatus"]
+__all__ = ["NodeStatus", "PeerStatus", "ShardStatus", "TlsStatus", "UpgradeStatus"]
 
 
 class PeerStatus(msgspec.Struct):
@@ -72,6 +72,31 @@ class UpgradeStatus(msgspec.Struct):
     """Names of the nodes for which the upgrade waits -> why."""
 
 
+class TlsStatus(msgspec.Struct):
+    """How the connections of this node are encrypted."""
+
+    enabled: bool = False
+    """Whether clients can use TLS."""
+    missing: str = ""
+    """Why other machines reach this node, or its peers do, without TLS; empty if they need not."""
+    plain: bool = True
+    """Whether the node accepts connections without TLS."""
+    plain_clients: int = 0
+    """The number of clients that could use TLS here and do not."""
+    plain_addresses: dict[str, int] = {}
+    """The addresses with most of these clients -> how many."""
+    plain_peers: list[str] = []
+    """The nodes with which this one talks without TLS, because they have none."""
+    authorities: list[str] = []
+    """The fingerprints of the cluster's authorities. The first one signs."""
+    certificate_file: str = ""
+    """The company's certificate that clients see; empty if they see the node's own."""
+    expires_s: int = 0
+    """The Unix time at which the certificate that clients see expires."""
+    problem: str = ""
+    """Why the node does not use a changed certificate or secret; empty if it does."""
+
+
 class NodeStatus(msgspec.Struct):
     """What a node knows about itself and the cluster.
 
@@ -117,6 +142,8 @@ class NodeStatus(msgspec.Struct):
     there was none."""
     mended: str = ""
     """How this node dealt with a damaged log at its last start, if it is the only one with its data."""
+    tls: TlsStatus = msgspec.field(default_factory=TlsStatus)
+    """The node's encryption. Only the admin port fills it in."""
 
     @property
     def every_shard(self) -> list[ShardStatus]:

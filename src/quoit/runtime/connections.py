@@ -12,9 +12,11 @@ from quoit.node.config import PeerAddress
 from quoit.node.rollback_guard import Standing
 from quoit.node.runner import Runner
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.encryption import Encryption
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.notes import Notes
 from quoit.runtime.options import NodeOptions
+from quoit.runtime.tls import Tls
 from quoit.runtime.transport import Accepted, Acceptor, Dialer, Sockets, listen
 from quoit.storage.identity import seal
 from quoit.wire.handshake import OLDEST_PROTOCOL, PROTOCOL
@@ -64,7 +66,9 @@ class PeerConnections:
         notes: Notes,
         runner: Runner,
         turns: Turns,
+        encryption: Encryption,
     ) -> None:
+        self._encryption = encryption
         self.options = options
         self.dialers: dict[int, Dialer] = {}
         self.accepted = Accepted()
@@ -83,7 +87,8 @@ class PeerConnections:
         """Listen for the peers, and connect to them."""
         if self.options.peer_port:
             place = (self.options.host, self.options.peer_port)
-            self.servers = await listen(lambda: Acceptor(self, self.accepted), *place, sockets)
+            accept = self._encryption.guarded("peers", lambda: Acceptor(self, self.accepted))
+            self.servers = await listen(accept, *place, sockets)
         for peer in self.options.node.nodes:
             self._dial(peer)
 
@@ -94,6 +99,18 @@ class PeerConnections:
             accepted.cut()
         for dialer in self.dialers.values():
             dialer.end_older(PROTOCOL + 1)
+
+    def plain_peers(self) -> list[str]:
+        """The names of the connected peers that have shown no TLS in either direction."""
+        encrypted = {one.peer for one in self.accepted.live if isinstance(one.transport, Tls)}
+        plain = (dialer.address for dialer in self.dialers.values() if dialer.is_plain)
+        return [peer.name for peer in plain if peer.id not in encrypted]
+
+    def cut_plain(self) -> None:
+        """End the connections that this node has dialed without TLS."""
+        for dialer in self.dialers.values():
+            if dialer.is_plain:
+                dialer.end_older(PROTOCOL + 1)
 
     def refuse(self) -> None:
         """Accept no further connections."""
@@ -116,7 +133,7 @@ class PeerConnections:
             return
         dialer = self.dialers.get(peer.id)
         if dialer is None:
-            dialer = self.dialers[peer.id] = Dialer(self, peer)
+            dialer = self.dialers[peer.id] = Dialer(self, peer, securing=self._encryption)
             dialer.start()
         else:
             dialer.address = peer

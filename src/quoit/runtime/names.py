@@ -6,18 +6,22 @@ addresses.
 """
 
 import asyncio
+import ipaddress
+import re
 import socket
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from pathlib import Path
 
-__all__ = ["Names", "Resolver", "look_up"]
+__all__ = ["Names", "Resolver", "look_up", "own_names"]
 
 Resolver = Callable[[str], list[str]]
 """Returns the numeric addresses of a host, or raises OSError. It may take long."""
 
 _FIRST_S = 3.0
 _AGAIN_S = 0.05
+_OWN_NAMES_MAX = 100
 
 
 def look_up(host: str) -> list[str]:
@@ -25,6 +29,18 @@ def look_up(host: str) -> list[str]:
     found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     numeric = socket.NI_NUMERICHOST | socket.NI_NUMERICSERV
     return list(dict.fromkeys(socket.getnameinfo(info[4], numeric)[0] for info in found))
+
+
+def own_names() -> list[str]:
+    """The names and addresses of this machine, as far as it knows them without a name server."""
+    found = [socket.gethostname(), "localhost", "127.0.0.1", "::1"]
+    with suppress(OSError):
+        found += re.findall(r"(\S+)\s+/32 host LOCAL", Path("/proc/net/fib_trie").read_text())
+    with suppress(OSError):
+        lines = Path("/proc/net/if_inet6").read_text().splitlines()
+        addresses = (ipaddress.IPv6Address(bytes.fromhex(line[:32])) for line in lines)
+        found += [str(one) for one in addresses if not one.is_link_local]
+    return list(dict.fromkeys(found))[:_OWN_NAMES_MAX]
 
 
 class Names:

@@ -4,7 +4,24 @@ import msgspec
 
 from quoit.node.config import NodeConfig
 
-__all__ = ["NodeOptions"]
+__all__ = ["NodeOptions", "TlsOptions"]
+
+
+class TlsOptions(msgspec.Struct, frozen=True, kw_only=True):
+    """Where the certificates of a node come from."""
+
+    ca_file: str
+    """The node writes the certificates of its authorities here."""
+    authority: bool = True
+    """Whether the secret is strong enough for an authority. If not, only clients get TLS, with `cert_file`."""
+    secret_file: str = ""
+    """The file of the secret, which the node reads again when it changes."""
+    cert_file: str = ""
+    """A company's certificate for clients and the admin port."""
+    key_file: str = ""
+    """Its key, unless that is in the same file."""
+    names: tuple[str, ...] = ()
+    """Further host names and addresses for the node's own certificate."""
 
 
 class NodeOptions(msgspec.Struct, kw_only=True):
@@ -13,6 +30,7 @@ class NodeOptions(msgspec.Struct, kw_only=True):
     node: NodeConfig
     """The driver completes it at the start with what the data directory says of the cluster."""
     secret: bytes
+    """The cluster's secret, or several in lines of their own (`secrets_in` in wire/handshake.py)."""
     data_dir: str
     host: str = "127.0.0.1"
     """The address on which the node listens for its peers. They may reach it at another one."""
@@ -22,3 +40,7 @@ class NodeOptions(msgspec.Struct, kw_only=True):
     """The size of the cache for records that are used often."""
     engine: str = "rocks"
     """`rocks`, or `memory` for tests."""
+    tls: TlsOptions | None = None
+    """None if the node has no TLS."""
+    why_no_tls: str = ""
+    """Why other machines reach this node, or its peers do, without TLS; "" if they do not."""

@@ -1,0 +1,51 @@
+"""Reads certificates and keys as people store them: PEM (RFC 7468) with any line ends, indentation, byte order
+mark or text around it, or a single one in DER."""
+
+import base64
+import binascii
+import codecs
+import re
+from pathlib import Path
+
+from quoit.base.errors import BadRequest
+
+__all__ = ["blocks", "certificates", "read"]
+
+_BLOCK = re.compile(r"-----BEGIN\s+([A-Z0-9\s]+?)-----(.*?)-----END", re.DOTALL)
+_SEQUENCE = b"\x30\x81", b"\x30\x82", b"\x30\x77"
+"""How certificates and keys in DER begin."""
+
+
+def read(path: str) -> bytes:
+    """The content of a file. Raises BadRequest."""
+    try:
+        return Path(path).read_bytes()
+    except OSError as error:
+        raise BadRequest(f"{path} cannot be read: {error.strerror}") from None
+
+
+def blocks(data: bytes, label: str, name: str) -> list[bytes]:
+    """In DER, the blocks whose label ends with `label`. Raises BadRequest, with the file's `name`, if there
+    is none or one is damaged."""
+    if data.startswith(_SEQUENCE) and b"-----BEGIN" not in data:
+        return [data]
+    wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    text = data.decode("utf-16" if wide else "utf-8", "replace")
+    found = []
+    for kind, body in _BLOCK.findall(text):
+        if not " ".join(kind.split()).endswith(label):
+            continue
+        if "ENCRYPTED" in kind or "Proc-Type:" in body:
+            raise BadRequest(f"{name} has a passphrase; remove it with: openssl pkey -in {name}")
+        try:
+            found.append(base64.b64decode("".join(body.split()), validate=True))
+        except (binascii.Error, ValueError):
+            raise BadRequest(f"a {label.lower()} in {name} is damaged") from None
+    if not found:
+        raise BadRequest(f"{name} contains no {label.lower()} (-----BEGIN {label}-----)")
+    return found
+
+
+def certificates(data: bytes, name: str) -> list[bytes]:
+    """The certificates in a file, in DER. Raises BadRequest."""
+    return blocks(data, "CERTIFICATE", name)
