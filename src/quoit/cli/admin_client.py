@@ -1,13 +1,26 @@
-"""HTTP requests to a node's admin port. They carry the password from the environment, which a port that other
-machines can reach requires."""
+"""HTTP requests to a node's admin port. They carry the password, which a port that other machines can reach
+requires.
+
+A request has TLS if its address begins with https://, or if it goes to another machine and an authority is
+known (credentials.py). On this machine it is plain first, and is repeated with TLS if the node asks for that.
+"""
 
 import http.client
+import ipaddress
 import json
+import os
+import ssl
+from http import HTTPStatus
 from typing import Any
 
+from quoit.cli.credentials import HOW_TO_TRUST, known, unverified
 from quoit.cli.password import HOW_TO_GIVE, password_from_environment
 
-__all__ = ["AdminError", "ask", "download", "fetch_status"]
+__all__ = [
+    "AdminError", "ask", "download", "fetch_authorities", "fetch_status", "is_here", "look_here",
+]  # fmt: skip
+
+_ASKS_FOR_MORE = (HTTPStatus.UNAUTHORIZED, HTTPStatus.UPGRADE_REQUIRED)
 
 
 class AdminError(Exception):
@@ -27,7 +40,7 @@ class AdminError(Exception):
 
 def ask(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) -> Any:
     """The JSON response of the node at `admin` (`host:port`) to a GET of `path`, or to a POST if there is a
-    body. Raises OSError if no node answers, PermissionError if the password is wrong or cannot be read,
+    body. Raises OSError if no node answers, PermissionError if the password or the certificate is wrong,
     ValueError if `admin` is not an address, and AdminError if the node answers with an error."""
     data = download(admin, path, body, timeout_s)
     try:
@@ -38,14 +51,110 @@ def ask(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) -> Any:
 
 def download(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) -> bytes:
     """Like `ask`, but return the response as bytes."""
-    host, _, port = admin.removeprefix("http://").rstrip("/").rpartition(":")
+    host, port = _place(admin)
+    here = is_here(host)
+    tls = admin.startswith("https://") or (
+        not admin.startswith("http://")
+        and (bool(known.token) or (not here and bool(known.authorities())))
+    )
+    if tls and here:
+        look_here(admin, timeout_s)
+    if not (tls or here) and password_from_environment():
+        # A node that refuses plain requests must not cost the user the password's secrecy.
+        probe = _Connection(host, port, timeout_s, None)
+        if _exchange(probe, admin, "/livez", None, {})[0] == HTTPStatus.UPGRADE_REQUIRED:
+            raise PermissionError(f"{host}:{port} needs TLS; {HOW_TO_TRUST}")
+    status, data = _request(admin, path, body, timeout_s, tls=tls)
+    # A request that was refused like this has changed nothing.
+    if not tls and here and status in _ASKS_FOR_MORE:
+        if look_here(admin, timeout_s) or (
+            status != HTTPStatus.UNAUTHORIZED and known.authorities()
+        ):
+            status, data = _request(admin, path, body, timeout_s, tls=True)
+    if status == HTTPStatus.UPGRADE_REQUIRED:
+        raise PermissionError(f"{host}:{port} needs TLS; {HOW_TO_TRUST}")
+    if status == HTTPStatus.UNAUTHORIZED:
+        raise PermissionError(f"wrong or missing password for {admin}; {HOW_TO_GIVE}")
+    if status >= HTTPStatus.BAD_REQUEST:
+        raise AdminError(status, _error_of(data))
+    return data
+
+
+def is_here(host: str) -> bool:
+    """Whether a connection to `host` stays on this machine."""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return host == "localhost"
+    return address.is_loopback or address.is_unspecified
+
+
+def look_here(admin: str, timeout_s: float = 2.0) -> bool:
+    """Take the credentials from the directory of the node at `admin`, if that is on this machine. Returns
+    whether that was possible. An authority that the user or a token has named is never replaced."""
+    if known.token or os.environ.get("QUOIT_CA"):
+        return False
+    try:
+        if not is_here(_place(admin)[0]):
+            return False
+        directory = fetch_authorities(admin, timeout_s).get("directory")
+    except (OSError, ValueError, AdminError):
+        return False
+    return isinstance(directory, str) and known.read_directory(directory)
+
+
+def fetch_authorities(admin: str, timeout_s: float = 10.0) -> dict[str, Any]:
+    """What the node at `admin` says about its authorities. Anybody could have answered; no secret is sent.
+    Raises the same errors as `ask`."""
+    host, port = _place(admin)
+    connection = _Connection(host, port, timeout_s, (unverified(), host))
+    status, data = _exchange(connection, admin, "/v1/ca", None, {})
+    if status >= HTTPStatus.BAD_REQUEST:
+        raise AdminError(status, _error_of(data))
+    found = json.loads(data)
+    if not isinstance(found, dict) or not isinstance(found.get("pem"), str):
+        raise OSError(f"{admin} does not speak the admin API")
+    return found
+
+
+class _Connection(http.client.HTTPConnection):
+    """A connection with TLS, if `tls` is a context and the name that the certificate must have."""
+
+    def __init__(
+        self, host: str, port: int, timeout_s: float, tls: tuple[ssl.SSLContext, str] | None
+    ) -> None:
+        super().__init__(host, port, timeout=timeout_s)
+        self._tls = tls
+
+    def connect(self) -> None:
+        super().connect()
+        if self._tls is not None:
+            self.sock = self._tls[0].wrap_socket(self.sock, server_hostname=self._tls[1])
+
+
+def _place(admin: str) -> tuple[str, int]:
+    address = admin.removeprefix("http://").removeprefix("https://")
+    host, _, port = address.rstrip("/").rpartition(":")
     if not host or not port.isdecimal():
         raise ValueError("this is not an address; write it as in 127.0.0.1:7400")
-    connection = http.client.HTTPConnection(host.strip("[]"), int(port), timeout=timeout_s)
-    password = password_from_environment()
+    return host.strip("[]"), int(port)
+
+
+def _request(admin: str, path: str, body: Any, timeout_s: float, *, tls: bool) -> tuple[int, bytes]:
+    host, port = _place(admin)
+    password = known.login() if tls else password_from_environment()
     # As text, http.client would send it in Latin-1.
     token = b"Bearer " + password.encode("utf-8", "surrogateescape")
     headers: dict[str, str | bytes] = {"Authorization": token} if password else {}
+    if tls and known.token:
+        headers["Quoit-Join-Token"] = known.token
+    connection = _Connection(host, port, timeout_s, known.context(host) if tls else None)
+    return _exchange(connection, admin, path, body, headers)
+
+
+def _exchange(
+    connection: _Connection, admin: str, path: str, body: Any, headers: dict[str, str | bytes]
+) -> tuple[int, bytes]:
     payload = None
     if body is not None:
         payload = json.dumps(body)
@@ -53,12 +162,11 @@ def download(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) ->
     try:
         connection.request("GET" if body is None else "POST", path, payload, headers)
         response = connection.getresponse()
-        data = response.read()
-        if response.status == http.HTTPStatus.UNAUTHORIZED:
-            raise PermissionError(f"wrong or missing password for {admin}; {HOW_TO_GIVE}")
-        if response.status >= http.HTTPStatus.BAD_REQUEST:
-            raise AdminError(response.status, _error_of(data))
-        return data
+        return response.status, response.read()
+    except ssl.SSLCertVerificationError as error:
+        raise PermissionError(
+            f"the certificate of {admin} is not trusted ({error.verify_message}); {HOW_TO_TRUST}"
+        ) from None
     except http.client.HTTPException as error:
         raise OSError(f"{admin} does not speak the admin API: {error!r}") from error
     finally:

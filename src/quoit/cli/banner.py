@@ -2,9 +2,11 @@
 several workers prints one summary for all of them."""
 
 import shutil
+from pathlib import Path
 
 from quoit.base.version import VERSION
-from quoit.cli.config import ServeConfig
+from quoit.cli.config import ServeConfig, is_exposed
+from quoit.cli.securing import Protection, plain_is_off
 from quoit.gateways.admin.access import is_loopback
 from quoit.quorum.members import quorums
 from quoit.runtime.nodes_file import ClusterView
@@ -15,36 +17,49 @@ LINES_MAX = 14
 WORKERS_SHOWN = 8
 
 
-def banner(view: ClusterView, settings: ServeConfig) -> str:
-    """The summary for a single node, in at most LINES_MAX lines."""
+def banner(
+    view: ClusterView,
+    settings: ServeConfig,
+    protection: Protection | None = None,
+    *,
+    plain: bool = True,
+) -> str:
+    """The summary for a single node, in at most LINES_MAX lines. `plain` says whether it accepts connections
+    without TLS."""
     own = next(node for node in view.nodes if node.id == view.own)
-    host = url_host(own.host)
-    admin = f"{url_host(settings.admin_host)}:{settings.admin_port}"
+    protection = protection or Protection(values={}, home=Path(settings.data_dir))
+    redis, admin = _addresses(settings, own.host, own.resp_port, protection, plain)
     rows = [
-        ("redis", f"redis://{host}:{own.resp_port}/0"),
-        ("admin", f"http://{admin}/v1/status   metrics /metrics   health /livez /readyz"),
-        *_data_and_note(settings),
-        _next(settings, own.host, own.resp_port),
+        ("redis", redis),
+        ("admin", f"{admin}/v1/status   metrics /metrics   health /livez /readyz"),
+        *_data_and_note(settings, protection, plain),
+        _next(settings, own.host, own.resp_port, protection, plain),
     ]
     head = f"quoit {VERSION}  node {own.name} · cluster {view.cluster_id} · {_redundancy(view)}"
     return _block(head, rows)
 
 
-def machine_banner(view: ClusterView, workers: list[ServeConfig], settings: ServeConfig) -> str:
+def machine_banner(
+    view: ClusterView,
+    workers: list[ServeConfig],
+    settings: ServeConfig,
+    protection: Protection | None = None,
+) -> str:
     """The summary for a machine with several workers. `settings` are those of the machine."""
     own = {peer.id: peer for peer in view.nodes}
+    protection = protection or Protection(values={}, home=Path(settings.data_dir))
+    plain = not protection.secured and not plain_is_off(workers[0].data_dir)
     rows = []
     for worker in workers[:WORKERS_SHOWN]:
         peer = own.get(worker.node_id)
         host, port = (peer.host, peer.resp_port) if peer else (worker.host, worker.resp_port)
-        admin = f"{url_host(worker.admin_host)}:{worker.admin_port}"
-        rows.append(
-            (worker.name, f"redis://{url_host(host)}:{port}/0   admin http://{admin}/v1/status")
-        )
+        redis, admin = _addresses(worker, host, port, protection, plain)
+        rows.append((worker.name, f"{redis}   admin {admin}/v1/status"))
     if len(workers) > WORKERS_SHOWN:
         rows.append(("", f"and {len(workers) - WORKERS_SHOWN} more, to {workers[-1].name}"))
     first = workers[0]
-    rows += [*_data_and_note(settings), _next(first, first.host, first.resp_port)]
+    rows += _data_and_note(settings, protection, plain)
+    rows.append(_next(first, first.host, first.resp_port, protection, plain))
     head = (
         f"quoit {VERSION}  {len(workers)} workers · cluster {view.cluster_id} · zone {first.zone} · "
         f"{_redundancy(view)}"
@@ -61,19 +76,66 @@ def _redundancy(view: ClusterView) -> str:
     )
 
 
-def _data_and_note(settings: ServeConfig) -> list[tuple[str, str]]:
+def _prefers_tls(settings: ServeConfig, protection: Protection, plain: bool) -> bool:
+    return protection.tls(settings)[0] is not None and (protection.secured or not plain)
+
+
+def _addresses(
+    settings: ServeConfig, host: str, port: int, protection: Protection, plain: bool
+) -> tuple[str, str]:
+    """The URLs for clients and of the admin port."""
+    tls = "s" if _prefers_tls(settings, protection, plain) else ""
+    admin = f"http://{url_host(settings.admin_host)}"
+    if tls and not is_loopback(settings.admin_host):
+        everywhere = settings.admin_host in ("0.0.0.0", "::")
+        admin = f"https://{url_host(host if everywhere else settings.admin_host)}"
+    return f"redis{tls}://{url_host(host)}:{port}/0", f"{admin}:{settings.admin_port}"
+
+
+def _data_and_note(
+    settings: ServeConfig, protection: Protection, plain: bool
+) -> list[tuple[str, str]]:
     free = shutil.disk_usage(settings.data_dir).free
     rows = [("data", f"{settings.data_dir}  ({human_bytes(free)} free)")]
-    if not settings.password:
-        rows.append(("note", "only this machine can connect; there is no password and no TLS"))
-    elif not is_loopback(settings.host):
-        rows.append(("note", "no TLS; keep these ports inside a network that you trust"))
-    return rows
+    tls, why = protection.tls(settings)
+    ca = protection.home / "ca.pem"
+    notes = []
+    if (
+        protection.secured
+        and settings.password_file == ""
+        and (protection.home / "password").exists()
+    ):
+        age = "new " if "password" in protection.new else ""
+        needed = f"; programs need it, and the file {ca}" if tls is not None else ""
+        notes.append(f"{age}password in {protection.home / 'password'}{needed}")
+    if why and tls is not None:
+        notes.append(f"no TLS between nodes, because {why}")
+    elif why:
+        notes.append(f"no TLS: everybody on the network can read passwords and data; {why}")
+    elif tls is not None and plain and is_exposed(settings):
+        notes.append(
+            f"connections without TLS are accepted; safer: rediss:// with {ca}, then "
+            "quoit settings plain off"
+        )
+    elif not settings.password:
+        rest = " and no TLS" if tls is None else ""
+        notes.append(f"only this machine can connect; there is no password{rest}")
+    return rows + [("note", text) for text in notes]
 
 
-def _next(settings: ServeConfig, host: str, port: int) -> tuple[str, str]:
-    admin = f"{url_host(settings.admin_host)}:{settings.admin_port}"
+def _next(
+    settings: ServeConfig, host: str, port: int, protection: Protection, plain: bool
+) -> tuple[str, str]:
+    tls = _prefers_tls(settings, protection, plain)
+    everywhere = tls and settings.admin_host in ("0.0.0.0", "::")
+    local = "::1" if ":" in settings.admin_host else "127.0.0.1"
+    admin = f"{url_host(local if everywhere else settings.admin_host)}:{settings.admin_port}"
+    if everywhere and protection.secured:
+        where = "" if admin == "127.0.0.1:7400" else f" --admin {admin}"
+        return "next", f"quoit node token{where}   prints the command that adds a machine"
     words = "-a PASSWORD " if settings.password else ""
+    if tls:
+        words += f"--tls --cacert {protection.home / 'ca.pem'} "
     where = "" if host == "127.0.0.1" else f"-h {host} "
     status = "quoit status" if settings.admin_port == 7400 else f"quoit status --admin {admin}"
     return "next", f"redis-cli {where}-p {port} {words}set hello world   ·   {status}"

@@ -1,6 +1,8 @@
 """The Redis clients of the command line. They never retry, so the caller sees the outcome of each write, and
 they give up after a few seconds."""
 
+import os
+import socket
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -8,13 +10,18 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from quoit.cli.admin_client import is_here, look_here
+from quoit.cli.credentials import HOW_TO_TRUST, known
 from quoit.cli.password import password_from_environment
+from quoit.runtime.tls import NEEDS_TLS
 
 __all__ = ["call", "connect", "connect_url"]
 
 ANSWER_S = 8.0
 """Longer than a node waits to learn the outcome of a write."""
 CONNECT_S = 2.0
+_REDIS_PORT = 6379
+"""Where redis-py connects if a URL has no port."""
 
 
 def connect(port: int) -> redis.Redis:
@@ -27,8 +34,11 @@ def connect(port: int) -> redis.Redis:
 def connect_url(url: str) -> redis.Redis:
     """A client of the node at `redis://[:PASSWORD@]HOST:PORT/DB`. If the URL has no password, the client
     takes it from the environment. Raises ValueError if the URL is invalid, and PermissionError if the
-    password cannot be read."""
-    password = None if urlsplit(url).password else password_from_environment()
+    password or the authority cannot be read. It uses TLS by the rules of admin_client.py."""
+    url, verified = _with_tls(url)
+    parts = urlsplit(url)
+    given = known.login if parts.scheme == "rediss" else password_from_environment
+    password = None if parts.password else given()
     found: redis.Redis = redis.Redis.from_url(
         url,
         # A node that needs no password refuses one that comes without a user name.
@@ -37,7 +47,47 @@ def connect_url(url: str) -> redis.Redis:
         socket_connect_timeout=CONNECT_S,
         retry=_never(),
     )
+    if verified:
+        found.connection_pool.connection_class = _Verified
     return found
+
+
+def _with_tls(url: str) -> tuple[str, bool]:
+    """The URL, with rediss:// if the node needs it, and whether the known authorities verify it."""
+    parts = urlsplit(url)
+    host = parts.hostname or "localhost"
+    if parts.scheme not in ("redis", "rediss") or "ssl_ca_" in parts.query:
+        return url, False
+    port, here, plain = parts.port or _REDIS_PORT, is_here(host), parts.scheme == "redis"
+    if plain and (here or not known.authorities()) and not _needs_tls(host, port):
+        return url, False
+    if here:
+        look_here(os.environ.get("QUOIT_ADMIN") or "127.0.0.1:7400")
+    if known.authorities():
+        return "rediss:" + url.partition(":")[2], True
+    if plain:
+        raise PermissionError(f"{host}:{port} needs TLS; {HOW_TO_TRUST}")
+    return url, False
+
+
+def _needs_tls(host: str, port: int) -> bool:
+    """Ask the node, before a password could go to it without TLS."""
+    try:
+        with socket.create_connection((host, port), CONNECT_S) as probe:
+            probe.sendall(b"*1\r\n$4\r\nPING\r\n")
+            return probe.recv(len(NEEDS_TLS)) == NEEDS_TLS
+    except OSError:
+        return False
+
+
+class _Verified(redis.SSLConnection):
+    """A connection that trusts the authorities of credentials.py."""
+
+    def _wrap_socket_with_ssl(self, sock: socket.socket) -> socket.socket:
+        context, name = known.context(self.host)
+        if self.certfile:
+            context.load_cert_chain(self.certfile, self.keyfile)
+        return context.wrap_socket(sock, server_hostname=name)
 
 
 def call(client: redis.Redis, *words: Any) -> Any:

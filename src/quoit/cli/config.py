@@ -26,15 +26,15 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.paths import expanded
 
 __all__ = [
-    "STRIDE", "WORKER", "ServeConfig", "load", "merged", "node_options", "parse_peer", "peer_entry",
-    "secret_of", "settled",
+    "STRIDE", "WORKER", "ServeConfig", "is_exposed", "load", "merged", "node_options", "parse_peer", "peer_entry",
+    "secret_of", "settled", "typed",
 ]  # fmt: skip
 
 WORKER = "QUOIT_WORKER"
 """This variable marks a process that `quoit serve --workers` has started (cli/workers.py)."""
 STRIDE = 10
 """The distance between the ports of neighbouring nodes on one machine."""
-NOT_SETTINGS = ("QUOIT_ADMIN", "QUOIT_COLOR", "QUOIT_CONFIG", "QUOIT_URL", WORKER)
+NOT_SETTINGS = ("QUOIT_ADMIN", "QUOIT_CA", "QUOIT_COLOR", "QUOIT_CONFIG", "QUOIT_URL", WORKER)
 """QUOIT_ variables that are not settings of a node."""
 _OF_A_SERVICE = re.compile(
     r"QUOIT_(.+_)?(SERVICE_HOST|SERVICE_PORT(_.+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)"
@@ -42,6 +42,9 @@ _OF_A_SERVICE = re.compile(
 """Kubernetes describes each service in the environment of every pod. A service named `quoit` or `quoit-admin`
 gets these variables, and also QUOIT_PORT or QUOIT_ADMIN_PORT, with a URL as its value."""
 _ZONE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
+_TLS_NAME = re.compile(
+    r"(\*\.)?([\w-]{1,63}\.)*[\w-]{1,63}\.?|[0-9A-Fa-f]*:[0-9A-Fa-f.]*:[0-9A-Fa-f:.]*"
+)
 SECRET_CHARACTERS_MIN = 16
 
 
@@ -72,17 +75,23 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The cluster's name, which must be the same on every node."""
     secret: str = ""
     """The secret with which nodes prove that they belong to the cluster, the same on every node. It needs at
-    least 16 characters if `host` is not a loopback address. If it is empty, `cluster_id` takes its place."""
+    least 16 characters if `host` is not a loopback address, and 32 for TLS. If it is empty, `cluster_id` takes
+    its place, unless the node [secures itself](../how-to/encrypt-connections.md)."""
     secret_file: Annotated[str, Option(help="File with the cluster secret.")] = ""
-    """A file that contains the secret."""
+    """A file that contains the secret. While you [change it](../how-to/encrypt-connections.md#change-the-secret),
+    the file has several lines."""
     host: Annotated[str, Option(help="Node address. [default: 127.0.0.1]")] = "127.0.0.1"
-    """The address at which clients and other nodes reach this node. If it is not a loopback address, you
-    must set a password."""
+    """The address at which clients and other nodes reach this node. If it is not a loopback address and
+    there is no password, the node [secures itself](../how-to/encrypt-connections.md). With 0.0.0.0, such a node
+    tells the others its machine's host name."""
+    listen: Annotated[str, Option(help="Address to listen on. [default: the host]")] = ""
+    """The address on which the node listens for clients and other nodes. By default it is `host`, but a node
+    that has secured itself listens on all addresses."""
     admin_host: Annotated[str, Option(help="Address for the admin API. [default: 127.0.0.1]")] = (
         "127.0.0.1"
     )
     """The address of the admin port. If it is not a loopback address, requests need the password as a bearer
-    token, except `/livez` and `/readyz`."""
+    token, except `/livez` and `/readyz`. On a node that has secured itself, it is `listen` by default."""
     resp_port: Annotated[int, Option(help="Port for clients. [default: 7379]")] = 7379
     """The port for Redis clients."""
     admin_port: Annotated[int, Option(help="Port for HTTP. [default: 7400]")] = 7400
@@ -124,6 +133,23 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The password that clients must send with AUTH."""
     password_file: Annotated[str, Option(help="File with that password.")] = ""
     """A file that contains the password."""
+    plain: Annotated[
+        bool, Option(help="Use no TLS, for instance behind a proxy. [default: off]")
+    ] = False
+    """The node has no TLS, so everybody on the network can read passwords and data. It still needs a password.
+    Give it to all nodes of a cluster or to none."""
+    tls_cert_file: Annotated[str, Option(help="Your own certificate for clients and browsers.")] = (
+        ""
+    )
+    """A file with [your own certificate](../how-to/encrypt-connections.md#use-your-own-certificate) and its
+    chain, for clients and the admin port. The node reads it again when it changes."""
+    tls_key_file: Annotated[str, Option(help="File with the key of that certificate.")] = ""
+    """The file with its private key, unless that is in the same file."""
+    tls_names: Annotated[
+        list[str], Option(help="A further name for the node's certificate. Repeat this for each.")
+    ] = []
+    """Further host names and addresses at which clients reach the node, such as that of a load balancer. The
+    node's own certificate always has `host` and the machine's name and addresses."""
     election_timeout_ms: Annotated[
         int, Option(help="Shortest silence that starts an election. [default: 300]")
     ] = 300
@@ -204,8 +230,16 @@ def merged(
 def settled(given: dict[str, Any]) -> ServeConfig:
     """The settings for the given values, with defaults for all others. Raises BadRequest if they are
     invalid."""
+    config = typed(given)
+    _check(config)
+    return config
+
+
+def typed(given: dict[str, Any]) -> ServeConfig:
+    """Like `settled`, but it checks only the types of the values."""
     values = dict(given)
-    for key in ("data_dir", "secret_file", "password_file", "ready_file"):
+    files = ("secret_file", "password_file", "ready_file", "tls_cert_file", "tls_key_file")
+    for key in ("data_dir", *files):
         if isinstance(values.get(key), str):
             values[key] = expanded(values[key])
     for key in ("secret", "password"):
@@ -213,11 +247,9 @@ def settled(given: dict[str, Any]) -> ServeConfig:
             values[key] = _read(str(values[f"{key}_file"])).strip()
     _fill_from_own_entry(values)
     try:
-        config = msgspec.convert(values, ServeConfig, strict=False)
+        return msgspec.convert(values, ServeConfig, strict=False)
     except msgspec.ValidationError as error:
         raise BadRequest(f"a setting is invalid: {error}") from None
-    _check(config)
-    return config
 
 
 def _override(values: dict[str, Any], by: dict[str, Any]) -> None:
@@ -254,7 +286,8 @@ def _from_environment(environment: dict[str, str]) -> dict[str, Any]:
         if name not in ServeConfig.__struct_fields__:
             known = [f"QUOIT_{field.upper()}" for field in ServeConfig.__struct_fields__]
             raise BadRequest(f"there is no setting {key}.{did_you_mean(key, known)}")
-        values[name] = [part.strip() for part in text.split(",")] if name == "peers" else text
+        is_list = name in ("peers", "tls_names")
+        values[name] = [part.strip() for part in text.split(",")] if is_list else text
     return values
 
 
@@ -285,6 +318,13 @@ def _fill_from_own_entry(values: dict[str, Any]) -> None:
 
 def _check(config: ServeConfig) -> None:
     _check_exposure(config)
+    if config.tls_key_file and not config.tls_cert_file:
+        raise BadRequest("tls_key_file needs its certificate; set tls_cert_file as well")
+    if config.plain and (config.tls_cert_file or config.tls_names):
+        raise BadRequest("plain means no TLS; leave it out, or tls_cert_file and tls_names")
+    for name in config.tls_names:
+        if not _TLS_NAME.fullmatch(name):
+            raise BadRequest(f"{name!r} in tls_names is neither a host name nor an address")
     if config.consensus not in ("raft", "paxos"):
         raise BadRequest(f"consensus must be raft or paxos, not {config.consensus!r}")
     if config.quorum not in MODES:
@@ -319,9 +359,14 @@ def _check(config: ServeConfig) -> None:
         raise BadRequest(f"the ports must differ from one another, not {ports}")
 
 
+def is_exposed(config: ServeConfig) -> bool:
+    """Whether other machines may reach the ports for clients and nodes."""
+    return not (is_loopback(config.host) and is_loopback(config.listen or config.host))
+
+
 def _check_exposure(config: ServeConfig) -> None:
-    for name in ("host", "admin_host"):
-        address = getattr(config, name)
+    for name in ("host", "listen", "admin_host"):
+        address = config.listen or config.host if name == "listen" else getattr(config, name)
         if not is_loopback(address) and not config.password:
             flag = f"--{name.replace('_', '-')}"
             raise BadRequest(
@@ -331,7 +376,7 @@ def _check_exposure(config: ServeConfig) -> None:
                 f"  quoit serve {flag} {address} --password-file FILE\n"
                 f"  QUOIT_PASSWORD_FILE=FILE quoit serve {flag} {address}"
             )
-    exposed = not is_loopback(config.host) and (
+    exposed = is_exposed(config) and (
         len(config.peers) > 1 or config.workers > 1 or bool(config.join)
     )
     if exposed and len(config.secret) < SECRET_CHARACTERS_MIN:
@@ -424,7 +469,7 @@ def node_options(config: ServeConfig) -> NodeOptions:
         node=node,
         secret=secret_of(config, config.cluster_id),
         data_dir=config.data_dir,
-        host=config.host,
+        host=config.listen or config.host,
         peer_port=config.peer_port,
         cache_bytes=config.cache_bytes,
     )

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from quoit.base.errors import BadRequest, QuoitError
-from quoit.cli.config import STRIDE, ServeConfig
+from quoit.cli.config import STRIDE, ServeConfig, is_exposed
 from quoit.gateways.admin.access import is_loopback
 from quoit.runtime.directory import check_unused
 from quoit.runtime.disk import RealDisk
@@ -98,7 +98,7 @@ def bind_ports(
     A port may differ from `config` only if the node listens on loopback and the user has not `named` the
     port, because users and firewalls rely on the ports that they know. The ports of worker k of `count` are
     10 * (k - 1) higher than those of the first. Raises Unusable if a port is in use that must not differ."""
-    local = is_loopback(config.host) and is_loopback(config.admin_host)
+    local = not is_exposed(config) and is_loopback(config.admin_host)
     free = [name for name in PORTS if local and name not in named]
     fixed = [name for name in PORTS if name not in free]
     if config.cluster_port:
@@ -130,7 +130,7 @@ def close_all(sockets: Sockets) -> None:
 def _bind(config: ServeConfig, name: str, above: int, sockets: Sockets, *, must: bool) -> bool:
     """Open one port and add its sockets to `sockets`. Returns False if another process uses the port, or
     raises Unusable if it `must` be free."""
-    host = config.admin_host if name == "admin_port" else config.host
+    host = config.admin_host if name == "admin_port" else config.listen or config.host
     port = getattr(config, name) + above
     group: list[socket.socket] = []
     try:

@@ -20,6 +20,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "ring": ("quoit.cli.ring", "show where the replicas are, and rebalance them"),
     "job": ("quoit.cli.job", "follow or cancel the jobs that move replicas"),
     "settings": ("quoit.cli.settings", "show or change the settings of the whole cluster"),
+    "cert": ("quoit.cli.cert", "show what expires; print certificates for programs"),
     "shard": ("quoit.cli.shard", "list the shards; move, add or remove their replicas"),
     "kv": ("quoit.cli.kv", "get, put, delete and list keys"),
     "repair": ("quoit.cli.repair", "repair the log of a node that has no peers"),
@@ -41,7 +42,8 @@ def _help() -> str:
         "  quoit local start --nodes 3 --dir q    start a cluster to experiment with\n"
         "  quoit serve                            start one node on redis://127.0.0.1:7379\n\n"
         f"Commands:\n{rows}\n"
-        "Run `quoit COMMAND --help` for details. Programs can add --json. quoit sends no telemetry."
+        "Run `quoit COMMAND --help` for details. Programs can add --json. quoit sends no telemetry.\n"
+        "For a cluster with TLS on other machines, add --ca FILE with its ca.pem."
     )
 
 
@@ -75,8 +77,22 @@ def _version(as_json: bool) -> int:
     return 0
 
 
+def _take_ca(argv: list[str]) -> list[str]:
+    """The words without `--ca FILE`, which every command accepts. It becomes QUOIT_CA."""
+    end = argv.index("--") if "--" in argv else len(argv)
+    for place, word in enumerate(argv[:end]):
+        if word.startswith("--ca="):
+            os.environ["QUOIT_CA"] = word.removeprefix("--ca=")
+            return argv[:place] + argv[place + 1 :]
+        if word == "--ca" and place + 1 < end:
+            os.environ["QUOIT_CA"] = argv[place + 1]
+            return argv[:place] + argv[place + 2 :]
+    return argv
+
+
 def dispatch(argv: list[str]) -> int:
     """Run one command line and return its exit code."""
+    argv = _take_ca(argv)
     as_json = argv[:1] == ["--json"]
     words = argv[1:] if as_json else argv
     if not words or words[0] in ("-h", "--help", "help"):

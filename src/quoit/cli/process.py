@@ -20,6 +20,7 @@ from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.join import find_others, say_if_spare
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import say_ready, say_stopping
+from quoit.cli.securing import Protection
 from quoit.cli.shared import FAILED, OK
 from quoit.gateways.admin.health import RECORD_CHECK, readiness
 from quoit.gateways.admin.server import serve_admin
@@ -45,13 +46,21 @@ READY_POLL_S = 0.02
 logger = structlog.get_logger("quoit")
 
 
-def run_node(options: NodeOptions, settings: ServeConfig, sockets: Sockets) -> int:
+def run_node(
+    options: NodeOptions, settings: ServeConfig, sockets: Sockets, protection: Protection
+) -> int:
     """Run the node until a signal or a failure, and return the exit code. `sockets` are its ports that are
     already open."""
     output = configure_logging(settings)
+    if protection.on_command_line:
+        logger.warning(
+            "password_on_command_line",
+            meaning="every account of this machine can see it with ps",
+            help="use --password-file FILE or QUOIT_PASSWORD_FILE",
+        )
     ignore_hangup()
     faulthandler.register(signal.SIGQUIT)
-    return run_process(_Process(options, settings, sockets, output).run())
+    return run_process(_Process(options, settings, sockets, output).run(protection))
 
 
 class _Process:
@@ -69,7 +78,7 @@ class _Process:
         self.asked = 0
         self.stop = asyncio.Event()
 
-    async def run(self) -> int:
+    async def run(self, protection: Protection) -> int:
         """Start the node, serve clients until it should stop, and return the exit code."""
         loop = asyncio.get_running_loop()
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -88,7 +97,8 @@ class _Process:
             os._exit(FAILED)
         member = self.driver.member
         view = view_of(member.config, member.peers.nodes.values())
-        Output(sys.stdout).write(banner(view, self.settings) + "\n")
+        text = banner(view, self.settings, protection, plain=self.driver.encryption.plain)
+        Output(sys.stdout).write(text + "\n")
         started()
         ready = loop.create_task(self._announce())
         seeking = loop.create_task(self._find_others())
@@ -129,13 +139,12 @@ class _Process:
         settings = self.settings
         gateway = RespGateway(settings_of_process(settings.password, settings.resp_port))
         gateway.events.later = asyncio.get_running_loop().call_later
+        host = settings.listen or settings.host
         with take_over(Path(settings.data_dir)) as lock:
             await self.driver.start(lock)
-            await self.driver.serve_clients(gateway, settings.host, settings.resp_port)
+            await self.driver.serve_clients(gateway, host, settings.resp_port)
             if settings.cluster_port:
-                await self.driver.serve_clients(
-                    gateway, settings.host, settings.cluster_port, cluster=True
-                )
+                await self.driver.serve_clients(gateway, host, settings.cluster_port, cluster=True)
             try:
                 await self.driver.serve_directory(gateway)
             except OSError as error:
@@ -147,6 +156,7 @@ class _Process:
         return await serve_admin(
             self.driver, settings.admin_host, settings.admin_port, settings.password,
             self.driver.sockets.get(settings.admin_port, ()), gateway.keepalive,
+            self.driver.encryption,
         )  # fmt: skip
 
     def _on_signal(self) -> None:

@@ -8,9 +8,10 @@ from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
 import typer
 
 from quoit.base.errors import QuoitError
-from quoit.cli.config import ServeConfig, merged, node_options, settled
+from quoit.cli.config import ServeConfig, merged, settled
 from quoit.cli.join import joined
 from quoit.cli.listening import Unusable, open_ports
+from quoit.cli.securing import protect
 from quoit.cli.shared import FAILED, USAGE, new_app, run_app
 from quoit.cli.worker_settings import check_directory, workers_of
 
@@ -51,6 +52,7 @@ def serve(
 
     \b
       quoit serve --data-dir /var/lib/quoit
+      quoit serve --host db1.example.org
       quoit serve --config quoit.toml --node-id 2
       quoit serve --data-dir n4 --join 127.0.0.1:7400
       quoit serve --workers 2
@@ -58,26 +60,29 @@ def serve(
     Each option can also be set by an environment variable (QUOIT_DATA_DIR) or in the TOML file (data_dir)."""
     flags = {name: value for name, value in given.items() if value not in (None, [])}
     try:
-        values = merged(flags, None, config)
+        protection = protect(merged(flags, None, config), flags)
+        values = protection.values
         settings = settled(values)
         if settings.workers > 1:
             passed = {**flags, **({"config": config} if config else {})}
             machine = workers_of(passed, values)
+            protection.save()
         else:
             check_directory(settings)
             settings, sockets = open_ports(settings, values)
+            protection.save()
             settings = joined(settings)
-            options = node_options(settings)
+            options = protection.options(settings)
     except QuoitError as error:
         print(f"quoit: {error}", file=sys.stderr)
         return FAILED if isinstance(error, Unusable) else USAGE
     if settings.workers > 1:
         from quoit.cli.workers import run_workers
 
-        return run_workers(machine, settings)
+        return run_workers(machine, settings, protection)
     from quoit.cli.process import run_node
 
-    return run_node(options, settings, sockets)
+    return run_node(options, settings, sockets, protection)
 
 
 def main(argv: list[str]) -> int:

@@ -24,6 +24,7 @@ from quoit.cli.banner import machine_banner
 from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, say_ready, say_stopping
+from quoit.cli.securing import Protection
 from quoit.cli.shared import FAILED, OK, USAGE
 from quoit.cli.worker_settings import Worker, remember_workers
 from quoit.runtime.disk import RealDisk
@@ -46,7 +47,9 @@ _POLL_S = 0.05
 logger = structlog.get_logger("quoit")
 
 
-def run_workers(workers: list[Worker], settings: ServeConfig) -> int:
+def run_workers(
+    workers: list[Worker], settings: ServeConfig, protection: Protection | None = None
+) -> int:
     """Run the workers until a signal, and return the exit code. `settings` are those of the machine."""
     output = configure_logging(settings)
     ignore_hangup()
@@ -56,7 +59,7 @@ def run_workers(workers: list[Worker], settings: ServeConfig) -> int:
     except (QuoitError, OSError) as error:
         print(f"quoit: the workers could not start: {error}", file=sys.stderr, flush=True)
         return FAILED
-    return asyncio.run(_Supervisor(workers, settings, output).run())
+    return asyncio.run(_Supervisor(workers, settings, output, protection).run())
 
 
 def marked(name: str, line: bytes) -> bytes:
@@ -155,7 +158,14 @@ class _Supervisor:
     code   the exit code
     """
 
-    def __init__(self, workers: list[Worker], settings: ServeConfig, output: Output) -> None:
+    def __init__(
+        self,
+        workers: list[Worker],
+        settings: ServeConfig,
+        output: Output,
+        protection: Protection | None = None,
+    ) -> None:
+        self.protection = protection
         self.settings = settings
         self.processes = [_Process(worker, output) for worker in workers]
         self.asked = 0
@@ -256,7 +266,8 @@ class _Supervisor:
         configs = [_as_known(process.worker.config) for process in self.processes]
         view = read_view(RealDisk(configs[0].data_dir))
         if view is not None:
-            Output(sys.stdout).write(machine_banner(view, configs, self.settings) + "\n")
+            text = machine_banner(view, configs, self.settings, self.protection)
+            Output(sys.stdout).write(text + "\n")
         while not all(process.ready for process in self.processes):
             await asyncio.sleep(_POLL_S)
         logger.info("ready", workers=[process.name for process in self.processes])

@@ -44,3 +44,5 @@ class NodeOptions(msgspec.Struct, kw_only=True):
     """None if the node has no TLS."""
     why_no_tls: str = ""
     """Why other machines reach this node, or its peers do, without TLS; "" if they do not."""
+    secured: bool = False
+    """Whether quoit has secured the node by itself (cli/securing.py)."""

@@ -5,6 +5,7 @@ and `_total` on counters. Labels have few values: `shard` is a number, or `recor
 is any node; `peer` is any node but this one.
 """
 
+import time
 from collections.abc import Callable, Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
@@ -136,6 +137,7 @@ class StatusCollector(Collector):
         yield from _nodes(status)
         yield from _liveness(status)
         yield from _record(status)
+        yield from _encryption(status)
         for name, text, value in _SHARD_GAUGES:
             family = GaugeMetricFamily(name, text, labels=["shard"])
             for shard in status.every_shard:
@@ -187,6 +189,25 @@ def _record(status: NodeStatus) -> Iterator[Metric]:
     running = GaugeMetricFamily("quoit_cluster_jobs_running", "Jobs that are running")
     running.add_metric([], int(bool(status.job)))
     yield running
+
+
+def _encryption(status: NodeStatus) -> Iterator[Metric]:
+    tls = status.tls
+    yield GaugeMetricFamily(
+        "quoit_tls_missing",
+        "1 if other machines can reach the node, but it has no TLS for clients or for peers",
+        int(bool(tls.missing)),
+    )
+    yield GaugeMetricFamily(
+        "quoit_connections_without_tls",
+        "Clients and peers that do not use TLS, although this node has it",
+        tls.plain_clients + len(tls.plain_peers),
+    )
+    yield GaugeMetricFamily(
+        "quoit_certificate_expires_seconds",
+        "Time until the certificate that clients see expires; absent without TLS",
+        tls.expires_s - int(time.time()) if tls.enabled else None,
+    )
 
 
 def _liveness(status: NodeStatus) -> Iterator[Metric]:

@@ -36,8 +36,9 @@ from quoit.gateways.admin.answers import Wrong, as_json, asked, error
 from quoit.gateways.admin.leaving import check_decommission, check_drain, check_remove
 from quoit.gateways.admin.proposing import agreed, no_record, proposed
 from quoit.gateways.admin.routes import Route, errors
+from quoit.gateways.admin.trust import Trust
 from quoit.runtime.options import NodeOptions
-from quoit.wire.handshake import join_proof
+from quoit.wire.handshake import accepted_secrets, join_proof
 
 __all__ = ["NodeRoutes", "find_record", "node_routes"]
 
@@ -104,10 +105,12 @@ class Token(msgspec.Struct):
     """A token for joining.
 
     until_ms  When the token expires, as Unix time in milliseconds.
+    join      The address for `--join`, if quoit has secured the node and the token is all that a new one needs.
     """
 
     token: str
     until_ms: int
+    join: str = ""
 
 
 class NodeView(msgspec.Struct):
@@ -129,9 +132,9 @@ class NodeView(msgspec.Struct):
 _CHANGES = errors(403, 404, 409, 503, 504)
 
 
-def node_routes(host: Host) -> list[Route]:
+def node_routes(host: Host, trust: Trust | None = None) -> list[Route]:
     """The routes for nodes, tokens and settings."""
-    routes = NodeRoutes(host)
+    routes = NodeRoutes(host, trust)
     return [
         Route("GET", "/v1/nodes", routes.nodes, "All nodes of the cluster",
               {"all": "include removed nodes"}, answer=list[NodeView],
@@ -176,8 +179,9 @@ def find_record(member: Member, state: ClusterState, name: str) -> NodeRecord:
 class NodeRoutes:
     """The handlers of the routes above."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host, trust: Trust | None = None) -> None:
         self.host = host
+        self.trust = trust or Trust(host)
 
     async def nodes(self, request: web.Request) -> web.Response:
         if not self.host.member.cluster.state.nodes:
@@ -209,8 +213,11 @@ class NodeRoutes:
                 return error(403, "TOKEN_NEEDED", text)
             options = self.host.options
             fields = msgspec.structs.asdict(body)
-            proof = join_proof(options.secret, options.node.cluster_id, fields)
-            if not hmac.compare_digest(proof.encode(), body.proof.encode()):
+            proofs = (
+                join_proof(secret, options.node.cluster_id, fields)
+                for secret in accepted_secrets(options.secret)
+            )
+            if not any(hmac.compare_digest(one.encode(), body.proof.encode()) for one in proofs):
                 text = (
                     "the new node has another cluster secret; nothing was changed; start it with "
                     "--secret-file FILE and the same file as on the other nodes"
@@ -255,13 +262,19 @@ class NodeRoutes:
             if not 1 <= body.minutes <= _TOKEN_MINUTES_MAX:
                 text = f"a token can be valid for 1 to {_TOKEN_MINUTES_MAX} minutes"
                 return error(400, "BAD_REQUEST", text)
-            token = secrets.token_urlsafe(32)
+            token, join = secrets.token_urlsafe(32), ""
+            if fingerprint := self.trust.fingerprint(request):
+                token = f"{secrets.token_urlsafe(16)}.{fingerprint}"
+                if self.host.options.secured:
+                    own = self.host.options.node.own
+                    join = f"[{own.host}]" if ":" in own.host else own.host
+                    join += f":{own.admin_port}"
             until_ms = self.host.member.clock.wall_ms() + body.minutes * 60_000
             digest = hashlib.sha256(token.encode()).hexdigest()
             await proposed(self.host.member, AddToken(digest, until_ms))
         except Wrong as wrong:
             return wrong.answer
-        return as_json(Token(token, until_ms), 201)
+        return as_json(Token(token, until_ms, join), 201)
 
     async def settings(self, request: web.Request) -> web.Response:
         return as_json(self.host.member.cluster.state.settings)
@@ -275,6 +288,10 @@ class NodeRoutes:
             if unknown:
                 text = f"there is no setting {unknown[0]!r}; there are: {', '.join(before)}"
                 return error(404, "NO_SUCH_SETTING", text)
+            if given.get("plain") is False and before["plain"]:
+                if why := self.trust.why_plain_is_needed():
+                    text = f"plain cannot be turned off, because {why}; nothing was changed"
+                    return error(409, "PLAIN_NEEDED", text)
             # The change writes all settings, so it needs the present values of those that are not named.
             await agreed(
                 member,

@@ -1,9 +1,10 @@
 """The HTTP server of the admin port, with the routes for health, status and metrics. nodes.py, ring.py and
-shards.py have the routes that change the cluster. No response contains a secret except new join tokens."""
+shards.py have the routes that change the cluster. Only new join tokens and the responses of
+trust.py contain secrets."""
 
 import asyncio
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Protocol, cast
 
@@ -22,10 +23,12 @@ from quoit.gateways.admin.nodes import node_routes
 from quoit.gateways.admin.ring import ring_routes
 from quoit.gateways.admin.routes import Handler, Route, add_routes, openapi
 from quoit.gateways.admin.shards import shard_routes
+from quoit.gateways.admin.trust import Trust
 from quoit.runtime.descriptors import others_possible
+from quoit.runtime.encryption import Encryption
 from quoit.runtime.keepalive import Keepalive
 from quoit.runtime.options import NodeOptions
-from quoit.runtime.transport import listen
+from quoit.runtime.transport import Refused, listen
 
 __all__ = ["all_routes", "serve_admin"]
 
@@ -54,6 +57,7 @@ async def serve_admin(
     password: str = "",
     sockets: Sequence[socket.socket] = (),
     keepalive: Keepalive | None = None,
+    encryption: Encryption | None = None,
 ) -> web.AppRunner:
     """Listen on `address:port`, or on `sockets` if the port is open already. Unless the address is a loopback
     address, all requests but health checks need `password`. The caller must call `cleanup()` on the result.
@@ -64,16 +68,21 @@ async def serve_admin(
         for server in servers:
             server.close()
 
+    local = is_loopback(address)
+    trust = Trust(host, encryption, password, protected=not local)
     app = web.Application(
-        middlewares=[_guard(is_loopback(address), password)], client_max_size=_REQUEST_BYTES_MAX
+        middlewares=[_guard(local, password, trust.needs_no_password)],
+        client_max_size=_REQUEST_BYTES_MAX,
     )
-    add_routes(app, all_routes(host))
+    add_routes(app, all_routes(host, trust))
     app.on_shutdown.append(close)
     runner = web.AppRunner(
         app, access_log=None, handle_signals=False, shutdown_timeout=1.0, keepalive_timeout=_IDLE_S
     )
     await runner.setup()
-    accept = partial(_accept, cast(web.Server, runner.server))
+    accept: Callable[[], Any] = partial(_accept, cast(web.Server, runner.server))
+    if encryption is not None:
+        accept = encryption.guarded("local admin" if local else "admin", accept)
     try:
         servers += await listen(accept, address, port, {port: list(sockets)} if sockets else {})
     except OSError:
@@ -84,23 +93,16 @@ async def serve_admin(
     return runner
 
 
-class _Refused(asyncio.Protocol):
-    """A connection that is closed at once."""
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Close it."""
-        transport.close()
-
-
 def _accept(server: web.Server, /) -> asyncio.BaseProtocol:
     """The protocol object for a new connection. Connections that nobody uses must not take the files that the
     node needs for its data."""
-    return server() if len(server.connections) < others_possible() else _Refused()
+    return server() if len(server.connections) < others_possible() else Refused()
 
 
-def all_routes(host: Host) -> list[Route]:
+def all_routes(host: Host, trust: Trust | None = None) -> list[Route]:
     """All routes of the admin port. The server, its OpenAPI document and the reference use this list."""
-    routes = _Routes(host)
+    trust = trust or Trust(host)
+    routes = _Routes(host, trust.encryption)
     return [
         Route("GET", "/livez", routes.live, "Returns 200 while the process responds", answer="text/plain"),
         Route("GET", "/readyz", routes.ready, "Returns 200 if the node can serve clients, else 503",
@@ -114,20 +116,21 @@ def all_routes(host: Host) -> list[Route]:
         Route("GET", "/v1/status", routes.status, "What this node knows about itself and the cluster",
               answer=NodeStatus),
         Route("GET", "/v1/openapi.json", routes.openapi, "The OpenAPI document of this API"),
-        *node_routes(host),
+        *node_routes(host, trust),
+        *trust.routes(),
         *ring_routes(host),
         *shard_routes(host),
     ]  # fmt: skip
 
 
-def _guard(local: bool, password: str) -> Any:
+def _guard(local: bool, password: str, exempt: Callable[[web.Request], bool]) -> Any:
     @web.middleware
     async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
         if local and not host_is_local(request.headers.get("Host", "")):
             return _error(
                 421, "WRONG_HOST", "only this machine can use this port; send Host: localhost"
             )
-        if not local and request.path not in HEALTH:
+        if not local and request.path not in HEALTH and not exempt(request):
             if not token_fits(request.headers.get("Authorization", ""), password):
                 refused = _error(401, "UNAUTHENTICATED", "send Authorization: Bearer PASSWORD")
                 refused.headers["WWW-Authenticate"] = "Bearer"
@@ -160,14 +163,17 @@ def _error(status: int, code: str, message: str) -> web.Response:
 class _Routes:
     """The handlers for health, status and metrics."""
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host, encryption: Encryption | None) -> None:
         self.host = host
+        self.encryption = encryption
         self.registry = CollectorRegistry()
         self.registry.register(StatusCollector(self._status))
         ProcessCollector(registry=self.registry)
 
     def _status(self) -> NodeStatus:
         found: NodeStatus = self.host.member.status()
+        if self.encryption is not None:
+            found.tls = self.encryption.status()
         return found
 
     async def live(self, request: web.Request) -> web.Response:

@@ -1,0 +1,105 @@
+"""Whom the `quoit` command trusts, and how it logs in.
+
+`--ca` or QUOIT_CA names the authority. On a node's own machine neither that nor a password is needed: the node
+says where its directory is, and whoever may read that finds `ca.pem` and `password` there. The password goes
+only to a node whose certificate that `ca.pem` verifies.
+"""
+
+import os
+import ssl
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from quoit.base.errors import BadRequest
+from quoit.cli.password import password_from_environment
+from quoit.runtime import pem
+from quoit.runtime.paths import expanded
+from quoit.runtime.tls import ANY_NODE
+
+__all__ = ["HOW_TO_TRUST", "Credentials", "known", "unverified"]
+
+HOW_TO_TRUST = (
+    "give --ca FILE or set QUOIT_CA; the file is ca.pem in the data directory of any node"
+)
+_OF_QUOIT = (("organizationName", "quoit"),)
+
+
+@dataclass
+class Credentials:
+    """What this process has learned, besides its environment.
+
+    ca        the certificates of the cluster's authorities in PEM
+    password  from a node's directory or settings
+    token     with which this process joins a cluster
+    """
+
+    ca: str = ""
+    password: str = ""
+    token: str = ""
+
+    def login(self) -> str:
+        """The password to send with TLS. Raises PermissionError if its file cannot be read."""
+        return password_from_environment() or self.password
+
+    def authorities(self) -> str:
+        """The certificates to trust, in PEM; "" if none is known. Raises PermissionError if QUOIT_CA names an
+        unfit file."""
+        path = os.environ.get("QUOIT_CA", "")
+        if self.ca or not path:
+            return self.ca
+        try:
+            found = pem.certificates(pem.read(expanded(path)), path)
+            text = "".join(map(ssl.DER_cert_to_PEM_cert, found))
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=text)
+        except BadRequest as error:
+            raise PermissionError(f"{error}; {HOW_TO_TRUST}") from None
+        except ssl.SSLError:
+            raise PermissionError(f"a certificate in {path} is damaged; {HOW_TO_TRUST}") from None
+        return text
+
+    def context(self, host: str) -> tuple[ssl.SSLContext, str]:
+        """The context for a connection to `host`, and the name that its certificate must have. Without known
+        authorities, those of the system count."""
+        authorities = self.authorities()
+        context = ssl.create_default_context(cadata=authorities or None)
+        found: list[Any] = context.get_ca_certs() if authorities else []
+        derived = found and all(_OF_QUOIT in one["subject"] for one in found)
+        return context, ANY_NODE if derived else host
+
+    def read_directory(self, directory: str) -> bool:
+        """Take the authorities and the password from a node's directory. Returns whether it could be read.
+
+        Any account of the machine could listen on the port and name a directory. So the files count only if
+        they belong to the directory's owner, and are no links to somebody else's."""
+        with suppress(OSError, ValueError):
+            place = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+            try:
+                ca = _own_file(place, "ca.pem")
+                ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=ca)
+                self.ca, self.password = ca, ""
+                with suppress(FileNotFoundError):
+                    self.password = _own_file(place, "password").strip()
+                return True
+            finally:
+                os.close(place)
+        return False
+
+
+def _own_file(place: int, name: str) -> str:
+    descriptor = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK, dir_fd=place)
+    with os.fdopen(descriptor) as file:
+        if os.fstat(descriptor).st_uid != os.fstat(place).st_uid:
+            raise PermissionError(name)
+        return file.read()
+
+
+def unverified() -> ssl.SSLContext:
+    """A context that believes any certificate. Nothing secret may be sent with it."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+known = Credentials()

@@ -1,0 +1,223 @@
+"""Completes the settings of a node that other machines can reach, and that lacks a password or a secret.
+
+A new cluster makes both. A node that joins with a token gets them from the cluster, after the token's
+fingerprint has shown that it is the right one. Both are kept in the data directory, as `secret` and
+`password`; the workers of a machine share those of its directory. Such a node is *secured*: it listens on all
+addresses, its admin port is protected instead of hidden, and its cluster begins with `plain` off.
+
+Settings that have all they need stay as they are.
+"""
+
+import hmac
+import os
+import secrets
+import socket
+import ssl
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from quoit.base.errors import BadRequest, QuoitError
+from quoit.cli.admin_client import AdminError, ask, fetch_authorities
+from quoit.cli.config import WORKER, ServeConfig, is_exposed, node_options, settled, typed
+from quoit.cli.credentials import known
+from quoit.cli.listening import known_cluster
+from quoit.gateways.admin.access import is_loopback
+from quoit.runtime import pem
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.encryption import write_ca
+from quoit.runtime.options import NodeOptions, TlsOptions
+from quoit.runtime.record_file import read_record
+from quoit.storage.small_file import replace_file
+from quoit.wire.handshake import STRONG_SECRET_BYTES
+
+__all__ = ["Protection", "plain_is_off", "protect"]
+
+_NAMES = ("secret", "password")
+_EVERYWHERE = ("0.0.0.0", "::")
+_SPREAD_S = 3.0
+"""How long a new token may take to reach the node that is asked."""
+
+
+class Protection(msgspec.Struct, kw_only=True):
+    """How a node is protected."""
+
+    values: dict[str, Any]
+    """The settings, completed."""
+    home: Path
+    """The directory of `secret`, `password` and `ca.pem`."""
+    secured: bool = False
+    """Whether quoit has provided the secret or the password."""
+    new: dict[str, str] = {}
+    """The files that this start adds to `home`, by name."""
+    on_command_line: bool = False
+    """Whether the password is where other accounts can see it."""
+
+    def save(self) -> None:
+        """Write the new files, durably, for their owner alone. Raises DiskFault."""
+        for name, text in self.new.items():
+            replace_file(RealDisk(str(self.home)), name, f"{text}\n".encode())
+        if self.new and known.ca:
+            with suppress(OSError):  # Workers need it to join. The node writes it as well.
+                write_ca(str(self.home / "ca.pem"), known.ca)
+
+    def options(self, config: ServeConfig) -> NodeOptions:
+        """The options for the runtime, with those for TLS."""
+        options = node_options(config)
+        options.tls, options.why_no_tls = self.tls(config)
+        if self.secured and options.tls is not None and options.tls.authority:
+            options.node = msgspec.structs.replace(options.node, plain=False)
+            options.secured = True
+        return options
+
+    def tls(self, config: ServeConfig) -> tuple[TlsOptions | None, str]:
+        """The node's TLS, if it has any, and why it has none between nodes although it should."""
+        exposed = is_exposed(config) or not is_loopback(config.admin_host)
+        if config.plain:
+            return None, "it was started with --plain" if exposed else ""
+        asked = config.tls_names or config.tls_cert_file or "." in config.join_token
+        if not (exposed or asked or self.secured or plain_is_off(config.data_dir)):
+            return None, ""
+        strong = len(config.secret) >= STRONG_SECRET_BYTES
+        why = "" if strong else f"it needs a secret of at least {STRONG_SECRET_BYTES} characters"
+        if not strong and not config.tls_cert_file:
+            return None, why
+        stored = str(self.home / "secret") if self.secured else ""
+        return TlsOptions(
+            ca_file=str(self.home / "ca.pem"),
+            authority=strong,
+            secret_file=config.secret_file or (stored if os.path.exists(stored) else ""),
+            cert_file=config.tls_cert_file,
+            key_file=config.tls_key_file,
+            names=tuple(config.tls_names),
+        ), why
+
+
+def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
+    """Complete the values from all sources, of which `flags` come from the command line. Writes nothing.
+    Raises BadRequest if they are invalid, or if a token is of no use."""
+    config = typed(values)
+    worker = WORKER in os.environ
+    home = Path(config.data_dir).parent if worker else Path(config.data_dir)
+    # A pipe can be read only once.
+    values = {key: value for key, value in values.items() if not _is_pipe(key, config)}
+    values.update({name: getattr(config, name) for name in _NAMES if getattr(config, name)})
+    first = Path(config.data_dir, "worker-1") if config.workers > 1 else config.data_dir
+    view = known_cluster(first)
+    missing = [name for name in _NAMES if not getattr(config, name)]
+    provided = {name: _stored(home / name) for name in missing if (home / name).is_file()}
+    new: dict[str, str] = {}
+    if view is None and config.join and "." in config.join_token and not worker:
+        # Find mistakes in the settings before the cluster is asked.
+        settled({**values, **dict.fromkeys(missing, "?" * STRONG_SECRET_BYTES)})
+        new = _from_cluster(config, missing)
+    elif is_exposed(config) and not config.join:
+        alone = len(config.peers) <= 1 and (view is None or len(view.nodes) <= config.workers)
+        new = _made(config, provided, alone=alone, founds=view is None)
+    provided.update(new)
+    values.update(provided)
+    for name in provided:
+        values.pop(f"{name}_file", None)
+    if provided and is_exposed(config):
+        _open_up(values, config)
+    if not config.plain and not known.ca:
+        pinned = "." in config.join_token and view is None
+        if provided or pinned or plain_is_off(first):
+            with suppress(OSError, ValueError):
+                known.ca = (home / "ca.pem").read_text()
+    if known.ca:
+        known.password, known.token = values.get("password", ""), config.join_token
+    return Protection(
+        values=values, home=home, secured=bool(provided), new=new,
+        on_command_line="password" in flags,
+    )  # fmt: skip
+
+
+def _is_pipe(key: str, config: ServeConfig) -> bool:
+    return key in ("secret_file", "password_file") and Path(getattr(config, key)).is_fifo()
+
+
+def _stored(path: Path) -> str:
+    text = pem.read(str(path)).decode("utf-8", "surrogateescape").replace("\r\n", "\n").strip()
+    if not text:
+        raise BadRequest(f"{path} is empty; copy it from another node of the cluster")
+    return text
+
+
+def plain_is_off(data_dir: str | Path) -> bool:
+    """Whether the copy of the cluster's record in this directory has the setting `plain` off."""
+    if not Path(data_dir, "nodes.json").exists():
+        return False
+    with suppress(QuoitError):  # The node reports that when it opens the directory.
+        record = read_record(RealDisk(str(data_dir)))
+        return record is not None and not record.settings.plain
+    return False
+
+
+def _made(
+    config: ServeConfig, stored: dict[str, str], *, alone: bool, founds: bool
+) -> dict[str, str]:
+    """What a node lacks and may make by itself. It must not differ from what the other nodes have."""
+    secret = config.secret or stored.get("secret", "")
+    if config.password and config.workers == 1:
+        return {}
+    new = {}
+    if not secret and alone:
+        secret = new["secret"] = secrets.token_hex(32)
+    has_password = config.password or "password" in stored
+    if not has_password and len(secret) >= STRONG_SECRET_BYTES and (alone or founds):
+        # Founders that share a secret get the same password.
+        key = secret.split()[0].encode("utf-8", "surrogateescape")
+        new["password"] = hmac.new(key, b"quoit password 1", "sha256").hexdigest()[:32]
+    return new
+
+
+def _open_up(values: dict[str, Any], config: ServeConfig) -> None:
+    """Choose the addresses of a secured node. A machine's own name often means a loopback address to it."""
+    if config.host in _EVERYWHERE:
+        values["host"] = socket.gethostname()
+    values["listen"] = config.listen or _EVERYWHERE[":" in config.host]
+    if not config.plain:
+        values.setdefault("admin_host", values["listen"])
+
+
+def _from_cluster(config: ServeConfig, missing: list[str]) -> dict[str, str]:
+    """Check that the node at `join` has the token's authority, and only then ask it for what is missing."""
+    from quoit.runtime.authority import fingerprint_of
+
+    if config.plain:
+        raise BadRequest("this token is for a cluster with TLS; leave out --plain")
+    try:
+        shown = pem.certificates(fetch_authorities(config.join)["pem"].encode(), config.join)
+        wanted = config.join_token.rpartition(".")[2]
+        fitting = [one for one in shown if wanted and fingerprint_of(one) == wanted]
+        if not fitting:
+            raise BadRequest(
+                f"{config.join} does not belong to the cluster that made this token, or the token is "
+                "incomplete; nothing was sent to it"
+            )
+        known.ca, known.token = ssl.DER_cert_to_PEM_cert(fitting[0]), config.join_token
+        given = _ask_for_secrets(config.join) if missing else {}
+    except AdminError as error:
+        raise BadRequest(f"the cluster does not let this node join: {error}") from None
+    except (OSError, ValueError) as error:
+        raise BadRequest(
+            f"no node of a cluster answers with TLS at {config.join}: {error}; give --join the admin "
+            "address of a running node, as `quoit node token` prints it"
+        ) from None
+    return {name: given[name] for name in missing}
+
+
+def _ask_for_secrets(join: str) -> dict[str, str]:
+    deadline = time.monotonic() + _SPREAD_S
+    while True:
+        try:
+            given: dict[str, str] = ask(join, "/v1/secrets", {}, 10.0)
+            return given
+        except AdminError as error:
+            if error.code != "TOKEN_NEEDED" or time.monotonic() > deadline:
+                raise
+            time.sleep(0.3)

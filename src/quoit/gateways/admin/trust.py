@@ -1,0 +1,181 @@
+"""Routes of the admin port that hand out what others need to trust the cluster, or to be trusted by it.
+
+    GET  /v1/ca            the certificates of the authorities; anybody may have them
+    POST /v1/secrets       the secret and the password, for a node that joins
+    POST /v1/certificates  a certificate with which a program logs in
+
+A joining node shows its token in the header Quoit-Join-Token instead of a password. That works only with TLS,
+and only for a token with a fingerprint. A port that needs no log-in makes neither such tokens nor
+certificates, or every account of the machine could get the cluster's secret.
+"""
+
+import hashlib
+from pathlib import Path
+from typing import Protocol
+
+import msgspec
+from aiohttp import web
+
+from quoit.cluster.member import Member
+from quoit.gateways.admin.access import is_loopback
+from quoit.gateways.admin.answers import Wrong, as_json, asked, error
+from quoit.gateways.admin.routes import Route
+from quoit.runtime.encryption import Encryption
+from quoit.runtime.options import NodeOptions
+
+__all__ = ["TOKEN_HEADER", "Trust"]
+
+TOKEN_HEADER = "Quoit-Join-Token"
+_FOR_JOINING = (
+    ("POST", "/v1/secrets"), ("POST", "/v1/nodes"), ("GET", "/v1/cluster"), ("GET", "/v1/status"),
+)  # fmt: skip
+_USER_CHARACTERS_MAX = 256
+
+
+class Host(Protocol):
+    """The node behind the gateway."""
+
+    options: NodeOptions
+
+    @property
+    def member(self) -> Member:
+        """The node as a member of its cluster."""
+        ...
+
+
+class Authorities(msgspec.Struct):
+    """The cluster's authorities.
+
+    pem        Their certificates, as in `ca.pem`.
+    directory  The directory with that file. Only programs on the node's machine are told.
+    """
+
+    pem: str
+    directory: str = ""
+
+
+class Secrets(msgspec.Struct):
+    """What a node needs to belong to the cluster.
+
+    secret    The cluster's secret.
+    password  The password in the settings of the node that answers.
+    """
+
+    secret: str
+    password: str
+
+
+class CertificateWanted(msgspec.Struct, forbid_unknown_fields=True):
+    """The user as whom a program wants to log in."""
+
+    user: str
+
+
+class Certificate(msgspec.Struct):
+    """A new private key and its certificate, in PEM."""
+
+    pem: str
+
+
+class Trust:
+    """The handlers of the routes above. `protected` says whether the port needs a log-in."""
+
+    def __init__(
+        self,
+        host: Host,
+        encryption: Encryption | None = None,
+        password: str = "",
+        *,
+        protected: bool = False,
+    ) -> None:
+        self.host = host
+        self.encryption = encryption
+        self._password = password
+        self._protected = protected
+
+    def routes(self) -> list[Route]:
+        """The routes."""
+        no_tls = {409: "the node has no authority"}
+        return [
+            Route("GET", "/v1/ca", self.authorities,
+                  "The certificates of the cluster's authorities; needs no password",
+                  answer=Authorities, errors=no_tls),
+            Route("POST", "/v1/secrets", self.secrets,
+                  f"The secret and the password, for a node with a token in the header {TOKEN_HEADER}",
+                  answer=Secrets, errors={403: "the token is unknown or has expired"}),
+            Route("POST", "/v1/certificates", self.certificate,
+                  "Create a certificate with which a program logs in as a user",
+                  body=CertificateWanted, answer=Certificate, status=201,
+                  errors={403: "the request came without TLS or without a log-in", **no_tls}),
+        ]  # fmt: skip
+
+    def needs_no_password(self, request: web.Request) -> bool:
+        """Whether the request is public, or belongs to a node that joins."""
+        if request.path in ("/v1/ca", "/v1/secrets"):
+            return True
+        return (request.method, request.path) in _FOR_JOINING and self._has_token(request)
+
+    def fingerprint(self, request: web.Request) -> str:
+        """The fingerprint for a token that this request asks for, or "" if it may not have one."""
+        certificates = self.encryption.certificates if self.encryption is not None else None
+        if certificates is None or not (certificates.ca and self._protected and request.secure):
+            return ""
+        return certificates.authorities[0].fingerprint
+
+    def why_plain_is_needed(self) -> str:
+        """Why the setting `plain` cannot be turned off now, or ""."""
+        if self.encryption is None or self.encryption.dialing is None:
+            return f"this node has no TLS ({self.host.options.why_no_tls or 'it is local'})"
+        peers = self.encryption.plain_peers()
+        return f"these nodes have no TLS: {', '.join(peers)}" if peers else ""
+
+    def _has_token(self, request: web.Request) -> bool:
+        token = request.headers.get(TOKEN_HEADER, "")
+        if not request.secure or "." not in token or not token.isascii():
+            return False
+        member = self.host.member
+        until_ms = member.cluster.state.tokens.get(hashlib.sha256(token.encode()).hexdigest())
+        return until_ms is not None and until_ms >= member.clock.wall_ms()
+
+    def _no_authority(self) -> web.Response:
+        why = self.host.options.why_no_tls or "only its own machine can reach it"
+        return error(409, "NO_TLS", f"this node has no authority: {why}")
+
+    async def authorities(self, request: web.Request) -> web.Response:
+        certificates = self.encryption.certificates if self.encryption is not None else None
+        tls = self.host.options.tls
+        if tls is None or certificates is None or not certificates.ca:
+            return self._no_authority()
+        local = is_loopback(request.remote or "")
+        directory = str(Path(tls.ca_file).absolute().parent) if local else ""
+        return as_json(Authorities(certificates.ca, directory))
+
+    async def secrets(self, request: web.Request) -> web.Response:
+        if not self._has_token(request):
+            text = "this join token is unknown or has expired; create one with: quoit node token"
+            return error(403, "TOKEN_NEEDED", text)
+        secret = self.host.options.secret
+        try:
+            return as_json(Secrets(secret.decode(), self._password))
+        except UnicodeError:
+            text = "the secret or the password is not UTF-8; give the new node both as files"
+            return error(403, "NOT_TEXT", text)
+
+    async def certificate(self, request: web.Request) -> web.Response:
+        try:
+            body = await asked(request, CertificateWanted)
+        except Wrong as wrong:
+            return wrong.answer
+        certificates = self.encryption.certificates if self.encryption is not None else None
+        if certificates is None or not certificates.ca:
+            return self._no_authority()
+        if not self.fingerprint(request):
+            text = (
+                "a node makes certificates only after a log-in with TLS; with the cluster's secret you can "
+                "make one yourself: quoit cert client NAME --secret-file FILE"
+            )
+            return error(403, "LOGIN_NEEDED", text)
+        if not 0 < len(body.user) <= _USER_CHARACTERS_MAX:
+            text = f"a user's name must have 1 to {_USER_CHARACTERS_MAX} characters"
+            return error(400, "BAD_REQUEST", text)
+        return as_json(Certificate(certificates.authorities[0].for_user(body.user).decode()), 201)
