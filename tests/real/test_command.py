@@ -130,7 +130,7 @@ def test_a_password_is_asked_for(tmp_path: Path) -> None:
 
 
 def test_an_open_door_is_refused_before_anything_is_touched(tmp_path: Path) -> None:
-    done = quoit_process("serve", "--host", "0.0.0.0", "--data-dir", str(tmp_path / "data"))
+    done = quoit_process("serve", "--admin-host", "0.0.0.0", "--data-dir", str(tmp_path / "data"))
     assert done.returncode == 2
     assert "--password-file" in done.stderr
     assert done.stdout == ""

@@ -26,8 +26,8 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.paths import expanded
 
 __all__ = [
-    "STRIDE", "WORKER", "ServeConfig", "is_exposed", "load", "merged", "node_options", "parse_peer", "peer_entry",
-    "secret_of", "settled", "typed",
+    "STRIDE", "WORKER", "ServeConfig", "is_exposed", "load", "merged", "node_options", "parse_peer",
+    "peer_entry", "secret_of", "settled", "typed",
 ]  # fmt: skip
 
 WORKER = "QUOIT_WORKER"
@@ -75,15 +75,15 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The cluster's name, which must be the same on every node."""
     secret: str = ""
     """The secret with which nodes prove that they belong to the cluster, the same on every node. It needs at
-    least 16 characters if `host` is not a loopback address, and 32 for TLS. If it is empty, `cluster_id` takes
-    its place, unless the node [secures itself](../how-to/encrypt-connections.md)."""
+    least 16 characters if `host` is not a loopback address, and 32 for TLS. If it is empty, `cluster_id`
+    takes its place, unless the node [secures itself](../how-to/encrypt-connections.md)."""
     secret_file: Annotated[str, Option(help="File with the cluster secret.")] = ""
-    """A file that contains the secret. While you [change it](../how-to/encrypt-connections.md#change-the-secret),
-    the file has several lines."""
+    """A file that contains the secret. It has several lines while you
+    [change the secret](../how-to/encrypt-connections.md#change-the-secret)."""
     host: Annotated[str, Option(help="Node address. [default: 127.0.0.1]")] = "127.0.0.1"
     """The address at which clients and other nodes reach this node. If it is not a loopback address and
-    there is no password, the node [secures itself](../how-to/encrypt-connections.md). With 0.0.0.0, such a node
-    tells the others its machine's host name."""
+    there is no password, the node [secures itself](../how-to/encrypt-connections.md). With 0.0.0.0, such a
+    node tells the others its machine's host name."""
     listen: Annotated[str, Option(help="Address to listen on. [default: the host]")] = ""
     """The address on which the node listens for clients and other nodes. By default it is `host`, but a node
     that has secured itself listens on all addresses."""
@@ -136,8 +136,8 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     plain: Annotated[
         bool, Option(help="Use no TLS, for instance behind a proxy. [default: off]")
     ] = False
-    """The node has no TLS, so everybody on the network can read passwords and data. It still needs a password.
-    Give it to all nodes of a cluster or to none."""
+    """The node has no TLS, so everybody on the network can read passwords and data. It still needs a
+    password. Give it to all nodes of a cluster or to none."""
     tls_cert_file: Annotated[str, Option(help="Your own certificate for clients and browsers.")] = (
         ""
     )

@@ -1,6 +1,6 @@
 """Whom the `quoit` command trusts, and how it logs in.
 
-`--ca` or QUOIT_CA names the authority. On a node's own machine neither that nor a password is needed: the node
+`--ca` or QUOIT_CA names the authority. On a node's machine neither that nor a password is needed: the node
 says where its directory is, and whoever may read that finds `ca.pem` and `password` there. The password goes
 only to a node whose certificate that `ca.pem` verifies.
 """

@@ -141,8 +141,8 @@ def token(
     admin: Admin = DEFAULT,
     json: AsJson = False,
 ) -> None:
-    """Create a token that lets nodes on other machines join. If quoit has secured the cluster, print the whole
-    command for them."""
+    """Create a token that lets nodes on other machines join. If quoit has secured the cluster, print the
+    whole command for them."""
     made = ask_cluster(admin, "/v1/tokens", {"minutes": minutes}, as_json=json)
     if json:
         print_json("Token", made)

@@ -1,4 +1,4 @@
-"""The private authority that every node derives from the cluster's secret, and the certificates that it signs.
+"""The private authority that every node derives from the cluster's secret, and its certificates.
 
     private key  P-256: 1 + HKDF-SHA256(secret, salt=cluster id, info="quoit authority 1", 48 bytes)
                  mod (order - 1), as in FIPS 186-5, A.2.1

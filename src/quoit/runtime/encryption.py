@@ -35,7 +35,7 @@ Port = Literal["clients", "peers", "admin", "local admin"]
 _LOOK_S = 1.0
 """How often a node reads its secret and the company's certificate again."""
 _ANSWER_S = 2.0
-"""How long plain connections to the admin port stay after `plain off`, which one of them may have asked for."""
+"""How long plain connections to the admin port stay after `plain off`. One of them awaits the answer."""
 _ADDRESSES_MAX = 20
 _HTTP_ERROR = b'{"error": {"code": "TLS_NEEDED", "message": "this port needs TLS; use https://"}}'
 _NEEDS_HTTPS = (

@@ -13,7 +13,7 @@ class TlsOptions(msgspec.Struct, frozen=True, kw_only=True):
     ca_file: str
     """The node writes the certificates of its authorities here."""
     authority: bool = True
-    """Whether the secret is strong enough for an authority. If not, only clients get TLS, with `cert_file`."""
+    """Whether the secret is strong enough for an authority. If not, only `cert_file` gives TLS."""
     secret_file: str = ""
     """The file of the secret, which the node reads again when it changes."""
     cert_file: str = ""

@@ -1,5 +1,5 @@
-"""Reads certificates and keys as people store them: PEM (RFC 7468) with any line ends, indentation, byte order
-mark or text around it, or a single one in DER."""
+"""Reads certificates and keys as people store them: PEM (RFC 7468) with any line ends, indentation, byte
+order mark or text around it, or a single one in DER."""
 
 import base64
 import binascii

@@ -2,7 +2,7 @@
 
 The event loop's own TLS must know before the first byte whether a connection is encrypted. Here, the first
 bytes decide. TLS begins with 22, 3 and a minor version above 0. No Redis command and no HTTP request begins
-with 22. The length of a first frame between nodes can, but then its third byte is 0, because a Hello is short.
+with 22. The length of a first frame between nodes can, but then its third byte is 0: a Hello is short.
 
 A connection without TLS is handed over to its protocol, so it costs nothing after its first bytes.
 """

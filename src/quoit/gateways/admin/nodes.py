@@ -105,7 +105,7 @@ class Token(msgspec.Struct):
     """A token for joining.
 
     until_ms  When the token expires, as Unix time in milliseconds.
-    join      The address for `--join`, if quoit has secured the node and the token is all that a new one needs.
+    join      The address for `--join`, if quoit has secured the node and a new one needs only the token.
     """
 
     token: str

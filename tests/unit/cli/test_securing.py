@@ -1,0 +1,106 @@
+"""Which settings make a node secure itself, and which stay as they are."""
+
+import os
+import socket
+
+import pytest
+
+from quoit.base.errors import BadRequest
+from quoit.cli.banner import banner
+from quoit.cli.config import settled
+from quoit.cli.credentials import Credentials
+from quoit.cli.securing import protect
+from quoit.cli.status import tls_lines
+from quoit.runtime.authority import Authority
+from quoit.runtime.nodes_file import view_of
+
+PEERS = ["1=10.0.0.1:7401", "2=10.0.0.2:7401"]
+
+
+def started(directory, **flags):
+    """(settings, options, banner) of a start with these flags."""
+    protection = protect({"data_dir": str(directory), **flags}, flags)
+    settings = settled(protection.values)
+    protection.save()
+    options = protection.options(settings)
+    directory.mkdir(exist_ok=True)
+    view = view_of(options.node, options.node.nodes)
+    return settings, options, banner(view, settings, protection, plain=options.node.plain)
+
+
+def test_a_node_beyond_loopback_makes_its_secrets_once(tmp_path):
+    settings, options, text = started(tmp_path, host="db1.example.org")
+    assert (settings.listen, settings.admin_host) == ("0.0.0.0", "0.0.0.0")
+    assert options.tls and not options.node.plain
+    for name in ("secret", "password"):
+        assert (tmp_path / name).stat().st_mode & 0o777 == 0o600
+        assert (tmp_path / name).read_text().strip() == getattr(settings, name)
+        assert getattr(settings, name) not in text
+    assert "rediss://db1.example.org:7379/0" in text and "https://db1.example.org:7400" in text
+    assert "new password in" in text and "quoit node token" in text
+    again, _, text = started(tmp_path, host="db1.example.org")
+    assert again == settings and "new password" not in text
+    assert started(tmp_path / "other", host="db1.example.org")[0].password != settings.password
+
+
+def test_a_node_on_all_addresses_tells_others_its_host_name(tmp_path):
+    _, options, _ = started(tmp_path, host="0.0.0.0")
+    assert (options.host, options.node.own.host) == ("0.0.0.0", socket.gethostname())
+
+
+def test_listening_beyond_loopback_counts_as_well(tmp_path):
+    settings, options, _ = started(tmp_path, listen="10.0.0.1")
+    assert settings.password and options.tls and options.host == "10.0.0.1"
+
+
+def test_with_plain_a_node_gets_a_password_but_no_tls(tmp_path):
+    settings, options, text = started(tmp_path, host="10.0.0.1", plain=True)
+    assert settings.password and options.tls is None and options.node.plain
+    assert settings.admin_host == "127.0.0.1"
+    assert "no TLS: everybody on the network can read passwords and data" in text
+
+
+@pytest.mark.parametrize(("secret", "has_tls"), [("", False), ("s" * 31, False), ("s" * 32, True)])
+def test_complete_settings_mean_what_they_meant(tmp_path, secret, has_tls):
+    settings, options, text = started(tmp_path, host="10.0.0.1", password="x", secret=secret)
+    assert (options.host, settings.admin_host) == ("10.0.0.1", "127.0.0.1")
+    assert options.node.plain and (options.tls is not None) == has_tls
+    assert not os.listdir(tmp_path)
+    assert text.count("  note ") == 1 and "redis://10.0.0.1" in text
+    assert ("plain off" if has_tls else "32 characters") in text
+
+
+def test_a_loopback_node_has_no_tls_even_with_a_secret(tmp_path):
+    assert started(tmp_path, secret="s" * 32)[1].tls is None
+
+
+def test_founders_need_a_common_secret_and_then_get_the_same_password(tmp_path):
+    with pytest.raises(BadRequest):
+        started(tmp_path / "a", host="10.0.0.1", peers=PEERS)
+    assert not (tmp_path / "a").exists()
+    one, two = (
+        started(tmp_path / f"n{n}", host=f"10.0.0.{n}", node_id=n, peers=PEERS, secret="s" * 32)[0]
+        for n in (1, 2)
+    )
+    assert one.password == two.password != ""
+
+
+def test_a_directory_cannot_lend_a_password_that_lies_elsewhere(tmp_path):
+    (tmp_path / "ca.pem").write_text(Authority(b"s" * 32, "c").certificate)
+    (tmp_path / "elsewhere").write_text("word")
+    (tmp_path / "password").symlink_to(tmp_path / "elsewhere")
+    found = Credentials()
+    assert not found.read_directory(str(tmp_path)) and not found.password
+    (tmp_path / "elsewhere").replace(tmp_path / "password")
+    assert found.read_directory(str(tmp_path)) and found.password == "word"
+
+
+def test_the_status_names_plain_clients_and_a_certificate_that_expires_soon():
+    tls = {
+        "enabled": True, "missing": "", "plain": True, "plain_addresses": {"10.0.0.7": 2},
+        "plain_peers": ["n3"], "certificate_file": "c.pem", "expires_s": 29 * 86_400, "problem": "",
+    }  # fmt: skip
+    plain, expiry = tls_lines({"node_name": "n1", "tls": tls}, 0)
+    assert "10.0.0.7 (2 clients), node n3" in plain
+    assert expiry == "c.pem expires on 1970-01-30, in 29 days"
+    assert not tls_lines({"node_name": "n1", "tls": {**tls, "plain": False}}, -2 * 86_400)

@@ -1,0 +1,395 @@
+"""TLS at the ports of nodes that run in this process."""
+
+import asyncio
+import contextlib
+import datetime as dt
+import socket
+import ssl
+import threading
+import time
+
+import msgspec
+import pytest
+import redis
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+import quoit
+from quoit.base.errors import BadRequest
+from quoit.cluster.changes import SetSettings
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from quoit.runtime import encryption, pem, tls
+from quoit.runtime.authority import Authority, company_chain
+from quoit.runtime.certificates import Certificates, Sources
+from quoit.runtime.driver import Driver
+from quoit.runtime.options import TlsOptions
+from quoit.runtime.tls import ANY_NODE, NEEDS_TLS, Entrance, SharedTls
+from quoit.wire import handshake
+from tests.unit.runtime.test_driver import free_ports, options
+from tests.unit.runtime.test_transport import hello, in_loop
+
+SECRET, OTHER = b"s" * 32, b"o" * 32
+PATIENCE_S = 60.0
+
+
+@pytest.fixture(autouse=True)
+def _look_often(monkeypatch):
+    monkeypatch.setattr(encryption, "_LOOK_S", 0.02)
+
+
+async def until(condition):
+    async with asyncio.timeout(PATIENCE_S):
+        while not condition():
+            await asyncio.sleep(0.01)
+
+
+def secured(tmp_path, number=1, ports=(0,), secret=SECRET, plain=True, **files):
+    made = options(tmp_path, number, ports, plain=plain)
+    made.secret = secret
+    made.tls = TlsOptions(ca_file=str(tmp_path / f"ca{number}.pem"), **files)
+    return made
+
+
+@contextlib.asynccontextmanager
+async def running(*all_options):
+    """The drivers. Each has the port of its clients in `port`."""
+    drivers = []
+    try:
+        for made in all_options:
+            driver = Driver(made)
+            await driver.start()
+            drivers.append(driver)
+            await driver.serve_clients(RespGateway(RespSettings()), "127.0.0.1", 0)
+            driver.port = driver.client_servers[0].sockets[0].getsockname()[1]
+        yield drivers
+    finally:
+        for driver in drivers:
+            await driver.stop(0)
+
+
+def trusting(path):
+    context = ssl.create_default_context(cafile=path)
+    context.verify_flags |= ssl.VERIFY_X509_STRICT
+    return context
+
+
+async def ping(port, context=None, name="localhost"):
+    """(the reply, reader, writer)."""
+    reader, writer = await asyncio.open_connection(
+        "127.0.0.1", port, ssl=context, server_hostname=name if context else None
+    )
+    writer.write(b"PING\r\n")
+    return await reader.readline(), reader, writer
+
+
+def connected(driver):
+    return all(one.current is not None for one in driver.connections.dialers.values())
+
+
+@in_loop
+async def test_one_port_serves_both_kinds_until_plain_is_turned_off(tmp_path):
+    async with running(secured(tmp_path)) as (driver,):
+        said, plain, _writer = await ping(driver.port)
+        said_safely, safe, safe_writer = await ping(driver.port, trusting(tmp_path / "ca1.pem"))
+        assert said == said_safely == b"+PONG\r\n"
+        assert driver.encryption.status().plain_addresses == {"127.0.0.1": 1}
+        cluster = driver.member.cluster
+        await until(lambda: cluster.state.level >= 8)
+        off = msgspec.structs.replace(cluster.state.settings, plain=False)
+        cluster.propose(SetSettings(off), lambda outcome: None)
+        driver.kick()
+        with contextlib.suppress(ConnectionResetError):
+            assert await asyncio.wait_for(plain.read(), PATIENCE_S) == b""
+        assert (await ping(driver.port))[0] == NEEDS_TLS
+        safe_writer.write(b"PING\r\n")
+        assert await safe.readline() == b"+PONG\r\n"
+        assert driver.encryption.status().plain_clients == 0
+
+
+@in_loop
+async def test_clients_send_large_values_and_long_pipelines(tmp_path):
+    value = bytes(range(256)) * 4096
+
+    def with_threads(url, alone):
+        with redis.Redis.from_url(alone, socket_timeout=PATIENCE_S) as db:
+            assert db.set("large", value)
+        with quoit.connect(url) as db, db.pipeline(transaction=False) as pipeline:
+            assert db.get("large") == value
+            for _ in range(1500):
+                pipeline.incr("count")
+            assert pipeline.execute() == list(range(1, 1501))
+
+    async with running(secured(tmp_path, plain=False)) as (driver,):
+        rest = f":{driver.port}/0?ssl_ca_certs={tmp_path}/ca1.pem&socket_connect_timeout=60"
+        url = f"rediss://127.0.0.1:{free_ports(1)[0]},localhost{rest}"
+        await asyncio.to_thread(with_threads, url, f"rediss://127.0.0.1{rest}")
+        async with quoit.connect_async(url) as db:
+            assert await db.get("large") == value
+            assert await db.incr("count") == 1501
+
+
+@in_loop
+async def test_a_certificate_names_its_user_only_if_the_cluster_signed_it(tmp_path):
+    async def user_of(certificate):
+        context = trusting(tmp_path / "ca1.pem")
+        if certificate:
+            (tmp_path / "own.pem").write_bytes(certificate)
+            context.load_cert_chain(tmp_path / "own.pem")
+        try:
+            said, _, _writer = await ping(driver.port, context)
+        except OSError:
+            said = b""
+        if not said:
+            return "refused"
+        transport = list(driver.gateway.clients.values())[-1]._transport
+        assert transport.get_extra_info("ssl_object").version()
+        return transport.get_extra_info("quoit_user")
+
+    async with running(secured(tmp_path)) as (driver,):
+        assert await user_of(Authority(SECRET, "c").for_user("shöp/1")) == "shöp/1"
+        assert await user_of(b"") is None
+        assert await user_of(Authority(SECRET, "c").for_node(2)) is None
+        assert await user_of(Authority(OTHER, "c").for_user("shop")) == "refused"
+        assert await user_of(Authority(SECRET, "d").for_user("shop")) == "refused"
+
+
+@in_loop
+async def test_nodes_use_tls_with_each_other_and_none_with_a_node_that_has_none(tmp_path):
+    ports = free_ports(3)
+    without = options(tmp_path, 3, ports)
+    without.secret = SECRET
+    async with running(secured(tmp_path, 1, ports), secured(tmp_path, 2, ports), without) as nodes:
+        await until(lambda: all(map(connected, nodes)))
+        await until(lambda: nodes[0].encryption.status().plain_peers == ["n3"])
+
+
+@in_loop
+async def test_with_plain_off_a_node_without_tls_is_neither_dialed_nor_accepted(tmp_path):
+    ports = free_ports(2)
+    without = options(tmp_path, 2, ports)
+    without.secret = SECRET
+    async with running(secured(tmp_path, 1, ports, plain=False), without) as (first, second):
+        rejected = []
+        second.connections.peer_rejected = lambda address, reason: rejected.append(reason)
+        await until(lambda: len(rejected) >= 3 or connected(first))
+        assert not connected(first) and not connected(second)
+
+
+@pytest.mark.parametrize("shown", ["for_node", "for_user"])
+@in_loop
+async def test_a_peer_needs_the_certificate_of_the_node_that_it_claims_to_be(tmp_path, shown):
+    ports = free_ports(3)
+    async with running(secured(tmp_path, 1, ports)) as (driver,):
+        rejected = []
+        driver.connections.peer_rejected = lambda address, reason: rejected.append(reason)
+        authority = Authority(SECRET, "c")
+        own = authority.for_node(3) if shown == "for_node" else authority.for_user("2")
+        (tmp_path / "own.pem").write_bytes(own)
+        context = trusting(tmp_path / "ca1.pem")
+        context.check_hostname = False
+        context.load_cert_chain(tmp_path / "own.pem")
+        _, writer = await asyncio.open_connection("127.0.0.1", ports[0], ssl=context)
+        payload = msgspec.msgpack.encode(hello(sender=2))
+        writer.write(len(payload).to_bytes(4, "little") + payload)
+        await until(lambda: rejected)
+        assert rejected == ["the peer's certificate is not that of node 2"]
+
+
+@in_loop
+async def test_nodes_meet_while_the_secret_is_changed(tmp_path):
+    ports = free_ports(2)
+    file = tmp_path / "secret"
+    file.write_bytes(SECRET)
+    first = secured(tmp_path, 1, ports, plain=False, secret_file=str(file))
+    second = secured(tmp_path, 2, ports, OTHER + b"\n" + SECRET, plain=False)
+    async with running(first, second) as nodes:
+        file.write_bytes(OTHER)
+        await until(lambda: "none of the secrets" in nodes[0].encryption.status().problem)
+        assert not connected(nodes[0])
+        file.write_bytes(SECRET + b"\r\n" + OTHER + b"\r\n")
+        await until(lambda: all(map(connected, nodes)))
+        assert (tmp_path / "ca1.pem").read_text().count("BEGIN") == 2
+
+
+def test_older_releases_and_short_lines_make_one_secret_of_the_whole_file():
+    two = SECRET + b"\n" + OTHER
+    assert handshake.secret_for(two, hello()) == SECRET
+    assert handshake.secret_for(two, hello(protocol=7)) == two
+    assert two in handshake.accepted_secrets(two)
+    assert handshake.secrets_in(SECRET + b"\nshort") == [SECRET + b"\nshort"]
+
+
+def test_the_authority_of_a_secret_never_changes():
+    assert Authority(SECRET, "c").fingerprint == "ef320829489442da0a1363acb38c76fb"
+
+
+def company(days):
+    """(certificate, key) in PEM for localhost, signed by itself."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name.from_rfc4514_string("CN=company")
+    now = dt.datetime.now(dt.UTC)
+    made = (
+        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
+        .not_valid_before(now - dt.timedelta(days=10))
+        .not_valid_after(now + dt.timedelta(days=days))
+        .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
+        .sign(key, hashes.SHA256())
+    )
+    form = serialization.Encoding.PEM
+    return made.public_bytes(form), key.private_bytes(
+        form, serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption()
+    )
+
+
+@in_loop
+async def test_a_changed_company_certificate_is_used_once_its_key_fits(tmp_path):
+    def context(certificate):
+        found = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        found.load_verify_locations(cadata=certificate.decode())
+        return found
+
+    (old, old_key), (new, new_key) = company(5), company(90)
+    cert, key = tmp_path / "cert", tmp_path / "key"
+    cert.write_bytes(old)
+    key.write_bytes(old_key)
+    async with running(secured(tmp_path, cert_file=str(cert), key_file=str(key))) as (driver,):
+        status = driver.encryption.status
+        before = status().expires_s
+        cert.write_bytes(new)
+        await until(lambda: "belongs to the key" in status().problem)
+        assert (await ping(driver.port, context(old)))[0] == b"+PONG\r\n"
+        key.write_bytes(new_key)
+        await until(lambda: status().expires_s > before)
+        assert not status().problem
+        assert (await ping(driver.port, context(new)))[0] == b"+PONG\r\n"
+        own = trusting(tmp_path / "ca1.pem")
+        assert (await ping(driver.port, own, ANY_NODE))[0] == b"+PONG\r\n"
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        lambda text: text.replace(b"\n", b"\r\n"),
+        lambda text: text.replace(b"\n", b" "),
+        lambda text: text.decode().encode("utf-16"),
+        lambda text: b"\xef\xbb\xbfBag Attributes\n  " + text.replace(b"\n", b"\n  "),
+        lambda text: pem.blocks(text, "", "file")[0],
+    ],
+)
+def test_certificate_files_may_be_saved_in_many_ways(form):
+    cert, key = company(5)
+    assert company_chain(form(cert), form(key), "c", "k") == company_chain(cert, key, "c", "k")
+
+
+def test_the_certificate_of_the_key_comes_first_and_unfit_files_are_named():
+    (cert, key), (other, _) = company(5), company(6)
+    assert company_chain(other + key + cert, key, "c", "k")[0].endswith(cert + other)
+    with pytest.raises(BadRequest, match="c contains no certificate"):
+        company_chain(key, cert, "c", "k")
+    with pytest.raises(BadRequest, match="k has a passphrase"):
+        company_chain(cert, key.replace(b"EC PRIVATE", b"ENCRYPTED PRIVATE"), "c", "k")
+    with pytest.raises(BadRequest, match="in c is damaged"):
+        company_chain(cert[:100] + cert[164:], key, "c", "k")
+
+
+@in_loop
+async def test_the_own_certificate_is_made_again_after_a_month(tmp_path, monkeypatch):
+    async with running(secured(tmp_path)) as (driver,):
+        before, later = driver.encryption.status().expires_s, time.time() + 31 * 86_400
+        monkeypatch.setattr(encryption, "time", type("Later", (), {"time": lambda: later}))
+        await until(lambda: driver.encryption.status().expires_s > before + 30 * 86_400)
+
+
+class Kept(asyncio.Protocol):
+    """Keeps what happens to a connection."""
+
+    def __init__(self):
+        self.data, self.ended, self.transport = b"", False, None
+
+    def connection_made(self, transport):
+        self.transport = transport
+
+    def data_received(self, data):
+        self.data += data
+
+    def eof_received(self):
+        self.ended = True
+
+
+@contextlib.asynccontextmanager
+async def entrance(tmp_path, inner, waiting_max=10):
+    """(the address of a port for peers, the context to dial it)."""
+    made = secured(tmp_path)
+    contexts = Certificates(made, made.tls, Sources(SECRET), int(time.time()))
+    port = Entrance(lambda: contexts.accepting, lambda: True, b"", waiting_max)
+    loop = asyncio.get_running_loop()
+    server = await loop.create_server(lambda: port.door(lambda: inner), "127.0.0.1", 0)
+    yield server.sockets[0].getsockname(), contexts.dialing
+    server.close()
+
+
+@in_loop
+async def test_a_plain_frame_whose_length_begins_like_tls_is_plain(tmp_path):
+    inner = Kept()
+    async with entrance(tmp_path, inner) as (address, _):
+        _, writer = await asyncio.open_connection(*address)
+        for byte in (278).to_bytes(4, "little"):
+            writer.write(bytes([byte]))
+            await asyncio.sleep(0.01)
+        await until(lambda: inner.data == b"\x16\x01\x00\x00")
+
+
+@in_loop
+async def test_a_silent_connection_stays_but_half_a_handshake_ends(tmp_path, monkeypatch):
+    monkeypatch.setattr(tls, "_PATIENCE_S", 0.05)
+    inner = Kept()
+    async with entrance(tmp_path, inner) as (address, _):
+        with socket.create_connection(address) as half:
+            half.sendall(b"\x16\x03\x01")
+            half.setblocking(False)
+            with contextlib.suppress(ConnectionResetError):
+                assert not await asyncio.get_running_loop().sock_recv(half, 1)
+        assert inner.transport is None
+        _, writer = await asyncio.open_connection(*address)
+        await until(lambda: inner.transport)
+        writer.write(b"late")
+        await until(lambda: inner.data == b"late")
+
+
+@in_loop
+async def test_a_paused_protocol_hears_of_the_end_only_when_it_reads_again(tmp_path):
+    class Pausing(Kept):
+        def data_received(self, data):
+            super().data_received(data)
+            self.transport.pause_reading()
+
+    inner, outer = Pausing(), Kept()
+    async with entrance(tmp_path, inner) as (address, context):
+        dialed = SharedTls(lambda: outer, context, threading.RLock(), lambda: None)
+        await asyncio.get_running_loop().create_connection(lambda: dialed, *address)
+        await until(lambda: inner.transport and outer.transport)
+        dialed.write(b"last words")
+        dialed.close()
+        await until(lambda: inner.data == b"last words")
+        assert not inner.ended
+        inner.transport.resume_reading()
+        await until(lambda: inner.ended)
+
+
+@in_loop
+async def test_what_another_thread_could_not_send_goes_before_later_data(tmp_path):
+    class Narrow:
+        def send(self, data, flags):
+            return copy.send(data[:5])
+
+    inner, outer = Kept(), Kept()
+    async with entrance(tmp_path, inner) as (address, context):
+        dialed = SharedTls(lambda: outer, context, threading.RLock(), lambda: None)
+        await asyncio.get_running_loop().create_connection(lambda: dialed, *address)
+        await until(lambda: inner.transport and outer.transport)
+        with dialed.get_extra_info("socket").dup() as copy:
+            dialed.send_directly(b"first ", Narrow())
+            dialed.send_directly(b"dropped ", Narrow())
+        dialed.write(b"second")
+        await until(lambda: inner.data == b"first second")
