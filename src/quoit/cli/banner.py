@@ -105,7 +105,7 @@ def _data_and_note(
         and settings.password_file == ""
         and (protection.home / "password").exists()
     ):
-        age = "new " if "password" in protection.new else ""
+        age = "new " if "password" in protection.new and not settings.join else ""
         needed = f"; programs need it, and the file {ca}" if tls is not None else ""
         notes.append(f"{age}password in {protection.home / 'password'}{needed}")
     if why and tls is not None:

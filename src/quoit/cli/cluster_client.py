@@ -24,7 +24,10 @@ from quoit.cli.shared import (
 __all__ = ["DEFAULT", "Admin", "AsJson", "ask_cluster", "count", "entries", "since", "size"]
 
 DEFAULT = "127.0.0.1:7400"
-Admin = Annotated[str, typer.Option(envvar="QUOIT_ADMIN", help="Admin address of any node.")]
+Admin = Annotated[
+    str,
+    typer.Option(envvar="QUOIT_ADMIN", help="Admin address of any node. For TLS, add --ca FILE."),
+]
 AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 
 _PATIENCE_S = 15.0

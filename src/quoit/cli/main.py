@@ -41,9 +41,8 @@ def _help() -> str:
         "  quoit demo                             kill a node of a running cluster and lose nothing\n"
         "  quoit local start --nodes 3 --dir q    start a cluster to experiment with\n"
         "  quoit serve                            start one node on redis://127.0.0.1:7379\n\n"
-        f"Commands:\n{rows}\n"
-        "Run `quoit COMMAND --help` for details. Programs can add --json. quoit sends no telemetry.\n"
-        "For a cluster with TLS on other machines, add --ca FILE with its ca.pem."
+        f"{rows}\n"
+        "Run `quoit COMMAND --help` for details. Programs can add --json. quoit sends no telemetry."
     )
 
 

@@ -29,7 +29,10 @@ _EXPIRY_WARNING_S = 30 * 86_400
 @app.command()
 def status(
     admin: Annotated[
-        str, typer.Option(envvar="QUOIT_ADMIN", help="Admin address of the node to ask.")
+        str,
+        typer.Option(
+            envvar="QUOIT_ADMIN", help="Admin address of the node to ask. For TLS, add --ca FILE."
+        ),
     ] = "127.0.0.1:7400",
     check: Annotated[
         bool, typer.Option("--check", help="Exit with code 6 unless the cluster is healthy.")
