@@ -12,6 +12,7 @@ import errno
 import os
 import select
 import socket
+import ssl
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any
@@ -24,6 +25,7 @@ _CHUNKS = 8
 """redis-py packs commands into chunks of about 6 kB. So few of them fit into the kernel's buffers."""
 _READ_BYTES = 64 * 1024
 _UNLIMITED = 1 << 60
+_RECORD_BYTES = 16 * 1024
 
 
 class _Received:
@@ -70,8 +72,8 @@ def while_reading(connection: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
     sock = connection._sock
     if not isinstance(chunks, list) or len(chunks) <= _CHUNKS:
         return chunks
-    # TLS has replies that poll() does not see, and the buffers of TCP are large. Eventlet removes poll().
-    if hasattr(sock, "pending") or not hasattr(select, "poll"):
+    # Eventlet removes poll().
+    if not hasattr(select, "poll"):
         return chunks
     return _send(connection._parser, sock, chunks)
 
@@ -79,6 +81,8 @@ def while_reading(connection: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
 def _send(parser: Any, sock: socket.socket, chunks: list[bytes]) -> Iterator[bytes]:
     replies: deque[bytes] = deque()
     timeout_s = sock.gettimeout()
+    # TLS reports no progress before it has sent all that it was given, so it gets one record at a time.
+    most = _RECORD_BYTES if isinstance(sock, ssl.SSLSocket) else None
     poll = select.poll()
     poll.register(sock, select.POLLIN | select.POLLOUT)
     for chunk in chunks:
@@ -88,16 +92,32 @@ def _send(parser: Any, sock: socket.socket, chunks: list[bytes]) -> Iterator[byt
             if not events:
                 raise TimeoutError
             if events[0][1] & ~select.POLLOUT:
-                data = sock.recv(_READ_BYTES, socket.MSG_DONTWAIT)
-                if not data:
+                data = _at_once(sock, sock.recv, _READ_BYTES)
+                if data == b"":
                     raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE))
-                replies.append(data)
+                if data is not None:
+                    replies.append(data)
             if events[0][1] & select.POLLOUT:
-                rest = rest[sock.send(rest, socket.MSG_DONTWAIT) :]
+                rest = rest[_at_once(sock, sock.send, rest[:most]) or 0 :]
     if replies:
         # redis-py's own parser has the socket in a buffer object.
         _Received(parser if hasattr(parser, "read_from_socket") else parser._buffer, replies)
     yield from ()
+
+
+def _at_once(sock: socket.socket, call: Callable[..., Any], argument: Any) -> Any:
+    """The result of the socket's `recv` or `send`, without waiting. None if TLS is in the middle of a record;
+    `send` must then be called with the same data again."""
+    if not isinstance(sock, ssl.SSLSocket):
+        return call(argument, socket.MSG_DONTWAIT)
+    timeout_s = sock.gettimeout()
+    try:
+        sock.settimeout(0)
+        return call(argument)
+    except (ssl.SSLWantReadError, ssl.SSLWantWriteError):
+        return None
+    finally:
+        sock.settimeout(timeout_s)
 
 
 async def send_in_parts(

@@ -130,6 +130,22 @@ async def test_clients_send_large_values_and_long_pipelines(tmp_path):
 
 
 @in_loop
+async def test_a_pipeline_may_be_larger_than_what_the_node_holds_for_a_client(tmp_path):
+    value = b"x" * 100_000
+
+    def send(url):
+        with quoit.connect(url) as db, db.pipeline(transaction=False) as pipeline:
+            for _ in range(250):
+                pipeline.echo(value)
+            assert pipeline.execute() == [value] * 250
+
+    async with running(secured(tmp_path)) as (driver,):
+        driver.gateway.settings.unread_bytes_max = 100_000
+        url = f"rediss://localhost:{driver.port}?ssl_ca_certs={tmp_path}/ca1.pem"
+        await asyncio.to_thread(send, f"{url}&socket_connect_timeout=60&socket_timeout=30")
+
+
+@in_loop
 async def test_a_certificate_names_its_user_only_if_the_cluster_signed_it(tmp_path):
     async def user_of(certificate):
         context = trusting(tmp_path / "ca1.pem")
