@@ -24,6 +24,7 @@ from quoit.runtime.authority import Authority, company_chain
 from quoit.runtime.certificates import Certificates, Sources
 from quoit.runtime.driver import Driver
 from quoit.runtime.options import TlsOptions
+from quoit.runtime.pulse import FROZEN_US
 from quoit.runtime.tls import ANY_NODE, NEEDS_TLS, Entrance, SharedTls
 from quoit.wire import handshake
 from tests.unit.runtime.test_driver import free_ports, options
@@ -409,3 +410,32 @@ async def test_what_another_thread_could_not_send_goes_before_later_data(tmp_pat
             dialed.send_directly(b"dropped ", Narrow())
         dialed.write(b"second")
         await until(lambda: inner.data == b"first second")
+
+
+@in_loop
+async def test_another_thread_can_send_frames_between_those_of_the_event_loop(tmp_path):
+    ports = free_ports(2)
+    async with running(secured(tmp_path, 1, ports), secured(tmp_path, 2, ports)) as nodes:
+        frames = []
+        nodes[1].connections.peer_frame = lambda peer, payload: frames.append(bytes(payload))
+        dialer = nodes[0].connections.dialers[2]
+        async with asyncio.timeout(PATIENCE_S):
+            while frames.count(b"thread") < 3 or frames.count(b"loop") < 3:
+                await asyncio.to_thread(dialer.say, b"thread")
+                dialer.send(b"loop")
+                await asyncio.sleep(0.01)
+        assert not dialer.is_plain
+
+
+@in_loop
+async def test_a_frozen_node_does_not_serve_who_connected_before_and_speaks_only_now(tmp_path):
+    async with running(secured(tmp_path)) as (driver,):
+        reader, writer = await asyncio.open_connection("127.0.0.1", driver.port)
+        await until(lambda: driver.encryption._entrances["clients"]._waiting)
+        driver.pulse.was_frozen = lambda since_us: True
+        driver._awake_us -= 2 * FROZEN_US
+        assert driver.wake()
+        await until(lambda: not driver.gateway.refuses)
+        writer.write(b"PING\r\n")
+        with contextlib.suppress(ConnectionError):
+            assert await reader.readline() == b""
