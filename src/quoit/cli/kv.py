@@ -2,21 +2,14 @@
 
 import base64
 import sys
-from typing import Annotated, Any, NoReturn
+from typing import Annotated, Any
 
-import redis
 import typer
 
-from quoit.cli.clients import call, connect_url
-from quoit.cli.password import HOW_TO_GIVE
+from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
 from quoit.cli.shared import (
-    AUTH,
     CONFLICT,
-    CONNECT,
-    FAILED,
     NOT_FOUND,
-    UNAVAILABLE,
-    USAGE,
     fail,
     new_app,
     print_json,
@@ -27,66 +20,11 @@ __all__ = ["main"]
 
 app = new_app("Get, put, delete and list keys. Example: quoit kv put hello world", group=True)
 
-Url = Annotated[str, typer.Option(envvar="QUOIT_URL", help="Address of any node.")]
-AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
-DEFAULT_URL = "redis://127.0.0.1:7379/0"
-
-# The first word of the server's error -> (exit code, error code of --json).
-_REFUSALS = {
-    "CLUSTERDOWN": (UNAVAILABLE, "SHARD_NO_LEADER"),
-    "TRYAGAIN": (UNAVAILABLE, "TRY_AGAIN"),
-    "BUSY": (UNAVAILABLE, "OVERLOADED"),
-    "UNKNOWN": (FAILED, "MAYBE_APPLIED"),
-}
-
-
-class _Server:
-    """A connection to one node. An error ends the command with the matching exit code."""
-
-    def __init__(self, url: str, as_json: bool) -> None:
-        self.url = url
-        self.as_json = as_json
-        try:
-            self.client = connect_url(url)
-        except ValueError as error:
-            fail(USAGE, "USAGE", f"{url!r} is not an address: {error}",
-                 "write it as in redis://127.0.0.1:7379/0", as_json=as_json)  # fmt: skip
-        except PermissionError as error:
-            fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
-
-    def call(self, *words: Any) -> Any:
-        """The reply to one command."""
-        try:
-            return call(self.client, *words)
-        except redis.AuthenticationError:
-            fail(AUTH, "UNAUTHENTICATED", "wrong or missing password",
-                 f"{HOW_TO_GIVE}, or give --url redis://:PASSWORD@HOST:PORT/DB",
-                 as_json=self.as_json)  # fmt: skip
-        except redis.ResponseError as error:
-            self._refused(error)
-        except redis.RedisError as error:
-            # The URL may contain a password, which must not be shown.
-            scheme, _, rest = self.url.partition("://")
-            shown = f"{scheme}://{rest.rpartition('@')[2]}"
-            fail(CONNECT, "CANNOT_CONNECT", f"no answer from {shown}: {error}",
-                 "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
-                 as_json=self.as_json)  # fmt: skip
-
-    def _refused(self, error: redis.ResponseError) -> NoReturn:
-        text = str(error)
-        code, kind = _REFUSALS.get(text.partition(" ")[0], (FAILED, "REFUSED"))
-        # redis-py strips the first word from errors for which it has a class.
-        if isinstance(error, redis.exceptions.ClusterDownError):
-            code, kind = _REFUSALS["CLUSTERDOWN"]
-        elif isinstance(error, redis.exceptions.TryAgainError):
-            code, kind = _REFUSALS["TRYAGAIN"]
-        fail(code, kind, text, as_json=self.as_json)
-
 
 @app.command()
 def get(key: str, url: Url = DEFAULT_URL, json: AsJson = False) -> None:
     """Print the value of a key. The exit code is 4 if the key does not exist."""
-    value = _Server(url, json).call("GET", key)
+    value = Server(url, json).call("GET", key)
     if value is None:
         fail(NOT_FOUND, "NOT_FOUND", f"there is no key {key!r}", as_json=json)
     if json:
@@ -125,7 +63,7 @@ def put(
         words += ["PX", max(1, int(ttl * 1000))]
     if if_absent:
         words.append("NX")
-    if _Server(url, json).call(*words) is None:
+    if Server(url, json).call(*words) is None:
         fail(CONFLICT, "CONFLICT", f"the key {key!r} exists already; nothing was changed",
              as_json=json)  # fmt: skip
     if json:
@@ -135,7 +73,7 @@ def put(
 @app.command(name="del")
 def delete(keys: list[str], url: Url = DEFAULT_URL, json: AsJson = False) -> None:
     """Delete keys. The exit code is 4 if none of them existed."""
-    server = _Server(url, json)
+    server = Server(url, json)
     count = sum(server.call("DEL", key) for key in keys)
     if not count:
         fail(NOT_FOUND, "NOT_FOUND", "none of these keys exists", as_json=json)
@@ -151,7 +89,7 @@ def scan(
     json: AsJson = False,
 ) -> None:
     """List keys, one per line."""
-    server = _Server(url, json)
+    server = Server(url, json)
     cursor: Any = 0
     shown: list[str] = []
     count = 0

@@ -21,6 +21,8 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "job": ("quoit.cli.job", "follow or cancel the jobs that move replicas"),
     "settings": ("quoit.cli.settings", "show or change the settings of the whole cluster"),
     "shard": ("quoit.cli.shard", "list the shards; move, add or remove their replicas"),
+    "user": ("quoit.cli.user", "add users, and change their rights and passwords"),
+    "cert": ("quoit.cli.cert", "show what expires; print certificates for programs"),
     "audit": ("quoit.cli.audit", "show who changed what, and check that log"),
     "key": ("quoit.cli.key", "change the key of an encrypted directory; show data at rest"),
     "kv": ("quoit.cli.kv", "get, put, delete and list keys"),
@@ -42,7 +44,7 @@ def _help() -> str:
         "  quoit demo                             kill a node of a running cluster and lose nothing\n"
         "  quoit local start --nodes 3 --dir q    start a cluster to experiment with\n"
         "  quoit serve                            start one node on redis://127.0.0.1:7379\n\n"
-        f"Commands:\n{rows}\n"
+        f"{rows}\n"
         "Run `quoit COMMAND --help` for details. Programs can add --json. quoit sends no telemetry."
     )
 
@@ -77,8 +79,22 @@ def _version(as_json: bool) -> int:
     return 0
 
 
+def _take_ca(argv: list[str]) -> list[str]:
+    """The words without `--ca FILE`, which every command accepts. It becomes QUOIT_CA."""
+    end = argv.index("--") if "--" in argv else len(argv)
+    for place, word in enumerate(argv[:end]):
+        if word.startswith("--ca="):
+            os.environ["QUOIT_CA"] = word.removeprefix("--ca=")
+            return argv[:place] + argv[place + 1 :]
+        if word == "--ca" and place + 1 < end:
+            os.environ["QUOIT_CA"] = argv[place + 1]
+            return argv[:place] + argv[place + 2 :]
+    return argv
+
+
 def dispatch(argv: list[str]) -> int:
     """Run one command line and return its exit code."""
+    argv = _take_ca(argv)
     as_json = argv[:1] == ["--json"]
     words = argv[1:] if as_json else argv
     if not words or words[0] in ("-h", "--help", "help"):

@@ -1,11 +1,11 @@
-"""The password with which commands log in to nodes."""
+"""The user and the password with which commands log in to nodes."""
 
 import os
 from pathlib import Path
 
 from quoit.runtime.paths import expanded
 
-__all__ = ["HOW_TO_GIVE", "password_from_environment"]
+__all__ = ["HOW_TO_GIVE", "password_from_environment", "user_from_environment"]
 
 HOW_TO_GIVE = "set QUOIT_PASSWORD_FILE or QUOIT_PASSWORD"
 
@@ -21,3 +21,8 @@ def password_from_environment() -> str:
     except (OSError, UnicodeDecodeError) as error:
         reason = error.strerror if isinstance(error, OSError) else "it is not text"
         raise PermissionError(f"cannot read QUOIT_PASSWORD_FILE {path}: {reason}") from None
+
+
+def user_from_environment() -> str:
+    """The user that QUOIT_USER names, or `default`."""
+    return os.environ.get("QUOIT_USER") or "default"

@@ -16,7 +16,8 @@ from quoit.cli.admin_client import fetch_status
 from quoit.cli.ports import choose
 from quoit.cluster.status import NodeStatus, PeerStatus, ShardStatus
 from quoit.gateways.admin import server
-from quoit.gateways.admin.access import host_is_local, is_loopback, token_fits
+from quoit.gateways.admin.access import host_is_local, is_loopback
+from quoit.gateways.admin.guard import _credentials
 from quoit.gateways.admin.health import readiness
 from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.server import serve_admin
@@ -115,8 +116,8 @@ def test_host_headers_of_this_machine(host: str) -> None:
 
 
 def test_tokens() -> None:
-    assert token_fits("Bearer word", "word")
-    assert token_fits("bearer word", "word")
+    for header in ("Bearer word", "bearer word", "Basic ZGVmYXVsdDp3b3Jk"):
+        assert _credentials(header) == ("default", b"word")
     for header in (
         "",
         "word",
@@ -126,7 +127,7 @@ def test_tokens() -> None:
         "Bearer wörd",
         "Bearer w\udcf6rd",
     ):
-        assert not token_fits(header, "word")
+        assert _credentials(header) != ("default", b"word")
 
 
 def test_commands_log_in_with_a_password_that_is_not_ascii(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,89 @@
+"""The connection of a command such as `quoit kv` to the client port of a node."""
+
+import os
+from typing import Annotated, Any, NoReturn
+from urllib.parse import quote
+
+import redis
+import typer
+
+import quoit
+from quoit.cli.clients import call, connect_url
+from quoit.cli.password import HOW_TO_GIVE
+from quoit.cli.shared import (
+    AUTH,
+    CONNECT,
+    FAILED,
+    NOT_FOUND,
+    UNAVAILABLE,
+    USAGE,
+    fail,
+)
+from quoit.runtime.paths import expanded
+
+__all__ = ["DEFAULT_URL", "AsJson", "Server", "Url"]
+
+Url = Annotated[str, typer.Option(envvar="QUOIT_URL", help="Address of any node.")]
+AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
+DEFAULT_URL = "redis://127.0.0.1:7379/0"
+
+# The first word of the server's error -> (exit code, error code of --json).
+_REFUSALS = {
+    "CLUSTERDOWN": (UNAVAILABLE, "SHARD_NO_LEADER"),
+    "TRYAGAIN": (UNAVAILABLE, "TRY_AGAIN"),
+    "BUSY": (UNAVAILABLE, "OVERLOADED"),
+    "UNKNOWN": (FAILED, "MAYBE_APPLIED"),
+}
+
+
+class Server:
+    """A connection to one node. An error ends the command with the matching exit code. With `data_dir`, it
+    goes to the socket in that directory, which needs no password."""
+
+    def __init__(self, url: str, as_json: bool, data_dir: str = "") -> None:
+        self.url = url = f"file://{quote(os.path.abspath(expanded(data_dir)))}" if data_dir else url
+        self.as_json = as_json
+        if data_dir and not os.path.exists(os.path.join(expanded(data_dir), "node.json")):
+            fail(
+                NOT_FOUND,
+                "NOT_FOUND",
+                f"{data_dir} is not the data directory of a node",
+                as_json=as_json,
+            )
+        try:
+            self.client = quoit.connect(url) if data_dir else connect_url(url)
+        except ValueError as error:
+            fail(USAGE, "USAGE", f"{url!r} is not an address: {error}",
+                 "write it as in redis://127.0.0.1:7379/0", as_json=as_json)  # fmt: skip
+        except PermissionError as error:
+            fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
+
+    def call(self, *words: Any) -> Any:
+        """The reply to one command."""
+        try:
+            return call(self.client, *words)
+        except redis.AuthenticationError:
+            fail(AUTH, "UNAUTHENTICATED", "wrong or missing password",
+                 f"{HOW_TO_GIVE}, or give --url redis://:PASSWORD@HOST:PORT/DB",
+                 as_json=self.as_json)  # fmt: skip
+        except redis.exceptions.NoPermissionError as error:
+            fail(AUTH, "FORBIDDEN", str(error), "QUOIT_USER names the user", as_json=self.as_json)
+        except redis.ResponseError as error:
+            self._refused(error)
+        except redis.RedisError as error:
+            # The URL may contain a password, which must not be shown.
+            scheme, _, rest = self.url.partition("://")
+            shown = f"{scheme}://{rest.rpartition('@')[2]}"
+            fail(CONNECT, "CANNOT_CONNECT", f"no answer from {shown}: {error}",
+                 "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
+                 as_json=self.as_json)  # fmt: skip
+
+    def _refused(self, error: redis.ResponseError) -> NoReturn:
+        text = str(error)
+        code, kind = _REFUSALS.get(text.partition(" ")[0], (FAILED, "REFUSED"))
+        # redis-py strips the first word from errors for which it has a class.
+        if isinstance(error, redis.exceptions.ClusterDownError):
+            code, kind = _REFUSALS["CLUSTERDOWN"]
+        elif isinstance(error, redis.exceptions.TryAgainError):
+            code, kind = _REFUSALS["TRYAGAIN"]
+        fail(code, kind, text, as_json=self.as_json)
