@@ -43,8 +43,13 @@ class AuditLog(Protocol):
         """Note an event that may come very often."""
 
 
-class _NoAudit(AuditLog):
+class _NoAudit:
     """The audit log of a node without files."""
+
+    def record(self, what: str, by: str, **facts: object) -> None:
+        """Do nothing."""
+
+    count = record
 
 
 class Logins:

@@ -19,7 +19,7 @@ from quoit.runtime.audit import Audit, NotAudited
 
 __all__ = ["USER", "audit_routes", "audited"]
 
-USER = "user"
+USER = web.RequestKey("user", str)
 """The key under which a request has the name of the user who has logged in."""
 
 _SHOWN = frozenset(
