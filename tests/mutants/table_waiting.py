@@ -19,6 +19,7 @@ _TEST_DRIVER = "tests/unit/runtime/test_driver.py::"
 _TEST_WAITING = "tests/unit/node/test_waiting.py::"
 _TEST_MESSAGES = "tests/unit/gateways/test_messages.py::"
 _WAITING = "quoit.node.services.waiting"
+_RETURNING = "quoit.node.services.returning"
 
 _CACHES: dict[str, Any] = {
     "cachers": 4, "clients": 1, "pipeliners": 0, "readers": 0, "collectors": 0, "transactors": 0,
@@ -154,8 +155,8 @@ WAITING_MUTANTS = [
         what="what was taken for a client that has gone does not go back",
         module=_WAITING,
         function="Waiting._finish",
-        old="if took and (",
-        new="if False and (",
+        old="can_return and took",
+        new="False",
         checks="test",
         test=_TEST_WAITING + "test_an_element_goes_back_if_its_client_has_gone",
     ),
@@ -212,8 +213,8 @@ WAITING_MUTANTS = [
     Mutant(
         id="xW8",
         what="an element goes back although its client got it through another node",
-        module=_WAITING,
-        function="Waiting._give_back",
+        module=_RETURNING,
+        function="Return.put_back_counted",
         old="Once(once.place, once.number, gives_back=True)",
         new="None",
         checks="test",

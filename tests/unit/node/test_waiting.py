@@ -601,3 +601,73 @@ def test_a_client_that_sends_nothing_more_does_not_wait(cluster):
         NIL,
     ]
     assert cluster.idle()
+
+
+BOTH = b"*2\r\n$1\r\na\r\n$1\r\nb\r\n"
+
+
+def pop_unnoticed(cluster, client):
+    """Let the client wait, and commit a pop for it of which its node does not hear."""
+    client.send("BLPOP", "q", "0.5")
+    cluster.pass_ms(50)
+    push_and_hold_the_pop(cluster, "a", "b")
+    lose_replies(cluster, client.number)
+    cluster.held = set()
+    cluster.pass_ms(50)
+    assert Client(cluster, cluster.leader()).ask("LLEN", "q") == b":1\r\n"
+    cluster.edit = None
+
+
+@pytest.mark.parametrize("leaves", [True, False])
+@pytest.mark.parametrize("without_leader_ms", [0, 8_000])
+def test_an_element_goes_back_if_the_wait_ends_while_the_leader_changes(
+    cluster, leaves, without_leader_ms
+):
+    """The client leaves, or its time is over."""
+    old, client = cluster.leader(), Client(cluster, cluster.follower())
+    (third,) = set(cluster.nodes) - {old, client.number}
+    pop_unnoticed(cluster, client)
+    if leaves:
+        client.node.commands.close_session(client.session)
+    cluster.pass_ms(500)
+    cluster.stop(old)
+    cluster.disconnect(client.number, third)
+    cluster.pass_ms(without_leader_ms)
+    cluster.connect(client.number, third)
+    cluster.pass_ms(3_000)
+    assert client.replies.get(1, b"-")[:1] == b"-"
+    assert Client(cluster, third).ask("LRANGE", "q", "0", "-1") == BOTH
+    assert cluster.idle()
+
+
+def test_an_element_goes_back_although_the_leader_that_took_it_for_its_client_is_cut_off(cluster):
+    old = cluster.leader()
+    client, other = Client(cluster, old), Client(cluster, cluster.follower())
+    other.ask("RPUSH", "q", "a", "b")
+    peers = sorted(set(cluster.nodes) - {old})
+    cluster.cut = {(peer, old) for peer in peers}
+    client.send("BLPOP", "q", "0")
+    cluster.run()
+    client.node.commands.close_session(client.session)
+    cluster.cut |= {(old, peer) for peer in peers}
+    cluster.pass_ms(8_000)
+    assert other.ask("LLEN", "q") == b":1\r\n"
+    cluster.cut = set()
+    cluster.pass_ms(4_000)
+    assert other.ask("LRANGE", "q", "0", "-1") == BOTH
+
+
+def test_an_element_goes_back_when_the_disk_has_room_again(cluster, monkeypatch):
+    client, other = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    client.send("BLPOP", "q", "0")
+    cluster.pass_ms(50)
+    push_and_hold_the_pop(cluster, "a", "b")
+    client.node.commands.close_session(client.session)
+    with monkeypatch.context() as patch:
+        full = property(lambda _: False, lambda _, value: None)
+        patch.setattr(type(other.node.commands), "has_room", full, raising=False)
+        cluster.held = set()
+        cluster.pass_ms(500)
+        assert other.ask("LLEN", "q") == b":1\r\n"
+    cluster.pass_ms(500)
+    assert other.ask("LRANGE", "q", "0", "-1") == BOTH

@@ -12,7 +12,7 @@ All attempts are ordinary commands, which leaders recognize if they come again (
 Commands that take something wait in line for each key, in the order in which they came to this node. Only the
 first one looks. There are several lines for a key if its type decides who gets something, and one for each
 group of a stream. Between nodes, whoever asks first gets it. Readers of streams all look at once. If an
-element was taken for a client that has gone meanwhile, it goes back.
+element was taken for a client that has gone meanwhile, it goes back (returning.py).
 """
 
 import heapq
@@ -24,14 +24,14 @@ import msgspec
 
 from quoit.base.seams import Clock
 from quoit.data.keys import physical_key, split_physical
-from quoit.data.table import COMMANDS, NOTHING, Spec, decode_nothing, keys_of
-from quoit.node.dispatcher import Dispatcher
+from quoit.data.table import NOTHING, Spec, decode_nothing, keys_of
+from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
 from quoit.node.numbering import Forwards
 from quoit.node.service import Service, reader
+from quoit.node.services.returning import RETURNABLE, Return, Returns
 from quoit.node.session import FIRST_WAITING, Pipeline, Session
 from quoit.node.shards import Shards
-from quoit.shard.batch import SPANNING, Transaction
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import LEVEL, Once
 from quoit.wire import resp
@@ -57,8 +57,6 @@ _ALL = b""
 """The kind of those that take nothing away."""
 _MOVING = ("BLMOVE", "BRPOPLPUSH")
 """These wait only for their first key."""
-_RETURNABLE = ("BLPOP", "BRPOP", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
-"""What these have taken can be put back. It is safe in another list or in a group after the others."""
 _REFUSALS = (b"-BUSY", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
 
@@ -88,6 +86,7 @@ class _Wait(Origin):
     lines     these lines, after the first attempt
     attempts  how many attempts there were
     trying    whether one is under way
+    once      the number of the latest one, or None; tried_us: when it began
     over      the reply if the wait has ended during an attempt, and that finds nothing
     close     disconnects the client in the same case, because the node stops
     null      the reply when the time is over
@@ -95,8 +94,8 @@ class _Wait(Origin):
     """
 
     __slots__ = (
-        "_owner", "args", "attempts", "close", "deadline_us", "item", "kind", "lines", "null", "over",
-        "shard", "spans", "spec", "trying", "waiting",
+        "_owner", "args", "attempts", "close", "deadline_us", "item", "kind", "lines", "null", "once",
+        "over", "shard", "spans", "spec", "tried_us", "trying", "waiting",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -108,7 +107,8 @@ class _Wait(Origin):
         self.deadline_us: int = item.args.deadline_us
         self.kind = _kind(self.spec, self.args)
         self.lines: list[_Line] = []
-        self.attempts = 0
+        self.attempts = self.tried_us = 0
+        self.once: Once | None = None
         self.trying = self.spans = False
         self.over: bytes | None = None
         self.close: Callable[[], None] | None = None
@@ -150,26 +150,10 @@ class _Line:
         self.since_us = 0
 
 
-class _Nobody(Origin):
-    """Waits for the reply when an element has gone back."""
-
-    __slots__ = ("_owner",)
-
-    def __init__(self, owner: Pipeline) -> None:
-        self._owner = owner
-
-    @property
-    def owner(self) -> Pipeline:
-        return self._owner
-
-    def deliver(self, ticket: int, reply: bytes) -> None:
-        """Nobody needs it."""
-
-
 class Waiting(Service):
     """of      session -> its blocking command
     lines   key -> kind -> the commands that wait for it
-    wanted  at a leader: shard -> engine key -> peer -> when it asked
+    returns  the elements that go back
     due     (deadline, number, wait): a heap, also of waits that have ended
     _awake  the lines whose next commands have to look
     """
@@ -184,6 +168,7 @@ class Waiting(Service):
         self.of: dict[Session, _Wait] = {}
         self.lines: dict[Key, dict[bytes, _Line]] = {}
         self.due: list[tuple[int, int, _Wait]] = []
+        self.returns = Returns(commands)
         self._awake: deque[_Line] = deque()
         self._count = 0
         self._next_pipeline = FIRST_WAITING
@@ -234,14 +219,10 @@ class Waiting(Service):
         wait.trying = True
         wait.attempts += 1
         item, spec, args = wait.item, wait.spec, wait.args
-        shards = self.commands.router.shards_of(item.db, spec, args)
-        wait.spans = len(shards) > 1
-        if not wait.spans:
-            attempt = Item(wait, 0, spec, args, item.db, item.proto, item.once)
-        else:
-            transaction = Transaction({}, [(item.db, spec, args)], alone=True)
-            attempt = Item(wait, 0, SPANNING, transaction, item.db, item.proto, item.once)
-        self.commands.dispatch(shards[0], attempt, False)
+        wait.spans = len(self.commands.router.shards_of(item.db, spec, args)) > 1
+        wait.once = item.once or (self.returns.number(wait.owner) if spec.write else None)
+        wait.tried_us = self.clock.now_us()
+        self.returns.send(Item(wait, 0, spec, args, item.db, item.proto, wait.once))
 
     def tried(self, wait: _Wait, reply: bytes) -> None:
         """An attempt has this reply."""
@@ -303,8 +284,13 @@ class Waiting(Service):
                     if not lines:
                         del self.lines[line.key]
         wait.owner.given_up = wait.owner.gives_back = False
-        if took and (session.closed or (session.ended and wait.attempts > 1)):
-            reply = self._give_back(wait, reply)
+        can_return = wait.spec.name in RETURNABLE
+        if can_return and took and (session.closed or (session.ended and wait.attempts > 1)):
+            self._give_back(wait, reply)
+            reply = wait.null
+        elif can_return and reply == UNKNOWN and wait.item.once is None and wait.once is not None:
+            # The client cannot ask again what this has taken.
+            self._return_of(wait).find_out(wait.once, wait.tried_us)
         else:
             self._idle.append(wait.owner)
         self.commands.take_back(wait.item)
@@ -322,7 +308,7 @@ class Waiting(Service):
             wait.over = reply or wait.null
             # It must not take anything later, when there is a leader again.
             wait.owner.given_up = True
-            wait.owner.gives_back = session.closed and wait.spec.name in _RETURNABLE
+            wait.owner.gives_back = session.closed and wait.spec.name in RETURNABLE
         else:
             self._finish(wait, reply or wait.null)
 
@@ -339,25 +325,16 @@ class Waiting(Service):
             close()
         return True
 
-    def _give_back(self, wait: _Wait, reply: bytes) -> bytes:
-        """Put back what was taken for a client that has gone. Returns the reply, in case that it has not."""
-        command = _returning(wait.spec.name, wait.args, reply)
-        if not command:
-            return reply
-        db, once, router = wait.item.db, wait.item.once, self.commands.router
-        shard = router.shard(db, command[1])
-        # The leader knows by the pipeline who has got the element.
-        item = Item(_Nobody(wait.owner), 0, COMMANDS[command[0]], command, db, 2)
-        if once is not None:
-            item.once = Once(once.place, once.number, gives_back=True)
-            # The receipt is in the shard of the first key.
-            home = router.home_of([(db, wait.spec, wait.args)])
-            if home != shard:
-                first = (db, COMMANDS[b"EXISTS"], [b"EXISTS", wait.keys[0][1]])
-                item = item.becomes(SPANNING, Transaction({}, [first, (db, item.spec, command)]))
-                shard = home
-        self.commands.dispatch(shard, item, False)
-        return wait.null
+    def _return_of(self, wait: _Wait) -> Return:
+        return Return(self.returns, wait.owner, wait.item.db, wait.args)
+
+    def _give_back(self, wait: _Wait, reply: bytes) -> None:
+        """Put back what was taken for a client that has gone."""
+        once = wait.item.once
+        if once is None:
+            self._return_of(wait).put_back(reply)
+        else:
+            self._return_of(wait).put_back_counted(reply, once, wait.keys[0][1])
 
     def _wake(self, line: _Line) -> None:
         """Something may be there: let the first command look, or all if they take nothing away."""
@@ -451,6 +428,7 @@ class Waiting(Service):
         if now_us < self._look_us:
             return
         self._look_us = now_us + _LOOK_US
+        self.returns.resume()
         again = []
         for lines in self.lines.values():
             for line in lines.values():
@@ -487,32 +465,3 @@ def _kind(spec: Spec, args: list[bytes]) -> bytes:
         at = next((at for at, word in enumerate(args[:-1]) if word.upper() == b"GROUP"), 0)
         return b"group:" + args[at + 1]
     return spec.group.encode()
-
-
-def _returning(name: str, args: list[bytes], reply: bytes) -> list[bytes]:
-    """The command that puts back what a blocking command has taken, or an empty list if that is not
-    necessary."""
-    if name not in _RETURNABLE:
-        return []
-    key, *taken = _strings(reply)
-    if name[1] == "Z":
-        pairs = zip(taken[::2], taken[1::2], strict=True)
-        return [b"ZADD", key, *(word for member, score in pairs for word in (score, member))]
-    left = name == "BLPOP" or (name == "BLMPOP" and args[3 + int(args[2])].upper() == b"LEFT")
-    return [b"LPUSH" if left else b"RPUSH", key, *reversed(taken)]
-
-
-def _strings(reply: bytes) -> list[bytes]:
-    """All strings and numbers in a reply, however deep they are in its arrays."""
-    found = []
-    at = 0
-    while at < len(reply):
-        end = reply.index(b"\r\n", at)
-        kind, head = reply[at : at + 1], reply[at + 1 : end]
-        at = end + 2
-        if kind == b"$":
-            found.append(reply[at : at + int(head)])
-            at += int(head) + 2
-        elif kind != b"*":
-            found.append(head)
-    return found
