@@ -148,6 +148,29 @@ def test_a_node_that_restarts_counts_anew(cluster):
     assert (len(client.got), client.missed) == (2, 0)
 
 
+def test_a_node_that_has_just_started_publishes_before_it_knows_the_subscribers(cluster):
+    client = Subscriber(cluster, 1, b"cnews")
+    cluster.run()
+    cluster.stop(2)
+    cluster.slow = {(1, 2)}
+    cluster.start(2)
+    publish(cluster, 2, b"cnews")
+    assert (len(client.got), client.missed) == (1, 0)
+
+
+def test_subscribers_learn_that_a_node_has_published_before_it_was_connected(cluster, monkeypatch):
+    client = Subscriber(cluster, 1, b"cnews")
+    cluster.run()
+    cluster.stop(2)
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster, "connect", lambda one, other: None)
+        cluster.start(2)
+    publish(cluster, 2, b"cnews")
+    cluster.connect(1, 2)
+    cluster.run()
+    assert (client.got, client.missed) == ([], 1)
+
+
 def test_a_script_publishes_once_when_its_batch_is_committed(cluster):
     subscriber = Subscriber(cluster, cluster.leader(), b"cnews")
     cluster.run()

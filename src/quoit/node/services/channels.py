@@ -2,7 +2,8 @@
 
 Each node tells its peers how many subscribers it has for each channel and pattern. So a message goes only to
 nodes that want it, and PUBLISH knows the number of receivers without asking. A subscription is confirmed when
-all connected peers have heard of it. A message that is published after that arrives.
+all connected peers have heard of it. A message that is published after that arrives. A peer that has not said
+yet what it wants gets everything, because this process may have started after the confirmation.
 
 Messages between two nodes are numbered. If some are missing because a connection broke or was too slow, the
 receiving node disconnects its subscribers, as Redis does with a slow one. They subscribe again and look at
@@ -25,10 +26,10 @@ from quoit.node.links import Links
 from quoit.node.service import Service, reader
 from quoit.node.shards import Shards
 
-__all__ = ["CHANNEL", "PATTERN", "SHARDED", "Channels", "Subscriber"]
+__all__ = ["CHANNEL", "CONFIRM_US", "PATTERN", "SHARDED", "Channels", "Subscriber"]
 
 CHANNEL, PATTERN, SHARDED = b"c", b"p", b"s"
-_CONFIRM_US = 1_000_000
+CONFIRM_US = 1_000_000
 """A subscription is confirmed after this time, even if a peer has not answered."""
 _LATE_BYTES_MAX = 8 * 1024 * 1024
 """How many bytes may wait for a peer whose connection takes nothing more."""
@@ -132,9 +133,10 @@ class _Peer:
 
     __slots__ = ("got", "heard", "late", "life", "names", "sent")
 
-    def __init__(self) -> None:
+    def __init__(self, sent: int) -> None:
         self.names: _Names | None = None
-        self.sent = self.heard = self.late = self.life = 0
+        self.sent = sent
+        self.heard = self.late = self.life = 0
         self.got = -1
 
 
@@ -142,6 +144,7 @@ class Channels(Service):
     """clients  name -> its subscribers on this node, in the order in which they came
     _own     how many there are
     _peers   peer -> what is known of it. Releases up to f19666d never say anything
+    _published  how many messages this process has had. A peer that it meets later has missed them
     _changes  how often this node's subscriptions have changed
     _waiting  (change, deadline, what to call): subscriptions that are not confirmed, the oldest first
     """
@@ -155,7 +158,7 @@ class Channels(Service):
         self.clients: dict[bytes, dict[Subscriber, None]] = {}
         self._own = _Names()
         self._peers: dict[int, _Peer] = {}
-        self._changes = 0
+        self._published = self._changes = 0
         self._waiting: deque[tuple[int, int, Callable[[], None]]] = deque()
         commands.publish = self.publish_all
 
@@ -171,7 +174,7 @@ class Channels(Service):
         self._tell(names)
         if self._is_heard(self._changes):
             return True
-        self._waiting.append((self._changes, self.clock.now_us() + _CONFIRM_US, confirmed))
+        self._waiting.append((self._changes, self.clock.now_us() + CONFIRM_US, confirmed))
         return False
 
     def unsubscribe(self, client: Subscriber, names: list[bytes]) -> None:
@@ -183,13 +186,14 @@ class Channels(Service):
     def publish(self, name: bytes, text: bytes) -> int:
         """Send a message to a channel. Returns how many subscriptions get it."""
         receivers = self._deliver(name, text)
+        self._published += 1
         for number, peer in self._peers.items():
             if number not in self.links.connected:
                 # It may have new subscriptions. It will learn that it has missed something.
                 peer.sent += 1
                 continue
             wanted = peer.names.receivers(name) if peer.names is not None else 0
-            if wanted:
+            if wanted or peer.names is None:
                 receivers += wanted
                 peer.sent += 1
                 peer.late = peer.late + len(text) if number in self.links.busy else 0
@@ -215,6 +219,14 @@ class Channels(Service):
                     found[name[1:]] = found.get(name[1:], 0) + count
         return found
 
+    def partners(self) -> dict[int, int]:
+        """Peer -> since when it is connected, for those that have said what they want."""
+        return {
+            number: self.links.connected[number]
+            for number, peer in self._peers.items()
+            if number in self.links.connected and peer.names is not None
+        }
+
     def _everywhere(self) -> list[_Names]:
         peers = [peer.names for one, peer in self._peers.items() if one in self.links.connected]
         return [self._own, *(names for names in peers if names is not None)]
@@ -233,6 +245,11 @@ class Channels(Service):
         return len(found)
 
     # Peers
+
+    def _peer(self, number: int) -> _Peer:
+        if number not in self._peers:
+            self._peers[number] = _Peer(self._published)
+        return self._peers[number]
 
     def _tell(self, names: list[bytes]) -> None:
         """Count the subscribers of these names again, and tell the peers."""
@@ -268,13 +285,13 @@ class Channels(Service):
             peer.heard >= change
             for number, peer in self._peers.items()
             if number in self.links.connected
-            and (peer.names is not None or now_us - self.links.connected[number] < _CONFIRM_US)
+            and (peer.names is not None or now_us - self.links.connected[number] < CONFIRM_US)
         )
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """Tell a peer that has just been connected everything."""
         if connected:
-            known = self._peers.setdefault(peer, _Peer())
+            known = self._peer(peer)
             known.heard = 0
             mark = self.links.guard.known.get(peer)
             if mark is not None and mark.life != known.life:
@@ -288,7 +305,7 @@ class Channels(Service):
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """Handle a message of a peer."""
         message = _read(payload)
-        known = self._peers.setdefault(peer, _Peer())
+        known = self._peer(peer)
         if isinstance(message, Published):
             if known.got not in (-1, message.number - 1):
                 self._miss()
