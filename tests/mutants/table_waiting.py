@@ -6,6 +6,7 @@
 from typing import Any
 
 from tests.mutants.patch import Mutant
+from tests.mutants.table_messages import MESSAGE_MUTANTS
 
 __all__ = ["WAITING_MUTANTS"]
 
@@ -230,4 +231,5 @@ WAITING_MUTANTS = [
         checks="node",
         options=_CACHES,
     ),
+    *MESSAGE_MUTANTS,
 ]

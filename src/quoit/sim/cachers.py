@@ -4,12 +4,12 @@ The node tells a cacher when its value has changed (node/services/tracking.py). 
 cache for a moment, and for a little longer while nodes do not hear each other.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
-from quoit.cluster.member import Member
 from quoit.data.table import COMMANDS
 from quoit.node.node import Node
 from quoit.node.services.tracking import Tracking
+from quoit.sim.callers import Members
 from quoit.sim.options import stream
 from quoit.sim.requests import Unexpected
 from quoit.sim.workload import Client, Workload
@@ -20,9 +20,6 @@ _FIRST_NUMBER = 2000
 _STALE_US = 2_000_000
 """A cache may be behind for so long, and for as long again until its node has noticed that others are
 silent."""
-
-Members = Callable[[int], Member | None]
-"""Returns the running process of a node."""
 
 
 def cachers(workload: Workload, members: Members) -> list[Client]:

@@ -42,7 +42,8 @@ LOAD = (
     "pipelined", "expired", "several_keys", "several_shards", "large_values", "client_blocked",
     "elements_taken", "elements_awaited", "large_collection_emptied", "snapshots_with_pages",
     "transactions_spanning", "transactions_scripted", "commands_spanning", "replies_repeated",
-    "replies_forked", "pipelines_repeated", "cached", "caches_emptied",
+    "replies_forked", "pipelines_repeated", "cached", "caches_emptied", "waiters_served", "waiters_left",
+    "messages_received", "notices_received", "subscribers_disconnected",
     *(f"commands_{family}" for family in FAMILIES),
 )  # fmt: skip
 """Events that depend on the clients.
@@ -60,6 +61,9 @@ commands_spanning         A client sent a random command or transaction whose ke
 replies_repeated          A single store gave the same reply to a random command.
 pipelines_repeated        A client sent a pipeline again, and got all replies.
 replies_forked            A series of such replies had several explanations at some moment.
+waiters_left              A client closed its connection while it waited for an element.
+notices_received          A subscriber got a keyspace notification.
+subscribers_disconnected  A node disconnected a subscriber because it had missed messages.
 """
 
 _POINT = "crash "

@@ -37,6 +37,8 @@ def settle(world: World) -> None:
     if world.failure is None:
         _read_everything(world)
     if world.failure is None:
+        _demand_deliveries(world)
+    if world.failure is None:
         if not world.run_until(world.now_us + _COPY_US, lambda: _are_equal(world)):
             _fail_liveness(world, "replicas do not become equal and free: " + _positions(world))
     if world.failure is None:
@@ -123,6 +125,17 @@ def _read_everything(world: World) -> None:
     if not world.run_until(world.now_us + LIVE_US, lambda: all(probe.done for probe in probes)):
         waiting = [f"{probe.key.decode()}@{probe.node}" for probe in probes if not probe.done]
         _fail_liveness(world, f"reads at the end got no answer: {' '.join(waiting[:10])}")
+
+
+def _demand_deliveries(world: World) -> None:
+    """Wait for the messages and the elements that are still on their way."""
+    if not world.run_until(world.now_us + LIVE_US, lambda: not world.news.problem()):
+        world.news.fail(world.news.problem())
+    jobs = world.jobs
+    if jobs.waiters:
+        world.after(1, jobs.reader.act)
+        if not world.run_until(world.now_us + LIVE_US, lambda: jobs.reader.done):
+            jobs.fail(jobs.problem())
 
 
 def _are_equal(world: World) -> bool:

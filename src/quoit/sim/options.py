@@ -135,6 +135,10 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional clients that count their commands, and send them again (repeaters.py)."""
     cachers: int = 0
     """The number of additional clients that keep what they have read (cachers.py)."""
+    waiters: int = 0
+    """The number of additional clients that wait for the elements of lists (waiters.py)."""
+    subscribers: int = 0
+    """The number of additional clients that subscribe to channels (subscribers.py)."""
     readers: int = 0
     """The number of additional clients that request much data and receive it slowly (readers.py)."""
     collectors: int = 0
@@ -313,6 +317,8 @@ def draw(
         pipeliners=load.choice((1, 2, 4)),
         repeaters=stream(seed, "repeaters").choice((0, 0, 2)),
         cachers=stream(seed, "cachers").choice((0, 0, 2)),
+        waiters=stream(seed, "waiters").choice((0, 0, 5)),
+        subscribers=stream(seed, "subscribers").choice((0, 0, 3)),
         readers=stream(seed, "readers").choice((1, 2, 3)) if can_read and not bulk else 0,
         collectors=stream(seed, "collectors").choice((0, 2)),
         waits=stream(seed, "waits").choice((0.0, 0.7)),

@@ -7,6 +7,7 @@ that is the watcher's task.
 
 import heapq
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from quoit.base.check import invariant
 from quoit.cluster.member import Member
@@ -17,7 +18,7 @@ from quoit.sim.clock import PPM, START_MS, NodeClock, TrueTime
 from quoit.sim.collectors import Calls, FinalReader, collectors
 from quoit.sim.commanders import commanders
 from quoit.sim.endless import no_endless_turns
-from quoit.sim.failure import CRASH, Failure
+from quoit.sim.failure import CORRECTNESS, CRASH, Failure
 from quoit.sim.history import History
 from quoit.sim.importers import importers
 from quoit.sim.machine import NOT_JOINED, Machine
@@ -31,7 +32,9 @@ from quoit.sim.pipelines import pipeliners
 from quoit.sim.readers import readers
 from quoit.sim.repeaters import repeaters
 from quoit.sim.requests import Unexpected
+from quoit.sim.subscribers import News
 from quoit.sim.transactors import Deeds, transactors
+from quoit.sim.waiters import Jobs
 from quoit.sim.watcher import Watcher
 from quoit.sim.workload import Client, Workload
 
@@ -53,6 +56,8 @@ class World:
     final_readers  the clients that read all collections at the end
     deeds          the transactions on several keys
     commanders     the clients that send random commands of all types
+    jobs           the clients that wait for elements, with their records
+    news           the publishers and subscribers, with their records
     """
 
     def __init__(
@@ -90,11 +95,15 @@ class World:
         self.final_readers: list[FinalReader] = []
         self.deeds = Deeds()
         self.commanders = commanders(self.workload)
+        self.jobs = Jobs(self.workload, self._member, partial(self.fail, CORRECTNESS, "WAIT"))
+        self.news = News(
+            self.workload, self._member, self.network, partial(self.fail, CORRECTNESS, "MSG")
+        )
         self.workload.clients += [
             *pipeliners(self.workload), *self.readers, *collectors(self.workload, self.calls),
             *transactors(self.workload, self.deeds), *self.commanders, *importers(self.workload),
-            *repeaters(self.workload),
-            *cachers(self.workload, lambda number: self.machines[number].member),
+            *repeaters(self.workload), *cachers(self.workload, self._member), *self.jobs.clients,
+            *self.news.clients,
         ]  # fmt: skip
 
     @property
@@ -103,6 +112,9 @@ class World:
         if not isinstance(self.observer, Watcher):
             raise TypeError("nobody watches this world")
         return self.observer
+
+    def _member(self, number: int) -> Member | None:
+        return self.machines[number].member
 
     def _clock(self, number: int) -> NodeClock:
         options = self.options

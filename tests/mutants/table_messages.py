@@ -1,0 +1,264 @@
+"""The mutants of blocking commands, channels and caches. `Mutant` in patch.py explains the fields."""
+
+from typing import Any
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["MESSAGE_MUTANTS"]
+
+_WAITING = "quoit.node.services.waiting"
+_RETURNING = "quoit.node.services.returning"
+_CHANNELS = "quoit.node.services.channels"
+_TRACKING = "quoit.node.services.tracking"
+_REPLICA = "quoit.shard.replica"
+_STATE_MACHINE = "quoit.shard.state_machine"
+
+_ALONE: dict[str, Any] = {
+    "safety_us": 6_000_000, "clients": 1, "pipeliners": 0, "readers": 0, "collectors": 0, "transactors": 0,
+    "commanders": 0, "repeaters": 0, "cachers": 0, "waiters": 0, "subscribers": 0, "bulk": False,
+    "think_us": 20_000, "large_values": 0.0, "limits_divisor": 1, "key_bytes": 0, "shards": 2,
+    "fault_gap_us": 250_000, "fault_length_us": 600_000, "sealed": True, "mixed_settings": False,
+    "pending_commands_max": 10_000, "work_factor": 1, "faults": ["jitter"], "weights": [],
+}  # fmt: skip
+_WAITERS = {**_ALONE, "waiters": 8}
+_BUSY_WAITERS = {**_WAITERS, "think_us": 5_000, "latency_us": 5_000, "faults": ["reset", "chase"]}
+"""No process dies, so nothing excuses a lost element."""
+_FEW_WAITERS = {**_ALONE, "waiters": 2}
+"""Seldom does another client come and take the element beside which one sleeps."""
+_SUBSCRIBERS = {**_ALONE, "subscribers": 4, "think_us": 10_000}
+
+MESSAGE_MUTANTS = [
+    # Each element is delivered once, or is still there.
+    Mutant(
+        id="xW11",
+        what="a new leader ignores the receipt of a pop",
+        module="quoit.shard.receipts",
+        function="Receipts.answer",
+        old="if receipt is not None and once.number <= _number(receipt):",
+        new="if False:",
+        checks="WAIT",
+        options={**_BUSY_WAITERS, "clients": 0, "faults": ["chase"]},
+    ),
+    Mutant(
+        id="xW12",
+        what="nothing is given back",
+        module=_WAITING,
+        function="Waiting._finish",
+        old="self._give_back(wait, reply)",
+        new="pass",
+        checks="WAIT",
+        options=_BUSY_WAITERS,
+    ),
+    Mutant(
+        id="xW13",
+        what="a node forgets that it has handed an element over, and gives it back",
+        module=_WAITING,
+        function="Waiting._finish",
+        old="self._idle.append(wait.owner)",
+        new="took and self._give_back(wait, reply)",
+        checks="WAIT",
+        options=_WAITERS,
+    ),
+    Mutant(
+        id="xW14",
+        what="a repeated pop gets a new name",
+        module="quoit.node.forwarding",
+        function="Forwarder._repeat",
+        old="once.is_again = True",
+        new="once.is_again = True; once.place = once.place[::-1] if sent.item.spec.waits else once.place",
+        checks="WAIT",
+        options=_BUSY_WAITERS,
+    ),
+    Mutant(
+        id="xW15",
+        what="a shard splits while it has receipts, and the new half does not get them",
+        module=_STATE_MACHINE,
+        function="StateMachine._copies",
+        old="self.receipts.copy_for(split.child)",
+        new="{}",
+        checks="WAIT",
+        options={
+            **_BUSY_WAITERS,
+            "clients": 4,
+            "shards": 1,
+            "faults": ["split_shard", "merge_shard", "oneway"],
+        },
+    ),
+    Mutant(
+        id="xW16",
+        what="nobody finds out what a pop with an unknown outcome has taken",
+        module=_RETURNING,
+        function="Return.find_out",
+        old="self.returns.paused.append(self)",
+        new="pass",
+        checks="WAIT",
+        options=_BUSY_WAITERS,
+    ),
+    # The clients of a node are served in order.
+    Mutant(
+        id="xW17",
+        what="a new blocking command overtakes those that wait",
+        module=_WAITING,
+        function="Waiting.begin",
+        old="self._line_up(wait)",
+        new="self._try(wait)",
+        checks="WAIT",
+        options=_BUSY_WAITERS,
+    ),
+    Mutant(
+        id="xW18",
+        what="a command loses its place in line when the leader changes",
+        module=_WAITING,
+        function="Waiting.tick",
+        old="line.version = _UNKNOWN",
+        new="line.version = _UNKNOWN; first = next(iter(line.waits)); line.waits[first] = line.waits.pop(first)",
+        checks="WAIT",
+        options=_BUSY_WAITERS,
+    ),
+    Mutant(
+        id="xW19",
+        what="the command that came last is served first",
+        module=_WAITING,
+        function="Waiting._wake",
+        old="islice(line.waits,",
+        new="islice(reversed(line.waits),",
+        checks="WAIT",
+        options=_WAITERS,
+    ),
+    # Nobody sleeps beside an element.
+    Mutant(
+        id="xW20",
+        what="only RPUSH and transactions wake clients, and scripts do not",
+        module=_REPLICA,
+        function="Replica.complete",
+        old="if self.woken:",
+        new="""if any(item.spec.name == "EVAL" for batch in self.inflight for item in batch.items):
+        self.woken = []
+        self.wanted.clear()
+    if self.woken:""",
+        checks="WAIT",
+        options=_FEW_WAITERS,
+    ),
+    Mutant(
+        id="xW21",
+        what="after a split or a merge, a node goes on waiting for word from the old shard",
+        module=_WAITING,
+        function="Waiting.tick",
+        old="shard = self.commands.router.shard(*line.key)",
+        new="shard = line.place[0]",
+        checks="WAIT",
+        options={**_FEW_WAITERS, "clients": 4, "faults": ["split_shard", "merge_shard"]},
+    ),
+    Mutant(
+        id="xW22",
+        what="a change of a key that a transaction had locked wakes nobody",
+        module=_STATE_MACHINE,
+        function="StateMachine._update_state",
+        old="if self.wanted:",
+        new="if self.wanted and not effects.transactions:",
+        checks="WAIT",
+        options=_FEW_WAITERS,
+    ),
+    # Messages arrive once and in order.
+    Mutant(
+        id="xW23",
+        what="SUBSCRIBE is confirmed at once",
+        module=_CHANNELS,
+        function="Channels.subscribe",
+        old="if self._is_heard(self._changes):",
+        new="if True:",
+        checks="MSG",
+        options=_SUBSCRIBERS,
+    ),
+    Mutant(
+        id="xW24",
+        what="a peer that has not said what it wants gets no messages",
+        module=_CHANNELS,
+        function="Channels.publish",
+        old=" or peer.names is None",
+        new="",
+        checks="MSG",
+        options={**_SUBSCRIBERS, "faults": ["kill", "jitter"]},
+    ),
+    Mutant(
+        id="xW25",
+        what="messages travel in urgent frames",
+        module=_CHANNELS,
+        function="Channels.publish",
+        old="Published(peer.sent, name, text)",
+        new="Published(peer.sent, name, text), urgent=True",
+        checks="MSG",
+        options={**_SUBSCRIBERS, "limits_divisor": 4096},
+    ),
+    Mutant(
+        id="xW26",
+        what="a node ignores that messages are missing",
+        module=_CHANNELS,
+        function="Channels._miss",
+        old="client.miss()",
+        new="pass",
+        checks="MSG",
+        options={**_SUBSCRIBERS, "faults": ["reset"]},
+    ),
+    Mutant(
+        id="xW27",
+        what="a message leaves before its write is committed",
+        module=_REPLICA,
+        function="Replica._propose",
+        old="effects.receipts = receipts",
+        new="effects.receipts = receipts; self.host.publish(messages); messages = []",
+        checks="MSG",
+        options=_SUBSCRIBERS,
+    ),
+    Mutant(
+        id="xW28",
+        what="a transaction over several shards publishes nothing",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._decided",
+        old="self.commands.publish(running.borrowed.runner.published())",
+        new="pass",
+        checks="MSG",
+        options=_SUBSCRIBERS,
+    ),
+    Mutant(
+        id="xW29",
+        what="only the node that got CONFIG SET sends keyspace notifications",
+        module="quoit.node.services.notices",
+        function="Notices.received",
+        old="self._adopt(message)",
+        new="self.chosen = message",
+        checks="MSG",
+        options={**_SUBSCRIBERS, "latency_us": 100, "jitter_us": 50},
+    ),
+    # Caches hear of changes. The simulator has no connections of RESP, and its clients empty no database.
+    Mutant(
+        id="xW30",
+        what="caches are not emptied when the leader changes",
+        module=_TRACKING,
+        function="Tracking.tick",
+        old="has_moved, self._has_moved = self._has_moved, False",
+        new="has_moved = self._has_moved = False; self._leaders = changes",
+        checks="test",
+        test="tests/unit/node/test_tracking.py::test_a_cache_is_emptied_when_the_same_node_leads_again",
+    ),
+    Mutant(
+        id="xW31",
+        what="the name of a changed key overtakes the reply to its read",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection.push",
+        old="if not count:",
+        new="if True:",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::test_a_change_comes_after_the_reply_to_the_read",
+    ),
+    Mutant(
+        id="xW32",
+        what="FLUSHALL and FLUSHDB tell no cache",
+        module=_TRACKING,
+        function="_keys",
+        old="return None",
+        new="return []",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::test_an_emptied_database_is_a_change_of_everything",
+    ),
+]
