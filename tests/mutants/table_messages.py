@@ -31,7 +31,7 @@ MESSAGE_MUTANTS = [
     # Each element is delivered once, or is still there.
     Mutant(
         id="xW11",
-        what="a new leader ignores the receipt of a pop",
+        what="a new leader ignores the receipts of pops and pushes",
         module="quoit.shard.receipts",
         function="Receipts.answer",
         old="if receipt is not None and once.number <= _number(receipt):",
@@ -229,6 +229,26 @@ MESSAGE_MUTANTS = [
         new="self.chosen = message",
         checks="MSG",
         options={**_SUBSCRIBERS, "latency_us": 100, "jitter_us": 50},
+    ),
+    Mutant(
+        id="xW33",
+        what="a script that is undone publishes all the same",
+        module="quoit.data.scripts.interpreter",
+        function="Interpreter._reply",
+        old="del messages[published:]",
+        new="pass",
+        checks="MSG",
+        options=_SUBSCRIBERS,
+    ),
+    Mutant(
+        id="xW34",
+        what="the messages of a batch are sent twice",
+        module="quoit.shard.batch",
+        function="Runner.published",
+        old="return messages",
+        new="return messages * 2",
+        checks="MSG",
+        options=_SUBSCRIBERS,
     ),
     # Caches hear of changes. The simulator has no connections of RESP, and its clients empty no database.
     Mutant(

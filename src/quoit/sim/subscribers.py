@@ -257,11 +257,8 @@ class Subscriber(Caller):
 
     def lost(self) -> None:
         """Handle a broken connection."""
-        if (
-            self.subscription is not None
-            and self.members(self.node) is not self.subscription.member
-        ):
-            self.subscription = None
+        if self.subscription is not None:
+            self.subscription.end()
         super().lost()
 
 
