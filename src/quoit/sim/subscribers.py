@@ -280,6 +280,8 @@ class Publisher(Caller):
 
     def act(self) -> None:
         """Publish the next message."""
+        # Change the node often, so as to meet those that have just started.
+        self.unlucky = self.unlucky or self.rng.random() < 0.3
         if self.workload.stopped or not self._connect():
             return
         self.counter += 1
@@ -310,7 +312,7 @@ class Publisher(Caller):
         self.message = message
         if self.commands[0][1] == _UNDONE:
             message.outcome = FAIL
-        if news.notifies and not member.notices.chosen.flags:
+        if news.notifies and not member.notices.chosen.flags and self.rng.random() < 0.02:
             member.notices.choose(_FLAGS)
         channels = [self.channel]
         if writes and all(one.notices.chosen.flags for one in running.values()):

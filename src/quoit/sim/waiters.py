@@ -160,6 +160,11 @@ class Wait:
         state = self.member.waiting.of.get(self.session)
         return state is not None and bool(state.lines)
 
+    def is_trying(self) -> bool:
+        """Whether the node is running the command."""
+        state = self.member.waiting.of.get(self.session)
+        return state is not None and state.trying
+
     def attempts_before_sleep(self, key: bytes) -> int:
         """How often the node has run the command, if that is the first in line for `key` and does not run at
         the moment. Otherwise 0."""
@@ -219,14 +224,19 @@ class Waiter(_Worker):
         self.wait = wait = Wait(self, member, self.commands[0][1:-1])
         self.jobs.waits.append(wait)
         self.session, self.life = wait.session, life
-        if self.rng.random() < 0.25 + self.workload.drop_replies:
-            delay_us = self.rng.randrange(self.rng.choice((1_000, 20_000, 500_000)))
-            self.place.after(delay_us, self._give_up, wait)
         super().arrive(node, life)
+        # Without receipts, each client that leaves would excuse the loss of an element.
+        if wait.is_safe and self.rng.random() < 0.3 + self.workload.drop_replies:
+            self._give_up(wait, self.place.now_us + self.rng.randrange(1_000_000))
 
-    def _give_up(self, wait: Wait) -> None:
-        if wait is self.wait:
+    def _give_up(self, wait: Wait, latest_us: int) -> None:
+        """Leave while the node runs the command, which is the worst moment, or at `latest_us`."""
+        if wait is not self.wait:
+            return
+        if wait.is_trying() or self.place.now_us >= latest_us:
             self.place.request(self.node, self)
+        else:
+            self.place.after(5_000, self._give_up, wait, latest_us)
 
     def ended(self, outcome: str, value: object) -> None:
         """Work for a while."""
