@@ -23,8 +23,6 @@ _ALONE: dict[str, Any] = {
 _WAITERS = {**_ALONE, "waiters": 8}
 _BUSY_WAITERS = {**_WAITERS, "think_us": 5_000, "latency_us": 5_000, "faults": ["reset", "chase"]}
 """No process dies, so nothing excuses a lost element."""
-_FEW_WAITERS = {**_ALONE, "waiters": 2}
-"""Seldom does another client come and take the element beside which one sleeps."""
 _SUBSCRIBERS = {**_ALONE, "subscribers": 4, "think_us": 10_000}
 
 MESSAGE_MUTANTS = [
@@ -67,7 +65,7 @@ MESSAGE_MUTANTS = [
         old="once.is_again = True",
         new="once.is_again = True; once.place = once.place[::-1] if sent.item.spec.waits else once.place",
         checks="WAIT",
-        options=_BUSY_WAITERS,
+        options={**_BUSY_WAITERS, "faults": ["reset"], "fault_gap_us": 60_000, "disk_us": 20_000},
     ),
     Mutant(
         id="xW15",
@@ -137,7 +135,7 @@ MESSAGE_MUTANTS = [
         self.wanted.clear()
     if self.woken:""",
         checks="WAIT",
-        options=_FEW_WAITERS,
+        options=_WAITERS,
     ),
     Mutant(
         id="xW21",
@@ -147,7 +145,7 @@ MESSAGE_MUTANTS = [
         old="shard = self.commands.router.shard(*line.key)",
         new="shard = line.place[0]",
         checks="WAIT",
-        options={**_FEW_WAITERS, "clients": 4, "faults": ["split_shard", "merge_shard"]},
+        options={**_WAITERS, "clients": 4, "faults": ["split_shard", "merge_shard"]},
     ),
     Mutant(
         id="xW22",
@@ -157,7 +155,7 @@ MESSAGE_MUTANTS = [
         old="if self.wanted:",
         new="if self.wanted and not effects.transactions:",
         checks="WAIT",
-        options=_FEW_WAITERS,
+        options=_WAITERS,
     ),
     # Messages arrive once and in order.
     Mutant(
@@ -178,7 +176,7 @@ MESSAGE_MUTANTS = [
         old=" or peer.names is None",
         new="",
         checks="MSG",
-        options={**_SUBSCRIBERS, "faults": ["kill", "jitter"]},
+        options={**_SUBSCRIBERS, "faults": ["kill", "oneway"], "fault_length_us": 1_500_000},
     ),
     Mutant(
         id="xW25",

@@ -5,8 +5,8 @@
   the cluster's level was too low for receipts.
 * A client is not served before one that was in line for the same list at the same node when it came.
 * No client sleeps beside an element. Time alone does not prove that, because faults can delay anything. So a
-  witness looks at the list through the same node and leader, and counts how often it sees the same element
-  while the node does not try to take it.
+  witness looks at the list through the same node and leader, and counts how often in a row it is not empty
+  while the node does not try to take anything.
 """
 
 from collections.abc import Callable
@@ -245,18 +245,17 @@ class Waiter(_Worker):
 
 
 class Witness(_Worker):
-    """Looks at the first element of a list for which its waiter sleeps. It uses a transaction, which takes
+    """Looks at the length of a list for which its waiter sleeps. It uses a transaction, which takes
     the same way to the leader as the waiter's command.
 
     sleep  (wait, list, attempts) when it began the latest look
-    seen   the element that it has seen then, `looks` times in a row
+    looks  how often in a row the list was not empty
     """
 
     def __init__(self, workload: Workload, number: int, waiter: Waiter) -> None:
         super().__init__(workload, number, waiter.jobs)
         self.waiter = waiter
         self.sleep: tuple[Wait, bytes, int] | None = None
-        self.seen = None
         self.looks = 0
 
     def act(self) -> None:
@@ -270,17 +269,17 @@ class Witness(_Worker):
             return
         wait, key, _ = self.sleep
         if self.looks >= _LOOKS_MAX:
-            self.jobs.fail(f"a client sleeps at node {wait.node} beside {self.seen!r}")
+            self.jobs.fail(
+                f"a client sleeps at node {wait.node} beside an element of {key.decode()}"
+            )
         if self.node != wait.node:
             self._leave()
             self.node = wait.node
-        self.call([b"LINDEX", key, b"0"], [b"LLEN", key])
+        self.call([b"LLEN", key], [b"EXISTS", key])
 
     def ended(self, outcome: str, value: object) -> None:
         """Count the looks."""
-        first = value[0] if isinstance(value, list) else None
-        self.looks = self.looks + 1 if first is not None and first == self.seen else 0
-        self.seen = first
+        self.looks = self.looks + 1 if isinstance(value, list) and value[0] else 0
         self.place.after(_LOOK_US, self.act)
 
 
