@@ -23,6 +23,8 @@ _ALONE: dict[str, Any] = {
 _WAITERS = {**_ALONE, "waiters": 8}
 _BUSY_WAITERS = {**_WAITERS, "think_us": 5_000, "latency_us": 5_000, "faults": ["reset", "chase"]}
 """No process dies, so nothing excuses a lost element."""
+_ONE_WAITER = {**_ALONE, "waiters": 1, "think_us": 60_000, "safety_us": 15_000_000}
+"""No other client takes the elements beside which it sleeps."""
 _SUBSCRIBERS = {**_ALONE, "subscribers": 4, "think_us": 10_000}
 
 MESSAGE_MUTANTS = [
@@ -74,13 +76,9 @@ MESSAGE_MUTANTS = [
         function="StateMachine._copies",
         old="self.receipts.copy_for(split.child)",
         new="{}",
-        checks="WAIT",
-        options={
-            **_BUSY_WAITERS,
-            "clients": 4,
-            "shards": 1,
-            "faults": ["split_shard", "merge_shard", "oneway"],
-        },
+        checks="test",
+        test="tests/unit/node/test_receipts.py::"
+        "test_a_write_is_recognized_after_its_shard_has_split_and_merged",
     ),
     Mutant(
         id="xW16",
@@ -135,7 +133,7 @@ MESSAGE_MUTANTS = [
         self.wanted.clear()
     if self.woken:""",
         checks="WAIT",
-        options=_WAITERS,
+        options=_ONE_WAITER,
     ),
     Mutant(
         id="xW21",
@@ -145,7 +143,7 @@ MESSAGE_MUTANTS = [
         old="shard = self.commands.router.shard(*line.key)",
         new="shard = line.place[0]",
         checks="WAIT",
-        options={**_WAITERS, "clients": 4, "faults": ["split_shard", "merge_shard"]},
+        options={**_ONE_WAITER, "clients": 4, "faults": ["split_shard", "merge_shard"]},
     ),
     Mutant(
         id="xW22",
@@ -155,7 +153,7 @@ MESSAGE_MUTANTS = [
         old="if self.wanted:",
         new="if self.wanted and not effects.transactions:",
         checks="WAIT",
-        options=_WAITERS,
+        options=_ONE_WAITER,
     ),
     # Messages arrive once and in order.
     Mutant(
