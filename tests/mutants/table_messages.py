@@ -23,8 +23,11 @@ _ALONE: dict[str, Any] = {
 _WAITERS = {**_ALONE, "waiters": 8}
 _BUSY_WAITERS = {**_WAITERS, "think_us": 5_000, "latency_us": 5_000, "faults": ["reset", "chase"]}
 """No process dies, so nothing excuses a lost element."""
-_ONE_WAITER = {**_ALONE, "waiters": 1, "think_us": 60_000, "safety_us": 15_000_000}
-"""No other client takes the elements beside which it sleeps."""
+_ONE_WAITER = {
+    **_ALONE, "waiters": 1, "think_us": 60_000, "safety_us": 15_000_000, "faults": [], "latency_us": 300,
+    "jitter_us": 300, "disk_us": 800,
+}  # fmt: skip
+"""No other client takes the elements beside which it sleeps, and it is fast enough to empty the lists."""
 _SUBSCRIBERS = {**_ALONE, "subscribers": 4, "think_us": 10_000}
 
 MESSAGE_MUTANTS = [
@@ -107,7 +110,7 @@ MESSAGE_MUTANTS = [
         module=_WAITING,
         function="Waiting.tick",
         old="line.version = _UNKNOWN",
-        new="line.version = _UNKNOWN; first = next(iter(line.waits)); line.waits[first] = line.waits.pop(first)",
+        new="line.version = _UNKNOWN; one = next(iter(line.waits)); line.waits[one] = line.waits.pop(one)",
         checks="WAIT",
         options=_BUSY_WAITERS,
     ),
@@ -173,8 +176,9 @@ MESSAGE_MUTANTS = [
         function="Channels.publish",
         old=" or peer.names is None",
         new="",
-        checks="MSG",
-        options={**_SUBSCRIBERS, "faults": ["kill", "oneway"], "fault_length_us": 1_500_000},
+        checks="test",
+        test="tests/unit/node/test_channels.py::"
+        "test_a_node_that_has_just_started_publishes_before_it_knows_the_subscribers",
     ),
     Mutant(
         id="xW25",

@@ -175,7 +175,7 @@ WAITING_MUTANTS = [
         id="xW4",
         what="a node does not ask again when a connection comes back",
         module=_WAITING,
-        function="Waiting.connection",
+        function="Waiting._ask_again",
         old="line.place = (0, 0)",
         new="pass",
         checks="test",

@@ -263,7 +263,9 @@ class Witness(_Worker):
         if self.workload.stopped:
             return
         wait, before = self.waiter.wait, self.sleep
-        self.sleep = wait and (wait, wait.keys[-1], wait.attempts_before_sleep(wait.keys[-1]))
+        self.sleep = None
+        if wait is not None:
+            self.sleep = wait, wait.keys[-1], wait.attempts_before_sleep(wait.keys[-1])
         if self.sleep is None or self.sleep != before or not self.sleep[2]:
             self.ended(FAIL, None)
             return

@@ -467,6 +467,19 @@ def test_an_answer_that_is_lost_with_a_connection_is_asked_for_again(cluster):
     assert client.replies == {1: pair("q", "a")}
 
 
+def test_an_answer_is_asked_for_again_if_only_the_leaders_connection_broke(cluster):
+    leader, client = cluster.leader(), Client(cluster, cluster.follower())
+    client.send("BLPOP", "q", "0")
+    cluster.pass_ms(450)
+    cluster.cut = {(leader, client.number)}
+    Client(cluster, leader).ask("RPUSH", "q", "a")
+    cluster.cut = set()
+    for connected in (False, True):
+        cluster.members[leader].waiting.connection(client.number, connected, cluster.clock.now_us())
+    cluster.pass_ms(500)
+    assert client.replies == {1: pair("q", "a")}
+
+
 def test_the_time_ends_although_there_is_no_leader(cluster):
     client = Client(cluster, cluster.follower())
     client.send("BLPOP", "q", "1")

@@ -69,7 +69,8 @@ class Want(msgspec.Struct, frozen=True, array_like=True, tag=1):
 
 
 class Ready(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """These keys have changed. The receiver has to ask again if it still waits."""
+    """These keys have changed. The receiver has to ask again if it still waits. Without keys: the sender
+    has a new connection, and may have lost such messages with the old one."""
 
     keys: list[Key]
 
@@ -367,6 +368,11 @@ class Waiting(Service):
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """What this node has asked may be lost with a connection, and so may the answers."""
+        self._ask_again(peer)
+        if connected:
+            self.links.send(peer, self.number, Ready([]))
+
+    def _ask_again(self, peer: int) -> None:
         for lines in self.lines.values():
             for line in lines.values():
                 if line.place[1] == peer:
@@ -377,6 +383,8 @@ class Waiting(Service):
         """Handle a message of a node."""
         message = _read(payload)
         if isinstance(message, Ready):
+            if not message.keys:
+                self._ask_again(peer)
             for key in message.keys:
                 for line in list(self.lines.get(key, {}).values()):
                     line.version = None
@@ -407,10 +415,11 @@ class Waiting(Service):
             self.links.send(peer, self.number, Ready(keys))
 
     def replica_changed(self, shard: int, now_us: int) -> None:
-        """If this node leads the shard no longer, the nodes ask the next leader."""
+        """If this node leads the shard no longer, the nodes have to ask again. They may not notice that by
+        themselves if it is soon elected again."""
         replica = self.shards.replicas.get(shard)
         if replica is not None and shard not in self.shards.serving:
-            replica.wanted.clear()
+            self.woken(shard, list(replica.wanted))
 
     # Time
 
