@@ -112,3 +112,41 @@ def test_a_node_that_was_cut_off_gets_the_rules_before_it_forwards_again(cluster
     cluster.heal()
     cluster.run(2)
     assert shop("SET a 1").startswith("NOPERM")
+
+
+@pytest.mark.parametrize("change", ["AUTH other any", "HELLO 2 AUTH other any", "RESET"])
+def test_waiting_commands_do_not_outlive_their_user_by_a_change_of_user(cluster, change):
+    cluster.add("shop", "+@all ~a ~b")
+    cluster.add("other", "+@all ~b")
+    shop = cluster.line(2, "shop")
+    shop.send("BLPOP b 0", "SET a 1", change)
+    cluster.run(0.1)
+    admin = cluster.line()
+    assert admin("ACL DELUSER shop") == 1
+    admin("RPUSH b 1")
+    cluster.run(1)
+    assert admin("EXISTS a") == 0 and admin("LLEN b") == 1
+
+
+@pytest.mark.parametrize("listen", ["SUBSCRIBE news", "MONITOR"])
+def test_a_listener_does_not_take_its_right_along_to_another_user(cluster, listen):
+    cluster.add("shop", "+@all ~* &news")
+    cluster.add("same", "+@all ~* &news")
+    cluster.add("other", "+ping")
+    shop = cluster.line(2, "shop")
+    shop("HELLO 3")
+    shop(listen)
+    assert shop("AUTH same any") == b"OK" and not shop.pipe.closed
+    assert shop("AUTH other any") == b"OK"
+    cluster.line(2)("PUBLISH news secret")
+    assert shop.take(1) is ... and shop.pipe.closed
+
+
+def test_a_forbidden_exec_ends_the_transaction(cluster):
+    cluster.add("shop", "+@all ~a")
+    shop = cluster.line(2, "shop")
+    shop("MULTI")
+    shop("SET a 1")
+    cluster.add("shop", "-exec")
+    assert shop("EXEC").startswith("EXECABORT")
+    assert shop("EXISTS a") == 0

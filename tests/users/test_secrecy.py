@@ -92,12 +92,13 @@ def test_a_script_has_the_rights_of_its_user_in_every_shard(cluster):
     assert cluster.line()("FCALL f 0 bank:0") == b"secret"
 
 
-def test_sort_does_not_reach_other_keys(cluster):
+@pytest.mark.parametrize("sort", ["SORT", "SORT_RO"])
+def test_sort_does_not_reach_other_keys(cluster, sort):
     fill(cluster)
     shop = cluster.line(1, "shop")
-    assert shop("SORT shop:1 GET bank:*").startswith("NOPERM")
-    assert shop("SORT shop:1 BY bank:*").startswith("NOPERM")
-    assert shop("SORT shop:1 BY nosort GET #") == [b"0"]
+    assert shop(f"{sort} shop:1 GET bank:*").startswith("NOPERM")
+    assert shop(f"{sort} shop:1 BY bank:*").startswith("NOPERM")
+    assert shop(f"{sort} shop:1 BY nosort GET #") == [b"0"]
 
 
 def test_a_malformed_command_does_not_pass_because_it_shows_no_keys(cluster):
@@ -128,3 +129,17 @@ def test_monitor_shows_no_password(cluster):
     cluster.line().connection.data_received(encode("ACL", "SETUSER", "shop", ">sesame"))
     cluster.line()("GET a")
     assert b'"GET"' in monitor.take()
+
+
+@pytest.mark.parametrize("command", ["KEYS *", "SCAN 0 COUNT 1000", "RANDOMKEY"])
+def test_a_receipt_does_not_keep_the_names_of_other_keys(cluster, command):
+    admin = cluster.line()
+    admin("MSET bank:hidden 1 bank:hidden2 1")
+    cluster.add("shop", SHOP)
+    shop = cluster.line(2, "shop")
+    shop.send("CLIENT ONCE 12345678 1", "MULTI", "DEL shop:a", command, "SET shop:a 1", "EXEC")
+    first = [shop.take() for _ in range(6)][-1]
+    # Another command with the number of the EXEC is answered from its receipt.
+    shop.send("CLIENT ONCE 12345678 5 AGAIN 1 0", "SET shop:a 1")
+    assert [shop.take(), shop.take()] == [5, first]
+    assert "hidden" not in repr(first)

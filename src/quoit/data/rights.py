@@ -23,7 +23,8 @@ from quoit.data.users import EVERYTHING, Selector, User
 __all__ = ["LISTS_KEYS", "Denial", "Rights", "decode_rights", "rights_of"]
 
 LISTS_KEYS = frozenset(("KEYS", "RANDOMKEY", "SCAN"))
-"""The gateway removes the keys of others from the replies to these. Scripts may not call them."""
+"""The gateway removes the keys of others from the replies to these. In a transaction their handlers do, because
+a client can fetch the reply again from its receipt. Scripts may not call them."""
 
 _ACCESS = {
     name: kinds.split(" ")
@@ -36,7 +37,7 @@ _ACCESS = {
         "RW W": "BLMOVE BRPOPLPUSH LMOVE RENAME RENAMENX RPOPLPUSH SMOVE",
         "W R": "BITOP GEOSEARCHSTORE SDIFFSTORE SINTERSTORE SUNIONSTORE ZDIFFSTORE ZINTERSTORE ZRANGESTORE "
         "ZUNIONSTORE",
-        "W": "APPEND DEL DELIFEQ EXPIRE EXPIREAT GEOADD HDEL HEXPIRE HEXPIREAT HMSET HPERSIST HPEXPIRE "
+        "W": "APPEND DEL EXPIRE EXPIREAT GEOADD HDEL HEXPIRE HEXPIREAT HMSET HPERSIST HPEXPIRE "
         "HPEXPIREAT HSET HSETEX HSETNX LINSERT LPUSH LPUSHX LREM LSET LTRIM MSET MSETNX PERSIST PEXPIRE "
         "PEXPIREAT PFADD PSETEX RESTORE RPUSH RPUSHX SADD SET SETEX SETNX SETRANGE SREM UNLINK XACK XADD "
         "XDEL XGROUP XSETID XTRIM ZADD ZREM ZREMRANGEBYLEX ZREMRANGEBYRANK ZREMRANGEBYSCORE",
@@ -47,6 +48,8 @@ _ACCESS = {
 counts for all further keys, and "" means that either right is enough. Other commands need R, or RW if they
 write, so an omission denies too much and never too little."""
 _SET_READS = frozenset((b"GET", b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
+_SORTS = ("SORT", "SORT_RO")
+"""Their patterns name keys that are not among their arguments."""
 _ALWAYS = frozenset(("auth", "hello", "quit", "reset", "client|once"))
 _SHOW_OTHERS = frozenset(("cluster|getkeysinslot", "monitor", "slowlog|get"))
 _PLAIN_PREFIX = re.compile(rb"[^*?\[\\]*\*")
@@ -139,7 +142,7 @@ class _Compiled:
         for place, key in enumerate(keys):
             if not self.may_use(key, needs[min(place, len(needs) - 1)]):
                 return place, Denial("key", key)
-        if spec.name in ("SORT", "SORT_RO") and not self.reads_all:
+        if spec.name in _SORTS and not self.reads_all:
             for option, pattern in pairwise(args[2:]):
                 if option.upper() in (b"BY", b"GET") and b"*" in pattern:
                     return len(keys), Denial("key", pattern)
@@ -203,7 +206,8 @@ class Rights:
         return max(found, key=lambda one: (_REASONS.index(one[1].reason), one[0]))[1]
 
     def _find_prefixes(self, spec: Spec) -> tuple[bytes, ...]:
-        if not (spec.handler and spec.first_key == spec.last_key == 1) or spec.subcommands:
+        has_one_key = spec.first_key == spec.last_key == 1 and spec.name not in _SORTS
+        if not (spec.handler and has_one_key) or spec.subcommands:
             return ()
         need = "RW" if spec.write else "R"
         return tuple(

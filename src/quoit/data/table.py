@@ -88,7 +88,7 @@ class Context(msgspec.Struct):
     may_wait: bool = False
     """Whether the command was not sent in a MULTI or by a script."""
     rights: "Rights | None" = None
-    """What a script may call; None if its user may do everything."""
+    """What a script may call, and which keys a transaction may list; None if its user may do everything."""
 
     def nothing(
         self, view: "View", keys: list[bytes], null: bytes, args: list[bytes] | None = None

@@ -1,6 +1,7 @@
 """Commands on positions on the earth, which are members of sorted sets with geohashes as scores."""
 
 from collections.abc import Callable
+from itertools import islice
 
 import msgspec
 
@@ -343,12 +344,13 @@ def geosearchstore(view: View, args: list[bytes], context: Context) -> bytes:
 
 def _radius_keys(args: list[bytes]) -> list[bytes]:
     """The keys of GEORADIUS: the one to search, and the one that stores the result."""
-    stored = [
-        args[at + 1]
-        for at in range(5, len(args) - 1)
-        if args[at].upper() in (b"STORE", b"STOREDIST")
-    ]
-    return [*args[1:2], *stored[-1:]]
+    target: list[bytes] = []
+    options = iter(args[5:])
+    for option in options:
+        # The key itself may be called "store", so it must not be read as an option.
+        if option.upper() in (b"STORE", b"STOREDIST"):
+            target = list(islice(options, 1)) or target
+    return args[1:2] + target
 
 
 def _georadius(by_member: bool, may_store: bool) -> Handler:

@@ -1,5 +1,6 @@
 """Commands that iterate over the keys of a database, count them, or delete them all."""
 
+from collections.abc import Iterable
 from itertools import islice
 
 from quoit.base.check import invariant
@@ -49,11 +50,15 @@ def keys(view: View, args: list[bytes], context: Context) -> bytes:
         key = glob.literal
         # KEYS runs on every shard, but only one of them owns the key.
         found = view.owns(context.db, key) and view.exists(context.db, key)
-        return resp.bulk_array([key] if found else [])
+        return resp.bulk_array(_visible([key] if found else [], context))
     if glob.everything:
-        return resp.bulk_array(view.keys(context.db))
-    matches = glob.matches
-    return resp.bulk_array([key for key in view.keys(context.db, args[1]) if matches(key)])
+        return resp.bulk_array(_visible(view.keys(context.db), context))
+    return resp.bulk_array(_visible(filter(glob.matches, view.keys(context.db, args[1])), context))
+
+
+def _visible(names: Iterable[bytes], context: Context) -> list[bytes]:
+    """Those of these keys that the user of a transaction may see."""
+    return list(names if context.rights is None else filter(context.rights.sees, names))
 
 
 def scan_count(args: list[bytes]) -> int:
@@ -150,7 +155,7 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
             found.append(key)
     if following < 0:
         following = _next_shard(view, db, start)
-    return scan_reply(following, found)
+    return scan_reply(following, _visible(found, context))
 
 
 def _require_home(view: View, db: int) -> None:
@@ -191,9 +196,8 @@ def randomkey(view: View, args: list[bytes], context: Context) -> bytes:
     if len(near) < _RANDOM_CHOICES:
         before = (pair for pair in view.scan(db, start) if position_of(pair[0]) < place)
         near += islice(before, _RANDOM_CHOICES - len(near))
-    if not near:
-        return resp.null(context.proto)
-    return resp.bulk(near[view.draw(len(near))][0][HEAD_BYTES:])
+    names = _visible((physical[HEAD_BYTES:] for physical, _ in near), context)
+    return resp.bulk(names[view.draw(len(names))]) if names else resp.null(context.proto)
 
 
 @command(

@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from quoit.data.rights import LISTS_KEYS, Denial, Rights, rights_of
-from quoit.data.table import COMMANDS, Spec
+from quoit.data.table import COMMANDS, Spec, subcommand_error
 from quoit.data.users import DEFAULT, User
 from quoit.gateways.logins import Logins
 from quoit.gateways.passwords import RIGHT, TOO_MANY
@@ -27,6 +27,7 @@ _TOO_MANY = (
     b"-WRONGPASS too many wrong passwords came from this address, so this one was not checked; try again in "
     b"3 seconds\r\n"
 )
+_EXEC_DENIED = "EXECABORT Transaction discarded because of: "
 _IN_SCRIPT = re.compile(
     rb"-ERR ACL failure in script: User \S* has no permissions to \w+ the '(.*)' (command|key|channel)\b"
 )
@@ -92,6 +93,8 @@ class Access:
             if result == RIGHT:
                 self._become(connection, name)
                 answers.append(reply())
+                if not _may_listen(connection):
+                    connection.finish()
             else:
                 self.note(connection, Denial("auth", b"AUTH"), user=name)
                 answers.append(_TOO_MANY if result == TOO_MANY else _WRONGPASS)
@@ -112,7 +115,13 @@ class Access:
         denial = connection.rights.denial(spec, args) if connection.rights is not None else None
         if denial is None:
             return None
+        if problem := subcommand_error(spec, args):
+            return resp.error(problem)  # Clients probe for subcommands, which is no denial.
         self.note(connection, denial, "toplevel" if connection.multi is None else "multi")
+        if spec.name == "EXEC":
+            connection.multi = None
+            connection.session.unwatch()
+            return resp.error(f"{_EXEC_DENIED}NOPERM {denial.text(connection.user)}")
         if denial.reason == "command":
             return resp.error(f"NOPERM {denial.text(connection.user)}")
         return resp.error(f"NOPERM No permissions to access a {denial.reason}")
@@ -142,29 +151,22 @@ class Access:
         commands, session = connection.host.commands, connection.session
         if spec.group == "scripting" and spec.first_key:
             reply = commands.submit_script(session, ticket, spec, args)
+            change = partial(self.note_script, connection)
         else:
             reply = commands.submit(session, ticket, spec, args)
-            if spec.name not in LISTS_KEYS:
+            if spec.name not in LISTS_KEYS or rights.reads_all:
                 return reply
+            change = partial(_shown, rights, spec, session.proto)
         if reply is not None:
-            return self.shown(connection, rights, spec, reply)
-        connection.change_reply(ticket, partial(self.shown, connection, rights, spec))
+            return change(reply)
+        connection.change_reply(ticket, change)
         return None
 
-    def shown(
-        self, connection: "RespConnection", rights: Rights, spec: Spec, reply: bytes
-    ) -> bytes:
-        """The reply to a command, without the keys of others. Also notes what a script was denied."""
-        if spec.group == "scripting" and (found := _IN_SCRIPT.match(reply)):
+    def note_script(self, connection: "RespConnection", reply: bytes) -> bytes:
+        """Note what a script was denied, according to its reply. Returns the reply."""
+        if found := _IN_SCRIPT.match(reply):
             self.note(connection, Denial(found[2].decode(), found[1]), "lua")
-        if spec.name not in LISTS_KEYS or rights.reads_all or reply[:1] == b"-":
-            return reply
-        if spec.name == "RANDOMKEY":
-            null = resp.null(connection.session.proto)
-            return reply if reply not in (resp.NULL2, resp.NULL3) and _seen(rights, reply) else null
-        *cursor, page = elements(reply) if spec.name == "SCAN" else [reply]
-        page = resp.array([key for key in elements(page) if _seen(rights, key)])
-        return resp.array([*cursor, page]) if cursor else page
+        return reply
 
     # Changes
 
@@ -174,6 +176,9 @@ class Access:
         had_record, self._has_record = self._has_record, self.users.has_record
         before, self.logins.stored = self.logins.stored, self.users.all
         for client in list(self._clients.values()):
+            if self._has_left_something(client, before):
+                client.drop()
+                continue
             name = client.user
             if client.guest or before.get(name) == self.logins.stored.get(name):
                 continue
@@ -190,16 +195,17 @@ class Access:
                 continue
             self._restrict(client)
 
+    def _has_left_something(self, client: "RespConnection", before: dict[str, User]) -> bool:
+        """Whether commands are under way that the client sent as another user, whose rights have changed."""
+        for name, ticket in client.former.items():
+            old, new = before.get(name, self.logins.first), self.logins.user(name)
+            if (new is None or new.selectors != old.selectors) and client.unanswered(ticket):
+                return True
+        return False
+
     def _restrict(self, client: "RespConnection") -> None:
         """End what the client may no longer do, and wait for its earlier commands."""
-        rights = client.rights
-        names = client.subscriptions.names if client.subscriptions is not None else ()
-        if rights is None:
-            return
-        if not all(rights.may_hear(name[1:], is_pattern=name[:1] == PATTERN) for name in names) or (
-            client.session.id in client.gateway.monitors.clients
-            and rights.denial(COMMANDS[b"MONITOR"], [b"MONITOR"])
-        ):
+        if not _may_listen(client):
             client.drop()
             return
         until_ms = client.host.commands.wall_ms + _DRAIN_MS
@@ -232,6 +238,29 @@ class Access:
         elif self.logins.user(client.user) is None and client not in self.changing:
             client.kill()
         return False
+
+
+def _may_listen(client: "RespConnection") -> bool:
+    """Whether the client's rights allow its subscriptions, and MONITOR if it uses that."""
+    rights = client.rights
+    if rights is None:
+        return True
+    is_monitor = client.session.id in client.gateway.monitors.clients
+    if is_monitor and rights.denial(COMMANDS[b"MONITOR"], [b"MONITOR"]):
+        return False
+    names = client.subscriptions.names if client.subscriptions is not None else ()
+    return all(rights.may_hear(name[1:], is_pattern=name[:1] == PATTERN) for name in names)
+
+
+def _shown(rights: Rights, spec: Spec, proto: int, reply: bytes) -> bytes:
+    """The reply to KEYS, SCAN or RANDOMKEY without the keys of others."""
+    if reply[:1] == b"-" or reply in (resp.NULL2, resp.NULL3):
+        return reply
+    if spec.name == "RANDOMKEY":
+        return reply if _seen(rights, reply) else resp.null(proto)
+    *cursor, page = elements(reply) if spec.name == "SCAN" else [reply]
+    page = resp.array([key for key in elements(page) if _seen(rights, key)])
+    return resp.array([*cursor, page]) if cursor else page
 
 
 def _seen(rights: Rights, encoded: bytes) -> bool:

@@ -103,6 +103,7 @@ class RespConnection:
     multi     the open MULTI, or None
     guest     whether the client still has to log in
     user      the name of its user; rights: what that one may do, or None for everything (access.py)
+    former    the users that it was before, with commands under way -> the ticket after their last command
     skip      the number of replies to suppress (CLIENT REPLY), which is infinite after OFF
     subscriptions  the channels to which the client has subscribed, or None
     caching   what CLIENT TRACKING has asked for, or None
@@ -137,8 +138,9 @@ class RespConnection:
         "_after", "_backlog", "_backlog_bytes", "_base", "_blocking", "_congested", "_counted",
         "_crowded", "_eof", "_held", "_is_paused", "_later", "_linger_bytes", "_ordered", "_parser",
         "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special", "_transport",
-        "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "gateway", "guest",
-        "host", "multi", "no_evict", "rights", "session", "skip", "subscriptions", "trusted", "user",
+        "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "former", "gateway",
+        "guest", "host", "multi", "no_evict", "rights", "session", "skip", "subscriptions", "trusted",
+        "user",
     )  # fmt: skip
 
     def __init__(
@@ -153,6 +155,7 @@ class RespConnection:
         self.guest = True
         self.user = DEFAULT
         self.rights: Rights | None = None
+        self.former: dict[str, int] = {}
         self.multi: Transaction | None = None
         self.subscriptions: Subscriptions | None = None
         self.caching: Caching | None = None
@@ -944,6 +947,8 @@ class RespConnection:
 
     def welcome(self, user: str, rights: Rights | None, *, guest: bool = False) -> None:
         """Treat the client as this user, or as a `guest` that has to log in."""
+        if not self.guest and (guest or user != self.user) and None in self._slots:
+            self.former[self.user] = self.next_ticket
         self.user, self.rights, self.guest = user, rights, guest
         self.session.rights = rights.encoded if rights is not None else b""
         self._parser.welcome(guest)

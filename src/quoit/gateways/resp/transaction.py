@@ -36,16 +36,14 @@ class Transaction:
     size   the bytes of all arguments so far
     db     the database for the next command, after the queued SELECTs
     _commands  (database, spec, arguments) of each queued command
-    _rights    those of the user at EXEC
     _holds     whether the client's next commands wait for the reply
     """
 
-    __slots__ = ("_commands", "_connection", "_holds", "_rights", "db", "dirty", "size")
+    __slots__ = ("_commands", "_connection", "_holds", "db", "dirty", "size")
 
     def __init__(self, connection: "RespConnection") -> None:
         self._connection = connection
         self._commands: list[tuple[int, Spec, list[bytes]]] = []
-        self._rights: Rights | None = None
         self._holds = False
         self.size = 0
         self.db = connection.session.db
@@ -93,7 +91,7 @@ class Transaction:
     def execute(self, ticket: int) -> bytes | None:
         """Run the queued commands. Returns the reply, or None if the node will fill the ticket later."""
         connection = self._connection
-        self._rights = rights = connection.rights
+        rights = connection.rights
         if rights is not None and (denial := self._denial(rights)):
             connection.gateway.access.note(connection, denial, "multi")
             connection.session.unwatch()
@@ -115,9 +113,9 @@ class Transaction:
         return next(filter(None, (rights.denial(*command) for command in self.commands())), None)
 
     def _complete(self, answer: bytes) -> bytes:
-        """Run the gateway's own commands, and insert their replies into the node's array. Remove from it what
-        the user may not see."""
-        connection, rights = self._connection, self._rights
+        """Run the gateway's own commands, and insert their replies into the node's array. Note what its
+        scripts were denied."""
+        connection = self._connection
         if self._holds:
             connection.completing = False
         if answer[:1] != b"*" or answer == resp.NULL_ARRAY2:
@@ -127,8 +125,6 @@ class Transaction:
             if spec.handler is None:
                 reply = run_own(connection, spec, args, -1)
                 parts.insert(place, reply if reply is not None else resp.NULL2)
-            elif rights is not None:
-                parts[place] = connection.gateway.access.shown(
-                    connection, rights, spec, parts[place]
-                )
+            elif spec.group == "scripting" and place < len(parts):
+                connection.gateway.access.note_script(connection, parts[place])
         return resp.array(parts)
