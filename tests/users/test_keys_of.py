@@ -15,32 +15,7 @@ VALUES = (
     "SET s 1", "RPUSH l s z", "SADD e s z", "HSET h s 1", "GEOADD z 0 0 s", "XADD x 1-1 s 1",
     "XGROUP CREATE x s 0", "PFADD p s", "RPUSH 1 s", "RPUSH store s",
 )  # fmt: skip
-WORDS = [
-    "s",
-    "l",
-    "e",
-    "h",
-    "z",
-    "x",
-    "p",
-    "0",
-    "1",
-    "1",
-    "2",
-    "2",
-    "*",
-    ">",
-    "LEFT",
-    "MIN",
-    "AND",
-    "COUNT",
-    "STREAMS",
-    "STORE",
-    "store",
-    "GET",
-    "BY",
-    "DB",
-]
+WORDS = "s l e h z x p 0 1 1 2 2 * > LEFT MIN AND COUNT STREAMS STORE store GET BY DB"
 FORMS = {
     "GEORADIUS z 0 0 1 km": "STORE STOREDIST store ASC COUNT 1 s",
     "GEORADIUSBYMEMBER z s 1 km": "STORE STOREDIST store ASC COUNT 1 s",
@@ -65,7 +40,7 @@ def commands(rng, count):
                 for _ in range(count):
                     args = [spec.name, part] if part else [spec.name]
                     size = abs(arity) + (rng.randrange(4) if arity < 0 else 0)
-                    yield args + rng.choices(WORDS, k=size - len(args))
+                    yield args + rng.choices(WORDS.split(), k=size - len(args))
     for start, words in FORMS.items():
         for _ in range(20 * count):
             yield start.split() + rng.choices(words.split(), k=rng.randrange(2, 6))
@@ -74,7 +49,9 @@ def commands(rng, count):
 
 
 @pytest.mark.parametrize("count", [2, pytest.param(150, marks=pytest.mark.long)])
-def test_an_allowed_command_touches_only_the_keys_that_were_checked(monkeypatch, count):
+def test_an_allowed_command_touches_only_the_keys_that_were_checked(
+    quoit_memory, monkeypatch, count
+):
     touched, seen = set(), set()
     physical_key = view.physical_key
 
@@ -83,7 +60,7 @@ def test_an_allowed_command_touches_only_the_keys_that_were_checked(monkeypatch,
         return physical_key(db, key)
 
     monkeypatch.setattr(view, "physical_key", recorded)
-    db = quoit.connect("memory:")
+    db = quoit.connect(quoit_memory.url)
     for value in VALUES:
         db.execute_command(*value.split())
     for words in commands(random.Random(count), count):

@@ -80,7 +80,7 @@ def test_a_script_has_the_rights_of_its_user_in_every_shard(cluster):
     for node in (1, 2, 3):
         shop = cluster.line(node, "shop")
         # The other keys of the user are in other shards, so that it becomes a transaction over these.
-        script = "for _, key in ipairs(ARGV) do redis.call('type', key) end return redis.call('get', 'bank:0')"
+        script = "for _, k in ipairs(ARGV) do redis.call('type', k) end return redis.call('get', 'bank:0')"
         assert "ACL failure in script" in shop("EVAL", script, 0, *OWN)
         assert "ACL failure in script" in shop("EVAL_RO", script, len(OWN), *OWN)
         assert "ACL failure in script" in shop("FCALL f 0 bank:0")

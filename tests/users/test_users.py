@@ -155,3 +155,30 @@ def test_guessing_is_limited_but_locks_nobody_out():
     assert check(b"right", "elsewhere") == RIGHT
     now[0] += 3
     assert check(b"right", "guesser") == RIGHT
+
+
+def test_rules_may_name_subcommands_that_only_redis_has(cluster):
+    cluster.add("shop", "+@all -memory|doctor -cluster|failover +script|debug ~*")
+    assert cluster.line(1, "shop")("MEMORY USAGE a") is None
+    assert "Unknown command" in cluster.line()("ACL SETUSER shop -memory|nothing")
+
+
+def test_a_probe_for_a_subcommand_is_no_denial(cluster):
+    cluster.add("shop", "+get")
+    assert cluster.line(1, "shop")("CLIENT MAINT_NOTIFICATIONS ON").startswith("ERR")
+    assert cluster.line()("ACL LOG") == []
+
+
+def test_guests_come_in_when_default_needs_no_password_any_more(cluster):
+    admin = cluster.line()
+    admin("ACL SETUSER default off")
+    guest = cluster.line(2)
+    assert guest("PING").startswith("NOAUTH")
+    admin("ACL SETUSER default on")
+    assert guest("PING") == b"PONG"
+
+
+def test_a_selector_that_is_sent_again_is_added_once(cluster):
+    for _ in range(2):
+        cluster.add("shop", "(+get ~a)")
+    assert cluster.line()("ACL LIST")[1].count(b"(") == 1

@@ -23,8 +23,8 @@ from quoit.data.users import EVERYTHING, Selector, User
 __all__ = ["LISTS_KEYS", "Denial", "Rights", "decode_rights", "rights_of"]
 
 LISTS_KEYS = frozenset(("KEYS", "RANDOMKEY", "SCAN"))
-"""The gateway removes the keys of others from the replies to these. In a transaction their handlers do, because
-a client can fetch the reply again from its receipt. Scripts may not call them."""
+"""The gateway removes the keys of others from the replies to these. In a transaction their handlers do,
+because a client can fetch the reply again from its receipt. Scripts may not call them."""
 
 _ACCESS = {
     name: kinds.split(" ")

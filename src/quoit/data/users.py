@@ -131,7 +131,10 @@ def _changed(user: User, modifier: str) -> User:
         return replace(user, passwords=tuple(one for one in user.passwords if one != rest))
     if low[0] == "(" and low[-1] == ")":
         rules = [rule for rule in rest[:-1].split(" ") if rule]
-        return replace(user, selectors=(*user.selectors, reduce(_with_rule, rules, Selector())))
+        added = reduce(_with_rule, rules, Selector())
+        # A client sends ACL SETUSER again if its node fails, and that must not add a second copy.
+        is_known = added in user.selectors[1:]
+        return user if is_known else replace(user, selectors=(*user.selectors, added))
     return replace(user, selectors=(_with_rule(user.selectors[0], modifier), *user.selectors[1:]))
 
 
@@ -203,9 +206,12 @@ def _with_commands(have: tuple[str, ...], rule: str) -> tuple[str, ...]:
 
 
 def _check_first_argument(rule: str) -> None:
-    """Raise RuleError unless the rule allows a command with a certain first argument, as `+select|0` does."""
+    """Raise RuleError unless the rule allows a command with a certain first argument, as `+select|0` does, or
+    names a subcommand that only Redis supports. Rules that were written for Redis contain those."""
     container, _, argument = rule[1:].rpartition("|")
     spec = named(container)
+    if spec is not None and spec.subcommands and argument.upper() in spec.refused:
+        return
     if spec is None or rule[0] == "-" or spec.subcommands:
         raise RuleError(_UNKNOWN)
     if "|" in container:

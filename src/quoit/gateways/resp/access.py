@@ -80,12 +80,13 @@ class Access:
     def log_in(
         self,
         connection: "RespConnection",
+        command: bytes,
         credentials: tuple[bytes, bytes],
         ticket: int,
         reply: Callable[[], bytes],
     ) -> bytes | None:
-        """Log the client in with a name and a password, and answer with `reply()` if that works. Returns None
-        if the answer comes later. The client's next commands wait for it."""
+        """Log the client in with a name and a password, and answer its `command` with `reply()` if that
+        works. Returns None if the answer comes later. The client's next commands wait for it."""
         name = credentials[0].decode("latin-1")
         answers: list[bytes] = []
 
@@ -96,7 +97,7 @@ class Access:
                 if not _may_listen(connection):
                     connection.finish()
             else:
-                self.note(connection, Denial("auth", b"AUTH"), user=name)
+                self.note(connection, Denial("auth", command), user=name)
                 answers.append(_TOO_MANY if result == TOO_MANY else _WRONGPASS)
             if connection.completing:
                 connection.complete(ticket, answers[0])
@@ -177,7 +178,10 @@ class Access:
         before, self.logins.stored = self.logins.stored, self.users.all
         for client in list(self._clients.values()):
             if self._has_left_something(client, before):
-                client.drop()
+                _drop(client)
+                continue
+            if client.guest and self.logins.is_open:
+                self._become(client, DEFAULT)
                 continue
             name = client.user
             if client.guest or before.get(name) == self.logins.stored.get(name):
@@ -206,7 +210,7 @@ class Access:
     def _restrict(self, client: "RespConnection") -> None:
         """End what the client may no longer do, and wait for its earlier commands."""
         if not _may_listen(client):
-            client.drop()
+            _drop(client)
             return
         until_ms = client.host.commands.wall_ms + _DRAIN_MS
         self._draining[client] = (client.next_ticket - (client in self.changing), until_ms)
@@ -238,6 +242,12 @@ class Access:
         elif self.logins.user(client.user) is None and client not in self.changing:
             client.kill()
         return False
+
+
+def _drop(client: "RespConnection") -> None:
+    """Disconnect the client. Its blocking command ends now, and not only when the connection has closed."""
+    client.drop()
+    client.host.member.waiting.end(client.session)
 
 
 def _may_listen(client: "RespConnection") -> bool:

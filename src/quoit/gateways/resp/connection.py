@@ -131,7 +131,7 @@ class RespConnection:
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
     _counted  the bytes that this client holds, as far as the gateway knows
     _backlog_bytes  about how much memory the backlog takes
-    _postponed  input that has to wait for the next pass of the event loop (intake.py)
+    _postponed  input that has to wait for the next pass of the event loop (intake.py), or for a log-in
     """
 
     __slots__ = (
@@ -256,6 +256,10 @@ class RespConnection:
         if self._phase >= DRAINING:
             self._discard(len(data))
             return
+        if self.completing and (self.guest or self._postponed):
+            # The parser's limits depend on the log-in, so `complete` reads this.
+            self._postponed += data
+            return
         if len(data) > PIPELINE_BYTES and gateway.intake.must_wait(self):
             self._postponed = data
             self._pause_reading()
@@ -291,7 +295,7 @@ class RespConnection:
             if self._counted:
                 self._report()
             return
-        if self._backlog or self.completing:
+        if self.completing or (self._backlog and not self.guest):
             self._backlog += commands
         elif self.guest:
             self._run_guest(commands)
@@ -962,8 +966,10 @@ class RespConnection:
         """Answer the command for which later ones wait, and go on with these. Not for use in a turn."""
         self.completing = False
         self.fill(ticket, reply)
+        # The parser has kept what a guest has sent after its AUTH. That has to run before `flush` closes the
+        # connection of a client that sends nothing more.
+        self.go_on()
         self.flush()
-        self.go_on()  # The parser has kept what a guest has sent after its AUTH.
 
     @property
     def next_ticket(self) -> int:

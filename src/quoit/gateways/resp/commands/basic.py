@@ -58,7 +58,7 @@ def auth(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes 
     if len(args) == 2 and access.logins.is_open:
         return _NO_PASSWORD_SET
     user = args[1] if len(args) == 3 else b"default"
-    return access.log_in(connection, (user, args[-1]), ticket, lambda: resp.OK)
+    return access.log_in(connection, b"AUTH", (user, args[-1]), ticket, lambda: resp.OK)
 
 
 def valid_name(name: bytes) -> bool:
@@ -100,7 +100,7 @@ def hello(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
             return resp.error(f"ERR Syntax error in HELLO option '{plain(args[at])}'")
     if credentials is not None:
         reply = partial(_greeting, connection, proto, name)
-        return connection.gateway.access.log_in(connection, credentials, ticket, reply)
+        return connection.gateway.access.log_in(connection, b"HELLO", credentials, ticket, reply)
     if connection.guest:
         return (
             b"-NOAUTH HELLO must be called with the client already authenticated, otherwise the "

@@ -1,0 +1,67 @@
+"""A log-in that waits for the hashing thread neither loses nor reorders the commands behind it."""
+
+import random
+from itertools import pairwise
+
+import pytest
+
+from quoit.gateways.passwords import RIGHT, WRONG
+from tests.unit.gateways.harness import encode
+
+
+def pipeline(rng, key):
+    """Commands of a new client, and the beginnings of their replies."""
+    commands, replies = [], []
+    is_guest, count, skipped = True, 0, 0
+    for number in range(rng.randrange(2, 10)):
+        kind = rng.choice(("right", "wrong", "reset", "skip", "change", "incr", "incr"))
+        if kind == "right":
+            command, reply, is_guest = "AUTH sesame", b"OK", False
+        elif kind == "wrong":
+            command, reply = f"AUTH wrong{number}", "WRONGPASS"
+        elif kind == "reset":
+            command, reply, is_guest, skipped = "RESET", b"RESET", True, 0
+        elif is_guest:
+            command, reply = f"INCR {key}", "NOAUTH"
+        elif kind == "skip":
+            command, reply, skipped = "CLIENT REPLY SKIP", None, 2
+        elif kind == "change":
+            command, reply = "ACL SETUSER other on", b"OK"
+        else:
+            count += 1
+            command, reply = f"INCR {key}", count
+        commands.append(encode(*command.split()))
+        replies += [] if skipped else [reply]
+        skipped = max(0, skipped - 1)
+    return b"".join(commands), replies
+
+
+@pytest.mark.parametrize("count", [40, pytest.param(1500, marks=pytest.mark.long)])
+def test_pipelines_with_slow_log_ins_get_all_replies_in_order(cluster, count):
+    cluster.line()("ACL SETUSER default >sesame")
+    checks = []
+    cluster.served[2].gateway.access.logins._passwords.check = (
+        lambda user, password, hashes, address, done: checks.append(
+            lambda: done(RIGHT if password == b"sesame" else WRONG)
+        )
+    )
+    machine = cluster.served[2].machine
+    for seed in range(count):
+        rng = random.Random(seed)
+        data, expected = pipeline(rng, f"key{seed}")
+        line = cluster.line(2)
+        # What has arrived together over TLS is delivered although the connection has paused reading.
+        cuts = sorted(rng.randrange(1, len(data)) for _ in range(rng.randrange(3)))
+        for start, end in pairwise([0, *cuts, len(data)]):
+            cluster.send(2, line.connection, data[start:end])
+        if rng.random() < 0.5:
+            machine.post(line.connection.eof_received)
+        replies = []
+        for _ in range(100):
+            if len(replies) == len(expected):
+                break
+            if (reply := line.take(0.02)) is not ...:
+                replies.append(reply.split()[0] if isinstance(reply, str) else reply)
+            elif checks:
+                machine.post(checks.pop())
+        assert replies == expected, (seed, data)
