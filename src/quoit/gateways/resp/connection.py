@@ -103,6 +103,7 @@ class RespConnection:
     multi     the open MULTI, or None
     guest     whether the client still has to log in
     user      the name of its user; rights: what that one may do, or None for everything (access.py)
+    former    the users that it was before, with commands under way -> the ticket after their last command
     skip      the number of replies to suppress (CLIENT REPLY), which is infinite after OFF
     subscriptions  the channels to which the client has subscribed, or None
     caching   what CLIENT TRACKING has asked for, or None
@@ -130,15 +131,16 @@ class RespConnection:
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
     _counted  the bytes that this client holds, as far as the gateway knows
     _backlog_bytes  about how much memory the backlog takes
-    _postponed  input that has to wait for the next pass of the event loop (intake.py)
+    _postponed  input that has to wait for the next pass of the event loop (intake.py), or for a log-in
     """
 
     __slots__ = (
         "_after", "_backlog", "_backlog_bytes", "_base", "_blocking", "_congested", "_counted",
         "_crowded", "_eof", "_held", "_is_paused", "_later", "_linger_bytes", "_ordered", "_parser",
         "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special", "_transport",
-        "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "gateway", "guest",
-        "host", "multi", "no_evict", "rights", "session", "skip", "subscriptions", "trusted", "user",
+        "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "former", "gateway",
+        "guest", "host", "multi", "no_evict", "rights", "session", "skip", "subscriptions", "trusted",
+        "user",
     )  # fmt: skip
 
     def __init__(
@@ -153,6 +155,7 @@ class RespConnection:
         self.guest = True
         self.user = DEFAULT
         self.rights: Rights | None = None
+        self.former: dict[str, int] = {}
         self.multi: Transaction | None = None
         self.subscriptions: Subscriptions | None = None
         self.caching: Caching | None = None
@@ -253,6 +256,10 @@ class RespConnection:
         if self._phase >= DRAINING:
             self._discard(len(data))
             return
+        if self.completing and (self.guest or self._postponed):
+            # The parser's limits depend on the log-in, so `complete` reads this.
+            self._postponed += data
+            return
         if len(data) > PIPELINE_BYTES and gateway.intake.must_wait(self):
             self._postponed = data
             self._pause_reading()
@@ -288,7 +295,7 @@ class RespConnection:
             if self._counted:
                 self._report()
             return
-        if self._backlog or self.completing:
+        if self.completing or (self._backlog and not self.guest):
             self._backlog += commands
         elif self.guest:
             self._run_guest(commands)
@@ -944,6 +951,8 @@ class RespConnection:
 
     def welcome(self, user: str, rights: Rights | None, *, guest: bool = False) -> None:
         """Treat the client as this user, or as a `guest` that has to log in."""
+        if not self.guest and (guest or user != self.user) and None in self._slots:
+            self.former[self.user] = self.next_ticket
         self.user, self.rights, self.guest = user, rights, guest
         self.session.rights = rights.encoded if rights is not None else b""
         self._parser.welcome(guest)
@@ -957,8 +966,10 @@ class RespConnection:
         """Answer the command for which later ones wait, and go on with these. Not for use in a turn."""
         self.completing = False
         self.fill(ticket, reply)
+        # The parser has kept what a guest has sent after its AUTH. That has to run before `flush` closes the
+        # connection of a client that sends nothing more.
+        self.go_on()
         self.flush()
-        self.go_on()  # The parser has kept what a guest has sent after its AUTH.
 
     @property
     def next_ticket(self) -> int:
