@@ -17,6 +17,7 @@ from typing import Any, Protocol
 from quoit.base import limits
 from quoit.base.check import invariant
 from quoit.base.ids import Slot
+from quoit.data.deadline import Deadline
 from quoit.data.deletions import ABSENT, Deletions
 from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX, Effects
 from quoit.data.errors import KEY_TOO_LONG, WRONGTYPE, BatchFull, CommandError, KeyElsewhere
@@ -95,6 +96,8 @@ class View:
                  keys existed, so some new keys are not counted, and some deletions of nothing are
     value_bytes_max  length of the longest string that a command may create
     bytes_max  limits the effects of a batch
+    deadline   that of the running command, or None if nothing may interrupt it. With one, reading a key or a
+               page may raise Overdue
     may_hold   whether the running command may leave a collection open (`hold`)
     has_reopened  whether it has got an open one
 
@@ -134,8 +137,8 @@ class View:
         "_drops", "_engine_get", "_engine_get_many", "_engine_scan", "_expiries", "_expiring", "_first_seq",
         "_firsts", "_generations", "_held", "_last", "_last_raw", "_new_pages", "_now_ms", "_order",
         "_overlay", "_ranges", "_ranges_before", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
-        "counts", "deletions", "expired", "has_reopened", "is_counted", "may_hold", "saw_expired",
-        "slot_high", "slot_low", "value_bytes_max",
+        "counts", "deadline", "deletions", "expired", "has_reopened", "is_counted", "may_hold",
+        "saw_expired", "slot_high", "slot_low", "value_bytes_max",
     )  # fmt: skip
 
     def __init__(
@@ -193,6 +196,7 @@ class View:
         self._transactions: dict[bytes, bytes | None] = {}
         self._held: dict[tuple[int, bytes], tuple[Savable, int]] = {}
         self.may_hold = self.has_reopened = False
+        self.deadline: Deadline | None = None
 
     # Beginning and ending batches, reads and commands
 
@@ -245,6 +249,11 @@ class View:
             self._touched = set()
             self._firsts = {}
             self._ranges_before = len(self._ranges)
+
+    def spend(self, work: int) -> None:
+        """Count work besides reading keys and pages (see deadline.py). Raises Overdue."""
+        if self.deadline is not None:
+            self.deadline.spend(work)
 
     # Collections that stay open between the commands of a batch (data/collections/pages.py)
 
@@ -472,6 +481,8 @@ class View:
     def get(self, db: int, key: bytes) -> Record | None:
         """The record of a key, or None if the key does not exist or has expired."""
         raw = self._live_record(physical_key(db, key))
+        if self.deadline is not None:
+            self.deadline.spend(1 + (len(raw) >> 10) if raw else 1)
         return None if raw is None else decode_record(raw)
 
     def get_string(self, db: int, key: bytes) -> bytes | None:
@@ -481,6 +492,8 @@ class View:
             raw = self._raw(physical)
         else:
             raw = self._engine_get(physical)
+        if self.deadline is not None:
+            self.deadline.spend(1 + (len(raw) >> 10) if raw else 1)
         if raw is None:
             return None
         head = raw[0]
@@ -539,8 +552,10 @@ class View:
 
     def require(self, db: int, keys: list[bytes]) -> None:
         """Raise KeyElsewhere unless all of these keys belong to this shard."""
-        if not all(self.owns(db, key) for key in keys):
-            raise KeyElsewhere([(db, key) for key in keys])
+        for key in keys:
+            self.spend(1)
+            if not self.owns(db, key):
+                raise KeyElsewhere([(db, key) for key in keys])
 
     def count(self, db: int) -> int:
         """Number of keys of `db` in this shard, including expired keys that are not deleted yet."""
@@ -681,6 +696,8 @@ class View:
 
     def page(self, address: bytes) -> bytes | None:
         """A page as this batch or read sees it, or None if it does not exist."""
+        if self.deadline is not None:
+            self.deadline.spend(1)
         if self._batch:
             raw = self._overlay.get(address, _ABSENT)
             if raw != _ABSENT:
@@ -691,6 +708,7 @@ class View:
 
     def page_each(self, addresses: list[bytes]) -> Iterable[bytes | None]:
         """What `page` returns for each address, in order. Reads the engine only once."""
+        self.spend(len(addresses))
         if not self._batch:
             return self._engine_get_many(addresses)
         newer = {}
@@ -870,7 +888,10 @@ class View:
         low, high = ranges[0]
         start = scan_start(db, position)
         now_ms = self.now_ms
+        deadline = self.deadline
         for physical, raw in self._merged(max(low, start), high):
+            if deadline is not None:
+                deadline.spend(1)
             if raw[0] & EXPIRES and now_ms > expiry_of(raw):
                 self._expired(physical)
             else:

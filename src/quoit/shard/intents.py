@@ -101,6 +101,8 @@ class Lent(msgspec.Struct, array_like=True):
     """The shard's counts (data/tally.py), if all its keys are locked."""
     now_ms: int
     """The shard's time."""
+    moment_us: int = 0
+    """Scripts must get a later TIME than this. Older releases neither say nor read it."""
 
 
 class Intent(msgspec.Struct, array_like=True):
@@ -183,11 +185,11 @@ decode_lent = msgspec.msgpack.Decoder(Lent).decode
 def _lend(view: View, args: Any, context: Context) -> bytes:
     args.due = {}
     counts = view.totals() if args.whole else {}
-    return _lent(view, args.keys, counts, args.due, heads=args.heads)
+    return _lent(view, context, args.keys, counts, args.due, heads=args.heads)
 
 
 def _show(view: View, args: list[bytes], context: Context) -> bytes:
-    return _lent(view, [(context.db, key) for key in args[1:]], {}, {})
+    return _lent(view, context, [(context.db, key) for key in args[1:]], {}, {})
 
 
 def _matching(view: View, args: list[bytes], context: Context) -> bytes:
@@ -219,6 +221,7 @@ def _recheck(view: View, args: list[bytes], context: Context) -> bytes:
 
 def _lent(
     view: View,
+    context: Context,
     keys: list[Key],
     counts: dict[int, int],
     due: dict[Key, int],
@@ -243,7 +246,8 @@ def _lent(
             if size > limits.LENT_BYTES_MAX:
                 raise CommandError(TOO_MUCH_LENT)
             records.append((physical, raw))
-    return _encode(Lent(versions, records, counts, view.now_ms))
+    moment_us = context.scripts.last_moment(view.now_ms, view.slot_low)
+    return _encode(Lent(versions, records, counts, view.now_ms, moment_us))
 
 
 def _prepare(view: View, args: Any, context: Context) -> bytes:

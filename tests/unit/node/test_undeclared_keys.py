@@ -385,14 +385,17 @@ def test_a_script_reads_expired_keys_that_it_has_locked():
     assert settled(cluster)
 
 
-def test_a_slow_script_locks_a_whole_database_for_one_attempt(begun, monkeypatch):
+@pytest.mark.parametrize(("older", "slow_us"), [(False, 6_100_000), (True, 1_100_000)])
+def test_a_slow_script_locks_a_whole_database_for_one_attempt(begun, older, slow_us, monkeypatch):
+    if older:
+        monkeypatch.setattr(participant, "_GRANT_US", participant.SHORT_GRANT_US)
     cluster = Cluster(shards=4)
     client = Client(cluster, cluster.leader())
     client.ask("MSET", "a1", "v", "a2", "v")
     run = Borrowed.run
 
     def run_slowly(borrowed, *args):
-        cluster.clock.us += 1_100_000 if borrowed.patterns else 0
+        cluster.clock.us += slow_us if borrowed.patterns else 0
         return run(borrowed, *args)
 
     monkeypatch.setattr(Borrowed, "run", run_slowly)

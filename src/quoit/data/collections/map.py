@@ -14,6 +14,7 @@ from quoit.base import limits
 from quoit.data.collections.buckets import LinearHash
 from quoit.data.collections.expiring import Expiring, Value
 from quoit.data.collections.pages import INLINE_BYTES, Collection
+from quoit.data.deadline import WALK_WORK
 from quoit.data.errors import CommandError
 from quoit.data.view import View
 
@@ -83,6 +84,7 @@ class Map(Collection):
 
     def items(self) -> Iterator[tuple[bytes, bytes]]:
         """All names and values. A small collection returns them in the order of insertion."""
+        self.view.spend(WALK_WORK)
         if self._large is None:
             yield from self._live_items(self._small.items())
         else:

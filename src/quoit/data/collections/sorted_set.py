@@ -18,6 +18,7 @@ from quoit.base import limits
 from quoit.data.collections.buckets import Buckets
 from quoit.data.collections.pages import INLINE_BYTES, PAGE_BYTES, Collection
 from quoit.data.collections.tree import Inner, Leaf, Tree
+from quoit.data.deadline import WALK_WORK
 from quoit.data.record import SORTED_SET
 from quoit.data.view import View
 
@@ -114,6 +115,7 @@ class SortedSet(Collection):
 
     def walk(self, rank: int = 0, sure: int = 0) -> Iterator[tuple[bytes, float]]:
         """Members with scores, starting at a rank. For `sure` see `Tree.walk`."""
+        self.view.spend(WALK_WORK)
         found = self._entries()[rank:] if self._scores is None else self._order.walk(rank, sure)
         for entry in found:
             yield entry[SCORE_BYTES:], unpack_score(entry)

@@ -53,6 +53,7 @@ class ScriptCache:
     moment_us   what TIME returns to the running script, or 0 if it has not asked yet
     _newest_us  the last moment that a script got
     _moments    first slot of a shard -> the last moment that a script of this shard got
+    _spanning_us  the same for all shards of a running transaction over several shards, or None
     sources     digest -> source, the most recently used one last
     slow        the latest commands that took long
     size        about how much memory the sources take; Invariant: <= limits.SCRIPTS_BYTES_MAX
@@ -61,6 +62,7 @@ class ScriptCache:
     __slots__ = (
         "_moments",
         "_newest_us",
+        "_spanning_us",
         "_tokens",
         "called",
         "interpreter",
@@ -93,6 +95,7 @@ class ScriptCache:
         self.moment_us = 0
         self._newest_us = 0
         self._moments: dict[int, int] = {}
+        self._spanning_us: int | None = None
         self.sources: dict[bytes, bytes] = {}
         self.size = 0
 
@@ -110,11 +113,41 @@ class ScriptCache:
         """
         if not self.moment_us:
             now_us = now_ms * 1000
-            moment_us = max(now_us, self._moments.get(first_slot, 0) + 1)
+            spanning_us = self._spanning_us
+            last_us = self._moments.get(first_slot, 0) if spanning_us is None else spanning_us
+            moment_us = max(now_us, last_us + 1)
             if moment_us <= self._newest_us < now_us + _CLOCK_ERROR_US:
                 moment_us = self._newest_us + 1
-            self.moment_us = self._newest_us = self._moments[first_slot] = moment_us
+            self.moment_us = self._newest_us = moment_us
+            if spanning_us is None:
+                self._moments[first_slot] = moment_us
+            else:
+                self._spanning_us = moment_us
         return self.moment_us
+
+    # A script over several shards may run on any node. Each shard lends its last moment with its keys, and
+    # hears of the new one before the keys are free again.
+
+    def last_moment(self, now_ms: int, first_slot: int) -> int:
+        """A moment that no earlier script of a shard has exceeded. `now_ms` is the shard's time, which is
+        later than what its previous leader gave out."""
+        return max(now_ms * 1000 - 1, self._moments.get(first_slot, 0))
+
+    def begin_spanning(self, last_us: int) -> None:
+        """Until `end_spanning`, scripts use several shards, whose last moment is `last_us`."""
+        self._spanning_us = last_us
+
+    def end_spanning(self) -> int:
+        """Returns the last moment of these shards now."""
+        last_us, self._spanning_us = self._spanning_us, None
+        return last_us or 0
+
+    def note_moment(self, moment_us: int, now_ms: int, first_slot: int) -> None:
+        """A script over several shards has got this moment, so the next ones of a shard get later ones,
+        unless the moment is from a wrong clock."""
+        if self._moments.get(first_slot, 0) < moment_us < now_ms * 1000 + _CLOCK_ERROR_US:
+            self._moments[first_slot] = moment_us
+            self._newest_us = max(self._newest_us, moment_us)
 
     def must_pause(self) -> bool:
         """Whether the node must send heartbeats, and let others have their turn, before it runs another long

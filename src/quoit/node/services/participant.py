@@ -42,7 +42,7 @@ from quoit.wire import resp
 
 __all__ = [
     "COORDINATOR", "PARTICIPANT", "SHORT_GRANT_US", "Answered", "Ask", "Done", "End", "Granted", "Lock",
-    "Participant", "Prepare", "Refused", "Vote", "run_step",
+    "Participant", "Prepare", "Refused", "Vote", "note_moment", "run_step",
 ]  # fmt: skip
 
 PARTICIPANT = 10
@@ -80,6 +80,8 @@ class Prepare(msgspec.Struct, frozen=True, array_like=True, tag=2):
     id: Id
     grant: tuple[int, int]
     intent: Intent
+    moment_us: int = 0
+    """What TIME returned to the transaction's last script, or 0. Older releases neither say nor read it."""
 
 
 class End(msgspec.Struct, frozen=True, array_like=True, tag=3):
@@ -183,6 +185,13 @@ def run_step(
     commands.run_here(replica, Item(Answered(answer, refused), 0, spec, step, 0, 2, once))
 
 
+def note_moment(replica: Replica, moment_us: int) -> None:
+    """Give the shard's next scripts a later TIME than a transaction has got that still locks its keys."""
+    if moment_us:
+        runner = replica.runner
+        runner.context.scripts.note_moment(moment_us, replica.now_ms(), runner.view.slot_low)
+
+
 class Participant(Service):
     """asked  (shard, transaction) -> when this node saw the intent or the old grant first, or last asked"""
 
@@ -247,6 +256,7 @@ class Participant(Service):
         term, number = message.grant
         locks = replica.locks
         if term == replica.core.term and locks.use(message.id, number):
+            note_moment(replica, message.moment_us)
             step = Change(replica.id, message.id, message.intent)
             self._run(replica, PREPARE, step, partial(self._vote, replica, peer, message.id))
         elif message.id not in locks.grants and message.id not in locks.intents:

@@ -1,0 +1,60 @@
+"""Ends a command that runs for too long, whatever it does.
+
+The view and the collections report how much they read, and the clock is asked only after much work. So short
+commands never ask it, and a simulation asks it at the same points each time.
+"""
+
+from collections.abc import Callable
+
+from quoit.data.errors import CommandError
+
+__all__ = ["WALK_WORK", "Deadline", "Overdue"]
+
+_LOOK_WORK = 512
+"""The work between two looks at the clock. A key, a page, and each KiB of a value count as one."""
+WALK_WORK = 64
+"""What an iteration over a collection counts, even over an empty one. SDIFF and its relatives compare all
+members of their result with each source."""
+
+
+class Overdue(CommandError):
+    """A command has passed its deadline. A script cannot catch this."""
+
+    def __init__(self, most_us: int) -> None:
+        super().__init__(
+            f"ERR the command ran for too long (at most {most_us // 1000} ms), nothing was changed; "
+            "let it use fewer or smaller keys"
+        )
+
+
+class Deadline:
+    """The deadline of one command or transaction.
+
+    has_passed  whether `spend` has raised Overdue
+    _until_us   the time on the clock `_now_us` after which it does
+    _most_us    the limit that the error names
+    _left       the work until the next look at the clock
+    """
+
+    __slots__ = ("_left", "_most_us", "_now_us", "_until_us", "has_passed")
+
+    def __init__(self) -> None:
+        self.begin(lambda: 0, 0, 0)
+
+    def begin(self, now_us: Callable[[], int], until_us: int, most_us: int) -> "Deadline":
+        """Use this object for the next command, and return it."""
+        self._now_us = now_us
+        self._until_us = until_us
+        self._most_us = most_us
+        self._left = _LOOK_WORK
+        self.has_passed = False
+        return self
+
+    def spend(self, work: int) -> None:
+        """Count some work. Raises Overdue."""
+        self._left -= work
+        if self._left < 0:
+            self._left = _LOOK_WORK
+            if self._now_us() > self._until_us:
+                self.has_passed = True
+                raise Overdue(self._most_us)

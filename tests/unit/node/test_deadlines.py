@@ -1,0 +1,109 @@
+"""Each command has a bound in time, and a command that passes it changes nothing."""
+
+import pytest
+
+from quoit.data.view import View
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_batches import key_of
+from tests.unit.node.test_long_commands import grant_shortly, slow
+from tests.unit.node.test_spanning import settled
+
+OVERDUE = b"-ERR the command ran for too long (at most 5000 ms), nothing was changed"
+MEMBERS = [f"member:{number}" for number in range(300)]
+DELETE = "for _, key in ipairs(redis.call('KEYS', 'c:*')) do redis.call('DEL', key) end return 1"
+
+
+@pytest.fixture
+def client():
+    """On its node, each look at the clock takes two seconds."""
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    client.ask("SADD", "set", *MEMBERS)
+    client.ask("ZADD", "sorted", *[word for one in MEMBERS for word in ("1", one)])
+    client.ask("MSET", "text", "x" * 100_000, "to", "old")
+    slow(cluster, 2_000_000)
+    return client
+
+
+@pytest.mark.parametrize(
+    ("command", "repeated"),
+    [
+        ("ZUNIONSTORE to 100", "sorted"),
+        ("ZINTERCARD 100", "sorted"),
+        ("ZDIFFSTORE to 101 sorted", "missing"),
+        ("SUNIONSTORE to", "set"),
+        ("SINTERCARD 100", "set"),
+        ("SDIFFSTORE to set", "missing"),
+        ("BITOP XOR to", "text"),
+        ("MGET", "text"),
+        ("SORT set ALPHA STORE to", "GET k*"),
+    ],
+)
+def test_a_command_that_takes_too_long_changes_nothing(client, command, repeated):
+    assert client.ask(*command.split(), *repeated.split() * 100).startswith(OVERDUE)
+    assert client.ask("GET", "to") == b"$3\r\nold\r\n"
+    assert client.ask("SINTERCARD", "1", "set") == b":300\r\n"
+
+
+def test_a_transaction_ends_within_its_long_command(client):
+    reply = client.transact("SET to new", "SUNIONSTORE union" + " set" * 100)
+    assert reply.startswith(b"-EXECABORT the commands of this transaction ran for too long")
+    assert client.node.commands.scripts.now_us() < 10 * 2_000_000
+    assert client.ask("GET", "to") == b"$3\r\nold\r\n"
+
+
+def test_a_script_ends_within_its_long_command_and_cannot_catch_that(client):
+    slow(client.cluster, 500_000)
+    source = "redis.call('SET', 'to', 'new') redis.pcall('SUNION', unpack(ARGV)) return 1"
+    assert client.ask("EVAL", source, "0", *["set"] * 300).startswith(OVERDUE)
+    assert client.ask("GET", "to") == b"$3\r\nold\r\n"
+
+
+@pytest.mark.parametrize("command", ["SUNIONSTORE", "SUNION"])
+def test_a_command_on_several_shards_has_the_same_bound(command):
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    target, source = (key_of(cluster, shard) for shard in (0, 1))
+    client.ask("SADD", source, *MEMBERS)
+    slow(cluster, 2_000_000)
+    assert client.ask(command, target, *[source] * 100).startswith(OVERDUE)
+    assert client.ask("EXISTS", target) == b":0\r\n"
+    assert settled(cluster)
+
+
+@pytest.mark.parametrize(
+    ("keys", "older", "expected"),
+    [
+        (30, False, b":1"),
+        (60, False, b"-ERR the script ran for too long (at most 5000 ms"),
+        (30, True, b"-ERR the script ran for too long (at most 500 ms"),
+    ],
+)
+def test_a_script_that_deletes_by_pattern_has_the_time_of_other_scripts(
+    keys, older, expected, monkeypatch
+):
+    if older:
+        grant_shortly(monkeypatch)
+    cluster = Cluster(size=1, shards=4)
+    client = Client(cluster, 1)
+    client.ask("MSET", *[word for number in range(keys) for word in (f"c:{number}", "v")])
+    scripts = client.node.commands.scripts
+    scripts.now_us = cluster.clock.now_us
+    delete = View.delete
+
+    def delete_slowly(view, db, key):
+        cluster.clock.us += 100_000
+        cluster.held = {1}
+        return delete(view, db, key)
+
+    monkeypatch.setattr(View, "delete", delete_slowly)
+    began_us = cluster.clock.us
+    ticket = client.send("EVAL", DELETE, "0")
+    cluster.run()
+    cluster.members[1].long_work.was_away(cluster.clock.us - began_us, cluster.clock.us)
+    cluster.pass_ms(20)
+    cluster.held = set()
+    cluster.pass_ms(100)
+    assert client.replies[ticket].startswith(expected)
+    assert client.ask("DBSIZE") == b":%d\r\n" % (0 if expected == b":1" else keys)
+    assert settled(cluster)
