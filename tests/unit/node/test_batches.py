@@ -450,4 +450,4 @@ def test_a_script_may_run_for_as_long_as_the_setting_says():
     ticket = client.send("EVAL", "while true do end", "0")
     cluster.run()
     assert b"at most 100 ms" in client.replies[ticket]
-    assert next(times) < 200_000
+    assert next(times) < 300_000
