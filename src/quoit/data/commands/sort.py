@@ -5,6 +5,7 @@ from math import isinf
 
 import msgspec
 
+from quoit.base.limits import SLOTS
 from quoit.data.collections import Hash, List, Map, SortedSet
 from quoit.data.commands.parse import integer
 from quoit.data.commands.values import bounded, values_reply
@@ -103,8 +104,14 @@ def _place(pattern: bytes, element: bytes) -> tuple[bytes, bytes]:
 
 def _require(view: View, db: int, patterns: list[bytes], elements: list[bytes]) -> None:
     """Raise KeyElsewhere unless all keys that the patterns name are in this shard."""
-    names = [pattern for pattern in patterns if b"*" in pattern]
-    view.require(db, [_place(pattern, element)[0] for pattern in names for element in elements])
+    if view.slot_low == 0 and view.slot_high == SLOTS - 1:
+        return
+    keys: dict[bytes, None] = {}
+    for pattern in patterns:
+        if b"*" in pattern:
+            view.spend(len(elements))
+            keys.update(dict.fromkeys([_place(pattern, element)[0] for element in elements]))
+    view.require(db, list(keys))
 
 
 def _named(view: View, db: int, pattern: bytes, element: bytes) -> bytes | None:
