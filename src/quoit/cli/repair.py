@@ -4,7 +4,7 @@ says what is missing, and goes on without it if asked to."""
 import os
 import shutil
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -12,12 +12,18 @@ from quoit.base.errors import BadRequest, DataLost, QuoitError
 from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, fail, new_app, print_json, run_app
 from quoit.runtime.paths import expanded
 
+if TYPE_CHECKING:
+    from quoit.shard.bridging import Bridged
+
 __all__ = ["main"]
 
 app = new_app()
 
 _KEPT = "before-repair"
 """The files as they were before a loss was accepted. It is a directory in the data directory."""
+_NAMES = "collections.txt"
+"""The file in it that names all collections that are in doubt."""
+_SHOWN = 10
 
 
 @app.command()
@@ -25,6 +31,13 @@ def repair(
     directory: Annotated[Path, typer.Argument(help="The node's data directory.")],
     accept_loss: Annotated[
         bool, typer.Option("--accept-loss", help="Go on without the changes that are missing.")
+    ] = False,
+    stop_at_gap: Annotated[
+        bool,
+        typer.Option(
+            "--stop-at-gap",
+            help="With --accept-loss: also give up all later changes, to get a state that once existed.",
+        ),
     ] = False,
     json: Annotated[bool, typer.Option("--json", help="Machine-readable output.")] = False,
 ) -> None:
@@ -42,7 +55,7 @@ def repair(
             as_json=json,
         )
     try:
-        text = _repair(directory, accept_loss)
+        text = _repair(directory, accept_loss, stop_at_gap)
     except DataLost as error:
         fail(CONFLICT, "DATA_LOST", str(error), as_json=json)
     except (QuoitError, OSError) as error:
@@ -53,15 +66,17 @@ def repair(
         print(text)
 
 
-def _repair(directory: Path, accept_loss: bool) -> str:
+def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
     """Repair the directory, and return what happened as text for people."""
     from quoit.runtime.alone import open_log
     from quoit.runtime.directory import take_over
     from quoit.runtime.disk import RealDisk
     from quoit.runtime.manifest import check_manifest
     from quoit.runtime.nodes_file import config_of, read_view
+    from quoit.shard.bridging import Bridged
     from quoit.storage.engine import RocksEngine
 
+    bridged = Bridged()
     with take_over(directory) as lock:
         view = read_view(RealDisk(str(directory)))
         if view is None or len(view.nodes) > 1:
@@ -75,7 +90,7 @@ def _repair(directory: Path, accept_loss: bool) -> str:
         try:
             log, recovery = open_log(
                 RealDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine, str(directory),
-                accept_loss=accept_loss,
+                accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
             )  # fmt: skip
             log.close()
         finally:
@@ -88,10 +103,43 @@ def _repair(directory: Path, accept_loss: bool) -> str:
         )
     text = f"{recovery.mended or 'the log is sound'}. The node can be started."
     if kept is not None and recovery.lost:
-        return f"{text} The files as they were are in {kept}. Delete them when you no longer need them."
+        text += f" The files as they were are in {kept}. Delete them when you no longer need them."
+        return "\n".join([text, *_doubts(bridged, kept / _NAMES)])
     if kept is not None:
         shutil.rmtree(kept)
     return text
+
+
+def _doubts(bridged: "Bridged", path: Path) -> list[str]:
+    """Lines that name the collections that are in doubt. If there are many, all of them are written to
+    `path`."""
+    lines, whole = [], []
+    for title, keys in (
+        (
+            "These large values are as they were before the gap, because their later changes rest on "
+            "missing ones:",
+            bridged.set_back,
+        ),
+        (
+            "These large values have their later changes. If they were also changed in the gap, some of "
+            "their elements may be as they were before it:",
+            bridged.merged,
+        ),
+    ):
+        if keys:
+            names = [f"  {repr(key)[1:]} in database {db}" for db, key in sorted(keys)]
+            whole += [title, *names]
+            lines += [title, *names[:_SHOWN]]
+            if len(names) > _SHOWN:
+                lines.append(f"  and {len(names) - _SHOWN:,} more; {path} names all")
+    if lines != whole:
+        try:
+            path.write_text("\n".join([*whole, ""]))
+        except OSError:
+            lines = whole
+    if bridged.libraries_set_back:
+        lines.append("The function libraries are as they were before the gap. Load them again.")
+    return lines
 
 
 def _keep(directory: Path) -> Path:

@@ -2,15 +2,20 @@
 (storage/salvage.py)."""
 
 import shlex
+from collections.abc import Iterable
 from datetime import UTC, datetime
+from functools import partial
 
 from quoit.base import limits
 from quoit.base.errors import DataLost
+from quoit.base.ids import ShardId
 from quoit.base.seams import Disk
 from quoit.data.effects import decode_effects
 from quoit.node.config import NodeConfig
 from quoit.node.shards import first_places
-from quoit.shard.state import decode_state, state_key
+from quoit.quorum.agreement import EFFECTS, Entry
+from quoit.shard.bridging import Bridged, bridge
+from quoit.shard.state import ShardState, decode_state, state_key
 from quoit.storage.api import Engine, Recovery
 from quoit.storage.log import Log
 from quoit.storage.salvage import Sole
@@ -26,26 +31,39 @@ def open_log(
     segment_bytes: int = limits.LOG_SEGMENT_BYTES,
     *,
     accept_loss: bool = False,
+    bridged: Bridged | None = None,
 ) -> tuple[Log, Recovery]:
     """Open the log in `disk`, which belongs to the data directory `path`. Open the engine first: its lock
     keeps other processes away from the log. Raises DataLost if acknowledged writes are missing that no other
-    node has, unless the loss is accepted."""
+    node has, unless the loss is accepted. Then the writes behind the missing ones are given up as well, unless
+    `bridged` is given, which gets the names of the collections that are in doubt."""
     sole = _sole(config, engine)
     if sole is None:
         return Log.open(disk, segment_bytes)
     sole.accept_loss = accept_loss
+    if bridged is not None:
+        sole.bridge = partial(bridge, engine, _states(config, engine, sole), report=bridged)
     try:
         log, recovery = Log.open(disk, segment_bytes, sole)
     except DataLost:
-        raise DataLost(
-            f"the log is damaged or incomplete: {_loss(sole, engine)}. No other node has them, so the node "
-            "does not start, and nothing was changed. If this is a copy, make another one. To go on without "
-            f"these changes: quoit repair {shlex.quote(path)} --accept-loss"
-        ) from None
+        text = (
+            f"the log is damaged or incomplete: {_loss(sole, engine, keep_later=True)}. No other node has "
+            "them, so the node does not start, and nothing was changed. If this is a copy, make another one. "
+            f"To go on without these changes: quoit repair {shlex.quote(path)} --accept-loss"
+        )
+        if later := _later(sole):
+            text += (
+                f" (this keeps the {later:,} later changes; with --stop-at-gap, it gives up all from the "
+                f"first missing one on, which are up to {sole.lost:,} of the newest)"
+            )
+        raise DataLost(text) from None
     if sole.lost and recovery.mended:
-        recovery.mended = f"the log was damaged: {_loss(sole, engine)}; somebody accepted that"
+        later = _later(sole) if bridged is not None else 0
+        loss = _loss(sole, engine, keep_later=bool(later))
+        kept = f", and {later:,} later changes were kept" if later else ""
+        recovery.mended = f"the log was damaged: {loss}; somebody accepted that{kept}"
         recovery.notes = [recovery.mended]
-        recovery.lost = sole.lost
+        recovery.lost = sole.lost - later
     return log, recovery
 
 
@@ -79,19 +97,56 @@ def _sole(config: NodeConfig, engine: Engine) -> Sole | None:
     return sole
 
 
-def _loss(sole: Sole, engine: Engine) -> str:
+def _states(config: NodeConfig, engine: Engine, sole: Sole) -> dict[ShardId, ShardState]:
+    """The state records of the shards. One that the engine lacks gets the shard's first slots."""
+    states = {shard: decode_state(engine.get(state_key(shard))) for shard in sole.applied}
+    for place in first_places(config):
+        if place.id in states and engine.get(state_key(place.id)) is None:
+            states[place.id] = ShardState(slot_low=place.slot_low, slot_high=place.slot_high)
+    return states
+
+
+def _later(sole: Sole) -> int:
+    """How many entries behind a gap can be kept."""
+    return sum(len(one.later) for one in sole.remains.values())
+
+
+def _loss(sole: Sole, engine: Engine, *, keep_later: bool) -> str:
     """What is missing, in words."""
-    stamps = []
-    for shard, entry in sole.last.items():
-        stamp_ms = decode_state(engine.get(state_key(shard))).stamp_ms
-        if entry is not None:
-            stamp_ms = max(stamp_ms, decode_effects(entry.data).stamp_ms)
-        stamps.append(stamp_ms)
-    text = f"up to {sole.lost:,} of the newest changes are missing"
-    if since_ms := min(stamps, default=0):
-        since = datetime.fromtimestamp(since_ms // 1000, UTC)
-        # An entry of the log contains all writes that arrived together.
-        return (
-            f"{text}, all later than {since:%Y-%m-%d %H:%M:%S} UTC (a change can have many writes)"
-        )
-    return f"{text}, perhaps all data"
+    later = _later(sole) if keep_later else 0
+    gaps = {shard: one for shard, one in sole.remains.items() if one.missing or not one.has_end}
+    since_ms = min(
+        (
+            _first_stamp(reversed(one.entries))
+            or decode_state(engine.get(state_key(shard))).stamp_ms
+            for shard, one in gaps.items()
+        ),
+        default=0,
+    )
+    # An entry of the log contains all writes that arrived together.
+    many = "(a change can have many writes)"
+    if not later:
+        text = f"up to {sole.lost:,} of the newest changes are missing"
+        if not since_ms:
+            return f"{text}, perhaps all data"
+        return f"{text}, all later than {_time(since_ms)} {many}"
+    ends = [_first_stamp(_last_run(one.later)) if one.has_end else 0 for one in gaps.values()]
+    start = _time(since_ms) if since_ms else "the store's first start"
+    end = _time(max(ends) + 999) if all(ends) else "the node's last stop"
+    return f"up to {sole.lost - later:,} changes are missing, all between {start} and {end} {many}"
+
+
+def _first_stamp(entries: Iterable[Entry]) -> int:
+    """The time of the first write among `entries`, or 0."""
+    return next((decode_effects(one.data).stamp_ms for one in entries if one.kind == EFFECTS), 0)
+
+
+def _last_run(entries: list[Entry]) -> list[Entry]:
+    """The entries behind the last gap."""
+    return [
+        one for at, one in enumerate(entries) if entries[-1].index - one.index < len(entries) - at
+    ]
+
+
+def _time(unix_ms: int) -> str:
+    return f"{datetime.fromtimestamp(unix_ms // 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"

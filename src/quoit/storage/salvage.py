@@ -9,19 +9,21 @@ behind the damage.
     nothing is missing    The log begins anew with one record that contains these entries. The old segments
                           count until that record is durable, so a crash changes nothing.
     something is missing  `salvage` raises DataLost, and no file is changed. If the loss was accepted, the
-                          node keeps the entries before the first missing one. Later ones would be applied to
-                          data that never existed.
+                          node keeps the entries before the first missing one. Later ones rest on data that
+                          it lacks, so it keeps only what `Sole.bridge` makes of them.
 
 The same happens if the log is sound, but has shed entries that the engine lacks. Copies of a running store
 can be like that.
 """
+
+from collections.abc import Callable
 
 import msgspec
 
 from quoit.base.errors import DataLost
 from quoit.base.ids import Index, NodeId, ShardId, Term
 from quoit.base.seams import Disk
-from quoit.quorum.agreement import CONFIG, EFFECTS, Entry, HardState
+from quoit.quorum.agreement import CONFIG, EFFECTS, GIVE, SPLIT, TAKE, Entry, HardState
 from quoit.quorum.members import decode_members
 from quoit.storage import log_format as form
 from quoit.storage.mark import Mark
@@ -36,7 +38,20 @@ from quoit.storage.recovery import (
 from quoit.storage.segment_reader import Record, SegmentReader
 from quoit.storage.shard_scan import ShardScan
 
-__all__ = ["Sole", "salvage"]
+__all__ = ["Remains", "Sole", "salvage"]
+
+
+class Remains(msgspec.Struct):
+    """What can be read of a shard's entries that the engine lacks."""
+
+    entries: list[Entry]
+    """Those before the first missing one."""
+    later: list[Entry]
+    """The others, in order, if they can be used. There may be more gaps between them."""
+    missing: int
+    """How many other entries there may have been."""
+    has_end: bool
+    """Whether the newest entry is certainly among the readable ones."""
 
 
 class Sole(msgspec.Struct):
@@ -54,11 +69,12 @@ class Sole(msgspec.Struct):
     no loss can be accepted."""
     accept_loss: bool = False
     """Whether to go on without the entries that are missing."""
+    bridge: Callable[[dict[ShardId, Remains]], dict[ShardId, list[bytes]]] | None = None
+    """Returns the effects that replace the later entries of each shard. Without it, these are given up."""
     lost: int = 0
-    """Set by `salvage`: how many entries may be missing."""
-    last: dict[ShardId, Entry | None] = {}
-    """Set by `salvage`: each shard that lacks entries -> the last write before them, or None if the engine
-    has it already."""
+    """Set by `salvage`: how many entries there may be from the first missing one of each shard on."""
+    remains: dict[ShardId, Remains] = {}
+    """Set by `salvage` if entries are missing."""
 
 
 def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
@@ -72,11 +88,11 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
     if sole.lost:
         if sole.has_peers:
             return found
-        sole.last = {
-            shard: tail.last_write for shard, tail in tails.items() if tail.lost or found.slack
-        }
+        sole.remains = _remains(tails, sole, found.slack)
         if not sole.accept_loss:
             raise DataLost(f"up to {sole.lost} of the newest changes are missing")
+        for shard, effects in (sole.bridge(sole.remains) if sole.bridge else {}).items():
+            tails[shard].extend(effects)
     scans: dict[ShardId, ShardScan] = {}
     unproven: list[form.Item] = []
     for shard, tail in sorted(tails.items()):
@@ -99,6 +115,24 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
     )  # fmt: skip
 
 
+def _remains(tails: dict[ShardId, "_Tail"], sole: Sole, slack: int) -> dict[ShardId, Remains]:
+    """Later entries are useless if slots or members were changing, because nothing can stand in for the
+    missing steps of that."""
+    is_steady = not any(
+        (tail.reach and shard not in sole.applied and shard not in sole.removed)
+        or any(entry.kind in (SPLIT, GIVE, TAKE) for entry in tail.entries + tail.later)
+        or any(entry.kind == CONFIG for entry in tail.later)
+        for shard, tail in tails.items()
+    )
+    found = {}
+    for shard, tail in sorted(tails.items()):
+        later = tail.later if is_steady else []
+        newest = later[-1].index if later else tail.last
+        has_end = not slack and newest >= tail.last + tail.lost
+        found[shard] = Remains(list(tail.entries), later, tail.lost - len(later), has_end)
+    return found
+
+
 def _is_needed(found: Found, sole: Sole) -> bool:
     if found.damaged:
         return True
@@ -114,16 +148,18 @@ class _Tail:
 
     applied  the last entry that the engine has
     entries  the entries after it; Invariant: their indexes have no gaps
+    later    the entries behind the first gap, in order
     reach    the greatest index that the shard's log had
     owed     the index that an earlier start found to be owed after damage, or 0
     proven   whether a record after the last gap says how far the log went
     """
 
-    __slots__ = ("applied", "chosen", "entries", "hard_state", "owed", "proven", "reach")
+    __slots__ = ("applied", "chosen", "entries", "hard_state", "later", "owed", "proven", "reach")
 
     def __init__(self, applied: tuple[Index, Term]) -> None:
         self.applied = applied
         self.entries: list[Entry] = []
+        self.later: list[Entry] = []
         self.hard_state = HardState()
         self.reach = self.owed = self.chosen = 0
         self.proven = True
@@ -138,10 +174,10 @@ class _Tail:
         """How many entries may be missing."""
         return max(0, max(self.reach, self.owed) - self.last)
 
-    @property
-    def last_write(self) -> Entry | None:
-        """The newest write in `entries`."""
-        return next((entry for entry in reversed(self.entries) if entry.kind == EFFECTS), None)
+    def extend(self, effects: list[bytes]) -> None:
+        """Go on with these effects instead of the later entries."""
+        for data in effects:
+            self.entries.append(Entry(self.last + 1, self.later[-1].term, EFFECTS, data))
 
     def has_voters(self, own: NodeId, shared: bool) -> bool:
         """Whether an entry has given the shard other voters, or none has taken away those that it had."""
@@ -158,6 +194,8 @@ class _Tail:
             self._end(a - 1)
             if a == self.last + 1:
                 self.entries.append(Entry(a, b, entry_kind, data))
+            elif a > self.last:
+                self.later.append(Entry(a, b, entry_kind, data))
             self.reach = a
         elif kind in (form.LAST, form.RESET):
             self._end(a if kind == form.LAST else 0)
@@ -172,6 +210,8 @@ class _Tail:
     def _end(self, index: Index) -> None:
         """The log had no entry after `index` at this point."""
         del self.entries[max(0, index - self.applied[0]) :]
+        while self.later and self.later[-1].index > index:
+            self.later.pop()
         self.proven = True
 
 
@@ -250,4 +290,4 @@ class _Salvage:
         for shard in self.sole.removed & self.tails.keys():
             # Nothing of it is needed, but the log remembers how far it went.
             tail = self.tails[shard]
-            tail.applied, tail.entries, tail.owed = (tail.reach, 0), [], 0
+            tail.applied, tail.entries, tail.later, tail.owed = (tail.reach, 0), [], [], 0
