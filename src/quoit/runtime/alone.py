@@ -35,8 +35,8 @@ def open_log(
 ) -> tuple[Log, Recovery]:
     """Open the log in `disk`, which belongs to the data directory `path`. Open the engine first: its lock
     keeps other processes away from the log. Raises DataLost if acknowledged writes are missing that no other
-    node has, unless the loss is accepted. Then the writes behind the missing ones are given up as well, unless
-    `bridged` is given, which gets the names of the collections that are in doubt."""
+    node has, unless the loss is accepted. Then the writes behind the missing ones are given up as well,
+    unless `bridged` is given, which gets the names of the collections that are in doubt."""
     sole = _sole(config, engine)
     if sole is None:
         return Log.open(disk, segment_bytes)

@@ -340,3 +340,19 @@ def test_libraries_that_contradict_each_other_are_set_back():
     store.ask(*load("one", "h"))
     assert store.repair(lost).libraries_set_back
     assert store.ask("FCALL", "f", "0") == b":1\r\n"
+
+
+def test_a_transaction_whose_decision_was_lost_is_aborted():
+    store = Store(shards=2)
+    store.client.transact("SET a 1", "SET b 1")
+    store.cluster.pass_ms(3000)
+    store.ask("SET", "{a}2", "later")
+    store.ask("SET", "{b}2", "later")
+    steps = [
+        number
+        for number, (_, _, effects) in store.records().items()
+        if any(one.transactions for one in effects)
+    ]
+    store.repair(steps[1:])  # Only the intent is left.
+    assert store.ask("MGET", "a", "b") == b"*2\r\n$-1\r\n$-1\r\n"
+    assert store.ask("EXISTS", "{a}2", "{b}2") == b":2\r\n"

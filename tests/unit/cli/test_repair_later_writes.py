@@ -1,0 +1,81 @@
+"""What `quoit repair --accept-loss` keeps of the entries behind a gap."""
+
+from pathlib import Path
+
+import pytest
+
+from quoit.cli import main
+from quoit.data.collections.list import List
+from quoit.data.effects import decode_effects, encode_effects
+from quoit.data.view import View
+from quoit.node.config import NodeConfig, PeerAddress
+from quoit.quorum.agreement import EFFECTS, GIVE, Entry
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import view_of, write_view
+from quoit.storage.api import ShardUpdate
+from quoit.storage.log import Log
+from quoit.storage.log_format import segment_name
+from tests.unit.storage.helpers import write
+
+LISTS = 12
+
+
+def new_lists(name: bytes, seq: int) -> bytes:
+    """Effects that create large lists."""
+    view = View({}.get, lambda low, high: (), 0, 16383)
+    view.begin_batch(1_000, seq, {})
+    for number in range(LISTS):
+        values = List(view, 0, b"%s-%d" % (name, number))
+        values.splice(0, 0, [b"x" * 100] * 20)
+        values.save()
+    return encode_effects(view.finish())
+
+
+def without_pages(data: bytes) -> bytes:
+    effects = decode_effects(data)
+    effects.items = {key: raw for key, raw in effects.items.items() if key[:1] == b"m"}
+    return encode_effects(effects)
+
+
+def with_gap(directory: Path, *later: tuple[int, bytes]) -> None:
+    """Make a directory whose second entry is damaged."""
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),), founders=(1,))
+    write_view(RealDisk(str(directory)), view_of(config, config.nodes))
+    log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 20)
+    entries = [(EFFECTS, new_lists(b"early", 0)), (EFFECTS, new_lists(b"lost", 100)), *later]
+    for index, (kind, data) in enumerate(entries, 1):
+        write(log, ShardUpdate(0, None, [Entry(index, 1, kind, data)], None, None))
+    log.close()
+    (directory / "data").mkdir()
+    path = directory / "log" / segment_name(1)
+    path.write_bytes(path.read_bytes().replace(b"lost-0", b"LOST-0", 1))
+
+
+def logged(directory: Path) -> bytes:
+    log, recovery = Log.open(RealDisk(str(directory / "log")))
+    log.close()
+    return b"".join(entry.data for entry in recovery.shards[0].entries)
+
+
+@pytest.mark.parametrize(
+    ("flags", "more", "keeps"),
+    [([], [], True), (["--stop-at-gap"], [], False), ([], [(GIVE, b"0")], False)],
+)
+def test_later_writes_are_kept_unless_the_user_or_a_merge_forbids_it(
+    tmp_path: Path, flags: list[str], more: list[tuple[int, bytes]], keeps: bool
+) -> None:
+    with_gap(tmp_path, (EFFECTS, new_lists(b"later", 200)), *more)
+    assert main.dispatch(["repair", str(tmp_path), "--accept-loss", *flags]) == 0
+    data = logged(tmp_path)
+    assert b"early-0" in data
+    assert (b"later-0" in data) == keeps
+
+
+def test_a_file_names_the_collections_if_there_are_many(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with_gap(tmp_path, (EFFECTS, without_pages(new_lists(b"lost", 100))))
+    assert main.dispatch(["repair", str(tmp_path), "--accept-loss"]) == 0
+    path = tmp_path / "before-repair" / "collections.txt"
+    assert f"and 2 more; {path} names all" in capsys.readouterr().out
+    assert path.read_text().count("'lost-") == LISTS
