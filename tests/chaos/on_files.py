@@ -237,7 +237,9 @@ async def _get(db: Any, keys: list[str]) -> list[Any]:
 
 async def _accept_loss(store: Store) -> str:
     """Do what the refusal says."""
-    words = [sys.executable, "-m", "quoit", "repair", str(store.directory), "--accept-loss"]
+    # The history is judged as a state of one earlier moment.
+    options = ["--accept-loss", "--stop-at-gap"]
+    words = [sys.executable, "-m", "quoit", "repair", str(store.directory), *options]
     process = await asyncio.create_subprocess_exec(
         *words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
         env={**os.environ, "PYTHONPATH": str(SOURCE)},
