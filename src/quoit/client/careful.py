@@ -34,6 +34,7 @@ import copy
 import math
 import os
 import sys
+import time
 from types import NoneType
 from typing import Any
 
@@ -41,6 +42,7 @@ import redis
 import redis.asyncio.retry
 import redis.retry
 
+from quoit.client.deadline import Deadline
 from quoit.client.duplex import send_in_parts, while_reading
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.interrupts import raise_own
@@ -64,6 +66,7 @@ from quoit.client.retries import (
     AsyncRetry,
     Retry,
     async_retry,
+    attach,
     sync_retry,
     unknown,
 )
@@ -134,7 +137,7 @@ class _Rule:
     _stopped   whether an exception of the program has come since then
     _outer     the exception that the program was handling then (its id)
     _answered  whether the next reply is OK, although nothing was sent
-    _wait_s    the time after which each command has ended, or 0 if there is no such limit
+    _deadline  the clock of its commands, if their time is limited
     _born      the value of `_forks` when the connection was last opened or created
     """
 
@@ -153,7 +156,7 @@ class _Rule:
     _stopped = False
     _outer = 0
     _answered = False
-    _wait_s = 0.0
+    _deadline: Deadline | None = None
     _born = 0
     db: Any
     socket_timeout: float | None
@@ -162,16 +165,12 @@ class _Rule:
         """`wait` is the time in seconds after which each command has ended."""
         self._born = _forks
         self.numbers = Numbers()
-        self._wait_s = wait_s = float(wait)
-        if wait_s:
-            # A node that hangs costs a third of the time. After that, two attempts are possible.
-            options["socket_timeout"] = wait_s / 3
-            options["socket_connect_timeout"] = min(1.0, wait_s / 6)
-            self.numbers.wait_ms = int(wait_s * 1000 / 4)
+        if float(wait):
+            self._deadline = deadline = Deadline(float(wait))
+            options["socket_timeout"] = deadline.reply_s
+            options["socket_connect_timeout"] = deadline.login_s
+            self.numbers.wait_ms = int(deadline.leader_s * 1000)
         super().__init__(*args, **options)
-        if wait_s:
-            policy: Retry | AsyncRetry = self._retry  # type: ignore[attr-defined]
-            policy.patience_s, policy.is_strict = wait_s * 0.6, True
 
     @property
     def may_have_written(self) -> bool:
@@ -331,6 +330,8 @@ class _Rule:
         """Change the time-out for a blocking command. Returns whether that is necessary."""
         more_s = seconds(words)
         self.numbers.waits = more_s > 0
+        if more_s and self._deadline is not None:
+            self._deadline.blocks(more_s)
         if not more_s or self.socket_timeout is None:
             return False
         self._usual_s = self.socket_timeout
@@ -339,6 +340,18 @@ class _Rule:
 
     def _wait_as_usual(self) -> None:
         self.socket_timeout, self._usual_s = self._usual_s, 0.0
+
+    def _check_login(self) -> None:
+        """Raise an exception if the connection must not be opened now."""
+        if self._bound:
+            raise _lost_transaction()
+        if self._deadline is not None:
+            self._deadline.check_login()
+
+    def _opened(self, since_s: float) -> None:
+        """Count the time since `since_s` for the next command, which has waited for the connection."""
+        if self._deadline is not None:
+            self._deadline.opened(since_s)
 
     def _must_renew(self) -> bool:
         """Whether the next user of the pool needs another connection."""
@@ -378,7 +391,7 @@ class Careful(_Rule, ConnectionBase):
     def retry(self, policy: redis.retry.Retry) -> None:
         # Each connection needs a policy of its own.
         self._retry = copy.copy(policy) if isinstance(policy, Retry) else converted(policy, Retry)
-        self._retry.numbers = self.numbers
+        attach(self._retry, self.numbers, self._deadline)
 
     def _start_anew(self) -> None:
         """Close a connection on which a command was interrupted, or which belongs to the parent process."""
@@ -397,13 +410,14 @@ class Careful(_Rule, ConnectionBase):
             self._start_anew()
             self._bound = self._multi = False
         if not self.is_connected:
+            since_s = time.monotonic()
             super().connect()
+            self._opened(since_s)
 
     def connect_check_health(self, *args: Any, **options: Any) -> None:
         if self.is_open():
             return
-        if self._bound:
-            raise _lost_transaction()
+        self._check_login()
         self.forget_cached()
         self._unread = 0
         self._logs_in = True
@@ -537,7 +551,7 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
     def retry(self, policy: redis.asyncio.retry.Retry) -> None:
         own = copy.copy(policy) if isinstance(policy, AsyncRetry) else None
         self._retry = own or converted(policy, AsyncRetry)
-        self._retry.numbers = self.numbers
+        attach(self._retry, self.numbers, self._deadline)
 
     def _is_foreign(self) -> bool:
         """Whether the connection belongs to the parent process or to another event loop. Each asyncio.run has
@@ -582,13 +596,14 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             self._start_anew()
             self._bound = self._multi = False
         if not self.is_connected:
+            since_s = time.monotonic()
             await super().connect()
+            self._opened(since_s)
 
     async def connect_check_health(self, *args: Any, **options: Any) -> None:
         if self.is_open():
             return
-        if self._bound:
-            raise _lost_transaction()
+        self._check_login()
         self._unread = 0
         self._logs_in = True
         try:

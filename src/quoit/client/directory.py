@@ -21,6 +21,7 @@ from redis.asyncio.connection import UnixDomainSocketConnection as AsyncUnixConn
 from redis.connection import UnixDomainSocketConnection
 
 from quoit.client.careful import AsyncCareful, Careful, async_retry, sync_retry
+from quoit.client.deadline import Deadline
 from quoit.client.errors import DirectoryUnusable
 from quoit.runtime.directory import StartLock, connected_socket, network_file_system
 
@@ -38,11 +39,12 @@ _PAUSE_S = 0.002
 
 
 def _reach(
-    directory: Path, idle_s: float, patience_s: float
+    directory: Path, idle_s: float, deadline: Deadline | None
 ) -> Generator[None, None, socket.socket]:
     """Connect to the directory's server, which this starts if there is none. Yields whenever the caller
     should wait for a moment, and returns the socket. Raises DirectoryUnusable."""
-    end = time.monotonic() + patience_s
+    patience_s = _START_S if deadline is None else deadline.wait_s
+    end = time.monotonic() + (patience_s if deadline is None else deadline.left_s())
     start: _Start | None = None
     try:
         while True:
@@ -180,7 +182,7 @@ class _Directory:
 
     host: str
     port: int
-    _wait_s: float
+    _deadline: Deadline | None
 
     def _open(self, directory: str, idle_s: float | str) -> str:
         # The path must be absolute, because the process may change its working directory later.
@@ -206,7 +208,7 @@ class DirectoryConnection(_Directory, Careful, UnixDomainSocketConnection):
         super().__init__(path=self._open(directory, idle_s), **options)
 
     def _connect(self) -> Any:
-        steps = _reach(self.directory, self.idle_s, self._wait_s or _START_S)
+        steps = _reach(self.directory, self.idle_s, self._deadline)
         with contextlib.closing(steps):
             while True:
                 try:
@@ -235,7 +237,7 @@ class AsyncDirectoryConnection(_Directory, AsyncCareful, AsyncUnixConnection):
             raise
 
     async def _connect(self) -> None:
-        steps = _reach(self.directory, self.idle_s, self._wait_s or _START_S)
+        steps = _reach(self.directory, self.idle_s, self._deadline)
         with contextlib.closing(steps):
             while True:
                 try:

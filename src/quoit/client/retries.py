@@ -7,12 +7,22 @@ from typing import Any, TypeVar
 
 import redis
 
+from quoit.client.deadline import Deadline, Pauses, TooLate
 from quoit.client.errors import DirectoryUnusable, OutcomeUnknown
 from quoit.client.interrupts import is_own
 from quoit.client.numbers import Numbers
 from quoit.client.versions import AsyncRetryBase, RetryBase, growing_pause
 
-__all__ = ["BROKEN", "FINAL", "AsyncRetry", "Retry", "async_retry", "sync_retry", "unknown"]
+__all__ = [
+    "BROKEN",
+    "FINAL",
+    "AsyncRetry",
+    "Retry",
+    "async_retry",
+    "attach",
+    "sync_retry",
+    "unknown",
+]
 
 BROKEN = (redis.ConnectionError, redis.TimeoutError)
 """What redis-py raises when a connection cannot be opened or breaks. OutcomeUnknown is a ConnectionError."""
@@ -35,13 +45,13 @@ class Retry(RetryBase):
     node recognizes them.
 
     patience_s  after this time, no attempt follows the second failure
-    is_strict   whether none follows the first one either
     numbers     those of the connection
+    deadline    that of the connection, if it has one. It takes the place of `patience_s`
     """
 
     patience_s = math.inf
-    is_strict = False
     numbers: Numbers | None = None
+    deadline: Deadline | None = None
 
     def call_with_retry(
         self,
@@ -50,8 +60,8 @@ class Retry(RetryBase):
         is_retryable: _RetryRule | None = None,
         with_failure_count: bool = False,
     ) -> _Result:
-        numbers = self.numbers
-        should_retry = _retry_rule(self.patience_s, is_retryable, numbers, is_strict=self.is_strict)
+        numbers, deadline = self.numbers, self.deadline
+        should_retry = _retry_rule(self.patience_s, is_retryable, numbers, deadline)
         if numbers is None:
             return super().call_with_retry(do, fail, should_retry, with_failure_count)
         if numbers.busy:
@@ -72,22 +82,28 @@ class Retry(RetryBase):
         numbers.busy = True
         numbers.sends = 0
         try:
+            if deadline is not None:
+                deadline.begin()
             return super().call_with_retry(do, failed, should_retry, with_failure_count)
         except BROKEN as error:
             if numbers.doubt is None or isinstance(error, OutcomeUnknown):
                 raise
             raise unknown(error) from None
+        except TooLate as late:
+            raise (late.error if numbers.doubt is None else unknown(late.error)) from None
         finally:
             numbers.busy = False
             numbers.doubt = None
+            if deadline is not None:
+                deadline.end()
 
 
 class AsyncRetry(AsyncRetryBase):
     """Like Retry, for asyncio."""
 
     patience_s = math.inf
-    is_strict = False
     numbers: Numbers | None = None
+    deadline: Deadline | None = None
 
     async def call_with_retry(
         self,
@@ -96,8 +112,8 @@ class AsyncRetry(AsyncRetryBase):
         is_retryable: _RetryRule | None = None,
         with_failure_count: bool = False,
     ) -> _Result:
-        numbers = self.numbers
-        should_retry = _retry_rule(self.patience_s, is_retryable, numbers, is_strict=self.is_strict)
+        numbers, deadline = self.numbers, self.deadline
+        should_retry = _retry_rule(self.patience_s, is_retryable, numbers, deadline)
         if numbers is None:
             return await super().call_with_retry(do, fail, should_retry, with_failure_count)
         if numbers.busy:
@@ -117,18 +133,34 @@ class AsyncRetry(AsyncRetryBase):
         numbers.busy = True
         numbers.sends = 0
         try:
+            if deadline is not None:
+                deadline.begin()
             return await super().call_with_retry(do, failed, should_retry, with_failure_count)
         except BROKEN as error:
             if numbers.doubt is None or isinstance(error, OutcomeUnknown):
                 raise
             raise unknown(error) from None
+        except TooLate as late:
+            raise (late.error if numbers.doubt is None else unknown(late.error)) from None
         finally:
             numbers.busy = False
             numbers.doubt = None
+            if deadline is not None:
+                deadline.end()
+
+
+def attach(policy: Retry | AsyncRetry, numbers: Numbers, deadline: Deadline | None) -> None:
+    """Make `policy` that of one connection."""
+    policy.numbers, policy.deadline = numbers, deadline
+    if deadline is not None:
+        policy._backoff = Pauses(policy._backoff, deadline)
 
 
 def _retry_rule(
-    patience_s: float, is_retryable: _RetryRule | None, numbers: Numbers | None, *, is_strict: bool
+    patience_s: float,
+    is_retryable: _RetryRule | None,
+    numbers: Numbers | None,
+    deadline: Deadline | None,
 ) -> _RetryRule:
     """A function that decides after each error whether to try again. It serves a single call, because it
     counts the failures and watches the clock."""
@@ -139,7 +171,7 @@ def _retry_rule(
         nonlocal failures, until_s
         failures += 1
         has_waited = numbers is not None and numbers.waited_s > patience_s
-        if (failures == 1 or has_waited) and not is_strict:
+        if failures == 1 or has_waited:
             # A blocking command may have waited for long before.
             until_s = time.monotonic() + patience_s
         if numbers is not None:
@@ -149,7 +181,10 @@ def _retry_rule(
             return False
         if isinstance(error, FINAL):
             return False
-        if (is_strict or failures > 1) and time.monotonic() > until_s:
+        if deadline is not None:
+            if not deadline.failed(error):
+                return False
+        elif failures > 1 and time.monotonic() > until_s:
             return False
         return is_retryable is None or is_retryable(error)
 
