@@ -20,6 +20,7 @@ from redis.backoff import AbstractBackoff
 
 __all__ = ["Deadline", "Pauses", "TooLate"]
 
+_LOGIN_S_MAX = 1.0
 _LAST_ATTEMPT = 0.6
 _LAST_LOGIN = 2 / 3
 _AT_ONCE = 0.1
@@ -52,7 +53,7 @@ class Deadline:
     def __init__(self, wait_s: float) -> None:
         self.wait_s = wait_s
         self.reply_s = wait_s / 3
-        self.login_s = min(1.0, wait_s / 6)
+        self.login_s = min(_LOGIN_S_MAX, wait_s / 6)
         self.leader_s = wait_s / 4
         self._began_s = math.inf
         self._error: Exception | None = None

@@ -1,0 +1,126 @@
+"""With `wait`, no login and no attempt begins so late that the command could take longer."""
+
+from collections.abc import Callable, Iterator
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import redis
+from redis.backoff import ConstantBackoff
+
+import quoit
+from quoit.client import careful, deadline
+from quoit.client.deadline import Deadline, Pauses
+from tests.client.fake import HANG_UP, FakeNode
+
+WAIT_S = 600
+"""So long that no real time-out ends. Only the clock of the tests counts."""
+
+
+class Clock:
+    """Time that passes only when nodes get something.
+
+    login_s, command_s  what each login and each command costs
+    idle_s              what has passed besides
+    """
+
+    def __init__(self) -> None:
+        self.nodes: list[FakeNode] = []
+        self.login_s = self.command_s = self.idle_s = 0.0
+
+    def url(self, *nodes: FakeNode) -> str:
+        self.nodes += nodes
+        for node in nodes:
+            node.once = b":1\r\n"
+        return f"redis://{','.join(node.address for node in nodes)}?wait={WAIT_S}&protocol=3"
+
+    def logins(self) -> int:
+        return sum(words[0] == b"HELLO" for node in self.nodes for words in node.greetings)
+
+    def monotonic(self) -> float:
+        commands = sum(len(node.asked) for node in self.nodes)
+        return self.idle_s + self.logins() * self.login_s + commands * self.command_s
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
+    found = Clock()
+    for module in (careful, deadline):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=found.monotonic))
+    monkeypatch.setattr(deadline, "_LOGIN_S_MAX", WAIT_S)
+    yield found
+    for node in found.nodes:
+        node.close()
+
+
+def _hanging(count: int) -> list[FakeNode]:
+    nodes = [FakeNode() for _ in range(count)]
+    for node in nodes:
+        node.unlucky = 1000
+    return nodes
+
+
+def test_many_nodes_that_hang_cost_no_more_than_the_limit(
+    connect: Callable[..., Any], clock: Clock
+) -> None:
+    clock.login_s = 90
+    with pytest.raises(redis.ConnectionError, match="the command was not run"):
+        connect(clock.url(*_hanging(9))).incr("n")
+    assert clock.logins() == 5
+
+
+def test_a_write_whose_time_ends_between_two_logins_has_an_unknown_outcome(
+    connect: Callable[..., Any], clock: Clock, caplog: pytest.LogCaptureFixture
+) -> None:
+    clock.login_s, clock.command_s = 90, 200
+    unasked = FakeNode()
+    db = connect(clock.url(FakeNode(HANG_UP), *_hanging(2), unasked))
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.incr("n")
+    assert not unasked.greetings
+    assert unasked.address not in caplog.text
+    unasked.answers.append(b"$1\r\n1\r\n")
+    assert db.get("n") == b"1"
+
+
+def test_the_first_login_counts_for_the_command_that_waits_for_it(
+    connect: Callable[..., Any], clock: Clock
+) -> None:
+    clock.login_s, clock.command_s = 90, 200
+    node = FakeNode(HANG_UP)
+    with pytest.raises(quoit.OutcomeUnknown):
+        connect(clock.url(*_hanging(1), node)).incr("n")
+    assert node.names == [b"INCRBY"]
+
+
+def test_a_login_long_ago_does_not_count(clock: Clock) -> None:
+    clock.login_s, clock.command_s = 90, 200
+    url = clock.url(FakeNode(HANG_UP, b":1\r\n"))
+    with quoit.connect(url, single_connection_client=True) as db:
+        clock.idle_s = WAIT_S
+        assert db.incr("n") == 1
+
+
+@pytest.mark.parametrize("seconds", [0, 1000])
+def test_the_time_for_which_a_command_blocks_does_not_count(
+    connect: Callable[..., Any], clock: Clock, seconds: int
+) -> None:
+    db = connect(clock.url(FakeNode(HANG_UP, b"*2\r\n$1\r\nq\r\n$1\r\na\r\n")))
+    blocks = Deadline.blocks
+
+    def block(self: Deadline, seconds: float) -> None:
+        blocks(self, seconds)
+        clock.idle_s += 900
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Deadline, "blocks", block)
+        assert list(db.blpop(["q"], seconds)) == [b"q", b"a"]
+
+
+def test_a_pause_ends_in_time_for_the_last_attempt(clock: Clock) -> None:
+    limit = Deadline(WAIT_S)
+    pauses = Pauses(ConstantBackoff(100), limit)
+    limit.begin()
+    assert pauses.compute(1) == 100
+    clock.idle_s = 350
+    assert pauses.compute(2) == 10
