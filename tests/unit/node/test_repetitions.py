@@ -6,7 +6,7 @@ from quoit.base import limits
 from quoit.node import dispatcher
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import Claim, Counted
-from quoit.node.services.participant import Lock, Vote
+from quoit.node.services.participant import End, Lock, Vote
 from quoit.shard import receipts
 from quoit.shard.intents import DECIDE
 from quoit.shard.receipts import FORGET_MS
@@ -379,3 +379,35 @@ def test_a_repeated_transaction_is_answered_when_its_original_is_committed():
     cluster.run()
     assert first.replies[ticket] == second.replies[again] == b"*2\r\n:1\r\n:1\r\n"
     assert cluster.idle()
+
+
+def test_a_transaction_is_recognized_although_its_keys_have_grown_too_large_to_lend(monkeypatch):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 1000)
+    cluster = Cluster(shards=4)
+    one, other = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    commands = f"INCR {one}", f"APPEND {other} {'x' * 2000}"
+    first, second = (Client(cluster, number) for number in (1, 2))
+    count(first, 1)
+    reply = first.transact(*commands)
+    assert reply == b"*2\r\n:1\r\n:2000\r\n"
+    count(second, 1, again=1)
+    assert second.transact(*commands) == reply
+
+
+def test_the_time_for_which_a_node_was_frozen_is_no_wait_for_a_lock():
+    cluster = Cluster(shards=4)
+    far = another_leaders_shard(cluster)
+    one, other = key_in(cluster, 0), key_in(cluster, far)
+    letters = HeldLetters(cluster, End)
+    Client(cluster, cluster.leader(0)).transact(f"INCR {one}", f"INCR {other}")
+    client = Client(cluster, cluster.leader(far))
+    ticket = client.send("INCR", other)
+    cluster.pass_ms(20)
+    assert ticket not in client.replies
+    cluster.clock.us += 4_000_000
+    for replica in client.node.shards.replicas.values():
+        replica.postpone(4_000_000, cluster.clock.us)  # as LongWork.was_away does
+    client.node.tick()
+    letters.release()
+    cluster.pass_ms(3_000)
+    assert client.replies[ticket] == b":2\r\n"
