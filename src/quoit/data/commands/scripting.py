@@ -205,9 +205,15 @@ def script(view: View, args: list[bytes], context: Context) -> bytes:
     scripts = context.scripts
     if name == b"LOAD":
         _shebang(args[2])
-        return resp.bulk(_define(context, args[2]))
+        loaded = _define(context, args[2])
+        scripts.relied_on(loaded, args[2])
+        return resp.bulk(loaded)
     if name == b"EXISTS":
-        return resp.array([resp.integer(scripts.find(one.lower()) is not None) for one in args[2:]])
+        found = [(one.lower(), scripts.find(one.lower())) for one in args[2:]]
+        for known, source in found:
+            if source is not None:
+                scripts.relied_on(known, source)
+        return resp.array([resp.integer(source is not None) for _, source in found])
     if name == b"KILL":
         raise CommandError("NOTBUSY No scripts in execution right now.")
     if name == b"HELP":
@@ -215,4 +221,5 @@ def script(view: View, args: list[bytes], context: Context) -> bytes:
     if len(args) > 3 or (len(args) == 3 and args[2].upper() not in (b"ASYNC", b"SYNC")):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     scripts.clear()
+    scripts.flushed()
     return resp.OK

@@ -1,8 +1,8 @@
 """A node's cache of scripts, which EVALSHA finds by their SHA1.
 
 SCRIPT LOAD adds a script on the leader of every shard, and EVAL on the leader that runs it. The cache exists
-only in memory. A node that has restarted or has just become a shard's leader may answer NOSCRIPT, and the
-client must then send the source again, as with Redis. So scripts need no log entries.
+only in memory. A new leader mostly has the loaded scripts (node/services/spare_scripts.py). If not, it
+answers NOSCRIPT, and the client must send the source again, as with Redis. So scripts need no log entries.
 
 A transaction with an unknown script would fail as a whole, and many clients send a source only once for each
 connection. So a node also remembers the scripts that its clients send through it to other leaders, and adds
@@ -55,6 +55,7 @@ class ScriptCache:
     _moments    first slot of a shard -> the last moment that a script of this shard got
     _spanning_us  the same for all shards of a running transaction over several shards, or None
     sources     digest -> source, the most recently used one last
+    relied_on   is told of each script that a client has loaded or found, and `flushed` of SCRIPT FLUSH
     slow        the latest commands that took long
     size        about how much memory the sources take; Invariant: <= limits.SCRIPTS_BYTES_MAX
     """
@@ -65,9 +66,11 @@ class ScriptCache:
         "_spanning_us",
         "_tokens",
         "called",
+        "flushed",
         "interpreter",
         "moment_us",
         "now_us",
+        "relied_on",
         "run_us_max",
         "size",
         "slow",
@@ -89,6 +92,8 @@ class ScriptCache:
         self.spent_us = 0
         self.used_us = 0
         self.called: dict[bytes, None] = {}
+        self.relied_on: Callable[[bytes, bytes], None] = lambda name, source: None
+        self.flushed: Callable[[], None] = lambda: None
         self.interpreter: Any = None
         self._tokens = count()
         self.renew_libraries()

@@ -1,0 +1,93 @@
+"""Lets the next leader know the scripts that clients have loaded.
+
+redis-py loads the scripts of a pipeline before it sends the pipeline, and does not expect NOSCRIPT after
+that. So a leader sends its peers each script that a client has loaded or asked for. They keep these apart
+from their caches until they begin to lead a shard, so that a late message does not undo a SCRIPT FLUSH.
+"""
+
+import msgspec
+
+from quoit.data.scripts.cache import ScriptCache, digest
+from quoit.node.links import Links
+from quoit.node.service import Service, reader
+from quoit.node.shards import Shards
+
+__all__ = ["SpareScripts"]
+
+_BYTES_MAX = 2 * 1024 * 1024
+_OVERHEAD_BYTES = 256
+
+
+class Spares(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """The sources of scripts that clients rely on. With `is_all`, the receiver forgets the earlier ones."""
+
+    sources: list[bytes]
+    is_all: bool = False
+
+
+_read = reader(Spares)
+
+
+class SpareScripts(Service):
+    """spares   digest -> source, the newest last; Invariant: at most _BYTES_MAX
+    _led     the shards that this node leads
+    """
+
+    number = 30
+
+    def __init__(self, links: Links, shards: Shards, scripts: ScriptCache) -> None:
+        self.links = links
+        self.shards = shards
+        self.scripts = scripts
+        self.spares: dict[bytes, bytes] = {}
+        self._bytes = 0
+        self._led: dict[int, None] = {}
+        scripts.relied_on = self._relied_on
+        scripts.flushed = self._flushed
+
+    def _relied_on(self, name: bytes, source: bytes) -> None:
+        if name not in self.spares:
+            self._keep(name, source)
+            self._tell(Spares([source]))
+
+    def _flushed(self) -> None:
+        if self.spares:
+            self._forget()
+            self._tell(Spares([], is_all=True))
+
+    def _tell(self, message: Spares) -> None:
+        for peer in self.links.connected:
+            if peer not in self.links.busy:
+                self.links.send(peer, self.number, message)
+
+    def _keep(self, name: bytes, source: bytes) -> None:
+        if name not in self.spares:
+            self.spares[name] = source
+            self._bytes += len(source) + _OVERHEAD_BYTES
+        while self._bytes > _BYTES_MAX:
+            self._bytes -= len(self.spares.pop(next(iter(self.spares)))) + _OVERHEAD_BYTES
+
+    def _forget(self) -> None:
+        self.spares, self._bytes = {}, 0
+
+    def connection(self, peer: int, connected: bool, now_us: int) -> None:
+        """The peer may have started again."""
+        if connected and self.spares and self._led:
+            self.links.send(peer, self.number, Spares(list(self.spares.values())))
+
+    def received(self, peer: int, payload: bytes, now_us: int) -> None:
+        """See Spares."""
+        message = _read(payload)
+        if message.is_all:
+            self._forget()
+        for source in message.sources:
+            self._keep(digest(source), source)
+
+    def replica_changed(self, shard: int, now_us: int) -> None:
+        """Put the spares into the cache if this node has begun to lead the shard."""
+        if shard not in self.shards.serving:
+            self._led.pop(shard, None)
+        elif shard not in self._led:
+            self._led[shard] = None
+            for name, source in self.spares.items():
+                self.scripts.add(name, source)
