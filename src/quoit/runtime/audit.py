@@ -45,8 +45,8 @@ _FILE_BYTES = 8 * 1024 * 1024
 _FILES = 8
 _SUM_MS = 60_000
 _SUMS_MAX = 32
-"""How many different events are counted in a minute. All others become one line, so that an attacker can fill
-neither the memory nor, within days, the log."""
+"""How many different events of one kind are counted in a minute. All others become one line, so that an
+attacker can fill neither the memory nor, within days, the log, and cannot hide events of another kind."""
 _RETRY_MS = 10_000
 _TEXT_MAX = 1000
 _COUNTED_TEXT_MAX = 64
@@ -129,7 +129,7 @@ class Audit:
         key = tuple(_event(what, by, facts, _COUNTED_TEXT_MAX).items())
         if not self._sums:
             self._since_ms = self._wall_ms()
-        elif key not in self._sums and len(self._sums) >= _SUMS_MAX:
+        elif key not in self._sums and sum(one[0] == key[0] for one in self._sums) >= _SUMS_MAX:
             key = (("what", "audit.others"), ("by", "quoit"))
         self._sums[key] = self._sums.get(key, 0) + 1
 

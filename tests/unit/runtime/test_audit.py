@@ -138,13 +138,22 @@ def test_frequent_events_become_a_bounded_number_of_lines_per_minute(tmp_path):
     log.now_ms += 60_000
     log.tick(AtOnce())
     events = log.events()
-    assert len(events) == 33
+    assert len(events) == 34
     assert (events[0]["command"], events[0]["times"]) == ("get", 1000)
     assert sum(event["times"] for event in events) == 2000
     assert max(map(len, log.lines())) < 250
     log.count("denied", "bob")
     log.close()
-    assert len(log.lines()) == 34
+    assert len(log.lines()) == 35
+
+
+def test_failed_logins_do_not_hide_who_has_flushed(tmp_path):
+    log = Log(tmp_path / "n1")
+    for number in range(100):
+        log.count("login.failed", "unknown", address=f"10.0.0.{number}")
+    log.count("flushall", "ada", address="10.0.1.1")
+    log.close()
+    assert ("flushall", "ada") in [(event["what"], event["by"]) for event in log.events()]
 
 
 def test_facts_can_neither_carry_a_password_nor_fake_a_line(tmp_path):

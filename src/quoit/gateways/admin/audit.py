@@ -1,6 +1,11 @@
 """Writes the changes that come through the admin port into the audit log, and has the routes that read it.
 
 A request gets a line before it runs, and is refused if that cannot be written. A second line has its status.
+There are two exceptions:
+
+- Operations on nodes, shards and jobs go on without their line, because they are the way off a full or broken
+  disk, and some run only on a leader. The node's messages name them, and the log gets them when it can.
+- Anybody may ask for the secrets. If each refusal got a line, a stranger could flush the log.
 """
 
 import asyncio
@@ -10,6 +15,7 @@ import json
 from typing import Protocol
 
 import msgspec
+import structlog
 from aiohttp import web
 
 from quoit.cluster.state import Settings
@@ -29,6 +35,10 @@ _SHOWN = frozenset(
     )
 )  # fmt: skip
 """The fields of a request's body that go into the log. Others may be secret."""
+_NEVER_REFUSED = ("/v1/jobs/", "/v1/nodes/", "/v1/ring/", "/v1/shards/")
+_SECRETS = "/v1/secrets"
+
+logger = structlog.get_logger("quoit")
 
 
 class Host(Protocol):
@@ -77,12 +87,36 @@ def _unreadable(reason: OSError) -> web.Response:
 
 def audited(routes: list[Route], audit: Audit | None) -> list[Route]:
     """The same routes, of which all that may change something write to `audit`."""
-    return [
-        route
-        if audit is None or route.method == "GET"
-        else msgspec.structs.replace(route, handler=_audited(route.handler, audit))
-        for route in routes
-    ]
+    if audit is None:
+        return routes
+    changed = []
+    for route in routes:
+        if route.method != "GET":
+            wrap = _audited_if_granted if route.path == _SECRETS else _audited
+            route = msgspec.structs.replace(route, handler=wrap(route.handler, audit))
+        changed.append(route)
+    return changed
+
+
+def _audited_if_granted(handler: Handler, audit: Audit) -> Handler:
+    """For a handler that changes nothing, so that it may run before its line is written."""
+    what = f"admin.{handler.__name__}"
+
+    @functools.wraps(handler)
+    async def handle(request: web.Request) -> web.StreamResponse:
+        response = await handler(request)
+        if response.status != 200:
+            audit.count("login.failed", "unknown", address=request.remote)
+            return response
+        try:
+            await asyncio.to_thread(
+                audit.record, what, "anonymous", address=request.remote, path=request.path
+            )
+        except NotAudited as reason:
+            return error(507, "AUDIT", str(reason))
+        return response
+
+    return handle
 
 
 def _audited(handler: Handler, audit: Audit) -> Handler:
@@ -98,7 +132,11 @@ def _audited(handler: Handler, audit: Audit) -> Handler:
                 audit.record, what, by, address=request.remote, path=path, **facts
             )
         except NotAudited as reason:
-            return error(507, "AUDIT", str(reason))
+            if not path.startswith(_NEVER_REFUSED):
+                return error(507, "AUDIT", str(reason))
+            logger.warning("not_audited", by=by, path=path, reason=str(reason.__cause__))
+            audit.count(what, by, address=request.remote, path=path, **facts)
+            return await handler(request)
         response = await handler(request)
         with contextlib.suppress(NotAudited):  # The change cannot be taken back.
             await asyncio.to_thread(

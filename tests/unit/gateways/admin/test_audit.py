@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+from contextlib import asynccontextmanager
 
+import aiohttp
 import msgspec
 import pytest
 
@@ -10,6 +12,7 @@ from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
+from quoit.gateways.admin import server as admin_server
 from quoit.gateways.admin.server import serve_admin
 from quoit.runtime.driver import Driver
 from tests.unit.runtime.test_driver import Client, options
@@ -89,3 +92,56 @@ def test_changes_are_audited_and_peers_notice_a_log_that_was_cut_short(tmp_path,
             await driver.stop()
 
     asyncio.run(main())
+
+
+@asynccontextmanager
+async def one_node(tmp_path, password=""):
+    """Yields the node's audit log, and a function that sends a POST and returns its status."""
+    ((_, port, _),) = choose(1, 0)
+    driver = Driver(options(tmp_path))
+    await driver.start()
+    await until(lambda: driver.member.cluster.state.nodes)
+    server = await serve_admin(driver, "127.0.0.1", port, password, audit=driver.audit)
+    try:
+        async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
+
+            async def post(path, **body):
+                async with session.post(path, json=body) as response:
+                    return response.status
+
+            yield driver.audit, post
+    finally:
+        await server.cleanup()
+        await driver.stop()
+
+
+def events(tmp_path):
+    files = sorted((tmp_path / "n1/audit").iterdir())
+    return [json.loads(line) for file in files for line in file.read_bytes().splitlines()]
+
+
+def test_requests_without_a_login_are_only_counted(tmp_path, monkeypatch):
+    monkeypatch.setattr(admin_server, "is_loopback", lambda address: False)
+    monkeypatch.setattr("quoit.runtime.audit._SUM_MS", 1 << 60)
+
+    async def main():
+        async with one_node(tmp_path, "password") as (_, post):
+            for number in range(5):
+                assert await post("/v1/secrets", name=f"x{number}") == 403
+                assert await post("/v1/nodes", name=f"x{number}") == 401
+
+    asyncio.run(main())
+    assert [(one["what"], one.get("times")) for one in events(tmp_path)] == [("login.failed", 5)]
+
+
+def test_a_node_can_be_operated_while_its_audit_log_cannot_be_written(tmp_path):
+    async def main():
+        async with one_node(tmp_path) as (audit, post):
+            place, audit.place = audit.place, tmp_path / "n1/node.json/audit"
+            assert await post("/v1/tokens") == 507
+            assert await post("/v1/nodes/n1/set", weight=2) != 507
+            audit.place = place
+
+    asyncio.run(main())
+    (late,) = events(tmp_path)
+    assert (late["path"], late["weight"], late["times"]) == ("/v1/nodes/n1/set", 2, 1)
