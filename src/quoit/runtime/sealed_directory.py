@@ -8,6 +8,7 @@ of their own for it. This needs Linux 5.4 and a file system with the feature `en
     sealed/    the node's directory
     lock/      an empty directory. Every release needs a file with this name, so a process that does not know
                of the key stops instead of beginning an empty store beside the real one
+    workers.json/  the same for a supervisor of workers, which takes no lock
 
 The data key is random and never changes. The master key is the operator's, and is never stored.
 """
@@ -32,6 +33,7 @@ __all__ = ["is_encrypted", "is_sealed", "master_key", "rotate", "unseal"]
 _FILES = ("key.json", "key.json.copy")
 _SEALED = "sealed"
 _GUARD = "lock"
+_WORKERS_GUARD = "workers.json"
 _SIGNS_OF_DATA = ("node.json", "nodes.json", "workers.json", "log", "data")
 _MASTER_BYTES_MIN = 32
 _COMMAND_S = 60.0
@@ -117,10 +119,13 @@ def unseal(directory: Path, master: bytes | None) -> Path:
                 key, wraps = _unwrap(directory, master)
                 _unlock(directory / _SEALED, key)
                 if _read(directory / _FILES[0]) != _read(directory / _FILES[1]):
-                    with contextlib.suppress(DiskFault):  # A node must also start on a full disk.
+                    # A node must also start on a full disk.
+                    with contextlib.suppress(DiskFault, OSError):
                         _write(directory, wraps)
             else:
                 _create(directory, master)
+            with contextlib.suppress(OSError):
+                (directory / _WORKERS_GUARD).mkdir(0o700, exist_ok=True)
     except OSError as error:
         raise BadRequest(_explained(directory, error)) from None
     return directory / _SEALED
@@ -224,6 +229,15 @@ def _unwrap(directory: Path, master: bytes) -> tuple[bytes, dict[str, str]]:
         with contextlib.suppress(KeyError, TypeError, ValueError, InvalidTag):
             wrap = bytes.fromhex(wraps[name])
             return AESGCM(wrapping).decrypt(wrap[:_NONCE_BYTES], wrap[_NONCE_BYTES:], None), wraps
+    for file in _FILES:
+        try:
+            (directory / file).read_bytes()
+        except PermissionError as error:
+            raise BadRequest(
+                f"{directory / file} cannot be read: {error.strerror}; it must belong to the node's user"
+            ) from None
+        except OSError:
+            pass
     raise BadRequest(
         f"this key does not open {directory}, or {_FILES[0]} and its copy are damaged; nothing was changed. "
         "If the right key is lost, so are this node's data: replace the node"
@@ -240,6 +254,17 @@ def _read(file: Path) -> dict[str, str]:
 
 
 def _write(directory: Path, wraps: dict[str, str]) -> None:
+    data = json.dumps({"version": 1, "wraps": wraps}).encode() + b"\n"
+    owner = (directory / _SEALED).stat()
     for file in _FILES:
-        data = json.dumps({"version": 1, "wraps": wraps}).encode() + b"\n"
+        # If root changes the key, the node's user must still be able to read it. `replace_file` fills this
+        # file and renames it.
+        partial = directory / f"{file}.new"
+        partial.unlink(missing_ok=True)
+        if owner.st_uid != os.geteuid():
+            fd = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+            try:
+                os.fchown(fd, owner.st_uid, owner.st_gid)
+            finally:
+                os.close(fd)
         replace_file(RealDisk(str(directory)), file, data)

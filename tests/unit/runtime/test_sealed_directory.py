@@ -2,14 +2,18 @@
 
 import errno
 import fcntl
+import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
 from quoit.base.errors import BadRequest
+from quoit.cli.config import ServeConfig
 from quoit.cli.key import at_rest_text
-from quoit.runtime.sealed_directory import master_key, unseal
+from quoit.cli.worker_settings import check_directory
+from quoit.runtime.sealed_directory import master_key, rotate, unseal
 
 KEY = "k" * 32
 
@@ -51,6 +55,39 @@ def test_a_key_does_not_hide_the_data_that_a_directory_has_already(tmp_path):
     with pytest.raises(BadRequest, match="not encrypted"):
         unseal(tmp_path, KEY.encode())
     assert unseal(tmp_path, None) == tmp_path
+
+
+@pytest.fixture
+def sealed(tmp_path, monkeypatch):
+    """A directory with a key, on a file system that only pretends to encrypt."""
+    monkeypatch.setattr(fcntl, "ioctl", lambda *args: 0)
+    unseal(tmp_path, KEY.encode())
+    return tmp_path
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_a_rotation_by_root_leaves_the_keys_to_the_nodes_user(sealed):
+    for path in sealed.iterdir():
+        os.chown(path, 1234, 5678)
+    rotate(sealed, KEY.encode(), b"n" * 32)
+    assert {(path.stat().st_uid, path.stat().st_gid) for path in sealed.iterdir()} == {(1234, 5678)}
+    assert unseal(sealed, b"n" * 32) == sealed / "sealed"
+
+
+def test_keys_that_may_not_be_read_are_not_reported_as_lost(sealed, monkeypatch):
+    def refuse(path):
+        raise PermissionError(errno.EACCES, "Permission denied", str(path))
+
+    monkeypatch.setattr(Path, "read_bytes", refuse)
+    with pytest.raises(BadRequest, match="Permission denied") as refused:
+        unseal(sealed, KEY.encode())
+    assert "replace the node" not in str(refused.value)
+
+
+def test_workers_that_know_nothing_of_keys_do_not_begin_an_empty_store(sealed):
+    # Older releases make only this check before they start the workers.
+    with pytest.raises(BadRequest):
+        check_directory(ServeConfig(data_dir=str(sealed), workers=2))
 
 
 def test_stores_without_a_key_do_not_import_cryptography():
