@@ -71,6 +71,8 @@ _CROWDED = 4
 """New tables are merged early if the disk has less free space than this many times the room for it."""
 _STEP_TABLES = 5
 """How many tables RocksDB compacts at a time on a small disk, besides those of which it needs only a part."""
+_LARGE_STEP_TABLES = 25
+"""The same on a large disk. This is RocksDB's default."""
 _PAUSES = 9
 """After a compaction on a full disk, the next one waits for so many times as long as it took."""
 _DELETION_BYTES = 16
@@ -87,6 +89,7 @@ class RocksEngine:
     _deletions  how many records were deleted since the last compaction of all tables began
     _dropped  the deleted ranges whose data may still be on the disk. `compact` clears it in another thread
     _step_bytes  how much room RocksDB needs to compact small tables, a few at a time
+    _step_tables  how many tables it compacts at a time, except during `erase`
     _pause_s  when the next compaction may begin on a full disk
     _postponed  whether one waits for that
     _reserve_max  the most of the disk that is kept free for compactions
@@ -127,11 +130,13 @@ class RocksEngine:
         room = free_bytes() + sum(one.stat().st_size for one in Path(path).glob("*.sst"))
         small = min(_SMALL_TABLE_BYTES, max(room // _TABLES, _SMALL_TABLE_BYTES // 4))
         table_bytes = min(_TABLE_BYTES, max(room // _LARGER_TABLES, small))
+        self._step_tables = _LARGE_STEP_TABLES
         if table_bytes < _TABLE_BYTES:
             options.set_max_open_files(_LARGER_TABLES)
-            options.set_target_file_size_base(table_bytes)
             options.set_max_bytes_for_level_base(4 * table_bytes)
-            options.set_max_compaction_bytes(_STEP_TABLES * table_bytes)
+            self._step_tables = _STEP_TABLES
+        options.set_target_file_size_base(table_bytes)
+        options.set_max_compaction_bytes(self._step_tables * table_bytes)
         table = BlockBasedOptions()
         table.set_block_cache(Cache(_CACHE_BYTES))
         table.set_bloom_filter(10, False)
@@ -309,10 +314,17 @@ class RocksEngine:
     def erase(self) -> None:
         """See Engine, and `compact` for disks with little space."""
         self._reserve = 0
+        # A large disk may be nearly full, too, and `_largest_step` counts on small steps.
+        self._limit_steps(_STEP_TABLES)
         try:
             self._compact(erases=True)
         finally:
+            self._limit_steps(self._step_tables)
             self._look_ahead()
+
+    def _limit_steps(self, tables: int) -> None:
+        with contextlib.suppress(Exception):  # It cannot save the options on a full disk.
+            self._db.set_options({"max_compaction_bytes": str(tables * self._table_size)})
 
     def _merge_new(self) -> None:
         """Merge the new tables with the next level. They can only be merged all at once."""
