@@ -34,7 +34,7 @@ _FILES = ("key.json", "key.json.copy")
 _SEALED = "sealed"
 _GUARD = "lock"
 _WORKERS_GUARD = "workers.json"
-_SIGNS_OF_DATA = ("node.json", "nodes.json", "workers.json", "log", "data")
+_SIGNS_OF_DATA = ("node.json", "nodes.json", "log", "data")
 _MASTER_BYTES_MIN = 32
 _COMMAND_S = 60.0
 _NONCE_BYTES = 12
@@ -108,7 +108,8 @@ def unseal(directory: Path, master: bytes | None) -> Path:
                 f"{directory} is encrypted; give its key with --key-file, --key-command or QUOIT_KEY"
             )
         return directory
-    if not is_sealed(directory) and any((directory / name).exists() for name in _SIGNS_OF_DATA):
+    has_data = any((directory / name).exists() for name in _SIGNS_OF_DATA)
+    if not is_sealed(directory) and (has_data or (directory / _WORKERS_GUARD).is_file()):
         raise BadRequest(
             f"{directory} has data that are not encrypted, and only an empty directory can be encrypted; "
             "start the node without a key, or replace it by one with an empty --data-dir"
