@@ -170,8 +170,8 @@ def _split(payload: bytes) -> tuple[bytes, bytes]:
     bound = [one for one in whole.services if one[0] not in _REPEATABLE]
     if not whole.core and not free:
         return b"", payload
-    agreement = encode_frame(Frame(whole.core, services=free))
-    rest = Frame([], whole.forwards, whole.replies, whole.refused, bound)
+    agreement = encode_frame(Frame(whole.core, services=free, moment=whole.moment))
+    rest = Frame([], whole.forwards, whole.replies, whole.refused, bound, moment=whole.moment)
     return agreement, encode_frame(rest)
 
 

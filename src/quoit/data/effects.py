@@ -3,7 +3,7 @@
 They are encoded as a msgpack array that starts with the format number 1:
 
     [1, stamp_ms, seq, {count: change}, [[low, high], ...], {engine key: record, page or nil},
-     expiring, {engine key: intent or decision, or nil}, {engine key: receipt, or nil}]
+     expiring, {engine key: intent or decision, or nil}, {engine key: receipt, or nil}, moment]
 
 nil deletes an engine key. If that is a generation prefix (keys.py), it deletes all pages of the generation.
 
@@ -68,6 +68,8 @@ class Effects(msgspec.Struct, array_like=True, gc=False, tag=1):
     """Changes of the records of transactions over several shards (shard/intents.py)."""
     receipts: dict[bytes, bytes | None] = {}
     """What writes were answered (shard/receipts.py). Releases up to f19666d do not read it."""
+    moment: int = 0
+    """The batch's place in the history of all shards (shard/history_clock.py); 0 below level 8."""
 
     def count_into(self, counts: dict[int, int]) -> None:
         """Add the changes to a shard's counts, which never contain zeros."""

@@ -1,6 +1,6 @@
 """The messages between nodes. In each turn a node sends one Frame to each peer, encoded as msgpack.
 
-    Frame    [agreement, forwards, replies, refused, services, synced]
+    Frame    [agreement, forwards, replies, refused, services, synced, moment]
     service  [number, payload]: a message that only the service with that number can read
 
 Later versions may add services, and fields to the end of a Frame. A node ignores those that it does not know.
@@ -98,6 +98,8 @@ class Frame(msgspec.Struct, array_like=True):
     """(number of the service, payload)."""
     synced: int = 0
     """Sequence number of the newest durable record in the sender's log (rollback_guard.py)."""
+    moment: int = 0
+    """The latest moment that the sender knows (shard/history_clock.py)."""
 
 
 _once = struct.Struct(">10sQ???")

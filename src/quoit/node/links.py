@@ -20,6 +20,7 @@ from quoit.node.kept_replies import KeptReplies
 from quoit.node.rollback_guard import RollbackGuard
 from quoit.paxos.messages import Accept, Promise
 from quoit.raft.messages import AppendEntries
+from quoit.shard.history_clock import HistoryClock
 
 __all__ = ["Links"]
 
@@ -36,6 +37,7 @@ class Links:
     heard_us    peer -> when its last frame arrived
     guard       remembers how far the peers' logs were durable
     synced      the newest durable record of this node's log; every frame contains it
+    history_clock  has the latest moment that this node knows; every frame contains it, too
     frames      peer -> the frame for the end of this turn
     overtaking  peer -> urgent messages of services
     near        the peers that share a shard with this node
@@ -48,7 +50,8 @@ class Links:
 
     __slots__ = (
         "_kept", "_listeners", "_now_us", "_tell_all_us", "_tell_us", "_told", "_told_all", "busy",
-        "connected", "frames", "guard", "heard_us", "near", "overtaking", "own", "synced", "to_self",
+        "connected", "frames", "guard", "heard_us", "history_clock", "near", "overtaking", "own", "synced",
+        "to_self",
     )  # fmt: skip
 
     def __init__(self, guard: RollbackGuard, own: int = 0) -> None:
@@ -62,6 +65,7 @@ class Links:
         self.near: frozenset[int] = frozenset()
         self.busy: set[int] = set()
         self.synced = 0
+        self.history_clock = HistoryClock()
         self._told = self._told_all = self._tell_us = self._tell_all_us = self._now_us = 0
         self._kept: dict[int, KeptReplies] = {}
         self._listeners: list[Callable[[int, int], None]] = []
@@ -165,6 +169,7 @@ class Links:
         urgent: list[tuple[int, bytes]] = []
         later: dict[int, Frame] = {}
         connected = self.connected
+        moment = self.history_clock.latest
         for peer, frame in self.frames.items():
             if peer not in connected:
                 self._keep(peer, frame, limits.FRAME_BYTES_MAX)
@@ -176,6 +181,7 @@ class Links:
                     # Empty frames would keep the connection busy, and the replies would wait even longer.
                     continue
             frame.synced = self.synced
+            frame.moment = moment
             payload = encode_frame(frame)
             self._keep(peer, frame, len(payload))
             is_small = len(payload) <= limits.FRAME_BYTES_SOFT
@@ -184,14 +190,15 @@ class Links:
                 continue
             small = [pair for pair in frame.core if not _keeps_order(pair[1])]
             if small:
-                urgent.append((peer, encode_frame(Frame(small, synced=self.synced))))
+                urgent.append((peer, encode_frame(Frame(small, synced=self.synced, moment=moment))))
                 frame.core = [pair for pair in frame.core if _keeps_order(pair[1])]
                 if not _size(frame):
                     continue
             _split(peer, frame, ordinary)
         for peer, messages in self.overtaking.items():
             if peer in connected:
-                urgent.append((peer, encode_frame(Frame(services=messages, synced=self.synced))))
+                frame = Frame(services=messages, synced=self.synced, moment=moment)
+                urgent.append((peer, encode_frame(frame)))
         self.frames = later
         self.overtaking = {}
         return ordinary, urgent
@@ -221,8 +228,8 @@ def _split(peer: int, frame: Frame, into: list[tuple[int, bytes]]) -> None:
         if total <= 1 or len(payload) <= limits.FRAME_BYTES_SOFT:
             into.append((peer, payload))
             return
-    first = Frame([], [], [], [], [], frame.synced)
-    second = Frame([], [], [], [], [], frame.synced)
+    first = Frame([], [], [], [], [], frame.synced, frame.moment)
+    second = Frame([], [], [], [], [], frame.synced, frame.moment)
     taken = 0
     for source, low, high in (
         (frame.core, first.core, second.core),

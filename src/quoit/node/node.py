@@ -167,6 +167,7 @@ class Node:
         frame = decode_frame(payload)
         now = self.clock.now_us()
         self.counters["frames_received"] += 1
+        self.links.history_clock.saw(frame.moment)
         self.links.heard(peer, frame.synced, now)
         replicas = self.replicas
         for shard, message in frame.core:

@@ -46,8 +46,8 @@ __all__ = [
     "ABORT", "BORROWED_SEQ", "COMMIT", "CONFIRM", "DECIDE", "FORGET", "HELD", "LEND", "MATCHING",
     "NEED_NO_VALUES", "PREPARE",
     "RECHECK", "SHOW", "Change", "Decide", "Forget", "Id", "Intent", "Key", "Lend", "Lent", "Step",
-    "decision_key", "decode_decision", "decode_intent", "decode_lent", "intent_key", "is_intent", "split_key",
-    "transactions_range",
+    "decision_key", "decode_decision", "decode_intent", "decode_lent", "intent_key", "is_intent", "mark",
+    "split_key", "transactions_range",
 ]  # fmt: skip
 
 Id = tuple[int, int, int]
@@ -159,6 +159,12 @@ def intent_key(shard: int, transaction: Id) -> bytes:
 def decision_key(shard: int, transaction: Id) -> bytes:
     """The engine key of a decision."""
     return b"t" + shard.to_bytes(4, "big") + b"d" + _id.pack(*transaction)
+
+
+def mark(shard: int) -> Forget:
+    """The argument of a FORGET that changes nothing, because no transaction has the term 0. Its entry, a
+    *mark*, shows that the shard's log has nothing more before the entry's moment (history_clock.py)."""
+    return Forget([decision_key(shard, (shard, 0, 0))])
 
 
 def is_intent(key: bytes) -> bool:

@@ -30,7 +30,7 @@ __all__ = ["Take", "decode_take", "encode_take", "estate"]
 class Take(msgspec.Struct, frozen=True, array_like=True):
     """What a shard gave away: the data of the entry TAKE.
 
-    epoch, stamp_ms, seq, counts  from the giver's state (shard/state.py)
+    epoch, stamp_ms, seq, counts, moment  from the giver's state (shard/state.py)
     records  the engine's keys and values
     receipts  those of the shard's receipts (receipts.py). Releases up to f19666d do not read them
     """
@@ -44,6 +44,7 @@ class Take(msgspec.Struct, frozen=True, array_like=True):
     counts: dict[int, int]
     records: list[tuple[bytes, bytes]]
     receipts: list[tuple[bytes, bytes]] = []
+    moment: int = 0
 
 
 encode_take = msgspec.msgpack.Encoder().encode
@@ -82,5 +83,6 @@ def estate(
                 return None
             records.append((key, value))
     return Take(
-        shard, low, high, state.epoch, state.stamp_ms, state.seq, state.counts, records, receipts
+        shard, low, high, state.epoch, state.stamp_ms, state.seq, state.counts, records, receipts,
+        state.moment,
     )  # fmt: skip

@@ -39,6 +39,11 @@ class ShardState(msgspec.Struct, array_like=True):
     unbound: bool = False
     """While `incomplete`: this node never had a replica of the shard before, so it has promised nothing.
     Releases that do not know the field drop it, and take the replica for damaged."""
+    moment: int = 0
+    """The latest moment in any applied entry (history_clock.py). All later effects have later ones."""
+    origin: int = 0
+    """The first moment in the log of this shard, or of the one from which it was split. It tells this store
+    from others, also from the one from whose backup it was restored."""
 
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -283,6 +283,7 @@ class StateMachine:
         child = ShardState(
             applied_index=1, applied_term=1, stamp_ms=state.stamp_ms, seq=state.seq, counts=split.counts,
             members=state.members, slot_low=place.slot_low, slot_high=place.slot_high, epoch=state.epoch,
+            moment=state.moment, origin=state.origin,
         )  # fmt: skip
         state.counts = {
             kind: left
@@ -339,6 +340,7 @@ class StateMachine:
         state.taken = (*state.taken, take.giver)
         state.epoch = max(state.epoch, take.epoch) + 1
         state.stamp_ms = max(state.stamp_ms, take.stamp_ms)
+        state.moment = max(state.moment, take.moment)
         # Versions must go on rising, or a WATCH could miss a change.
         state.seq = max(state.seq, take.seq)
         state.counts = {
@@ -370,6 +372,9 @@ class StateMachine:
         state = self.state
         state.stamp_ms = max(state.stamp_ms, effects.stamp_ms)
         state.seq = effects.seq
+        if effects.moment > state.moment:
+            state.moment = effects.moment
+            state.origin = state.origin or effects.moment
         effects.count_into(state.counts)
         self.deletions.note(effects)
         if effects.transactions:

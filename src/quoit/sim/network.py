@@ -396,7 +396,7 @@ def _agreement_only(payload: bytes) -> bytes | None:
     services = [envelope for envelope in frame.services if envelope[0] in _REPEATABLE]
     if not frame.core and not services:
         return None
-    return encode_frame(Frame(frame.core, services=services))
+    return encode_frame(Frame(frame.core, services=services, moment=frame.moment))
 
 
 def _without_agreement(payload: bytes) -> bytes:

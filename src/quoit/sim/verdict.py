@@ -139,6 +139,9 @@ def _check_transactions(world: World) -> None:
     problem = check_serializable(world.deeds.made, final)
     if problem:
         world.fail(CORRECTNESS, "SER", problem)
+    first = _running_node(world).shards.first
+    if problem := world.watcher.moments.check(first, world.deeds.made, final):
+        world.fail(CORRECTNESS, "PAST", problem)
 
 
 def _clocks(world: World, errors_ms: list[int] | None = None) -> Clocks:

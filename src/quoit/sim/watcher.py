@@ -26,6 +26,7 @@ from quoit.sim.checkers.flow import FlowChecker
 from quoit.sim.checkers.levels import check_level
 from quoit.sim.checkers.log_matching import LogMatchingChecker
 from quoit.sim.checkers.memory import check_memory
+from quoit.sim.checkers.moments import MomentChecker
 from quoit.sim.checkers.promises import PromiseChecker
 from quoit.sim.checkers.replicas import ReplicaChecker, digest
 from quoit.sim.failure import CORRECTNESS
@@ -71,6 +72,7 @@ class Watcher(Observer):
         self.elections = ElectionChecker()
         self.logs = LogMatchingChecker()
         self.replicas = ReplicaChecker()
+        self.moments = MomentChecker()
         self.flow = FlowChecker()
         self.promises = PromiseChecker() if self.is_raft else AcceptanceChecker()
         self.level = UNSEALED
@@ -199,6 +201,7 @@ class Watcher(Observer):
                     # The new voters decide about the entries after this one. Their quorums overlap with those
                     # of the old voters, because only one member changes at a time.
                     voters = self.voters[shard] = decode_members(entry.data).voters
+            self.moments.committed(shard, entry)
             self.elections.applied(shard, entry.index, entry.term, core.term)
             problem = self.replicas.applied(machine.id, shard, entry.index, entry.term, entry.data)
             self._fail_if("APPLY", problem)

@@ -1,0 +1,80 @@
+"""The mutants of moments and restores. `Mutant` in patch.py explains the fields."""
+
+from typing import Any
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["HISTORY_MUTANTS"]
+
+_MACHINE = "quoit.shard.state_machine"
+_TESTS = "tests/unit/node/test_history.py::"
+
+_TRANSFERS: dict[str, Any] = {
+    "safety_us": 4_000_000, "clients": 1, "pipeliners": 0, "readers": 0, "collectors": 0, "commanders": 0,
+    "repeaters": 0, "bulk": False, "transactors": 8, "think_us": 10_000, "shards": 4, "sealed": True,
+    "faults": ["clock_jump", "kill"], "weights": [],
+}  # fmt: skip
+
+HISTORY_MUTANTS = [
+    Mutant(
+        id="xY1",
+        what="nodes ignore the moments in frames",
+        module="quoit.node.node",
+        function="Node.on_frame",
+        old="self.links.history_clock.saw(frame.moment)",
+        new="pass",
+        checks="PAST",
+        nodes=5,
+        options=_TRANSFERS,
+    ),
+    Mutant(
+        id="xY2",
+        what="a restore drops an intent although it was decided",
+        module="quoit.shard.replay",
+        function="Replay.finish",
+        old="and split_key(key) in decided:",
+        new="and not decided:",
+        checks="PAST",
+        options=_TRANSFERS,
+    ),
+    Mutant(
+        id="xY3",
+        what="a restore completes an intent that was not decided",
+        module="quoit.shard.replay",
+        function="Replay.finish",
+        old=" and split_key(key) in decided:",
+        new=":",
+        checks="PAST",
+        options=_TRANSFERS,
+    ),
+    Mutant(
+        id="xY4",
+        what="TAKE does not bring the giver's moment",
+        module=_MACHINE,
+        function="StateMachine._take",
+        old="state.moment = max(state.moment, take.moment)",
+        new="pass",
+        checks="PAST",
+        test=_TESTS + "test_moments_go_with_the_slots",
+    ),
+    Mutant(
+        id="xY5",
+        what="a child does not begin with its parent's moment",
+        module=_MACHINE,
+        function="StateMachine._split",
+        old="moment=state.moment, ",
+        new="",
+        checks="PAST",
+        test=_TESTS + "test_moments_go_with_the_slots",
+    ),
+    Mutant(
+        id="xY6",
+        what="a node that starts again forgets the moments that it has applied",
+        module="quoit.shard.replica",
+        function="Replica.complete",
+        old="self.host.history_clock.saw(self.state.moment)",
+        new="pass",
+        checks="PAST",
+        test=_TESTS + "test_moments_rise_after_a_restart_with_a_slow_clock",
+    ),
+]
