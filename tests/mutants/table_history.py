@@ -12,12 +12,12 @@ _TESTS = "tests/unit/node/test_history.py::"
 _TRANSFERS: dict[str, Any] = {
     "safety_us": 4_000_000, "clients": 1, "pipeliners": 0, "readers": 0, "collectors": 0, "commanders": 0,
     "repeaters": 0, "bulk": False, "transactors": 8, "think_us": 10_000, "shards": 4, "sealed": True,
-    "faults": ["clock_jump", "kill"], "weights": [],
+    "faults": ["wall_jump", "wrong_clock", "kill"], "weights": [],
 }  # fmt: skip
 
 HISTORY_MUTANTS = [
     Mutant(
-        id="xY1",
+        id="xHM1",
         what="nodes ignore the moments in frames",
         module="quoit.node.node",
         function="Node.on_frame",
@@ -28,7 +28,7 @@ HISTORY_MUTANTS = [
         options=_TRANSFERS,
     ),
     Mutant(
-        id="xY2",
+        id="xHM2",
         what="a restore drops an intent although it was decided",
         module="quoit.shard.replay",
         function="Replay.finish",
@@ -38,7 +38,7 @@ HISTORY_MUTANTS = [
         options=_TRANSFERS,
     ),
     Mutant(
-        id="xY3",
+        id="xHM3",
         what="a restore completes an intent that was not decided",
         module="quoit.shard.replay",
         function="Replay.finish",
@@ -48,7 +48,7 @@ HISTORY_MUTANTS = [
         options=_TRANSFERS,
     ),
     Mutant(
-        id="xY4",
+        id="xHM4",
         what="TAKE does not bring the giver's moment",
         module=_MACHINE,
         function="StateMachine._take",
@@ -58,7 +58,7 @@ HISTORY_MUTANTS = [
         test=_TESTS + "test_moments_go_with_the_slots",
     ),
     Mutant(
-        id="xY5",
+        id="xHM5",
         what="a child does not begin with its parent's moment",
         module=_MACHINE,
         function="StateMachine._split",
@@ -68,7 +68,7 @@ HISTORY_MUTANTS = [
         test=_TESTS + "test_moments_go_with_the_slots",
     ),
     Mutant(
-        id="xY6",
+        id="xHM6",
         what="a node that starts again forgets the moments that it has applied",
         module="quoit.shard.replica",
         function="Replica.complete",

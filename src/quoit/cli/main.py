@@ -22,6 +22,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "settings": ("quoit.cli.settings", "show or change the settings of the whole cluster"),
     "shard": ("quoit.cli.shard", "list the shards; move, add or remove their replicas"),
     "kv": ("quoit.cli.kv", "get, put, delete and list keys"),
+    "backup": ("quoit.cli.backup", "back up a running store, and restore any moment"),
     "repair": ("quoit.cli.repair", "repair the log of a node that has no peers"),
     "bench": ("quoit.cli.bench", "measure the throughput and latency of a running cluster"),
     "sim": ("quoit.cli.sim", "run simulated clusters with faults"),

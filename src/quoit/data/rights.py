@@ -48,7 +48,9 @@ counts for all further keys, and "" means that either right is enough. Other com
 write, so an omission denies too much and never too little."""
 _SET_READS = frozenset((b"GET", b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
 _ALWAYS = frozenset(("auth", "hello", "quit", "reset", "client|once"))
-_SHOW_OTHERS = frozenset(("cluster|getkeysinslot", "monitor", "slowlog|get"))
+_HISTORY = frozenset(f"history|{name}" for name in ("base", "log", "pass", "record", "shards"))
+"""These show all data, also deleted ones, and the users. So they need the right `quoit|admin` as well."""
+_SHOW_OTHERS = frozenset(("cluster|getkeysinslot", "monitor", "slowlog|get", *_HISTORY))
 _PLAIN_PREFIX = re.compile(rb"[^*?\[\\]*\*")
 _NOTICE = re.compile(rb"__key(space|event)@\d+__:(.*)", re.DOTALL)
 _REASONS = ("command", "key", "channel")
@@ -120,6 +122,8 @@ class _Compiled:
         allowed = self.allowed(name)
         if isinstance(allowed, list):
             allowed = len(args) > 1 and args[1].lower() in allowed
+        if name in _HISTORY and self.allowed("quoit|admin") is not True:
+            allowed = False
         if not allowed or (name in _SHOW_OTHERS and not self.reads_all):
             return 0, Denial("command", name.encode())
         if spec.group == "pubsub" or name in ("publish", "spublish"):

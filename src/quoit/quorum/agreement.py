@@ -225,6 +225,11 @@ class Agreement(Protocol):
         """The node has applied the entries up to `index`."""
         ...
 
+    def entries_between(self, low: Index, high: Index, bytes_max: int) -> list[Entry]:
+        """The first entries from `low` to `high` - 1: at least one if there are any, and more as far as they
+        fit into `bytes_max`. They must be in the log."""
+        ...
+
     def term_at(self, index: Index) -> Term | None:
         """The term or ballot in which the entry at `index` was first proposed. Together they identify the
         entry. None if it is not in the log."""

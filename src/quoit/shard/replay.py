@@ -81,7 +81,9 @@ def steps(at: Position, entries: Iterable[Entry]) -> Iterator[Step]:
         elif entry.kind == GIVE:
             at = replace(at, epoch=at.epoch + 1)
             if (taker := int(entry.data)) != at.shard:
-                at = replace(at, given=(taker, at.slot_low, at.slot_high), slot_high=at.slot_low - 1)
+                at = replace(
+                    at, given=(taker, at.slot_low, at.slot_high), slot_high=at.slot_low - 1
+                )
         elif entry.kind == TAKE:
             require_known(at.shard, entry, len(Take.__struct_fields__))
             take = decode_take(entry.data)

@@ -31,6 +31,7 @@ from quoit.gateways.resp.sentinel_events import SentinelEvents
 from quoit.gateways.resp.slot_map import SlotMap
 from quoit.node.router import Router
 from quoit.node.services.channels import Channels
+from quoit.node.services.history import History
 from quoit.node.services.notices import Notices
 from quoit.node.services.tracking import Tracking
 from quoit.node.services.waiting import Waiting
@@ -127,6 +128,11 @@ class Teller(Protocol):
     @property
     def tracking(self) -> Tracking:
         """What clients have in their caches."""
+        ...
+
+    @property
+    def history(self) -> History:
+        """What backups read."""
         ...
 
     @property

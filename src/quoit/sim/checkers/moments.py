@@ -97,7 +97,9 @@ def _check_state(values: dict[bytes, bytes], deeds: list[Deed], final: dict[byte
     for key, value in values.items():
         if not final[key].startswith(value):
             return f"{key.decode()} has a value that it never had: {value!r}"
-        elements.update(value[at : at + ELEMENT_BYTES] for at in range(0, len(value), ELEMENT_BYTES))
+        elements.update(
+            value[at : at + ELEMENT_BYTES] for at in range(0, len(value), ELEMENT_BYTES)
+        )
     for deed in deeds:
         there = [element in elements for key, element in deed.appended if key in values]
         if not any(there):

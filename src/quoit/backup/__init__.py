@@ -1,0 +1,11 @@
+"""Backups of a running store, and restores to any moment between them (shard/history_clock.py).
+
+place.py     where backups are kept: objects that never change
+archive.py   which objects a place has, and what is in them
+source.py    reads a store with the command HISTORY
+coverage.py  finds the moments at which the data of all slots are known
+create.py    makes a backup
+verify.py    reads all objects, and finds the moments that damage has taken
+restore.py   builds a data directory as of a moment
+errors.py    what can go wrong
+"""

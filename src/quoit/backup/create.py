@@ -1,0 +1,343 @@
+"""Makes a backup of a running store. Nothing stops or is locked for it.
+
+It copies each shard that is not known yet at any time, and then all logs until they have passed one moment.
+The shards that splits create are found in the logs. If some slots are unknown at that moment, because a log
+was compacted or a shard has ended, their shards get bases, and it begins again with a later moment.
+"""
+
+import time
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import sha256
+
+import msgspec
+
+from quoit.backup.archive import OTHER_STORE, Archive, Backup, Piece, Stored, Tip
+from quoit.backup.coverage import Span, covered
+from quoit.backup.errors import Conflict, Damaged, Unavailable
+from quoit.backup.source import Gone, Source
+from quoit.base.checksum import crc32c
+from quoit.base.limits import SLOTS
+from quoit.node.services.history import Head
+from quoit.quorum.agreement import Entry
+from quoit.shard.merging import Take
+from quoit.shard.replay import Position, steps
+
+__all__ = ["Progress", "create"]
+
+Progress = Callable[[float, int], None]
+"""Is told now and then which part of the work is done, from 0 to 1, and how many bytes that was."""
+
+_OBJECT_BYTES = 4 * 1024 * 1024
+_OBJECT_COST = 4096
+"""Each object counts as this many bytes more than it has, so that a chain of tiny ones ends, too."""
+_CHAIN_BYTES_MIN = 16 * 1024 * 1024
+"""A chain ends when it has cost more than this, and more than its full backup."""
+_BASES_MAX = 8
+"""How often a run begins to copy one shard before it gives up."""
+_CATCH_UP_S = 2.0
+"""While bases are copied, the logs of the finished ones are read so often, before they are compacted."""
+
+
+def create(
+    source: Source,
+    archive: Archive,
+    *,
+    full: bool = False,
+    progress: Progress = lambda part, size: None,
+) -> Backup:
+    """Make a backup and return it. It continues the newest one, unless `full` is set or the chain has grown
+    larger than a full backup. Raises BackupError, and what Source raises."""
+    last = _newest(archive)
+    heads = source.heads()
+    if last is not None:
+        _check_same_store(last, heads)
+        if not full and last.more_bytes <= max(last.full_bytes, _CHAIN_BYTES_MIN):
+            return _Run(source, archive, last, progress).complete(heads)
+    backup = _Run(source, archive, None, progress, reuses=not full, after=last).complete(heads)
+    if last is not None and last.moment < (first := backup.restores[0][0]) - 1:
+        # The old chain gets the moments until the new one begins.
+        closing = _Run(source, archive, last, lambda part, size: None)
+        closing.follow_all(first - 1)
+        closing.finish(first - 1, last.origin)
+    return backup
+
+
+def _newest(archive: Archive) -> Backup | None:
+    """The newest backup. None if it is damaged, so that the next one does not depend on it."""
+    for moment in archive.moments()[-1:]:
+        with suppress(Damaged):
+            return archive.backup(moment)
+    return None
+
+
+def _origin(heads: list[Head]) -> int:
+    """The origin of the shard with slot 0, which never ends."""
+    return next(head.origin for head in heads if head.position.slot_low == 0)
+
+
+def _check_same_store(last: Backup, heads: list[Head]) -> None:
+    """Raise Conflict unless the store comes from the one in `last`. Its marks must be new entries then."""
+    copied = {tip.position.shard: tip.position.index for tip in last.tips}
+    is_behind = any(head.position.index <= copied.get(head.position.shard, 0) for head in heads)
+    if _origin(heads) != last.origin or is_behind:
+        raise Conflict(OTHER_STORE)
+
+
+class _Run:
+    """The making of one backup.
+
+    previous  the backup that it continues, or None
+    reuses    whether it may use bases that an interrupted run has left. These are later than `after`
+    tips      shard -> how far it is copied, for the shards whose logs can be followed
+    spans     what is known of the moments after the previous backup
+    untaken   shard -> the positions that it had at the ends of its spans
+    takes     for each TAKE, its slots from the giver's last moment until the entry
+    bases     shard -> how often a base was begun
+    size      the size of the objects so far; `part` says which part of the work that is
+    """
+
+    def __init__(
+        self,
+        source: Source,
+        archive: Archive,
+        previous: Backup | None,
+        progress: Progress,
+        *,
+        reuses: bool = True,
+        after: Backup | None = None,
+    ) -> None:
+        self.source = source
+        self.archive = archive
+        self.previous = previous
+        self.progress = progress
+        self.reuses = reuses
+        after = after or previous
+        self.after = after.moment if after else 0
+        self.tips = {tip.position.shard: tip for tip in previous.tips} if previous else {}
+        self.spans = list(previous.spans) if previous else []
+        self.untaken: dict[int, list[Position]] = {}
+        self.takes: list[Span] = []
+        self.pieces: list[Piece] = []
+        self.bases: Counter[int] = Counter()
+        self.size = 0
+        self.part = 0.0
+
+    def complete(self, heads: list[Head]) -> Backup:
+        """Copy until a moment is complete that is not before any of these heads."""
+        end_s = time.monotonic() + self.source.wait_s
+        while True:
+            moment = max(head.position.moment for head in heads)
+            self.follow_all(moment)
+            if covered(self._all_spans(), moment, moment):
+                backup = self.finish(moment, _origin(heads))
+                if backup is not None:
+                    return backup
+            missing = [head for head in heads if head.position.shard not in self.tips]
+            if missing:
+                self._copy_bases(missing)
+                end_s = time.monotonic() + self.source.wait_s
+            else:
+                self.source.pause(end_s, "the shards change too fast")
+            heads = self.source.heads()
+
+    def finish(self, moment: int, origin: int) -> Backup | None:
+        """Write the backup with this moment, unless it could restore nothing."""
+        previous, spans = self.previous, self._all_spans()
+        restores = covered(spans, previous.moment + 1 if previous else 1, moment)
+        if not restores:
+            return None
+        record = self.source.record()
+        cost = sum(piece.size + _OBJECT_COST * len(piece.objects) for piece in self.pieces)
+        backup = Backup(
+            moment=moment,
+            previous=previous.moment if previous else 0,
+            origin=origin,
+            restores=restores,
+            pieces=self.pieces,
+            tips=[tip for tip in self.tips.values() if not self._has_ended(tip.position)],
+            spans=[span for span in spans if span.last >= moment],
+            full_bytes=previous.full_bytes if previous else cost,
+            more_bytes=previous.more_bytes + cost if previous else 0,
+            users=record.users,
+            settings=record.settings,
+        )
+        self.archive.add(backup)
+        self.progress(1.0, self.size)
+        return backup
+
+    # What is known
+
+    def _know(self, at: Position, first: int, last: int) -> None:
+        """The slots that the shard has at `at` are known from the moment `first` to `last`."""
+        if at.given is None:
+            self.spans.append(Span(at.slot_low, at.slot_high, first, last))
+        self.untaken.setdefault(at.shard, []).append(msgspec.structs.replace(at, moment=last))
+
+    def _all_spans(self) -> list[Span]:
+        """`spans`, and those of slots that were given away. These stay as they are until they are taken."""
+        spans = list(self.spans)
+        for take in sorted(self.takes, key=lambda span: span.first):
+            # The giver's log may be gone, but that does not matter if it has had no more effects.
+            if any(span.has_start_of(take) for span in spans):
+                spans.append(take)
+        for tip in self.tips.values():
+            giver = tip.position
+            if giver.given is not None:
+                taker, low, high = giver.given
+                before = [at for at in self.untaken.get(taker, ()) if giver.shard not in at.taken]
+                last = max((at.moment for at in before), default=giver.moment)
+                spans.append(Span(low, high, giver.moment, last))
+        return spans
+
+    def _has_ended(self, at: Position) -> bool:
+        if at.given is None:
+            return False
+        taker = self.tips.get(at.given[0])
+        return taker is None or at.shard in taker.position.taken
+
+    def _put(self, name: str, value: object) -> Stored:
+        stored = self.archive.put(name, value)
+        self.size += stored.size
+        self.progress(self.part, self.size)
+        return stored
+
+    # Logs
+
+    def follow_all(self, moment: int) -> None:
+        """Copy all logs until they have passed the moment, or as far as they go."""
+        followed: set[int] = set()
+        while waiting := [shard for shard in self.tips if shard not in followed]:
+            for shard in waiting:
+                followed.add(shard)
+                try:
+                    self._follow(shard, moment)
+                except Gone:
+                    del self.tips[shard]
+                if not self.bases:
+                    self.part = max(self.part, len(followed) / (len(self.tips) + len(followed)))
+
+    def _follow(self, shard: int, moment: int) -> None:
+        """Copy the log until it has passed the moment; with 0, until its present end."""
+        end_s = time.monotonic() + self.source.wait_s
+        start = self.tips[shard].position
+        entries: list[Entry] = []
+        size, marked = 0, False
+        try:
+            while (tip := self.tips[shard]).position.given is None:
+                if moment and tip.position.moment >= moment:
+                    break
+                part = self.source.log(shard, tip.position.index)
+                if None not in (part.before, tip.check) and part.before != tip.check:
+                    raise Conflict(OTHER_STORE)
+                self._advance(tip, part.entries)
+                entries += part.entries
+                size += sum(len(entry.data) for entry in part.entries)
+                at = self.tips[shard].position
+                if size >= _OBJECT_BYTES:
+                    self._put_log(start, entries)
+                    start, entries, size = at, [], 0
+                if part.more:
+                    end_s = time.monotonic() + self.source.wait_s
+                elif at.moment >= moment or at.given is not None:
+                    break
+                else:
+                    if marked:
+                        self.source.pause(
+                            end_s, f"shard {shard} does not reach the backup's moment"
+                        )
+                    self.source.mark(shard)
+                    marked = True
+        except Gone:
+            self._put_log(start, entries)
+            raise
+        self._put_log(start, entries)
+
+    def _advance(self, tip: Tip, entries: list[Entry]) -> None:
+        """Note what the entries after `tip` say about the slots."""
+        if not entries:
+            return
+        at, first = tip.position, tip.position.moment
+        for after, what in steps(at, entries):
+            if after.epoch != at.epoch:
+                self._know(at, first, after.moment)
+                first = after.moment
+            if isinstance(what, Position) and what.shard not in self.tips:
+                self.tips[what.shard] = Tip(what)
+                self._know(what, what.moment, what.moment)
+            elif isinstance(what, Take):
+                self.takes.append(Span(what.slot_low, what.slot_high, what.moment, after.moment))
+            at = after
+        self._know(at, first, at.moment)
+        self.tips[at.shard] = Tip(at, crc32c(entries[-1].data))
+
+    def _put_log(self, start: Position, entries: list[Entry]) -> None:
+        if entries:
+            name = f"{start.shard}/log-{entries[0].index:016d}-{entries[-1].index:016d}"
+            moment = self.tips[start.shard].position.moment
+            self.pieces.append(Piece(start, moment, [self._put(name, entries)]))
+
+    # Bases
+
+    def _copy_bases(self, heads: list[Head]) -> None:
+        caught_up_s = time.monotonic()
+        for number, head in enumerate(heads):
+            shard = head.position.shard
+            if shard in self.tips:
+                continue
+            self.bases[shard] += 1
+            if self.bases[shard] > _BASES_MAX:
+                raise Unavailable(
+                    f"no backup was made: shard {shard} was copied {_BASES_MAX} times, and each time a node "
+                    "failed, or its log was compacted before the copy had caught up"
+                )
+            with suppress(Gone):
+                base = self._left_base(head) or self._copy_base(shard, number, len(heads))
+                self.pieces.append(base)
+                self.tips[shard] = Tip(base.start)
+                self._know(base.start, base.moment, base.moment)
+            if time.monotonic() > caught_up_s + _CATCH_UP_S:
+                self.follow_all(0)
+                caught_up_s = time.monotonic()
+
+    def _left_base(self, head: Head) -> Piece | None:
+        """A base that an interrupted run has left, if it is whole and the log still continues it."""
+        shard = head.position.shard
+        if not self.reuses or self.bases[shard] > 1:
+            return None
+        with suppress(Damaged, Gone):
+            base = self.archive.newest_base(shard)
+            if base is None or base.base is None or base.base.origin != head.origin:
+                return None
+            is_used = any(piece.start.shard == shard for piece in self.pieces)
+            if not is_used and base.moment > self.after and base.start.index < head.position.index:
+                self.source.log(shard, base.start.index)
+                for stored in base.objects:
+                    self.archive.get(stored, msgspec.Raw)
+                return base
+        return None
+
+    def _copy_base(self, shard: int, number: int, count: int) -> Piece:
+        """Copy a shard, which is that with this number among `count` that have to be copied."""
+        objects: list[Stored] = []
+        records: list[tuple[bytes, bytes]] = []
+        size, cursor = 0, None
+        while True:
+            part = self.source.base(shard, cursor)
+            at, cursor = part.head.position, part.cursor
+            if at.given is not None:
+                raise Gone(f"shard {shard} has given its slots away")
+            records += part.records
+            size += sum(len(key) + len(value) for key, value in part.records)
+            if records and (size >= _OBJECT_BYTES or cursor is None):
+                slot = min(int.from_bytes(records[-1][0][2:4], "big"), SLOTS)
+                done = max(0, slot - at.slot_low) / (at.slot_high - at.slot_low + 1)
+                self.part = max(self.part, (number + min(done, 1)) / count)
+                digest = sha256(msgspec.msgpack.encode(records)).hexdigest()[:16]
+                objects.append(self._put(f"{shard}/part-{at.index:016d}-{digest}", records))
+                records, size = [], 0
+            if cursor is None:
+                base = Piece(at, at.moment, objects, part.head)
+                self.archive.add_base(base)
+                return base

@@ -1,0 +1,25 @@
+"""What can go wrong with backups. Each message says what to do next."""
+
+from quoit.base.errors import QuoitError
+
+__all__ = ["BackupError", "Conflict", "Damaged", "NoSuchMoment", "Unavailable"]
+
+
+class BackupError(QuoitError):
+    """A place or a directory cannot be used, or the store has refused."""
+
+
+class Conflict(BackupError):
+    """The place has backups of another store, or the directory has data."""
+
+
+class Damaged(BackupError):
+    """An object is missing, or is not what was written."""
+
+
+class NoSuchMoment(BackupError):
+    """No backup has the moment."""
+
+
+class Unavailable(BackupError):
+    """The store did not answer in time, or a shard had no leader."""

@@ -1,0 +1,90 @@
+"""Reads a store with the command HISTORY, and waits for it while nodes fail and leaders change."""
+
+import time
+from typing import Any
+
+import msgspec
+import redis
+from redis.exceptions import NoPermissionError, TryAgainError
+
+from quoit.backup.coverage import has_all_slots
+from quoit.backup.errors import BackupError, Unavailable
+from quoit.cluster.state import ClusterState, decode_cluster
+from quoit.node.services.history import BasePart, Head, LogPart
+
+__all__ = ["WAIT_S", "Gone", "Source"]
+
+WAIT_S = 60.0
+_PAUSE_S = 0.05
+
+
+class Gone(Exception):
+    """The store no longer has what was asked for."""
+
+
+class Source:
+    """A store. All methods raise Unavailable if there is no progress for `wait_s` seconds, and the errors of
+    redis-py if the client may not read the history."""
+
+    def __init__(self, client: redis.Redis, wait_s: float = WAIT_S) -> None:
+        self.client = client
+        self.wait_s = wait_s
+        self._has_answered = False
+
+    def record(self) -> ClusterState:
+        """The cluster's record."""
+        return decode_cluster(self._ask("RECORD"))
+
+    def heads(self) -> list[Head]:
+        """Heads that have all slots, and all writes that were acknowledged before this call."""
+        end_s = time.monotonic() + self.wait_s
+        while True:
+            found = []
+            for shard in self._ask("SHARDS"):
+                try:
+                    found.append(self.mark(shard))
+                except Gone:
+                    continue
+            found = [head for head in found if head.position.given is None]
+            if has_all_slots((head.position.slot_low, head.position.slot_high) for head in found):
+                return found
+            self.pause(end_s, "a split or a merge does not end")
+
+    def mark(self, shard: int) -> Head:
+        """Let the shard write an entry with a new moment. Raises Gone."""
+        return msgspec.msgpack.decode(self._ask("PASS", shard), type=Head)
+
+    def log(self, shard: int, after: int) -> LogPart:
+        """Some entries after this index. Raises Gone."""
+        return msgspec.msgpack.decode(self._ask("LOG", shard, after), type=LogPart)
+
+    def base(self, shard: int, cursor: tuple[int, int, int] | None) -> BasePart:
+        """A part of a base; the first one without a cursor. Raises Gone."""
+        return msgspec.msgpack.decode(self._ask("BASE", shard, *(cursor or ())), type=BasePart)
+
+    def pause(self, end_s: float, reason: str) -> None:
+        """Wait before the next attempt, unless the monotonic clock has reached `end_s`."""
+        if time.monotonic() >= end_s:
+            raise Unavailable(f"no backup was made: {reason}")
+        time.sleep(_PAUSE_S)
+
+    def _ask(self, *words: Any) -> Any:
+        end_s = time.monotonic() + self.wait_s
+        while True:
+            try:
+                reply = self.client.execute_command("HISTORY", *words)  # type: ignore[no-untyped-call]
+            except (redis.AuthenticationError, NoPermissionError):
+                raise
+            except (redis.ConnectionError, redis.TimeoutError) as error:
+                if not self._has_answered:
+                    raise  # The address is probably wrong.
+                self.pause(end_s, str(error))
+            except redis.ResponseError as error:
+                if str(error).startswith("GONE"):
+                    raise Gone(str(error)) from None
+                if not (isinstance(error, TryAgainError) or str(error).startswith("TRYAGAIN")):
+                    raise BackupError(f"no backup was made: {error}") from None
+                self.pause(end_s, str(error))
+            else:
+                self._has_answered = True
+                return reply

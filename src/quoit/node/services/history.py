@@ -1,0 +1,296 @@
+"""Answers the questions from which a backup is made, on any node and for any shard.
+
+    PASS  writes a mark (shard/intents.py), and answers when it is applied
+    LOG   the applied entries after an index
+    BASE  the shard's data at one index, part by part
+
+The node that leads the shard answers. Only its data surely match its state record: after a crash, the engine
+of a follower may have newer records. A base stays on the node where it began, even if the leader changes.
+Questions may be lost, and whoever asks repeats them after TRYAGAIN.
+"""
+
+from collections.abc import Callable, Iterator
+from functools import partial
+
+import msgspec
+
+from quoit.base.checksum import crc32c
+from quoit.base.seams import Clock
+from quoit.base.slots import META_SHARD
+from quoit.node.dispatcher import Dispatcher
+from quoit.node.links import Links
+from quoit.node.service import Service, reader
+from quoit.node.services.participant import run_step
+from quoit.node.shards import Shards
+from quoit.quorum.agreement import Entry
+from quoit.shard.history_clock import HISTORY_LEVEL
+from quoit.shard.intents import FORGET, mark, transactions_range
+from quoit.shard.replay import Position
+from quoit.shard.replica import Replica
+from quoit.wire import resp
+
+__all__ = ["BASE", "LOG", "PASS", "BasePart", "Head", "History", "LogPart", "Question"]
+
+PASS, LOG, BASE = range(3)
+
+_PART_BYTES = 256 * 1024
+"""A part ends with the record or entry that exceeds this size."""
+_PART_RECORDS = 1000
+_COPIES_MAX = 16
+_COPY_US = 60_000_000
+"""A base ends if nobody asks for its next part in this time, because it keeps old files of the engine."""
+_ANSWER_US = 3_000_000
+_BUFFERED_BYTES = 1024 * 1024
+"""A scan first empties the engine's buffer, all at once. If that may have more, a base waits for a flush."""
+_FLUSH_US = 1_000_000
+"""How long it waits at most. On a full disk, there may be no flush."""
+
+_NO_LEADER = b"-TRYAGAIN shard %d has no leader, or it did not answer\r\n"
+_NO_LEVEL = b"-TRYAGAIN there is no history while nodes may run an older release; finish the upgrade first\r\n"
+_TOO_MANY = b"-TRYAGAIN too many shards are being copied from this node\r\n"
+_ENDED = b"-GONE shard %d was merged with another one\r\n"
+_COMPACTED = b"-GONE the log of shard %d begins at entry %d\r\n"
+_COPY_ENDED = b"-GONE this copy of shard %d has ended; begin another one\r\n"
+
+
+class Head(msgspec.Struct, frozen=True, array_like=True):
+    """How far a shard is, with `origin` and `seq` of its ShardState. This is the answer to PASS."""
+
+    position: Position
+    origin: int
+    seq: int
+
+
+class LogPart(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to LOG.
+
+    before  CRC32C of the data of the entry before `entries`, or None if the log no longer has it
+    more    whether later entries are applied already
+    """
+
+    entries: list[Entry]
+    before: int | None
+    more: bool
+
+
+class BasePart(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to BASE.
+
+    records  (engine key, value) of records, pages, intents and decisions
+    cursor   what to ask for next; None in the last part
+    """
+
+    head: Head
+    records: list[tuple[bytes, bytes]]
+    cursor: tuple[int, int, int] | None
+
+
+class Question(msgspec.Struct, frozen=True, array_like=True):
+    """kind    PASS, LOG or BASE
+    after   for LOG, the index of the last entry that is known
+    cursor  for all parts of a BASE but the first: (node, number of the copy, number of the part)
+    """
+
+    kind: int
+    shard: int
+    after: int = 0
+    cursor: tuple[int, int, int] | None = None
+
+
+class Ask(msgspec.Struct, frozen=True, array_like=True, tag=1):
+    """A question for another node."""
+
+    number: int
+    question: Question
+
+
+class Answer(msgspec.Struct, frozen=True, array_like=True, tag=2):
+    """The RESP reply to the `Ask` with this number."""
+
+    number: int
+    reply: bytes
+
+
+Done = Callable[[bytes], None]
+
+_read = reader(Ask | Answer)
+_encode = msgspec.msgpack.Encoder().encode
+
+
+class Copy(msgspec.Struct):
+    """A base that is being read.
+
+    records  those that were not sent yet, as they were at `head`
+    part     the number of the latest part; `reply` is that part, in case it is asked for again
+    """
+
+    head: Head
+    records: Iterator[tuple[bytes, bytes]]
+    ends_us: int = 0
+    part: int = -1
+    reply: bytes = b""
+
+
+class History(Service):
+    """See the module's docstring.
+
+    asked     number -> (until when to wait, shard, who gets the reply) for the questions of this node
+    copies    number -> base that is being read from this node
+    flushing  number -> (until when to wait, shard, who gets the reply) for bases that wait for a flush
+    """
+
+    number = 24
+
+    def __init__(self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher) -> None:
+        self.clock = clock
+        self.links = links
+        self.shards = shards
+        self.commands = commands
+        self.asked: dict[int, tuple[int, int, Done]] = {}
+        self.copies: dict[int, Copy] = {}
+        self.flushing: dict[int, tuple[int, int, Done]] = {}
+        self._last_number = links.guard.own.life
+
+    @property
+    def is_kept(self) -> bool:
+        """False for a store in memory, which writes without a log."""
+        return not self.shards.disk.log.volatile
+
+    def ask(self, question: Question, done: Done) -> None:
+        """Call `done` once with the RESP reply, perhaps at once. The node needs a turn afterwards."""
+        shard, links = question.shard, self.links
+        node = question.cursor[0] if question.cursor else self.commands.leader_of(shard)
+        if (
+            not question.cursor
+            and shard not in self.shards.serving
+            and self.shards.has_ended(shard)
+        ):
+            done(_ENDED % shard)
+        elif node == links.own or node in links.connected:
+            number = self._next_number()
+            self.asked[number] = (self.clock.now_us() + _ANSWER_US, shard, done)
+            links.send(node, self.number, Ask(number, question))
+        else:
+            done((_COPY_ENDED if question.cursor else _NO_LEADER) % shard)
+
+    def received(self, peer: int, payload: bytes, now_us: int) -> None:
+        """See the messages."""
+        message = _read(payload)
+        if isinstance(message, Ask):
+            self._answer(message.question, partial(self._send, peer, message.number))
+        elif message.number in self.asked:
+            self.asked.pop(message.number)[2](message.reply)
+
+    def tick(self, now_us: int) -> None:
+        for number, (until_us, shard, done) in list(self.asked.items()):
+            if now_us >= until_us:
+                del self.asked[number]
+                done(_NO_LEADER % shard)
+        for number, (until_us, _, _) in list(self.flushing.items()):
+            if now_us >= until_us:
+                self._begin_copy(number, now_us)
+        for number, copy in list(self.copies.items()):
+            if now_us >= copy.ends_us:
+                del self.copies[number]
+
+    def _next_number(self) -> int:
+        self._last_number += 1
+        return self._last_number
+
+    def _send(self, peer: int, number: int, reply: bytes) -> None:
+        self.links.send(peer, self.number, Answer(number, reply))
+
+    # Answers
+
+    def _answer(self, question: Question, done: Done) -> None:
+        shard = question.shard
+        replica = self.shards.serving.get(shard)
+        if question.cursor is not None:
+            done(self._part(shard, *question.cursor[1:]))
+        elif replica is None or shard == META_SHARD:
+            done(_NO_LEADER % shard)
+        elif self.commands.level < HISTORY_LEVEL:
+            done(_NO_LEVEL)
+        elif question.kind == LOG:
+            done(_log_part(replica, question.after))
+        elif question.kind == BASE:
+            self._prepare_copy(shard, done)
+        elif replica.state.given is not None:
+            done(_bulk(_head(replica)))
+        else:
+            run_step(
+                self.commands, replica, FORGET, mark(shard), partial(_marked, replica, done),
+                partial(done, _NO_LEADER % shard),
+            )  # fmt: skip
+
+    def _prepare_copy(self, shard: int, done: Done) -> None:
+        if len(self.copies) + len(self.flushing) >= _COPIES_MAX:
+            done(_TOO_MANY)
+            return
+        disk, number, now_us = self.shards.disk, self._next_number(), self.clock.now_us()
+        self.flushing[number] = (now_us + _FLUSH_US, shard, done)
+        if disk.compaction.logged_bytes > _BUFFERED_BYTES:
+            disk.when_flushed(partial(self._begin_copy, number))
+        else:
+            self._begin_copy(number, now_us)
+
+    def _begin_copy(self, number: int, now_us: int) -> None:
+        if number not in self.flushing:
+            return
+        _, shard, done = self.flushing.pop(number)
+        replica = self.shards.serving.get(shard)
+        if replica is None:
+            done(_NO_LEADER % shard)
+            return
+        scans = (replica.engine.scan(*transactions_range(shard)), replica.slot_records())
+        self.copies[number] = Copy(_head(replica), (pair for scan in scans for pair in scan))
+        done(self._part(shard, number, 0))
+
+    def _part(self, shard: int, number: int, part: int) -> bytes:
+        copy = self.copies.get(number)
+        if copy is None or part not in (copy.part, copy.part + 1):
+            return _COPY_ENDED % shard
+        copy.ends_us = self.clock.now_us() + _COPY_US
+        if part == copy.part:
+            return copy.reply
+        records, size = [], 0
+        cursor: tuple[int, int, int] | None = (self.links.own, number, part + 1)
+        for key, value in copy.records:
+            records.append((key, value))
+            size += len(key) + len(value)
+            if size > _PART_BYTES or len(records) >= _PART_RECORDS:
+                break
+        else:
+            cursor = None
+            del self.copies[number]
+        copy.part, copy.reply = part, _bulk(BasePart(copy.head, records, cursor))
+        return copy.reply
+
+
+def _bulk(answer: msgspec.Struct) -> bytes:
+    return resp.bulk(_encode(answer))
+
+
+def _head(replica: Replica) -> Head:
+    state = replica.state
+    return Head(Position.of(replica.id, state), state.origin, state.seq)
+
+
+def _marked(replica: Replica, done: Done, reply: bytes) -> None:
+    if reply == resp.OK:
+        done(_bulk(_head(replica)))
+    else:
+        done(b"-TRYAGAIN shard %d took no mark: %b" % (replica.id, reply[1:]))
+
+
+def _log_part(replica: Replica, after: int) -> bytes:
+    core, applied = replica.core, replica.state.applied_index
+    if after + 1 < core.first_index:
+        return _COMPACTED % (replica.id, core.first_index)
+    if after > applied:
+        return _NO_LEADER % replica.id  # A newer leader has applied more.
+    before = None
+    if after >= core.first_index:
+        before = crc32c(core.entries_between(after, after + 1, 0)[0].data)
+    entries = core.entries_between(after + 1, applied + 1, _PART_BYTES)
+    return _bulk(LogPart(entries, before, after + len(entries) < applied))

@@ -1,0 +1,216 @@
+"""`quoit backup` with real stores."""
+
+import json
+import random
+import threading
+import time
+from contextlib import closing
+
+import pytest
+import redis
+
+import quoit
+from quoit.backup.archive import Archive
+from quoit.backup.create import create
+from quoit.backup.place import open_place
+from quoit.backup.restore import replayed, restore
+from quoit.backup.source import Source
+from quoit.backup.verify import survey
+from quoit.cli.cluster import LocalCluster
+from quoit.cli.main import dispatch
+from quoit.data.keys import physical_key
+from quoit.data.record import decode_record
+from quoit.storage.memory import MemoryEngine
+
+LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
+
+
+@pytest.fixture
+def backup(capsys):
+    """Runs `quoit backup ... --json`, and returns its exit code and its data or error."""
+
+    def run(*words):
+        code = dispatch(["backup", *map(str, words), "--json"])
+        out, err = capsys.readouterr()
+        return code, json.loads(out)["data"] if out else json.loads(err)["error"]
+
+    return run
+
+
+def test_a_directory_is_backed_up_and_restored(tmp_path, backup):
+    place, url = tmp_path / "backups", f"file:{tmp_path}/data"
+    assert backup("create", place, "--url", url)[1]["code"] == "NO_SUCH_STORE"
+    with closing(quoit.connect(url)) as db, closing(quoit.connect(url, db=3)) as third:
+        db.mset({f"key:{number}": "old" for number in range(2500)})
+        db.rpush("list", *range(3000))
+        db.set("passing", "v", ex=100_000)
+        third.set("elsewhere", "v")
+        db.function_load(LIBRARY)
+        db.execute_command(
+            "ACL", "SETUSER", "reader", "on", "nopass", "~*", "+@all", "-quoit|admin"
+        )
+        db.execute_command("ACL", "SETUSER", "shop", "on", "nopass", "~shop:*", "+@all")
+        for user in ("reader", "shop"):
+            assert b"no permissions" in db.execute_command(
+                "ACL", "DRYRUN", user, "HISTORY", "LOG", 0, 0
+            )
+        users = db.acl_list()
+        _, full = backup("create", place, "--url", url)
+        db.set("key:1", "new")
+        moment = Source(db).mark(0).position.moment
+        db.delete("list")
+        _, more = backup("create", place, "--url", url)
+    assert full["full"] and not more["full"] and more["bytes"] < full["bytes"] / 10
+    assert backup("verify", place)[1]["restores"] == [[full["restores"][0][0], more["moment"]]]
+
+    then = tmp_path / "then"
+    assert backup("restore", place, then, "--at", moment) == (0, {"moment": moment, "keys": 2503})
+    with closing(quoit.connect(f"file:{then}")) as db:
+        assert db.mget("key:1", "key:2") == [b"new", b"old"] and db.dbsize() == 2502
+        assert db.lrange("list", 0, -1) == [b"%d" % number for number in range(3000)]
+        assert db.ttl("passing") > 0 and db.fcall("answer", 0) == 42 and db.acl_list() == users
+        # Its history is another one.
+        assert backup("create", place, "--url", f"file:{then}")[1]["code"] == "CONFLICT"
+    assert backup("restore", place, then)[1]["code"] == "CONFLICT"
+    other = tmp_path / "other"
+    assert backup("restore", place, other, "--at", "2020-01-01")[1]["code"] == "NO_SUCH_MOMENT"
+
+    damaged = max((place / "0").glob("log-*"))
+    damaged.write_bytes(damaged.read_bytes()[:-1])
+    code, found = backup("verify", place)
+    assert code == 1 and found["problems"] == [f"0/{damaged.name} is damaged"]
+    assert all(last < moment for _, last in found["restores"])
+    assert backup("restore", place, other)[1]["code"] == "DAMAGED"
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["backups", "data", "then"]
+
+
+def test_a_store_in_memory_has_no_history():
+    with pytest.raises(redis.ResponseError, match="has no history"):
+        quoit.connect("memory:").execute_command("HISTORY", "PASS", 0)
+
+
+ACCOUNTS = [f"account:{number}" for number in range(60)]
+TELLERS = 4
+
+
+class Bank:
+    """Tellers that move money, and count each transfer in the same transaction.
+
+    acknowledged  teller -> its latest count
+    """
+
+    def __init__(self, url):
+        self.acknowledged = [0] * TELLERS
+        self.closed = threading.Event()
+        self.threads = [
+            threading.Thread(target=self.work, args=(url, teller)) for teller in range(TELLERS)
+        ]
+        for thread in self.threads:
+            thread.start()
+
+    def work(self, url, teller):
+        rng = random.Random(teller)
+        with closing(quoit.connect(url)) as db:
+            while not self.closed.wait(0.005):
+                (giver, taker), amount = rng.sample(ACCOUNTS, 2), rng.randint(1, 20)
+                transfer = db.pipeline().decrby(giver, amount).incrby(taker, amount)
+                try:
+                    self.acknowledged[teller] = transfer.incr(f"made:{teller}").execute()[-1]
+                except redis.RedisError:
+                    continue
+
+    def close(self):
+        self.closed.set()
+        for thread in self.threads:
+            thread.join()
+
+
+def number_in(engine, key):
+    raw = engine.get(physical_key(0, key.encode()))
+    return int(decode_record(raw).payload) if raw else 0
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+def test_a_bank_has_the_right_sum_at_every_moment(tmp_path):
+    cluster = LocalCluster(tmp_path / "cluster")
+    cluster.create(3, shards=6)
+    try:
+        cluster.start()
+        url = "redis://" + ",".join(node["resp"] for node in cluster.nodes)
+        db = quoit.connect(url)
+        db.mset({f"ballast:{number}": "x" * 100 for number in range(5000)})
+        db.mset(dict.fromkeys(ACCOUNTS, 100))
+        db.function_load(LIBRARY)
+        archive = Archive(open_place(str(tmp_path / "backups"), create=True))
+        with closing(Bank(url)) as bank:
+            floors = _back_up_during_trouble(cluster, db, bank, archive)
+    finally:
+        for node in cluster.nodes:
+            if cluster.running(node):
+                cluster.kill(node)
+    found, rng = survey(archive, reads_all=True), random.Random(1)
+    assert not found.problems
+    checked = 0
+    for one in found.backups:
+        chain = archive.chain(one.moment)
+        for low, high in one.restores:
+            for moment in {low, high, *(rng.randint(low, high) for _ in range(3))}:
+                engine = MemoryEngine()
+                replayed(archive, chain, engine, moment)
+                assert sum(number_in(engine, account) for account in ACCOUNTS) == 6000
+                floor = max((counts for at, counts in floors if at <= moment), default=[])
+                for teller, count in enumerate(floor):
+                    assert number_in(engine, f"made:{teller}") >= count
+                checked += 1
+    print(len(found.backups), "backups,", checked, "moments,", floors[-1][1], found.restores)
+    restore(archive, tmp_path / "then")
+    with closing(quoit.connect(f"file:{tmp_path}/then")) as then:
+        assert sum(map(int, then.mget(ACCOUNTS))) == 6000 and then.fcall("answer", 0) == 42
+        assert then.dbsize() == len(then.keys()) >= 5060
+
+
+def _back_up_during_trouble(cluster, db, bank, archive):
+    """Returns (moment, what the tellers had counted before the backup began) for each backup."""
+    floors, over, failures = [], threading.Event(), []
+
+    def back_up():
+        try:
+            while not over.wait(0.5):
+                counts = list(bank.acknowledged)
+                floors.append((create(Source(db, 300), archive).moment, counts))
+        except Exception as error:
+            failures.append(error)
+
+    def wait_for(condition):
+        end_s = time.monotonic() + 300
+        while not condition():
+            assert time.monotonic() < end_s and not failures, failures
+            time.sleep(0.1)
+
+    def shards():
+        return db.execute_command("HISTORY", "SHARDS")
+
+    thread = threading.Thread(target=back_up)
+    thread.start()
+    try:
+        for trouble in ("kill", "split", "kill", "merge", "split", "merge", "kill", "nothing"):
+            done = len(floors)
+            wait_for(lambda done=done: len(floors) > done + 1)
+            if trouble == "kill":
+                victim = cluster.leader(0) or cluster.nodes[0]
+                cluster.kill(victim)
+                wait_for(lambda done=done: len(floors) > done + 2)
+                cluster.launch(victim)
+                cluster.wait_ready()
+            elif trouble != "nothing":
+                before = shards()
+                admin = cluster.nodes[0]["admin"]
+                words = ["shard", trouble, str(before[2]), "--admin", admin]
+                wait_for(lambda old=before, words=words: shards() != old or dispatch(words) == 0)
+                wait_for(lambda old=before: len(shards()) != len(old))
+    finally:
+        over.set()
+        thread.join()
+    assert not failures
+    return floors
