@@ -131,7 +131,6 @@ def number_in(engine, key):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
 def test_a_bank_has_the_right_sum_at_every_moment(tmp_path):
     cluster = LocalCluster(tmp_path / "cluster")
     cluster.create(3, shards=6)

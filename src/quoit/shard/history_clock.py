@@ -21,7 +21,7 @@ HISTORY_LEVEL = 8
 
 
 class HistoryClock:
-    """latest  the greatest moment that this node has given, applied or found in a frame; 0 if there is none"""
+    """latest  the greatest moment that this node has given, applied or found in a frame, or 0"""
 
     __slots__ = ("latest",)
 
@@ -34,8 +34,8 @@ class HistoryClock:
             self.latest = moment
 
     def next(self, wall_ms: int, level: int) -> int:
-        """The moment of a new entry, or 0 below HISTORY_LEVEL. A node that has heard of a moment need not wait
-        until it learns of the level, so no entry without a moment depends on one that has a moment."""
+        """The moment of a new entry, or 0 below HISTORY_LEVEL. A node that has heard of a moment need not
+        wait until it learns of the level, so no entry without a moment depends on one that has a moment."""
         if self.latest or level >= HISTORY_LEVEL:
             self.latest = max(self.latest + 1, wall_ms * 1000)
         return self.latest

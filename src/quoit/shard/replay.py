@@ -60,7 +60,7 @@ class Base(msgspec.Struct, frozen=True):
 
 
 Step = tuple[Position, Effects | Take | Base | Position | None]
-"""The position after an entry or a base, and what has happened. For a split, that is where the child begins."""
+"""The position after an entry or a base, and what has happened. For a split, that is the child's start."""
 
 
 def steps(at: Position, entries: Iterable[Entry]) -> Iterator[Step]:

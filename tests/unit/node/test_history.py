@@ -179,7 +179,9 @@ def test_a_compacted_log_leads_to_a_new_base_and_a_gap(archive):
     cluster = Cluster(flush_log_bytes=2_000, log_tail_entries=8)
     write(cluster, "old")
     first = back_up(cluster, archive)
-    lost = [write(cluster, f"{number}") for number in range(40)][0]
+    lost = write(cluster, "lost")
+    for number in range(40):
+        write(cluster, f"{number}")
     last = back_up(cluster, archive)
     assert last.previous == first.moment and any(piece.base for piece in last.pieces)
     assert not any(low <= lost <= high for low, high in restorable(archive))

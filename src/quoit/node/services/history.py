@@ -46,7 +46,7 @@ _FLUSH_US = 1_000_000
 """How long it waits at most. On a full disk, there may be no flush."""
 
 _NO_LEADER = b"-TRYAGAIN shard %d has no leader, or it did not answer\r\n"
-_NO_LEVEL = b"-TRYAGAIN there is no history while nodes may run an older release; finish the upgrade first\r\n"
+_NO_LEVEL = b"-TRYAGAIN nodes may still run an older release; finish the upgrade first\r\n"
 _TOO_MANY = b"-TRYAGAIN too many shards are being copied from this node\r\n"
 _ENDED = b"-GONE shard %d was merged with another one\r\n"
 _COMPACTED = b"-GONE the log of shard %d begins at entry %d\r\n"
