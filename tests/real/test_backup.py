@@ -2,6 +2,7 @@
 
 import json
 import random
+import shutil
 import threading
 import time
 from contextlib import closing
@@ -37,7 +38,7 @@ def backup(capsys):
     return run
 
 
-def test_a_directory_is_backed_up_and_restored(tmp_path, backup):
+def test_a_directory_is_backed_up_and_restored(tmp_path, backup, capsys):
     place, url = tmp_path / "backups", f"file:{tmp_path}/data"
     assert backup("create", place, "--url", url)[1]["code"] == "NO_SUCH_STORE"
     with closing(quoit.connect(url)) as db, closing(quoit.connect(url, db=3)) as third:
@@ -65,6 +66,9 @@ def test_a_directory_is_backed_up_and_restored(tmp_path, backup):
 
     then = tmp_path / "then"
     assert backup("restore", place, then, "--at", moment) == (0, {"moment": moment, "keys": 2503})
+    shutil.copytree(then, tmp_path / "bare", ignore=shutil.ignore_patterns("data"))
+    assert dispatch(["repair", str(tmp_path / "bare")]) != 0, "the log alone does not have the data"
+    capsys.readouterr()
     with closing(quoit.connect(f"file:{then}")) as db:
         assert db.mget("key:1", "key:2") == [b"new", b"old"] and db.dbsize() == 2502
         assert db.lrange("list", 0, -1) == [b"%d" % number for number in range(3000)]
@@ -81,7 +85,7 @@ def test_a_directory_is_backed_up_and_restored(tmp_path, backup):
     assert code == 1 and found["problems"] == [f"0/{damaged.name} is damaged"]
     assert all(last < moment for _, last in found["restores"])
     assert backup("restore", place, other)[1]["code"] == "DAMAGED"
-    assert sorted(path.name for path in tmp_path.iterdir()) == ["backups", "data", "then"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["backups", "bare", "data", "then"]
 
 
 def test_a_store_in_memory_has_no_history():

@@ -49,6 +49,7 @@ __all__ = ["Restored", "replayed", "restore"]
 
 _RECORDS = 5000
 _START_S = 120.0
+_POLL_S = 0.005
 
 T = TypeVar("T")
 
@@ -98,7 +99,7 @@ def _restore(
     directory.parent.mkdir(parents=True, exist_ok=True)
     building = Path(tempfile.mkdtemp(prefix=f".{directory.name}.restoring-", dir=directory.parent))
     try:
-        shard = asyncio.run(_found(building))
+        shard = asyncio.run(_run_node(building))
         with closing(
             SparedEngine(str(building / "data"), RealDisk(str(building)).free_bytes)
         ) as engine:
@@ -106,9 +107,13 @@ def _restore(
             state = decode_state(engine.get(state_key(shard)))
             # Without an origin, the store's own history begins with its first write.
             state.counts, state.seq, state.moment = _index(engine), seq, moment
+            # The data count as an entry that no log has. Otherwise a node that loses its engine would apply
+            # its log again, and believe that it has everything.
+            state.applied_index += 1
             engine.write([([], {state_key(shard): encode_state(state)})])
             write_record(RealDisk(str(building)), _restore_record(engine, chain[-1]))
             engine.flush()
+        asyncio.run(_run_node(building))  # This lets the log begin after that entry.
         building.rename(directory)
         sync(directory.parent)
     finally:
@@ -116,8 +121,9 @@ def _restore(
     return Restored(moment, sum(keys_of_databases(state.counts).values()))
 
 
-async def _found(directory: Path) -> int:
-    """Create an empty store whose level allows moments and users. Returns the id of its shard."""
+async def _run_node(directory: Path) -> int:
+    """Run the directory's node, or a new one, until it serves at a level that allows moments and users.
+    Returns the id of its shard."""
     config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),))
     driver = Driver(NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0))
     await driver.start()
@@ -125,27 +131,13 @@ async def _found(directory: Path) -> int:
         member, end_s = driver.member, time.monotonic() + _START_S
         (shard,) = member.commands.router.all_shards
         while member.commands.level < HISTORY_LEVEL or shard not in member.shards.serving:
-            await _wait(driver, end_s)
-        # If the log began with the first entry, a node that loses its engine would believe that it can
-        # rebuild the data from there.
-        replica = member.shards.replicas[shard]
-        member.disk.when_flushed(lambda now_us: None)
-        while (update := member.disk.compaction.compact(replica, tail=False)) is None:
-            await _wait(driver, end_s)
-        member.disk.append(update)
-        while member.disk.updates:
-            await _wait(driver, end_s)
+            if driver.failed.done() or time.monotonic() > end_s:
+                reason = driver.failed.result() if driver.failed.done() else "it does not start"
+                raise BackupError(f"cannot create the new store: {reason}")
+            await asyncio.sleep(_POLL_S)
         return shard
     finally:
         await driver.stop()
-
-
-async def _wait(driver: Driver, end_s: float) -> None:
-    if driver.failed.done() or time.monotonic() > end_s:
-        reason = driver.failed.result() if driver.failed.done() else "it does not start"
-        raise BackupError(f"cannot create the new store: {reason}")
-    driver.kick()
-    await asyncio.sleep(0.005)
 
 
 class _Reader:
