@@ -13,7 +13,7 @@ A, B = physical_key(0, b"a"), physical_key(0, b"b")
 def test_golden_bytes():
     effects = Effects(7, 8, {0: -1}, [(b"a", b"b")], {b"k": None, b"l": b"v"}, True)
     data = encode_effects(effects)
-    assert data.hex() == "990107088100ff9192c40161c4016282c4016bc0c4016cc40176c38080"
+    assert data.hex() == "9a0107088100ff9192c40161c4016282c4016bc0c4016cc40176c3808000"
     assert decode_effects(data) == effects
 
 
