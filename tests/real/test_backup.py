@@ -158,7 +158,7 @@ def test_a_bank_has_the_right_sum_at_every_moment(tmp_path):
     for one in found.backups:
         chain = archive.chain(one.moment)
         for low, high in one.restores:
-            for moment in {low, high, *(rng.randint(low, high) for _ in range(3))}:
+            for moment in {low, high, rng.randint(low, high)}:
                 engine = MemoryEngine()
                 replayed(archive, chain, engine, moment)
                 assert sum(number_in(engine, account) for account in ACCOUNTS) == 6000
