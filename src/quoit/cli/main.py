@@ -26,6 +26,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "audit": ("quoit.cli.audit", "show who changed what, and check that log"),
     "key": ("quoit.cli.key", "change the key of an encrypted directory; show data at rest"),
     "kv": ("quoit.cli.kv", "get, put, delete and list keys"),
+    "backup": ("quoit.cli.backup", "back up a running store, and restore any moment"),
     "repair": ("quoit.cli.repair", "repair the log of a node that has no peers"),
     "bench": ("quoit.cli.bench", "measure the throughput and latency of a running cluster"),
     "sim": ("quoit.cli.sim", "run simulated clusters with faults"),
@@ -40,7 +41,7 @@ def _help() -> str:
     width = max(len(name) for name in COMMANDS)
     rows = "\n".join(f"  {name:<{width}}  {text}" for name, (_, text) in COMMANDS.items())
     return (
-        "quoit: a Redis-compatible store that never loses an acknowledged write.\n\n"
+        "quoit: a Redis-compatible store that never loses an acknowledged write.\n"
         "  quoit demo                             kill a node of a running cluster and lose nothing\n"
         "  quoit local start --nodes 3 --dir q    start a cluster to experiment with\n"
         "  quoit serve                            start one node on redis://127.0.0.1:7379\n\n"

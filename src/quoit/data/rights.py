@@ -51,7 +51,9 @@ _SET_READS = frozenset((b"GET", b"IFEQ", b"IFNE", b"IFDEQ", b"IFDNE"))
 _SORTS = ("SORT", "SORT_RO")
 """Their patterns name keys that are not among their arguments."""
 _ALWAYS = frozenset(("auth", "hello", "quit", "reset", "client|once"))
-_SHOW_OTHERS = frozenset(("cluster|getkeysinslot", "monitor", "slowlog|get"))
+_HISTORY = frozenset(f"history|{name}" for name in ("base", "log", "pass", "record", "shards"))
+"""These show all data, also deleted ones, and the users. So they need the right `quoit|admin` as well."""
+_SHOW_OTHERS = frozenset(("cluster|getkeysinslot", "monitor", "slowlog|get", *_HISTORY))
 _PLAIN_PREFIX = re.compile(rb"[^*?\[\\]*\*")
 _NOTICE = re.compile(rb"__key(space|event)@\d+__:(.*)", re.DOTALL)
 _REASONS = ("command", "key", "channel")
@@ -123,6 +125,8 @@ class _Compiled:
         allowed = self.allowed(name)
         if isinstance(allowed, list):
             allowed = len(args) > 1 and args[1].lower() in allowed
+        if name in _HISTORY and self.allowed("quoit|admin") is not True:
+            allowed = False
         if not allowed or (name in _SHOW_OTHERS and not self.reads_all):
             return 0, Denial("command", name.encode())
         if spec.group == "pubsub" or name in ("publish", "spublish"):
