@@ -56,4 +56,9 @@ USER_MUTANTS = [
         'if not keys and "no_mandatory_keys" not in spec.flags:', "if False:",
         "tests/users/test_secrecy.py::test_a_malformed_command_does_not_pass_because_it_shows_no_keys",
     ),
+    _mutant(
+        9, "`plain off` is not looked at for new connections", "runtime.tls:_Door._without_tls",
+        "if not self._entrance.allows_plain():", "if False:",
+        "tests/unit/runtime/test_tls.py::test_one_port_serves_both_kinds_until_plain_is_turned_off",
+    ),
 ]  # fmt: skip

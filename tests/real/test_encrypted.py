@@ -27,7 +27,7 @@ PATIENCE_S = 120.0
 
 @pytest.fixture(autouse=True)
 def _forget_credentials(monkeypatch):
-    for name in ("ca", "password", "token"):
+    for name in list(vars(known)):
         monkeypatch.setattr(known, name, "")
 
 
@@ -52,7 +52,7 @@ def test_a_node_secures_itself_and_another_joins_with_a_token(tmp_path):
         assert "PRIVATE KEY" in quoit("cert", "client", "shop", **admin).stdout
         assert "renews it by itself" in quoit("cert", **admin).stdout
         command = quoit("node", "token", **admin).stdout.split()
-        known.ca = known.password = ""
+        known.__init__()
         for words in (["status"], ["cert", "client", "shop"], ["node", "token"]):
             assert "password" in quoit(*words, QUOIT_CA=ca, **admin).stderr
         join, token = command[2:4], command[5]
@@ -65,7 +65,7 @@ def test_a_node_secures_itself_and_another_joins_with_a_token(tmp_path):
             assert done.returncode == 2 and why in done.stderr
         assert not (tmp_path / "c").exists()
         # The token is no password.
-        known.token = token
+        known.token, known.node_key = token, ""
         with pytest.raises(PermissionError):
             ask(admin["QUOIT_ADMIN"], "/v1/tokens", {}, PATIENCE_S)
         with Serving(tmp_path / "b", *join, "--token", token) as second:
@@ -74,6 +74,9 @@ def test_a_node_secures_itself_and_another_joins_with_a_token(tmp_path):
                 port=second.resp, ssl=True, ssl_ca_certs=ca, password=password, socket_timeout=60
             ) as db:
                 assert db.get("a") == b"1"
+            # The token is in the node's command line, so it must be of no more use.
+            with pytest.raises(AdminError, match="has used"):
+                ask(f"127.0.0.1:{second.admin}", "/v1/secrets", {}, PATIENCE_S)
             logs = first.output.read_text() + second.output.read_text()
             for secret in (password, word, (first.data / "secret").read_text().strip()):
                 assert secret not in logs
@@ -273,8 +276,8 @@ def test_three_commands_make_a_cluster_whose_packets_show_nothing(tmp_path, mach
         until(packets.exists)
         started.append(serve(1, "serve", "--host", "10.9.0.1"))
         until(lambda: at(1, "status", "--check").returncode == 0)
-        command = at(1, "node", "token").stdout
         for number in (2, 3):
+            command = at(1, "node", "token").stdout
             words = shlex.split(command.replace("THIS-MACHINE", f"10.9.0.{number}"))
             started.append(serve(number, *words[1:]))
         until(lambda: all_hold_data(3))

@@ -16,6 +16,7 @@ from typing import Any
 
 from quoit.cli.credentials import HOW_TO_TRUST, known, unverified
 from quoit.cli.password import HOW_TO_GIVE, password_from_environment, user_from_environment
+from quoit.gateways.admin.keys import KEY_HEADER
 
 __all__ = [
     "AdminError", "ask", "download", "fetch_authorities", "fetch_status", "is_here", "look_here",
@@ -147,6 +148,8 @@ def _request(admin: str, path: str, body: Any, timeout_s: float, *, tls: bool) -
     headers: dict[str, str | bytes] = {"Authorization": _login(password)} if password else {}
     if tls and known.token:
         headers["Quoit-Join-Token"] = known.token
+    if key := known.key(tls=tls):
+        headers[KEY_HEADER] = key
     connection = _Connection(host, port, timeout_s, known.context(host) if tls else None)
     return _exchange(connection, admin, path, body, headers)
 

@@ -102,6 +102,7 @@ def _data_and_note(
     notes = []
     if (
         protection.secured
+        and not protection.password_ignored
         and settings.password_file == ""
         and (protection.home / "password").exists()
     ):

@@ -15,7 +15,7 @@ from quoit.cli.credentials import HOW_TO_TRUST, known
 from quoit.cli.password import password_from_environment, user_from_environment
 from quoit.runtime.tls import NEEDS_TLS
 
-__all__ = ["call", "connect", "connect_url"]
+__all__ = ["call", "connect", "connect_url", "is_verified"]
 
 ANSWER_S = 8.0
 """Longer than a node waits to learn the outcome of a write."""
@@ -88,6 +88,11 @@ class _Verified(redis.SSLConnection):
         if self.certfile:
             context.load_cert_chain(self.certfile, self.keyfile)
         return context.wrap_socket(sock, server_hostname=name)
+
+
+def is_verified(pool: redis.ConnectionPool) -> bool:
+    """Whether these connections reach only nodes of the authorities in credentials.py."""
+    return pool.connection_class is _Verified
 
 
 def call(client: redis.Redis, *words: Any) -> Any:

@@ -1,8 +1,9 @@
 """Whom the `quoit` command trusts, and how it logs in.
 
 `--ca` or QUOIT_CA names the authority. On a node's machine neither that nor a password is needed: the node
-says where its directory is, and whoever may read that finds `ca.pem` and `password` there. The password goes
-only to a node whose certificate that `ca.pem` verifies.
+says where its directory is, and whoever may read that finds `ca.pem`, `password` and `secret` there. The
+password and the owner's key, which is made from the secret, go only to a node whose certificate that `ca.pem`
+verifies.
 """
 
 import os
@@ -12,7 +13,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from quoit.base.errors import BadRequest
-from quoit.cli.password import password_from_environment
+from quoit.cli.password import password_from_environment, user_from_environment
+from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
 from quoit.runtime.paths import expanded
 from quoit.runtime.tls import ANY_NODE
@@ -32,11 +34,27 @@ class Credentials:
     ca        the certificates of the cluster's authorities in PEM
     password  from a node's directory or settings
     token     with which this process joins a cluster
+    node_key   with which this process asks other nodes, if it is a node itself (gateways/admin/keys.py)
+    directory  that of a node, from which `ca` comes
+    owner_key  from the secret in that directory
     """
 
     ca: str = ""
     password: str = ""
     token: str = ""
+    node_key: str = ""
+    directory: str = ""
+    owner_key: str = ""
+
+    @property
+    def is_owner(self) -> bool:
+        """Whether the command acts with the rights of a node's directory, because nobody has named a user."""
+        named = password_from_environment() or user_from_environment() != "default"
+        return bool(self.directory) and not named
+
+    def key(self, *, tls: bool) -> str:
+        """The key for a request to an admin port, or ""."""
+        return self.node_key or (self.owner_key if tls and self.is_owner else "")
 
     def login(self) -> str:
         """The password to send with TLS. Raises PermissionError if its file cannot be read."""
@@ -68,7 +86,7 @@ class Credentials:
         return context, ANY_NODE if derived else host
 
     def read_directory(self, directory: str) -> bool:
-        """Take the authorities and the password from a node's directory. Returns whether it could be read.
+        """Take the authorities, the password and the secret from a node's directory. Returns whether it could be read.
 
         Any account of the machine could listen on the port and name a directory. So the files count only if
         they belong to the directory's owner, and are no links to somebody else's."""
@@ -77,13 +95,20 @@ class Credentials:
             try:
                 ca = _own_file(place, "ca.pem")
                 ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=ca)
-                self.ca, self.password = ca, ""
-                with suppress(FileNotFoundError):
-                    self.password = _own_file(place, "password").strip()
+                password, secret = (_if_there(place, name) for name in ("password", "secret"))
+                self.ca, self.password, self.directory = ca, password, directory
+                self.owner_key = key_of(secret.encode(), "owner") if secret else ""
                 return True
             finally:
                 os.close(place)
         return False
+
+
+def _if_there(place: int, name: str) -> str:
+    try:
+        return _own_file(place, name).strip()
+    except FileNotFoundError:
+        return ""
 
 
 def _own_file(place: int, name: str) -> str:

@@ -70,6 +70,9 @@ async def find_others(driver: Driver, join: str) -> None:
     while True:
         try:
             status = await asyncio.to_thread(fetch_status, join)
+        except PermissionError as error:
+            logger.warning("join_ignored", join=join, reason=str(error))
+            return
         except (OSError, ValueError) as error:
             logger.debug("join_unanswered", join=join, reason=str(error))
             await asyncio.sleep(_ASK_AGAIN_S)

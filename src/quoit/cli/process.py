@@ -23,6 +23,7 @@ from quoit.cli.ready import say_ready, say_stopping
 from quoit.cli.securing import Protection
 from quoit.cli.shared import FAILED, OK
 from quoit.gateways.admin.health import RECORD_CHECK, readiness
+from quoit.gateways.admin.log_in import setting_is_ignored
 from quoit.gateways.admin.server import serve_admin
 from quoit.gateways.resp.gateway import RespGateway, settings_of_process
 from quoit.runtime.directory import take_over
@@ -87,7 +88,7 @@ class _Process:
             threading.Thread(target=self._end_with_owner, args=(loop,), daemon=True).start()
         loop.set_exception_handler(self._on_exception)
         try:
-            admin = await self._start()
+            admin = await self._start(protection)
         except (QuoitError, OSError) as error:
             self._say_last(f"the node could not start: {error}")
             if self.driver.heals:
@@ -135,7 +136,7 @@ class _Process:
         self.output.write(f"quoit: {text}\n")
         self.output.finish()
 
-    async def _start(self) -> Any:
+    async def _start(self, protection: Protection) -> Any:
         settings = self.settings
         gateway = RespGateway(settings_of_process(settings.password, settings.resp_port))
         gateway.events.later = asyncio.get_running_loop().call_later
@@ -156,6 +157,13 @@ class _Process:
                     reason=str(error),
                     meaning="`file:` clients cannot connect",
                 )
+        if await setting_is_ignored(gateway.access.logins):
+            protection.password_ignored = True
+            logger.warning(
+                "password_ignored",
+                meaning="the user default was changed; the password of this node's settings no longer works",
+                help="a forgotten one is replaced with: quoit user password default --data-dir DIR",
+            )
         return await serve_admin(
             self.driver, settings.admin_host, settings.admin_port, settings.password,
             self.driver.sockets.get(settings.admin_port, ()), gateway.keepalive,

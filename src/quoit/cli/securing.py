@@ -26,6 +26,7 @@ from quoit.cli.config import WORKER, ServeConfig, is_exposed, node_options, sett
 from quoit.cli.credentials import known
 from quoit.cli.listening import known_cluster
 from quoit.gateways.admin.access import is_loopback
+from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.encryption import write_ca
@@ -55,6 +56,8 @@ class Protection(msgspec.Struct, kw_only=True):
     """The files that this start adds to `home`, by name."""
     on_command_line: bool = False
     """Whether the password is where other accounts can see it."""
+    password_ignored: bool = False
+    """Whether the cluster's record is known to have another password for `default`."""
 
     def save(self) -> None:
         """Write the new files, durably, for their owner alone. Raises DiskFault."""
@@ -110,10 +113,13 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     missing = [name for name in _NAMES if not getattr(config, name)]
     provided = {name: _stored(home / name) for name in missing if (home / name).is_file()}
     new: dict[str, str] = {}
+    ignored = False
     if view is None and config.join and "." in config.join_token and not worker:
         # Find mistakes in the settings before the cluster is asked.
         settled({**values, **dict.fromkeys(missing, "?" * STRONG_SECRET_BYTES)})
-        new = _from_cluster(config, missing)
+        new = _from_cluster(config, missing, provided)
+        if ignored := new.get("password") == "":
+            new["password"] = secrets.token_hex(16)
     elif is_exposed(config) and not config.join:
         alone = len(config.peers) <= 1 and (view is None or len(view.nodes) <= config.workers)
         new = _made(config, provided, alone=alone, founds=view is None)
@@ -130,9 +136,11 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
                 known.ca = (home / "ca.pem").read_text()
     if known.ca:
         known.password, known.token = values.get("password", ""), config.join_token
+    secret = values.get("secret", "").encode("utf-8", "surrogateescape")
+    known.node_key = key_of(secret, "node") if secret else ""
     return Protection(
         values=values, home=home, secured=bool(provided), new=new,
-        on_command_line="password" in flags,
+        on_command_line="password" in flags, password_ignored=ignored,
     )  # fmt: skip
 
 
@@ -184,8 +192,11 @@ def _open_up(values: dict[str, Any], config: ServeConfig) -> None:
         values.setdefault("admin_host", values["listen"])
 
 
-def _from_cluster(config: ServeConfig, missing: list[str]) -> dict[str, str]:
-    """Check that the node at `join` has the token's authority, and only then ask it for what is missing."""
+def _from_cluster(
+    config: ServeConfig, missing: list[str], stored: dict[str, str]
+) -> dict[str, str]:
+    """Check that the node at `join` has the token's authority, and only then ask it for what is missing.
+    `stored` is what an earlier start has got."""
     from quoit.runtime.authority import fingerprint_of
 
     if config.plain:
@@ -202,6 +213,8 @@ def _from_cluster(config: ServeConfig, missing: list[str]) -> dict[str, str]:
         known.ca, known.token = ssl.DER_cert_to_PEM_cert(fitting[0]), config.join_token
         given = _ask_for_secrets(config.join) if missing else {}
     except AdminError as error:
+        if error.code == "TOKEN_USED" and len(stored) == len(missing):
+            return {}  # This node may have used it, and missed the answer.
         raise BadRequest(f"the cluster does not let this node join: {error}") from None
     except (OSError, ValueError) as error:
         raise BadRequest(

@@ -2,13 +2,14 @@
 
 import os
 from typing import Annotated, Any, NoReturn
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 
 import redis
 import typer
 
 import quoit
-from quoit.cli.clients import call, connect_url
+from quoit.cli.clients import call, connect_url, is_verified
+from quoit.cli.credentials import known
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.shared import (
     AUTH,
@@ -36,20 +37,31 @@ _REFUSALS = {
 }
 
 
+def _node_in(directory: str) -> str:
+    """The `file:` address of the node with this data directory, or of its first worker; "" if there is none."""
+    for inner in ("", "worker-1", "sealed", "sealed/worker-1"):
+        place = os.path.abspath(os.path.join(directory, inner))
+        if os.path.exists(os.path.join(place, "node.json")):
+            return f"file://{quote(place)}"
+    return ""
+
+
 class Server:
     """A connection to one node. An error ends the command with the matching exit code. With `data_dir`, it
-    goes to the socket in that directory, which needs no password."""
+    goes to the socket in that directory, which needs no password. So it does if the password that it has
+    found in a node's directory no longer works."""
 
     def __init__(self, url: str, as_json: bool, data_dir: str = "") -> None:
-        self.url = url = f"file://{quote(os.path.abspath(expanded(data_dir)))}" if data_dir else url
         self.as_json = as_json
-        if data_dir and not os.path.exists(os.path.join(expanded(data_dir), "node.json")):
+        node = _node_in(expanded(data_dir)) if data_dir else ""
+        if data_dir and not node:
             fail(
                 NOT_FOUND,
                 "NOT_FOUND",
                 f"{data_dir} is not the data directory of a node",
                 as_json=as_json,
             )
+        self.url = url = node or url
         try:
             self.client = quoit.connect(url) if data_dir else connect_url(url)
         except ValueError as error:
@@ -63,6 +75,9 @@ class Server:
         try:
             return call(self.client, *words)
         except redis.AuthenticationError:
+            if node := self._own_node():
+                self.url, self.client = node, quoit.connect(node)
+                return self.call(*words)
             fail(AUTH, "UNAUTHENTICATED", "wrong or missing password",
                  f"{HOW_TO_GIVE}, or give --url redis://:PASSWORD@HOST:PORT/DB",
                  as_json=self.as_json)  # fmt: skip
@@ -77,6 +92,15 @@ class Server:
             fail(CONNECT, "CANNOT_CONNECT", f"no answer from {shown}: {error}",
                  "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
                  as_json=self.as_json)  # fmt: skip
+
+    def _own_node(self) -> str:
+        """The address of the directory whose authority has verified the node, if nobody has named a user."""
+        parts = urlsplit(self.url)
+        if parts.scheme == "file" or "@" in parts.netloc or parts.query:
+            return ""
+        pool = self.client.connection_pool
+        node = _node_in(known.directory) if is_verified(pool) and known.is_owner else ""
+        return node and f"{node}?db={pool.connection_kwargs.get('db', 0)}"
 
     def _refused(self, error: redis.ResponseError) -> NoReturn:
         text = str(error)

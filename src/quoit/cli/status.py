@@ -5,8 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
-from quoit.cli.cert import expiry_text
-from quoit.cli.cluster_client import count
+from quoit.cli.security_status import security_lines
 from quoit.cli.shared import (
     AUTH,
     CONNECT,
@@ -19,11 +18,9 @@ from quoit.cli.shared import (
     run_app,
 )
 
-__all__ = ["idle_nodes", "main", "sentence", "state_of", "tls_lines", "upgrade_text"]
+__all__ = ["idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
 
 app = new_app()
-
-_EXPIRY_WARNING_S = 30 * 86_400
 
 
 @app.command()
@@ -52,7 +49,7 @@ def status(
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}
         print_json("Status", {**found, **facts})
     else:
-        _show(found, text)
+        _show(found, text, security_lines(admin, found))
     if check and not good:
         raise typer.Exit(UNHEALTHY)
 
@@ -184,34 +181,6 @@ def upgrade_text(status: dict[str, Any], now_s: float) -> str:
     return f"{text}; all nodes can go back to the older release until {end}"
 
 
-def tls_lines(status: dict[str, Any], now_s: float) -> list[str]:
-    """What is not encrypted at the node that answered, or will soon fail there."""
-    tls, name = status.get("tls"), status.get("node_name")
-    if not tls:
-        return []
-    lines = []
-    if tls["missing"]:
-        where = " between nodes" if tls["enabled"] else ""
-        lines.append(
-            f"no TLS{where}: everybody on the network can read passwords and data; {name}: {tls['missing']}"
-        )
-    elif tls["enabled"] and tls["plain"]:
-        found = [
-            f"{address} ({count(number, 'client')})"
-            for address, number in tls["plain_addresses"].items()
-        ]
-        found += [f"node {peer}" for peer in tls["plain_peers"]]
-        lines.append(
-            f"connections without TLS at {name}: {', '.join(found) or 'none'}. When no node has any: "
-            "quoit settings plain off"
-        )
-    if tls["enabled"] and tls["expires_s"] - now_s < _EXPIRY_WARNING_S:
-        lines.append(expiry_text(tls, now_s))
-    if tls["problem"]:
-        lines.append(f"{name} does not use a changed file: {tls['problem']}")
-    return lines
-
-
 def state_of(peer: dict[str, Any]) -> str:
     """The state of a peer in words, with a symbol."""
     state = str(peer.get("state", "live"))
@@ -222,7 +191,7 @@ def state_of(peer: dict[str, Any]) -> str:
     return f"{'◐' if state == 'suspect' else '✕'} {state}"
 
 
-def _show(status: dict[str, Any], text: str) -> None:
+def _show(status: dict[str, Any], text: str, security: list[str]) -> None:
     from rich.console import Console
     from rich.table import Table
 
@@ -231,7 +200,7 @@ def _show(status: dict[str, Any], text: str) -> None:
     console.print(text, highlight=False)
     if idle := idle_nodes(status):
         console.print(_idle_text(status, idle), highlight=False)
-    for line in tls_lines(status, time.time()):
+    for line in security:
         console.print(line, highlight=False)
     console.print(f"consensus: {status['consensus']}", highlight=False)
     if level := upgrade_text(status, time.time()):

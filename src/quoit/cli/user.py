@@ -5,6 +5,8 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.cli.credentials import known
+from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
 from quoit.cli.shared import CONFLICT, NOT_FOUND, USAGE, fail, new_app, print_json, run_app
 
@@ -170,9 +172,8 @@ def password(
             f"the old one works, too. Once no program uses it: quoit user password {name} --drop-old"
         )
     if name == "default":
-        print(
-            "the `quoit` command needs it from now on, too: set QUOIT_PASSWORD_FILE or QUOIT_PASSWORD"
-        )
+        where = "on other machines" if known.owner_key else "from now on"
+        print(f"the `quoit` command needs it {where}, too: {HOW_TO_GIVE}")
 
 
 @app.command(name="rm")

@@ -144,6 +144,9 @@ class NodeStatus(msgspec.Struct):
     """How this node dealt with a damaged log at its last start, if it is the only one with its data."""
     tls: TlsStatus = msgspec.field(default_factory=TlsStatus)
     """The node's encryption. Only the admin port fills it in."""
+    users_checksum: int = 0
+    """Equal on nodes that know the same users and rules; 0 if there are none. Only the admin port fills it
+    in."""
 
     @property
     def every_shard(self) -> list[ShardStatus]:

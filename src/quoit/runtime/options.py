@@ -46,3 +46,8 @@ class NodeOptions(msgspec.Struct, kw_only=True):
     """Why other machines reach this node, or its peers do, without TLS; "" if they do not."""
     secured: bool = False
     """Whether quoit has secured the node by itself (cli/securing.py)."""
+
+    @property
+    def has_secret(self) -> bool:
+        """False if the cluster's name, which anybody can guess, takes the place of the secret."""
+        return self.secret != self.node.cluster_id.encode("utf-8", "surrogateescape")

@@ -10,7 +10,7 @@ from quoit.cli.banner import banner
 from quoit.cli.config import settled
 from quoit.cli.credentials import Credentials
 from quoit.cli.securing import protect
-from quoit.cli.status import tls_lines
+from quoit.cli.security_status import Report, lines_of
 from quoit.runtime.authority import Authority
 from quoit.runtime.nodes_file import view_of
 
@@ -95,12 +95,27 @@ def test_a_directory_cannot_lend_a_password_that_lies_elsewhere(tmp_path):
     assert found.read_directory(str(tmp_path)) and found.password == "word"
 
 
-def test_the_status_names_plain_clients_and_a_certificate_that_expires_soon():
-    tls = {
-        "enabled": True, "missing": "", "plain": True, "plain_addresses": {"10.0.0.7": 2},
-        "plain_peers": ["n3"], "certificate_file": "c.pem", "expires_s": 29 * 86_400, "problem": "",
-    }  # fmt: skip
-    plain, expiry = tls_lines({"node_name": "n1", "tls": tls}, 0)
-    assert "10.0.0.7 (2 clients), node n3" in plain
-    assert expiry == "c.pem expires on 1970-01-30, in 29 days"
-    assert not tls_lines({"node_name": "n1", "tls": {**tls, "plain": False}}, -2 * 86_400)
+def test_the_status_sums_up_what_all_nodes_report():
+    def report(name, version=5, users=77, encryption="", **changes):
+        tls = {
+            "enabled": True, "missing": "", "plain": True, "plain_addresses": {"10.0.0.7": 1},
+            "plain_peers": ["n3"], "certificate_file": "c.pem", "expires_s": 31 * 86_400,
+            "problem": "", **changes,
+        }  # fmt: skip
+        status = {"node_name": name, "tls": tls, "record_version": version, "users_checksum": users}
+        return Report(status, {"encryption": encryption})
+
+    reports = {
+        "n1": report("n1", version=4, users=66, encryption="fscrypt"),
+        "n2": report("n2", expires_s=29 * 86_400),
+        "n3": None,
+    }
+    assert lines_of(reports, 0) == [
+        "n2: c.pem expires on 1970-01-30, in 29 days",
+        "connections without TLS: 10.0.0.7 (2 clients), node n3; unknown at n3 (run quoit status there). "
+        "When there are none: quoit settings plain off",
+        "data at rest: n1 encrypted (fscrypt), n2 not, n3 unknown",
+        "old users and rights, until the cluster's record arrives: n1",
+    ]
+    well = {"n1": report("n1", plain=False), "n2": report("n2", version=4, plain=False)}
+    assert lines_of(well, 0) == ["data at rest: n1 and n2 not encrypted by quoit"]

@@ -138,6 +138,25 @@ def test_a_token_is_good_until_its_end(state):
     assert change_cluster(after, Join(record, "aa"), 4000).nodes[-1].id == 4
 
 
+def test_a_token_with_a_fingerprint_serves_one_machine(state):
+    def join(host, request, token="aa", one_machine=True):
+        return Join(NodeRecord(id=0, name="", host=host, request=request), token, one_machine)
+
+    state = msgspec.structs.replace(state, level=8)
+    for token in ("aa", "old"):
+        state = change_cluster(state, AddToken(token, 5000), 2000)
+    state = change_cluster(state, join("db4", "first"), 2000)
+    refused(state, join("db5", "second"), "another machine has used")
+    state = change_cluster(state, join("db4", "a worker"), 2000)
+    # The machine starts again, with a mistake in its name corrected.
+    for request in ("first", "a worker"):
+        state = change_cluster(state, join("db04", request), 2000)
+    for host in ("db5", "db6"):
+        state = change_cluster(state, join(host, host, "old", one_machine=False), 2000)
+    assert [node.host for node in state.nodes[3:]] == ["db04", "db04", "db5", "db6"]
+    assert not change_cluster(state, AddToken("bb", 9000), 5001).used_tokens
+
+
 def test_a_node_that_is_seen_is_live_and_where_it_says(state):
     joining = change_cluster(state, Join(NodeRecord(id=0, name="")), 2000)
     said = NodeRecord(id=4, name="n4", host="10.0.0.4", peer_port=9, version="1")

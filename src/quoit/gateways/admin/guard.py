@@ -4,12 +4,11 @@ On a loopback address the port serves every process of this machine, until the c
 `default`. It checks that the Host header means this machine, which stops DNS rebinding: a web page that
 points its own host name to 127.0.0.1 would send that name. In all other cases a request has to name a user
 and a password (RFC 7617), or the password of `default` as a bearer token (RFC 6750 section 2.1).
+Those who have a join token or the cluster's secret need neither (trust.py).
 """
 
-import asyncio
 import base64
 import time
-from collections.abc import Callable
 
 from aiohttp import web
 
@@ -18,6 +17,8 @@ from quoit.data.users import DEFAULT, User
 from quoit.gateways.admin.access import host_is_local
 from quoit.gateways.admin.answers import error
 from quoit.gateways.admin.audit import USER
+from quoit.gateways.admin.log_in import checked
+from quoit.gateways.admin.trust import Trust
 from quoit.gateways.logins import Logins
 from quoit.gateways.passwords import RIGHT, TOO_MANY
 
@@ -36,13 +37,11 @@ def needed_right(method: str, path: str) -> str:
 
 
 class Guard:
-    """`is_exempt` says which requests need no user, and `local` whether the port is on a loopback address."""
+    """`local` says whether the port is on a loopback address."""
 
-    def __init__(
-        self, logins: Logins, is_exempt: Callable[[web.Request], bool], *, local: bool
-    ) -> None:
+    def __init__(self, logins: Logins, trust: Trust, *, local: bool) -> None:
         self._logins = logins
-        self._is_exempt = is_exempt
+        self._trust = trust
         self._local = local
 
     async def refusal(self, request: web.Request) -> web.Response | None:
@@ -52,16 +51,16 @@ class Guard:
                 421, "WRONG_HOST", "only this machine can use this port; send Host: localhost"
             )
         is_open = self._local and DEFAULT not in self._logins.stored
-        if is_open or request.path in HEALTH or self._is_exempt(request):
+        if is_open or request.path in HEALTH or self._trust.needs_no_password(request):
+            return None
+        if self._trust.is_owner(request):
+            request[USER] = DEFAULT  # As on the socket in the data directory.
             return None
         credentials = _credentials(request.headers.get("Authorization", ""))
         if credentials is None and not self._logins.is_open:
             return _unauthenticated()
         name, password = credentials or (DEFAULT, b"")
-        checked: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._logins.check(name, password, request.remote or "", checked.set_result)
-        # A request that is cancelled must leave the future to the check.
-        result = await asyncio.shield(checked)
+        result = await checked(self._logins, name, password, request.remote or "")
         if result != RIGHT:
             self._note(request, Denial("auth", b"AUTH"), name)
             text = "too many wrong passwords came from this address; try again in 3 seconds"

@@ -229,7 +229,8 @@ class NodeRoutes:
                 version=body.version, request=body.nonce,
             )  # fmt: skip
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""
-            proposal = await proposed(self.host.member, Join(record, digest))
+            # A token with a fingerprint is worth as much as the secret.
+            proposal = await proposed(self.host.member, Join(record, digest, "." in body.token))
         except Wrong as wrong:
             return wrong.answer
         joined = self.host.member.cluster.state.node(proposal.number)

@@ -4,6 +4,7 @@ trust.py contain secrets."""
 
 import asyncio
 import socket
+import zlib
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Protocol, cast
@@ -80,10 +81,10 @@ async def serve_admin(
             server.close()
 
     local = is_loopback(address)
-    trust = Trust(host, encryption, password, protected=not local)
     logins = logins or Logins(password.encode("utf-8", "surrogateescape"), on_a_thread)
+    trust = Trust(host, encryption, logins, protected=not local)
     app = web.Application(
-        middlewares=[_guard(Guard(logins, trust.needs_no_password, local=local))],
+        middlewares=[_guard(Guard(logins, trust, local=local))],
         client_max_size=_REQUEST_BYTES_MAX,
     )
     add_routes(app, audited(all_routes(host, trust), audit))
@@ -222,9 +223,10 @@ class _Routes:
         return as_json(openapi(all_routes(self.host), VERSION))
 
     async def status(self, request: web.Request) -> web.Response:
-        return web.Response(
-            body=msgspec.json.encode(self._status()), content_type="application/json"
-        )
+        found = self._status()
+        if found.record_version and (users := self.host.member.cluster.state.users):
+            found.users_checksum = zlib.crc32(msgspec.msgpack.encode(users))
+        return web.Response(body=msgspec.json.encode(found), content_type="application/json")
 
     async def metrics(self, request: web.Request) -> web.Response:
         return web.Response(

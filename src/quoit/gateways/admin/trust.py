@@ -5,30 +5,38 @@
     POST /v1/certificates  a certificate with which a program logs in
 
 A joining node shows its token in the header Quoit-Join-Token instead of a password. That works only with TLS,
-and only for a token with a fingerprint. A port that needs no log-in makes neither such tokens nor
+and only for a token with a fingerprint. Once a node has joined with it, the token reveals nothing more: it
+stays visible in that node's command line. A port that needs no log-in makes neither such tokens nor
 certificates, or every account of the machine could get the cluster's secret.
+
+Whoever has the secret shows a key instead (keys.py).
 """
 
 import hashlib
+import re
 from pathlib import Path
 from typing import Protocol
 
 import msgspec
 from aiohttp import web
 
+from quoit.cluster.changes import USED_TOKEN
 from quoit.cluster.member import Member
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error
+from quoit.gateways.admin.keys import KEY_HEADER, Purpose, key_fits
+from quoit.gateways.admin.log_in import setting_is_ignored
 from quoit.gateways.admin.routes import Route
+from quoit.gateways.logins import Logins
 from quoit.runtime.encryption import Encryption
 from quoit.runtime.options import NodeOptions
+from quoit.wire.handshake import STRONG_SECRET_BYTES
 
 __all__ = ["TOKEN_HEADER", "Trust"]
 
 TOKEN_HEADER = "Quoit-Join-Token"
-_FOR_JOINING = (
-    ("POST", "/v1/secrets"), ("POST", "/v1/nodes"), ("GET", "/v1/cluster"), ("GET", "/v1/status"),
-)  # fmt: skip
+_FOR_NODES = re.compile(r"/v1/(cluster|status|nodes/[0-9]+)")
+"""What a node reads to find its place in the cluster."""
 _USER_CHARACTERS_MAX = 256
 
 
@@ -58,7 +66,7 @@ class Secrets(msgspec.Struct):
     """What a node needs to belong to the cluster.
 
     secret    The cluster's secret.
-    password  The password in the settings of the node that answers.
+    password  The password in the settings of the node that answers; empty if it no longer works.
     """
 
     secret: str
@@ -84,13 +92,13 @@ class Trust:
         self,
         host: Host,
         encryption: Encryption | None = None,
-        password: str = "",
+        logins: Logins | None = None,
         *,
         protected: bool = False,
     ) -> None:
         self.host = host
         self.encryption = encryption
-        self._password = password
+        self._logins = logins
         self._protected = protected
 
     def routes(self) -> list[Route]:
@@ -102,7 +110,7 @@ class Trust:
                   answer=Authorities, errors=no_tls),
             Route("POST", "/v1/secrets", self.secrets,
                   f"The secret and the password, for a node with a token in the header {TOKEN_HEADER}",
-                  answer=Secrets, errors={403: "the token is unknown or has expired"}),
+                  answer=Secrets, errors={403: "the token is unknown, was used, or has expired"}),
             Route("POST", "/v1/certificates", self.certificate,
                   "Create a certificate with which a program logs in as a user",
                   body=CertificateWanted, answer=Certificate, status=201,
@@ -110,10 +118,29 @@ class Trust:
         ]  # fmt: skip
 
     def needs_no_password(self, request: web.Request) -> bool:
-        """Whether the request is public, or belongs to a node that joins."""
+        """Whether the request is public, or belongs to a node."""
         if request.path in ("/v1/ca", "/v1/secrets"):
             return True
-        return (request.method, request.path) in _FOR_JOINING and self._has_token(request)
+        if (request.method, request.path) == ("POST", "/v1/nodes"):
+            return bool(self._token(request))  # The record decides whom a used one serves.
+        if request.method != "GET" or not _FOR_NODES.fullmatch(request.path):
+            return False
+        token = self._token(request)
+        return self._has_key(request, "node") or (bool(token) and not self._is_used(token))
+
+    def is_owner(self, request: web.Request) -> bool:
+        """Whether the request comes from somebody who may do everything, because of the cluster's secret."""
+        return (
+            request.secure
+            and self._has_key(request, "owner")
+            and len(self.host.options.secret) >= STRONG_SECRET_BYTES
+        )
+
+    def _has_key(self, request: web.Request, purpose: Purpose) -> bool:
+        key = request.headers.get(KEY_HEADER)
+        if not key or not self.host.options.has_secret:
+            return False
+        return key_fits(key, self.host.options.secret, purpose)
 
     def fingerprint(self, request: web.Request) -> str:
         """The fingerprint for a token that this request asks for, or "" if it may not have one."""
@@ -129,13 +156,17 @@ class Trust:
         peers = self.encryption.plain_peers()
         return f"these nodes have no TLS: {', '.join(peers)}" if peers else ""
 
-    def _has_token(self, request: web.Request) -> bool:
+    def _token(self, request: web.Request) -> str:
+        """The digest of the request's token, or "" if it has no valid one."""
         token = request.headers.get(TOKEN_HEADER, "")
         if not request.secure or "." not in token or not token.isascii():
-            return False
-        member = self.host.member
-        until_ms = member.cluster.state.tokens.get(hashlib.sha256(token.encode()).hexdigest())
-        return until_ms is not None and until_ms >= member.clock.wall_ms()
+            return ""
+        member, digest = self.host.member, hashlib.sha256(token.encode()).hexdigest()
+        until_ms = member.cluster.state.tokens.get(digest)
+        return digest if until_ms is not None and until_ms >= member.clock.wall_ms() else ""
+
+    def _is_used(self, digest: str) -> bool:
+        return digest in self.host.member.cluster.state.used_tokens
 
     def _no_authority(self) -> web.Response:
         why = self.host.options.why_no_tls or "only its own machine can reach it"
@@ -151,12 +182,17 @@ class Trust:
         return as_json(Authorities(certificates.ca, directory))
 
     async def secrets(self, request: web.Request) -> web.Response:
-        if not self._has_token(request):
+        token = self._token(request)
+        if not token:
             text = "this join token is unknown or has expired; create one with: quoit node token"
             return error(403, "TOKEN_NEEDED", text)
-        secret = self.host.options.secret
+        if self._is_used(token):
+            return error(403, "TOKEN_USED", USED_TOKEN)
+        # A new node accepts this password until it has the record. So it must not get one that was removed.
+        logins = self._logins
+        password = b"" if logins is None or await setting_is_ignored(logins) else logins.password
         try:
-            return as_json(Secrets(secret.decode(), self._password))
+            return as_json(Secrets(self.host.options.secret.decode(), password.decode()))
         except UnicodeError:
             text = "the secret or the password is not UTF-8; give the new node both as files"
             return error(403, "NOT_TEXT", text)

@@ -1,0 +1,22 @@
+"""Checks passwords for coroutines."""
+
+import asyncio
+
+from quoit.data.users import DEFAULT
+from quoit.gateways.logins import Logins
+from quoit.gateways.passwords import RIGHT
+
+__all__ = ["checked", "setting_is_ignored"]
+
+
+async def checked(logins: Logins, name: str, password: bytes, address: str) -> int:
+    """A result of passwords.py."""
+    result: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+    logins.check(name, password, address, result.set_result)
+    # A caller that is cancelled must leave the future to the check.
+    return await asyncio.shield(result)
+
+
+async def setting_is_ignored(logins: Logins) -> bool:
+    """Whether the node's settings have a password with which `default` can no longer log in."""
+    return bool(logins.password) and await checked(logins, DEFAULT, logins.password, "") != RIGHT
