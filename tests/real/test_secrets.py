@@ -133,8 +133,12 @@ def test_no_secret_appears_where_others_can_look(tmp_path):
         elsewhere = ("serve", "--data-dir", str(tmp_path / "other"))
         fails("status", "--admin", admin, QUOIT_PASSWORD=WORD)
         fails("status", "--admin", admin, QUOIT_PASSWORD=f"{WORD}\nsecond line")
-        for url in (f"redis://:{WORD}@127.0.0.1:{node.resp}", f"redis://:{WORD}@127.0.0.1:port",
-                    f"redis://127.0.0.1:{node.peer}?password={WORD}", f"redis://:{WORD}/x@127.0.0.1"):  # fmt: skip
+        for url in (
+            f"redis://:{WORD}@127.0.0.1:{node.resp}",
+            f"redis://:{WORD}@127.0.0.1:port",
+            f"redis://:{WORD}/x@127.0.0.1",
+            f"redis://127.0.0.1:{node.peer}?password={WORD}",
+        ):
             fails("kv", "get", "a", "--url", url)
         fails(*elsewhere, "--join", admin, QUOIT_JOIN_TOKEN=f"{WORD}.{'0' * 32}")
         fails(*elsewhere, "--join", admin, QUOIT_SECRET=WORD * 4, QUOIT_PASSWORD=password)

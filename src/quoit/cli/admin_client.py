@@ -13,6 +13,7 @@ import os
 import ssl
 from http import HTTPStatus
 from typing import Any
+from urllib.parse import quote
 
 from quoit.cli.credentials import HOW_TO_TRUST, known, unverified
 from quoit.cli.password import HOW_TO_GIVE, password_from_environment, user_from_environment
@@ -147,7 +148,7 @@ def _request(admin: str, path: str, body: Any, timeout_s: float, *, tls: bool) -
     password = known.login() if tls else password_from_environment()
     headers: dict[str, str | bytes] = {"Authorization": _login(password)} if password else {}
     if tls and known.token:
-        headers["Quoit-Join-Token"] = known.token
+        headers["Quoit-Join-Token"] = quote(known.token, errors="surrogateescape")
     if key := known.key(tls=tls):
         headers[KEY_HEADER] = key
     connection = _Connection(host, port, timeout_s, known.context(host) if tls else None)
@@ -157,8 +158,9 @@ def _request(admin: str, path: str, body: Any, timeout_s: float, *, tls: bool) -
 def _login(password: str) -> bytes:
     """The Authorization header. As text, http.client would send it in Latin-1."""
     user = user_from_environment()
-    if user == "default":
-        # Older releases know only this form.
+    # Older releases know only the first form. But a header cannot have control characters, and the error
+    # would show the password.
+    if user == "default" and min(password.replace("\t", " ")) >= " ":
         return b"Bearer " + password.encode("utf-8", "surrogateescape")
     return b"Basic " + base64.b64encode(f"{user}:{password}".encode("utf-8", "surrogateescape"))
 

@@ -86,7 +86,7 @@ class Credentials:
         return context, ANY_NODE if derived else host
 
     def read_directory(self, directory: str) -> bool:
-        """Take the authorities, the password and the secret from a node's directory. Returns whether it could be read.
+        """Take the credentials from a node's directory. Returns whether it could be read.
 
         Any account of the machine could listen on the port and name a directory. So the files count only if
         they belong to the directory's owner, and are no links to somebody else's."""
@@ -95,20 +95,17 @@ class Credentials:
             try:
                 ca = _own_file(place, "ca.pem")
                 ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=ca)
-                password, secret = (_if_there(place, name) for name in ("password", "secret"))
+                password = secret = ""
+                with suppress(FileNotFoundError):
+                    password = _own_file(place, "password").strip()
+                with suppress(OSError, ValueError):
+                    secret = _own_file(place, "secret").strip()
                 self.ca, self.password, self.directory = ca, password, directory
                 self.owner_key = key_of(secret.encode(), "owner") if secret else ""
                 return True
             finally:
                 os.close(place)
         return False
-
-
-def _if_there(place: int, name: str) -> str:
-    try:
-        return _own_file(place, name).strip()
-    except FileNotFoundError:
-        return ""
 
 
 def _own_file(place: int, name: str) -> str:

@@ -38,12 +38,18 @@ _REFUSALS = {
 
 
 def _node_in(directory: str) -> str:
-    """The `file:` address of the node with this data directory, or of its first worker; "" if there is none."""
+    """The `file:` address of the node with this data directory, or of its first worker, or ""."""
     for inner in ("", "worker-1", "sealed", "sealed/worker-1"):
         place = os.path.abspath(os.path.join(directory, inner))
         if os.path.exists(os.path.join(place, "node.json")):
             return f"file://{quote(place)}"
     return ""
+
+
+def _shown(url: str) -> str:
+    """The URL without the parts that may contain a password."""
+    scheme, slashes, rest = url.partition("://") if "://" in url else ("", "", url)
+    return scheme + slashes + rest.rpartition("@")[2].partition("?")[0]
 
 
 class Server:
@@ -65,7 +71,9 @@ class Server:
         try:
             self.client = quoit.connect(url) if data_dir else connect_url(url)
         except ValueError as error:
-            fail(USAGE, "USAGE", f"{url!r} is not an address: {error}",
+            # The reason may quote a part of the password.
+            why = f": {error}" if _shown(url) == url else ""
+            fail(USAGE, "USAGE", f"{_shown(url)!r} is not an address{why}",
                  "write it as in redis://127.0.0.1:7379/0", as_json=as_json)  # fmt: skip
         except PermissionError as error:
             fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
@@ -86,10 +94,7 @@ class Server:
         except redis.ResponseError as error:
             self._refused(error)
         except redis.RedisError as error:
-            # The URL may contain a password, which must not be shown.
-            scheme, _, rest = self.url.partition("://")
-            shown = f"{scheme}://{rest.rpartition('@')[2]}"
-            fail(CONNECT, "CANNOT_CONNECT", f"no answer from {shown}: {error}",
+            fail(CONNECT, "CANNOT_CONNECT", f"no answer from {_shown(self.url)}: {error}",
                  "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
                  as_json=self.as_json)  # fmt: skip
 

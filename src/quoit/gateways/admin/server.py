@@ -3,6 +3,7 @@ shards.py have the routes that change the cluster. Only new join tokens and the 
 trust.py contain secrets."""
 
 import asyncio
+import logging
 import socket
 import zlib
 from collections.abc import Callable, Sequence
@@ -11,6 +12,7 @@ from typing import Any, Protocol, cast
 
 import msgspec
 from aiohttp import web
+from aiohttp.http import HttpProcessingError
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 
 from quoit.base.version import VERSION
@@ -92,6 +94,7 @@ async def serve_admin(
     runner = web.AppRunner(
         app, access_log=None, handle_signals=False, shutdown_timeout=1.0, keepalive_timeout=_IDLE_S
     )
+    logging.getLogger("aiohttp.server").addFilter(_is_fit_for_the_log)
     await runner.setup()
     accept: Callable[[], Any] = partial(_accept, cast(web.Server, runner.server))
     if encryption is not None:
@@ -104,6 +107,11 @@ async def serve_admin(
     for server in servers:
         (keepalive or Keepalive()).add_ports(server.sockets)
     return runner
+
+
+def _is_fit_for_the_log(record: logging.LogRecord) -> bool:
+    """aiohttp quotes the faulty line of a malformed request, which may contain a password."""
+    return not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError))
 
 
 def _accept(server: web.Server, /) -> asyncio.BaseProtocol:
