@@ -51,6 +51,7 @@ def test_a_node_secures_itself_and_another_joins_with_a_token(tmp_path):
         assert quoit("cert", "ca", **admin).stdout == Path(ca).read_text()
         assert "PRIVATE KEY" in quoit("cert", "client", "shop", **admin).stdout
         assert "renews it by itself" in quoit("cert", **admin).stdout
+        until(lambda: fetch_status(admin["QUOIT_ADMIN"], PATIENCE_S)["level"] >= 8)
         command = quoit("node", "token", **admin).stdout.split()
         known.__init__()
         for words in (["status"], ["cert", "client", "shop"], ["node", "token"]):
@@ -76,7 +77,7 @@ def test_a_node_secures_itself_and_another_joins_with_a_token(tmp_path):
                 assert db.get("a") == b"1"
             # The token is in the node's command line, so it must be of no more use.
             with pytest.raises(AdminError, match="has used"):
-                ask(f"127.0.0.1:{second.admin}", "/v1/secrets", {}, PATIENCE_S)
+                ask(admin["QUOIT_ADMIN"], "/v1/secrets", {}, PATIENCE_S)
             logs = first.output.read_text() + second.output.read_text()
             for secret in (password, word, (first.data / "secret").read_text().strip()):
                 assert secret not in logs

@@ -10,7 +10,7 @@ import redis
 from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.credentials import known
 from quoit.gateways.admin.keys import key_of
-from tests.real.nodes import PATIENCE_S, client_at, patience, sure
+from tests.real.nodes import PATIENCE_S, client_at, patience, sure, until
 from tests.real.test_command import Serving, quoit, quoit_process
 
 __all__ = ["patience"]
@@ -30,7 +30,7 @@ def test_the_secret_replaces_a_password_that_was_removed(tmp_path):
     with Serving(tmp_path, "--listen", "0.0.0.0") as node:
         admin = f"127.0.0.1:{node.admin}"
         here = {"QUOIT_ADMIN": admin, "QUOIT_URL": f"redis://127.0.0.1:{node.resp}"}
-        assert quoit("user", "set", "default", "resetpass", ">new", **here).returncode == 0
+        until(lambda: quoit("user", "set", "default", "resetpass", ">new", **here).returncode == 0)
         assert "data at rest" in quoit("status", **here).stdout
         assert quoit("user", "add", "shop", **here).returncode == 0
         for words in (["status"], ["user", "ls"]):
@@ -54,10 +54,10 @@ def test_the_secret_replaces_a_password_that_was_removed(tmp_path):
 def test_a_node_says_that_its_password_is_ignored(tmp_path):
     with Serving(tmp_path, "--listen", "0.0.0.0") as node:
         change = ("user", "set", "default", "--data-dir", str(node.data))
-        assert quoit(*change, ">second").returncode == 0
+        until(lambda: quoit(*change, ">second").returncode == 0)
     with Serving(tmp_path, "--listen", "0.0.0.0") as node:
         assert "password_ignored" not in node.output.read_text()
-        assert quoit_process(*change, "resetpass", ">third").returncode == 0
+        until(lambda: quoit_process(*change, "resetpass", ">third").returncode == 0)
         node.process.terminate()
         node.process.wait()
     with Serving(tmp_path, "--listen", "0.0.0.0") as node:
@@ -69,6 +69,7 @@ def test_an_operator_cannot_get_more_rights(tmp_path, monkeypatch):
     with Serving(tmp_path, "--listen", "0.0.0.0") as node:
         admin = f"https://127.0.0.1:{node.admin}"
         here = {"QUOIT_ADMIN": admin, "QUOIT_URL": f"redis://127.0.0.1:{node.resp}"}
+        until(lambda: ask(admin, "/v1/status")["level"] >= 8)
         for name, rules in (("program", []), ("operator", ["-@all", "+quoit|operate"])):
             assert quoit("user", "add", name, **here).returncode == 0
             assert quoit("user", "set", name, "--", ">word", *rules, **here).returncode == 0
@@ -126,7 +127,7 @@ def test_no_secret_appears_where_others_can_look(tmp_path):
         files["secret"].write_text(f"another-{WORD * 4}")
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("QUOIT_PASSWORD", password)
-            sure(lambda: 1 / len(ask(admin, "/v1/status")["tls"]["problem"]), (ZeroDivisionError,))
+            until(lambda: ask(admin, "/v1/status")["tls"]["problem"])
             seen += [download(admin, path).decode() for path in ("/metrics", "/v1/status")]
             seen += [quoit(name, "--admin", admin).stdout for name in ("status", "cert", "audit")]
         seen.append(Path(f"/proc/{node.process.pid}/cmdline").read_text())

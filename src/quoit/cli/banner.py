@@ -100,9 +100,10 @@ def _data_and_note(
     tls, why = protection.tls(settings)
     ca = protection.home / "ca.pem"
     notes = []
-    if (
+    if protection.password_ignored:
+        notes.append("the user default was changed, so this node's own password no longer works")
+    elif (
         protection.secured
-        and not protection.password_ignored
         and settings.password_file == ""
         and (protection.home / "password").exists()
     ):

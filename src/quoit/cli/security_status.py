@@ -53,12 +53,13 @@ def _report(admin: str, own: Report, peer: dict[str, Any]) -> Report | None:
     if peer["id"] == own.status["node_id"]:
         return own
     host = peer["host"]
-    # The user has not chosen to send the password through the network without TLS.
-    if not (is_here(host) or known.authorities()):
-        return None
+    is_local = is_here(host) and is_here(admin.rpartition(":")[0].rpartition("/")[2].strip("[]"))
     address = f"[{host}]" if ":" in host else host
     address = f"{'https://' * admin.startswith('https://')}{address}:{peer['admin_port']}"
     with suppress(OSError, ValueError, AdminError):
+        # The password goes without TLS only to the machine that the user has named.
+        if not is_local and (is_here(host) or not known.authorities()):
+            return None
         status = ask(address, "/v1/status")
         if (status["cluster_id"], status["node_id"]) == (own.status["cluster_id"], peer["id"]):
             return Report(status, ask(address, "/v1/at-rest"))
