@@ -3,13 +3,16 @@ shards.py have the routes that change the cluster. Only new join tokens and the 
 trust.py contain secrets."""
 
 import asyncio
+import logging
 import socket
+import zlib
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Protocol, cast
 
 import msgspec
 from aiohttp import web
+from aiohttp.http import HttpProcessingError
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 
 from quoit.base.version import VERSION
@@ -80,10 +83,10 @@ async def serve_admin(
             server.close()
 
     local = is_loopback(address)
-    trust = Trust(host, encryption, password, protected=not local)
     logins = logins or Logins(password.encode("utf-8", "surrogateescape"), on_a_thread)
+    trust = Trust(host, encryption, logins, protected=not local)
     app = web.Application(
-        middlewares=[_guard(Guard(logins, trust.needs_no_password, local=local))],
+        middlewares=[_guard(Guard(logins, trust, local=local))],
         client_max_size=_REQUEST_BYTES_MAX,
     )
     add_routes(app, audited(all_routes(host, trust), audit))
@@ -91,6 +94,7 @@ async def serve_admin(
     runner = web.AppRunner(
         app, access_log=None, handle_signals=False, shutdown_timeout=1.0, keepalive_timeout=_IDLE_S
     )
+    logging.getLogger("aiohttp.server").addFilter(_is_fit_for_the_log)
     await runner.setup()
     accept: Callable[[], Any] = partial(_accept, cast(web.Server, runner.server))
     if encryption is not None:
@@ -103,6 +107,11 @@ async def serve_admin(
     for server in servers:
         (keepalive or Keepalive()).add_ports(server.sockets)
     return runner
+
+
+def _is_fit_for_the_log(record: logging.LogRecord) -> bool:
+    """aiohttp quotes the faulty line of a malformed request, which may contain a password."""
+    return not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError))
 
 
 def _accept(server: web.Server, /) -> asyncio.BaseProtocol:
@@ -222,9 +231,10 @@ class _Routes:
         return as_json(openapi(all_routes(self.host), VERSION))
 
     async def status(self, request: web.Request) -> web.Response:
-        return web.Response(
-            body=msgspec.json.encode(self._status()), content_type="application/json"
-        )
+        found = self._status()
+        if found.record_version and (users := self.host.member.cluster.state.users):
+            found.users_checksum = zlib.crc32(msgspec.msgpack.encode(users))
+        return web.Response(body=msgspec.json.encode(found), content_type="application/json")
 
     async def metrics(self, request: web.Request) -> web.Response:
         return web.Response(
