@@ -160,4 +160,4 @@ def test_every_setting_that_is_not_a_file_only_secret_has_a_flag() -> None:
     from quoit.cli.serve import serve
 
     flags = set(inspect.signature(serve).parameters) - {"config"}
-    assert flags == set(ServeConfig.__struct_fields__) - {"secret"}
+    assert flags == set(ServeConfig.__struct_fields__) - {"secret", "key"}
