@@ -290,7 +290,11 @@ class ClusterRecord(Service):
         """A peer announced its version, or sent the record."""
         message = _read(payload)
         if isinstance(message, RecordMessage):
-            self._replace(decode_cluster(message.record), always=not self.is_heard)
+            state = decode_cluster(message.record)
+            # Only the leader can tell that the file is ahead of the cluster. Another peer may have been away.
+            leads = peer == self.commands.leader_of(META_SHARD)
+            if leads or state.version >= self.state.version:
+                self._replace(state, always=not self.is_heard)
             return
         self.refresh()
         if message.version and not self.is_heard:

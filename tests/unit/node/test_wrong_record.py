@@ -6,9 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import SetState
+from quoit.cluster.changes import ChangeUser, DeleteUsers, Raise, SetState
 from quoit.cluster.member import Member
-from quoit.cluster.state import DEAD, REMOVED
+from quoit.cluster.state import DEAD, REMOVED, SECURITY_LEVEL
+from quoit.data.users import User
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.storage.log import Log
 from tests.unit.node.harness import Client, Cluster
@@ -107,3 +108,30 @@ def test_a_restart_does_not_bring_an_old_record_back():
     assert not cluster.members[1].cluster.refuses(3)
     assert cluster.members[1].cluster.state == cluster.records[1]
     assert 3 in cluster.members[1].peers.nodes
+
+
+def test_a_peer_that_was_away_does_not_bring_a_deleted_user_back():
+    """It sends its old copy to a node that has just started, while the record has no leader."""
+    cluster = Remembering(3)
+    cluster.pass_ms(1_000)
+
+    def change(*changes):
+        for one in changes:
+            cluster.members[1].cluster.propose(one, lambda outcome: None)
+        cluster.pass_ms(100)
+
+    def stop(number):
+        cluster.records[number] = cluster.members[number].cluster.state
+        cluster.stop(number)
+
+    change(Raise(SECURITY_LEVEL), *(ChangeUser(name, ("on",), User()) for name in ("old", "shop")))
+    stop(3)
+    change(DeleteUsers(("old",)))
+    stop(1)
+    stop(2)
+    assert list(cluster.records[3].users) == ["old", "shop"]
+    cluster.start(1)
+    cluster.start(3)
+    cluster.pass_ms(10)
+    for member in cluster.members.values():
+        assert list(member.cluster.state.users) == ["shop"]
