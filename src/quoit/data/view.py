@@ -98,6 +98,7 @@ class View:
     bytes_max  limits the effects of a batch
     deadline   that of the running command, or None if nothing may interrupt it. With one, reading a key or a
                page may raise Overdue
+    is_locked  while a contract runs: whether a transaction has locked keys of a command that it calls
     may_hold   whether the running command may leave a collection open (`hold`)
     has_reopened  whether it has got an open one
 
@@ -137,8 +138,8 @@ class View:
         "_drops", "_engine_get", "_engine_get_many", "_engine_scan", "_expiries", "_expiring", "_first_seq",
         "_firsts", "_generations", "_held", "_last", "_last_raw", "_new_pages", "_now_ms", "_order",
         "_overlay", "_ranges", "_ranges_before", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
-        "counts", "deadline", "deletions", "expired", "has_reopened", "is_counted", "may_hold",
-        "saw_expired", "slot_high", "slot_low", "value_bytes_max",
+        "counts", "deadline", "deletions", "expired", "has_reopened", "is_counted", "is_locked",
+        "may_hold", "saw_expired", "slot_high", "slot_low", "value_bytes_max",
     )  # fmt: skip
 
     def __init__(
@@ -163,6 +164,7 @@ class View:
         self.value_bytes_max = value_bytes_max
         self.bytes_max = bytes_max or limits.ENTRY_BYTES_MAX
         self.is_counted = True
+        self.is_locked: Callable[[int, Any, list[bytes]], bool] | None = None
         self._draws = 0
         self._clock: Callable[[], int] = lambda: 0
         self.expired: list[bytes] | None = None
@@ -341,6 +343,70 @@ class View:
         del self._ranges[ranges_kept:]
         self._last = _NO_KEY
 
+    # What the running command has changed (scripts/contracts.py)
+
+    def written(self, prefixes: tuple[bytes, ...]) -> list[bytes]:
+        """The engine keys that the command has written or deleted, perhaps repeatedly, if their keys begin
+        with one of these prefixes. Keys that a flush has removed are left out."""
+        found = []
+        for physical, _, _, _ in self._undo:
+            if (
+                physical.startswith(prefixes, HEAD_BYTES)
+                and physical[0] == _MAIN_BYTE
+                and physical in self._overlay
+            ):
+                found.append(physical)
+        return found
+
+    def records_before(self, written: list[bytes]) -> dict[bytes, bytes | None]:
+        """Engine key -> its record when the command began. It is None if the key did not exist, had expired
+        or was lost, and if the command has flushed its database."""
+        firsts = self._overlay_before()
+        flushed = [db for one, _, db, _ in self._undo if one == _NO_KEY] if self._ranges else []
+        found: dict[bytes, bytes | None] = {}
+        for physical in written:
+            raw = None if physical[1] in flushed else self._raw_before(physical, firsts)
+            if raw and (_is_lost(raw) or (raw[0] & EXPIRES and self.now_ms > expiry_of(raw))):
+                raw = None
+            found[physical] = raw
+        return found
+
+    def value_before(self, physical: bytes, raw: bytes | None) -> bytes | bool:
+        """What `value` returned when the command began. `raw` is from `records_before`."""
+        if raw is None or raw[0] & TYPE != STRING:
+            return raw is not None
+        payload = decode_record(raw).payload
+        if not raw[0] & PAGED:
+            return payload
+        return _joined(physical, payload, partial(self._raw_before, firsts=self._overlay_before()))
+
+    def value(self, physical: bytes) -> bytes | bool:
+        """The value of a string, True for any other type, and False if the key does not exist."""
+        raw = self._live_record(physical)
+        if raw is None or raw[0] & TYPE != STRING:
+            return raw is not None
+        payload = decode_record(raw).payload
+        return _joined(physical, payload, self.page) if raw[0] & PAGED else payload
+
+    def _overlay_before(self) -> dict[bytes, bytes | None]:
+        """What the overlay had under the engine keys that the command has changed, or _ABSENT."""
+        return {physical: before for physical, before, _, _ in reversed(self._undo)}
+
+    def _raw_before(self, physical: bytes, firsts: dict[bytes, bytes | None]) -> bytes | None:
+        raw = firsts[physical] if physical in firsts else self._overlay.get(physical, _ABSENT)
+        if raw != _ABSENT:
+            return raw
+        if self._ranges and _covered(self._ranges, physical):
+            return None
+        try:
+            return self._raw_below(physical)
+        except KeyElsewhere:
+            raise
+        except CommandError:
+            return None  # It is lost, and a write must be able to replace it.
+
+    # The effects of the batch
+
     def finish(self) -> Effects | None:
         """End the batch and return its effects, or None if it changed nothing."""
         invariant(self._batch, "only a batch has effects")
@@ -506,16 +572,8 @@ class View:
             if head == STRING | EXPIRES:
                 return raw[17:]
         if head & TYPE == STRING:
-            return self._join_chunks(physical, decode_record(raw).payload)
+            return _joined(physical, decode_record(raw).payload, self.page)
         raise CommandError(WRONGTYPE)
-
-    def _join_chunks(self, physical: bytes, payload: bytes) -> bytes:
-        """A string that is stored in chunks: see collections/text.py."""
-        prefix = generation_prefix(physical, int.from_bytes(payload[:8], "big"))
-        length = int.from_bytes(payload[8:], "big")
-        numbers = range(-(-length // CHUNK_BYTES))
-        chunks = [self.page(prefix + number.to_bytes(5, "big")) or b"" for number in numbers]
-        return b"".join([chunk.ljust(CHUNK_BYTES, b"\0") for chunk in chunks])[:length]
 
     def get_string_record(self, db: int, key: bytes) -> Record | None:
         """Like `get`, with the whole string as payload. Raises CommandError for other types."""
@@ -523,7 +581,7 @@ class View:
         if record is not None and record.type != STRING:
             if record.type & TYPE != STRING:
                 raise CommandError(WRONGTYPE)
-            record.payload = self._join_chunks(physical_key(db, key), record.payload)
+            record.payload = _joined(physical_key(db, key), record.payload, self.page)
             record.type = STRING
         return record
 
@@ -914,6 +972,15 @@ class View:
         mixed = ((mixed ^ (mixed >> 30)) * 0xBF58476D1CE4E5B9) & mask
         mixed = ((mixed ^ (mixed >> 27)) * 0x94D049BB133111EB) & mask
         return (mixed ^ (mixed >> 31)) % below
+
+
+def _joined(physical: bytes, payload: bytes, page: EngineGet) -> bytes:
+    """A string that is stored in chunks (collections/text.py). `page` reads one."""
+    prefix = generation_prefix(physical, int.from_bytes(payload[:8], "big"))
+    length = int.from_bytes(payload[8:], "big")
+    numbers = range(-(-length // CHUNK_BYTES))
+    chunks = [page(prefix + number.to_bytes(5, "big")) or b"" for number in numbers]
+    return b"".join([chunk.ljust(CHUNK_BYTES, b"\0") for chunk in chunks])[:length]
 
 
 def _item_bytes(physical: bytes, raw: bytes | None) -> int:

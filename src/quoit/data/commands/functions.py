@@ -1,4 +1,4 @@
-"""Commands on libraries of Lua functions: FUNCTION, FCALL and FCALL_RO."""
+"""Commands on libraries of Lua functions: FUNCTION, FCALL, FCALL_RO and CONTRACTS."""
 
 import msgspec
 
@@ -7,9 +7,21 @@ from quoit.data.commands.parse import integer_or_none
 from quoit.data.commands.scripting import FLAGS_OF_CALLS, give_way, keys_and_arguments, keys_of_call
 from quoit.data.errors import CommandError
 from quoit.data.glob import Glob
-from quoit.data.scripts.cache import digest
+from quoit.data.scripts.cache import Usage, digest
+from quoit.data.scripts.contracts import CONTRACTS_MAX, LEVEL
 from quoit.data.scripts.interpreter import check_branches, interpreter
-from quoit.data.scripts.library import Library, delete, function, libraries, library, put
+from quoit.data.scripts.library import (
+    Contract,
+    Library,
+    body,
+    contracts,
+    delete,
+    function,
+    libraries,
+    library,
+    loaded,
+    put,
+)
 from quoit.data.table import COMMANDS, INTERNAL, Context, Spec, command, subcommand_error
 from quoit.data.view import View
 from quoit.wire import resp
@@ -76,8 +88,21 @@ def _library_name(source: bytes) -> bytes:
     return name
 
 
-def _body(source: bytes) -> bytes:
-    return source[source.index(b"\n") :] if b"\n" in source else b""
+def _check_contracts(view: View, name: bytes, own: list[Contract], context: Context) -> None:
+    """Raise CommandError unless the library `name` may have these contracts."""
+    if context.level < LEVEL:
+        raise CommandError(
+            "ERR nodes of older releases would not enforce contracts, nothing was changed; finish the "
+            "upgrade first"
+        )
+    others = [one.name for one in contracts(view) if one.library != name]
+    if len(others) + len(own) > CONTRACTS_MAX:
+        raise CommandError(
+            f"ERR too many contracts (at most {CONTRACTS_MAX} in all libraries), nothing was changed"
+        )
+    for one in own:
+        if one.name in others:
+            raise CommandError(f"ERR Contract {_plain(one.name)} already exists")
 
 
 def _load(view: View, options: list[bytes], context: Context) -> bytes:
@@ -93,10 +118,13 @@ def _load(view: View, options: list[bytes], context: Context) -> bytes:
         raise CommandError(f"ERR Library '{_plain(name)}' already exists")
     check_branches(source)
     known = digest(source)
-    functions = interpreter(context.scripts).load(
-        known + context.scripts.token, _body(source), view, context
+    functions, registered = interpreter(context.scripts).load(
+        known + context.scripts.token, body(source), view, context
     )
-    if not functions:
+    own = [Contract(contract, keys, name, known) for contract, keys in registered]
+    if own:
+        _check_contracts(view, name, own, context)
+    elif not functions:
         raise CommandError("ERR No functions registered")
     for function_name, _, _ in functions:
         other = function(view, function_name)
@@ -104,7 +132,7 @@ def _load(view: View, options: list[bytes], context: Context) -> bytes:
             raise CommandError(f"ERR Function {_plain(function_name)} already exists")
     if old is not None:
         delete(view, name, old)
-    put(view, name, Library(known, source, functions))
+    put(view, name, Library(known, source, functions), own)
     return resp.bulk(name)
 
 
@@ -286,14 +314,9 @@ def _call(view: View, args: list[bytes], context: Context, read_only: bool) -> b
     harmless = b"no-writes" in entry.flags
     if read_only and not harmless:
         raise CommandError("ERR Can not execute a script with write flag using *_ro command.")
+    known = loaded(view, entry.library, entry.digest, context)
     lua = interpreter(context.scripts)
-    loaded = entry.digest + context.scripts.token
-    if not lua.has(loaded):
-        kept = library(view, entry.library)
-        if kept is None or kept.digest != entry.digest:
-            raise CommandError("ERR Function not found")
-        lua.load(loaded, _body(kept.source), view, context)
-    return lua.call_function(loaded, args[1].lower(), keys, argv, view, context, harmless)
+    return lua.call_function(known, args[1].lower(), keys, argv, view, context, harmless)
 
 
 @command(
@@ -327,3 +350,26 @@ def fcall(view: View, args: list[bytes], context: Context) -> bytes:
 def fcall_ro(view: View, args: list[bytes], context: Context) -> bytes:
     """FCALL_RO function numkeys [key ...] [arg ...]."""
     return _call(view, args, context, True)
+
+
+@command(
+    "CONTRACTS",
+    1,
+    first_key=0,
+    fanout="all-concat",
+    group="scripting",
+    since="7.4.0",
+    flags=("noscript",),
+    complexity="O(N) with N the number of contracts times the number of shards",
+    summary="Lists the contracts of each shard, with their calls, refusals and microseconds.",
+)
+def contracts_(view: View, args: list[bytes], context: Context) -> bytes:
+    """CONTRACTS: [name, library, pattern, calls, refusals, microseconds] for each contract, once for each
+    shard of the database. The figures are what the shard's leader has counted since it started."""
+    rows = []
+    for one in contracts(view):
+        usage = context.scripts.usage.get((view.slot_low, one.name)) or Usage()
+        names = map(resp.bulk, (one.name, one.library, one.keys))
+        figures = map(resp.integer, (usage.calls, usage.refusals, usage.time_us))
+        rows.append(resp.array([*names, *figures]))
+    return resp.array(rows)

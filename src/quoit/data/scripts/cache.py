@@ -14,10 +14,12 @@ from hashlib import sha1
 from itertools import count
 from typing import Any
 
+import msgspec
+
 from quoit.base import limits
 from quoit.data.slow_log import SlowLog
 
-__all__ = ["TURN_US", "ScriptCache", "digest", "source_in"]
+__all__ = ["TURN_US", "ScriptCache", "Usage", "digest", "source_in"]
 
 TURN_US = 30_000
 """When long commands have run for this long in one turn, the node starts no further one."""
@@ -41,6 +43,14 @@ def source_in(args: list[bytes]) -> bytes | None:
     return None
 
 
+class Usage(msgspec.Struct):
+    """How often a contract has run, how often it has refused, and how long it took."""
+
+    calls: int = 0
+    refusals: int = 0
+    time_us: int = 0
+
+
 class ScriptCache:
     """The scripts of one node, the clock that limits their run time, and the time that they see.
 
@@ -55,6 +65,7 @@ class ScriptCache:
     _moments    first slot of a shard -> the last moment that a script of this shard got
     _spanning_us  the same for all shards of a running transaction over several shards, or None
     sources     digest -> source, the most recently used one last
+    usage       (first slot of a shard, name of a contract) -> what this node has counted as its leader
     slow        the latest commands that took long
     size        about how much memory the sources take; Invariant: <= limits.SCRIPTS_BYTES_MAX
     """
@@ -74,6 +85,7 @@ class ScriptCache:
         "sources",
         "spent_us",
         "token",
+        "usage",
         "used_us",
     )
 
@@ -89,6 +101,7 @@ class ScriptCache:
         self.spent_us = 0
         self.used_us = 0
         self.called: dict[bytes, None] = {}
+        self.usage: dict[tuple[int, bytes], Usage] = {}
         self.interpreter: Any = None
         self._tokens = count()
         self.renew_libraries()

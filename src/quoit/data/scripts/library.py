@@ -5,23 +5,33 @@ that belong to no collection. They have generation 0 of the shard's first slot i
 
     prefix "l" name  -> msgpack [digest, source, [[function, [flag, ...], description or nil], ...]]
     prefix "f" name in lower case  -> msgpack [library, digest, [flag, ...]]
+    prefix "c"  -> msgpack [[name, pattern, library, digest], ...]
+
+The last page has the contracts of all libraries, in the order in which they run. It exists once there has
+been a contract, which requires level 8.
 """
 
 import msgspec
 
+from quoit.data.errors import CommandError
 from quoit.data.keys import generation_prefix
-from quoit.data.scripts.interpreter import Function
+from quoit.data.scripts.interpreter import Function, interpreter
+from quoit.data.table import Context
 from quoit.data.view import View
 
 __all__ = [
+    "Contract",
     "FunctionEntry",
     "Library",
+    "body",
+    "contracts",
     "delete",
     "function",
     "libraries",
     "libraries_prefix",
     "libraries_range",
     "library",
+    "loaded",
     "put",
 ]
 
@@ -42,9 +52,19 @@ class FunctionEntry(msgspec.Struct, array_like=True, frozen=True):
     flags: list[bytes]
 
 
+class Contract(msgspec.Struct, array_like=True, frozen=True):
+    """A contract (contracts.py), with the pattern of its keys and its library."""
+
+    name: bytes
+    keys: bytes
+    library: bytes
+    digest: bytes
+
+
 _encode = msgspec.msgpack.Encoder().encode
 _library = msgspec.msgpack.Decoder(Library).decode
 _function = msgspec.msgpack.Decoder(FunctionEntry).decode
+_contracts = msgspec.msgpack.Decoder(list[Contract]).decode
 
 
 def libraries_prefix(view: View) -> bytes:
@@ -78,20 +98,56 @@ def libraries(view: View) -> list[tuple[bytes, Library]]:
     return [(address[len(prefix) :], _library(page)) for address, page in view.pages(prefix)]
 
 
+def contracts(view: View) -> list[Contract]:
+    """The contracts of all libraries, in the order in which they run."""
+    page = view.page(libraries_prefix(view) + b"c")
+    return [] if page is None else _contracts(page)
+
+
+def _put_contracts(view: View, name: bytes, new: list[Contract]) -> None:
+    """Replace the contracts of the library `name`."""
+    old = contracts(view)
+    every = sorted([one for one in old if one.library != name] + new, key=lambda one: one.library)
+    if every != old:
+        # An empty list stays, because a flush in the same batch would forget that the page was deleted.
+        view.put_page(libraries_prefix(view) + b"c", _encode(every))
+
+
+def body(source: bytes) -> bytes:
+    """The source of a library without the text of its first line."""
+    return source[source.index(b"\n") :] if b"\n" in source else b""
+
+
+def loaded(view: View, name: bytes, digest: bytes, context: Context) -> bytes:
+    """Load a stored library into the node's interpreter unless it is there, and return its name there. Raises
+    CommandError if that fails."""
+    lua = interpreter(context.scripts)
+    known = digest + context.scripts.token
+    if not lua.has(known):
+        kept = library(view, name)
+        if kept is None or kept.digest != digest:
+            raise CommandError("ERR Function not found")
+        lua.load(known, body(kept.source), view, context)
+    return known
+
+
 def delete(view: View, name: bytes, old: Library) -> None:
-    """Delete a library with its functions."""
+    """Delete a library with its functions and contracts."""
     prefix = libraries_prefix(view)
     view.generation()  # every write must increment the write counter
     view.put_page(prefix + b"l" + name, None)
     for function_name, _, _ in old.functions:
         view.put_page(prefix + b"f" + function_name.lower(), None)
+    _put_contracts(view, name, [])
 
 
-def put(view: View, name: bytes, new: Library) -> None:
-    """Add a library with its functions."""
+def put(view: View, name: bytes, new: Library, own: list[Contract]) -> None:
+    """Add a library with its functions, and with the contracts `own`."""
     prefix = libraries_prefix(view)
     view.generation()
     view.put_page(prefix + b"l" + name, _encode(new))
     for function_name, flags, _ in new.functions:
         entry = FunctionEntry(name, new.digest, flags)
         view.put_page(prefix + b"f" + function_name.lower(), _encode(entry))
+    if own:
+        _put_contracts(view, name, own)

@@ -721,6 +721,46 @@ function redis.register_function(...)
   python.register(name, concat(flags, ' '), description)
 end
 
+local CONTRACT = {name = 'string', keys = 'string', callback = 'function'}
+
+-- redis.register_contract{name=, keys=, callback=}. See contracts.py.
+function redis.register_contract(...)
+  if not loading then
+    fail('redis.register_contract can only be called on FUNCTION LOAD command')
+  end
+  local named = ...
+  if select('#', ...) ~= 1 or type(named) ~= 'table' then
+    fail('redis.register_contract takes one table with name, keys and callback')
+  end
+  for key in next, named do
+    if not CONTRACT[key] then
+      fail('unknown argument given to redis.register_contract')
+    end
+  end
+  for _, key in ipairs({'name', 'keys', 'callback'}) do
+    if type(rawget(named, key)) ~= CONTRACT[key] then
+      fail(key .. ' argument given to redis.register_contract must be a ' .. CONTRACT[key])
+    end
+  end
+  local name, callback = named.name, named.callback
+  -- No function has a space in its name, so FCALL cannot call a contract.
+  local place = 'contract ' .. name
+  if find(name, '[^%w_]') or name == '' or #name > 128 then
+    fail('Contract names can only contain letters, numbers, or underscores(_) and must be 1 to 128 '
+      .. 'characters long')
+  elseif #named.keys > python.pattern_max then
+    fail('keys argument given to redis.register_contract is too long')
+  elseif loading[place] then
+    fail('Contract already exists in the library')
+  end
+  loading[place] = function(_, args)
+    local result = callback(args[1], args[2], args[3])
+    local problem = type(result) == 'table' and rawget(result, 'err')
+    return type(problem) == 'string' and {err = problem}
+  end
+  python.contract(name, named.keys)
+end
+
 function redis.acl_check_cmd(name, ...)
   if type(name) ~= 'string' or not python.knows(name) then
     fail('Invalid command passed to redis.acl_check_cmd()')

@@ -1,0 +1,140 @@
+"""`quoit contract` lists the contracts of a store, and tries new ones on a copy of its keys."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from secrets import token_hex
+from typing import Annotated, Any
+
+import redis
+import typer
+
+import quoit
+from quoit.cli.clients import call
+from quoit.cli.columns import aligned
+from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
+from quoit.cli.shared import FAILED, NOT_FOUND, USAGE, fail, new_app, print_json, run_app
+
+__all__ = ["main"]
+
+app = new_app("List contracts, or try them on the keys. Example: quoit contract ls", group=True)
+
+_FIGURES = ("calls", "refusals", "time_us")
+_SCAN_COUNT = 500
+
+
+def _text(raw: bytes) -> str:
+    return raw.decode("utf-8", "backslashreplace")
+
+
+def _summed(rows: list[list[Any]]) -> list[dict[str, Any]]:
+    """The contracts in a reply to CONTRACTS, each with the sums of all shards."""
+    found: dict[bytes, dict[str, Any]] = {}
+    for name, library, keys, *figures in rows:
+        names = {"name": _text(name), "library": _text(library), "keys": _text(keys)}
+        contract = found.setdefault(name, names | dict.fromkeys(_FIGURES, 0))
+        for figure, count in zip(_FIGURES, figures, strict=True):
+            contract[figure] += count
+    return list(found.values())
+
+
+@app.command()
+def ls(url: Url = DEFAULT_URL, json: AsJson = False) -> None:
+    """List the contracts, with the calls, refusals and time that today's leaders have counted."""
+    server = Server(url, json)
+    # Only database 0 is in all shards.
+    server.call("SELECT", 0)
+    contracts = _summed(server.call("CONTRACTS"))
+    if json:
+        print_json("Contracts", contracts)
+    elif not contracts:
+        print("no library has a contract")
+    else:
+        rows = [("NAME", "LIBRARY", "KEYS", "CALLS", "REFUSALS", "TIME")]
+        rows += [
+            (one["name"], one["library"], one["keys"], f"{one['calls']:,}", f"{one['refusals']:,}",
+             f"{one['time_us'] / 1000:,.1f} ms")
+            for one in contracts
+        ]  # fmt: skip
+        print("\n".join(aligned("<<<>>>", rows)))
+
+
+def _keys(server: Server, pattern: str) -> Iterator[bytes]:
+    cursor = 0
+    while True:
+        cursor, keys = server.call("SCAN", cursor, "MATCH", pattern, "COUNT", _SCAN_COUNT)
+        yield from keys
+        if int(cursor) == 0:
+            return
+
+
+def _copy(server: Server, copy: redis.Redis, pattern: str) -> None:
+    for key in _keys(server, pattern):
+        payload, left_ms = server.call("DUMP", key), server.call("PTTL", key)
+        # The key may have been deleted since the scan.
+        if payload is not None and left_ms != -2:
+            call(copy, "RESTORE", key, 0 if left_ms < 0 else left_ms + 1, payload, "REPLACE")
+
+
+def _refusal(copy: redis.Redis, key: bytes) -> str:
+    """Write a key again as it is. Returns the error if that is refused."""
+    payload, until_ms = call(copy, "DUMP", key), call(copy, "PEXPIRETIME", key)
+    try:
+        if payload is not None:
+            call(copy, "RESTORE", key, max(until_ms, 0), payload, "REPLACE", "ABSTTL")
+    except redis.ResponseError as error:
+        return str(error)
+    return ""
+
+
+def _load(copy: redis.Redis, file: Path, as_json: bool) -> list[bytes]:
+    """Load the library in a file, and return the patterns of its contracts."""
+    try:
+        call(copy, "FUNCTION", "LOAD", file.read_bytes())
+    except OSError as error:
+        fail(NOT_FOUND, "NOT_FOUND", f"cannot read {file}: {error.strerror}", as_json=as_json)
+    except redis.ResponseError as error:
+        fail(USAGE, "USAGE", f"{file} is not a valid library: {error}", as_json=as_json)
+    patterns = [row[2] for row in call(copy, "CONTRACTS")]
+    if not patterns:
+        fail(USAGE, "USAGE", f"{file} has no contract",
+             "add one with redis.register_contract{name=, keys=, callback=}", as_json=as_json)  # fmt: skip
+    return patterns
+
+
+@app.command()
+def test(
+    file: Annotated[Path, typer.Argument(help="A library of Lua functions with contracts.")],
+    url: Annotated[
+        str, typer.Argument(envvar="QUOIT_URL", help="Address of any node.")
+    ] = DEFAULT_URL,
+    keys: Annotated[str, typer.Option(help="Copy only the keys that match this pattern.")] = "*",
+    json: AsJson = False,
+) -> None:
+    """List the keys that a library's contracts would refuse; the exit code is 1 if there are any. This copies
+    the database into memory, and writes each key again there. The store itself is only read."""
+    copy = quoit.connect(f"memory:contract-{token_hex(8)}")
+    # A mistake in the file should show before the copy begins, but the contracts must not see the copying.
+    _load(copy, file, json)
+    call(copy, "FUNCTION", "FLUSH")
+    try:
+        _copy(Server(url, json), copy, keys)
+    except redis.ResponseError as error:
+        fail(FAILED, "REFUSED", f"cannot copy the keys: {error}",
+             "the store must be one of quoit", as_json=json)  # fmt: skip
+    patterns = _load(copy, file, json)
+    checked = sorted({key for pattern in patterns for key in call(copy, "KEYS", pattern)})
+    refused = [(_text(key), error) for key in checked if (error := _refusal(copy, key))]
+    if json:
+        listed = [{"key": key, "error": error} for key, error in refused]
+        print_json("ContractTest", {"checked": len(checked), "refused": listed})
+    else:
+        for key, error in refused:
+            print(f"{key}: {error}")
+        print(f"{len(refused):,} of {len(checked):,} keys with a contract would be refused")
+    if refused:
+        raise typer.Exit(FAILED)
+
+
+def main(argv: list[str]) -> int:
+    """Run the command and return its exit code."""
+    return run_app(app, argv, "contract")

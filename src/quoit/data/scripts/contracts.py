@@ -1,0 +1,154 @@
+"""Contracts: functions of libraries that run inside every write to their keys, and can refuse or change it.
+
+    redis.register_contract{name='stock', keys='stock:*', callback=function(key, old, new) ... end}
+
+They run after a command or a whole script, once for each key that it has written. The view's undo log tells
+which keys these are, so no command can avoid them. What they write belongs to the same command, and is not
+checked again. Expiry and flushes ask no contract, and neither do the steps of a transaction over several
+shards, whose home has asked already.
+"""
+
+import re
+from collections.abc import Callable
+
+from quoit.base.slots import DATABASES
+from quoit.data.errors import BatchFull, CommandError, KeyElsewhere
+from quoit.data.glob import Glob
+from quoit.data.keys import split_physical
+from quoit.data.scripts import library
+from quoit.data.scripts.cache import Usage
+from quoit.data.scripts.interpreter import forget_libraries, interpreter
+from quoit.data.scripts.library import Contract
+from quoit.data.table import Context, Spec
+from quoit.data.view import View
+
+__all__ = ["CONTRACTS_MAX", "LEVEL", "Contracts", "Refused"]
+
+LEVEL = 8
+"""Libraries may have contracts from this level on. Older leaders would not enforce them."""
+CONTRACTS_MAX = 256
+"""How many contracts all libraries may have together. A write may have to look at all their patterns."""
+
+_SPECIAL = re.compile(rb"[*?\[\\]")
+_TOO_LONG = (
+    "REFUSED the contracts of this command ran for too long (at most {} ms together), nothing was changed; "
+    "write fewer keys at once"
+)
+
+
+class Refused(CommandError):
+    """A contract has refused a write. In a MULTI, this refuses all of its commands."""
+
+
+class Contracts:
+    """The contracts of one shard, as the commands of its batches have left them.
+
+    may_apply   False if the shard is known to have none. Then writes need not ask
+    is_locked   whether a transaction has locked a key that a command (database, spec, arguments) may use
+    first_slot  that of the shard for which calls are counted, or None for the view's own
+    _rules      each contract with its compiled pattern, or None if they have to be read again
+    _prefixes   every key that has a contract begins with one of these
+    _term       the term in which this node has read them as the shard's leader
+    """
+
+    __slots__ = ("_prefixes", "_rules", "_term", "first_slot", "is_locked", "may_apply")
+
+    def __init__(self) -> None:
+        self.is_locked: Callable[[int, Spec, list[bytes]], bool] | None = None
+        self.first_slot: int | None = None
+        self.may_apply = True
+        self._rules: list[tuple[Glob, Contract]] | None = None
+        self._prefixes: tuple[bytes, ...] = ()
+        self._term = 0
+
+    def forget(self) -> None:
+        """Read the contracts again before the next write, because they may have changed."""
+        self._rules = None
+        self.may_apply = True
+
+    def lead(self, term: int) -> None:
+        """The next batch runs in this term. Within one term, only the leader's batches change libraries."""
+        if term != self._term:
+            self._term = term
+            self.forget()
+
+    def _read(self, view: View) -> list[tuple[Glob, Contract]]:
+        if self._rules is None:
+            found = library.contracts(view)
+            self._rules = [(Glob(one.keys), one) for one in found]
+            self._prefixes = tuple([_SPECIAL.split(one.keys)[0] for one in found])
+            self.may_apply = bool(found)
+        return self._rules
+
+    def cover(self, view: View, keys: list[bytes]) -> bool:
+        """Whether one of these keys has a contract, or may have one because they cannot be read."""
+        try:
+            rules = self._read(view)
+        except CommandError:
+            return True
+        prefixes = self._prefixes
+        return any(
+            glob.matches(key) for key in keys if key.startswith(prefixes) for glob, _ in rules
+        )
+
+    def due(self, view: View) -> list[bytes]:
+        """The engine keys that the running command has written and that may have contracts."""
+        return view.written(self._prefixes) if self._read(view) else []
+
+    def enforce(self, view: View, context: Context, due: list[bytes]) -> None:
+        """Run the contracts of the keys that `due` has returned. Raises Refused, and then the caller must
+        undo the command. Raises BatchFull and KeyElsewhere as commands do."""
+        scripts = context.scripts
+        db, rights, used_us = context.db, context.rights, scripts.used_us
+        began_us = scripts.now_us()
+        context.rights = None
+        view.is_locked = self.is_locked
+        try:
+            for physical, record in view.records_before(due).items():
+                context.db, key = split_physical(physical)
+                matching = [one for glob, one in self._read(view) if glob.matches(key)]
+                if not matching or context.db >= DATABASES:
+                    continue
+                old = view.value_before(physical, record)
+                for contract in matching:
+                    new = view.value(physical)
+                    if old is False and new is False:
+                        # The key has only expired, or a script has created and deleted it.
+                        break
+                    scripts.used_us = used_us + scripts.now_us() - began_us
+                    if scripts.used_us > scripts.run_us_max:
+                        raise Refused(_TOO_LONG.format(scripts.run_us_max // 1000))
+                    self._call(contract, [key, old, new], view, context)
+        except Refused:
+            forget_libraries(scripts)
+            raise
+        finally:
+            context.db, context.rights, scripts.used_us = db, rights, used_us
+            view.is_locked = None
+
+    def _call(
+        self, contract: Contract, args: list[bytes | bool], view: View, context: Context
+    ) -> None:
+        scripts = context.scripts
+        first_slot = view.slot_low if self.first_slot is None else self.first_slot
+        usage = scripts.usage.get((first_slot, contract.name))
+        if usage is None:
+            usage = scripts.usage[first_slot, contract.name] = Usage()
+        began_us = scripts.now_us()
+        try:
+            loaded = library.loaded(view, contract.library, contract.digest, context)
+            problem = interpreter(scripts).call_contract(loaded, contract.name, args, view, context)
+        except (BatchFull, KeyElsewhere):
+            raise
+        except CommandError as error:
+            problem = str(error)
+        finally:
+            usage.time_us += scripts.now_us() - began_us
+        usage.calls += 1
+        if problem is not None:
+            usage.refusals += 1
+            # Clients act on the first word of an error. They would repeat the write after TRYAGAIN.
+            if not problem.startswith("REFUSED "):
+                name = contract.name.decode()
+                problem = f"REFUSED by the contract {name}: {problem.removeprefix('ERR ')}"
+            raise Refused(problem)
