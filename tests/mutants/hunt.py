@@ -17,6 +17,7 @@ from tests.mutants.patch import Mutant, applied
 from tests.mutants.table import MUTANTS as GENERAL_MUTANTS
 from tests.mutants.table_client import CLIENT_MUTANTS
 from tests.mutants.table_commands import COMMAND_MUTANTS
+from tests.mutants.table_contracts import CONTRACT_MUTANTS
 from tests.mutants.table_data import DATA_MUTANTS
 from tests.mutants.table_disk import DISK_MUTANTS
 from tests.mutants.table_expiry import EXPIRY_MUTANTS
@@ -40,6 +41,7 @@ MUTANTS = [
     *GENERAL_MUTANTS, *PAXOS_MUTANTS, *TRANSACTION_MUTANTS, *SPLITTING_MUTANTS, *MEMBER_MUTANTS,
     *EXPIRY_MUTANTS, *DATA_MUTANTS, *REPLICA_MUTANTS, *LOAD_MUTANTS,
     *USER_MUTANTS,
+    *CONTRACT_MUTANTS,
     *LOCK_MUTANTS, *COMMAND_MUTANTS, *WAITING_MUTANTS, *RECORD_MUTANTS, *DISK_MUTANTS, *CLIENT_MUTANTS,
     *ONCE_MUTANTS, *TESTED_MUTANTS,
 ]  # fmt: skip

@@ -1,0 +1,181 @@
+"""Contracts in exact orders of events: in batches, behind locks, and when shards or leaders change."""
+
+import pytest
+
+from quoit.base import limits
+from quoit.node.services.participant import Prepare
+from quoit.shard.batch import Runner
+from tests.contracts.shop import DISCARDED, OUT, STOCK, library
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.test_libraries import step
+from tests.unit.node.test_spanning import OK, settled
+from tests.unit.node.test_splitting import merge, split
+
+REFUSED = f"-{OUT}\r\n".encode()
+GOODS = [f"stock:{number}" for number in range(12)]
+
+
+def load(client, source):
+    assert client.ask("FUNCTION", "LOAD", "REPLACE", source)[:1] == b"$"
+
+
+def replies(client, *lines):
+    """The replies to commands that arrive together."""
+    tickets = [client.send(*line.split()) for line in lines]
+    client.cluster.pass_ms(50)
+    return [client.replies[ticket] for ticket in tickets]
+
+
+def hand_over(cluster, node):
+    cluster.nodes[cluster.leader()].replicas[0].core.transfer(node, cluster.clock.us)
+    cluster.pass_ms(300)
+    assert cluster.leader() == node
+
+
+def refuses_everywhere(cluster):
+    client = Client(cluster, 1)
+    return {client.ask("SET", key, "-1") for key in GOODS} == {REFUSED}
+
+
+@pytest.mark.parametrize("in_flight", [False, True])
+def test_a_library_holds_from_the_next_command_on(in_flight):
+    cluster = Cluster(pipelined_commands_min=1)
+    leader = cluster.leader()
+    one, two = Client(cluster, leader), Client(cluster, leader)
+    assert one.ask("SET", "stock:1", "-1") == OK
+    cluster.held = set(cluster.nodes)
+    one.send("FUNCTION", "LOAD", STOCK)
+    if in_flight:
+        cluster.run()
+    tickets = [two.send("SET", "stock:1", value) for value in ("-2", "2")]
+    cluster.run()
+    assert len(cluster.nodes[leader].replicas[0].inflight) == 1 + in_flight
+    cluster.held = set()
+    cluster.run()
+    assert [two.replies[ticket] for ticket in tickets] == [REFUSED, OK]
+
+
+def test_a_refused_transaction_leaves_the_others_of_its_batch_alone():
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    load(client, STOCK)
+    first = client.send("INCR", "sold")
+    refused = client.send_exec("INCR sold", "DECR stock:1", "INCR sold")
+    last = client.send("INCR", "sold")
+    cluster.run()
+    found = [client.replies[ticket] for ticket in (first, refused, last)]
+    assert found == [b":1\r\n", f"-{DISCARDED}\r\n".encode(), b":2\r\n"]
+
+
+def test_a_contract_sees_collections_that_a_batch_keeps_open():
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    for key in ("orders", "paid"):
+        client.ask("RPUSH", key, *["x" * 100] * 1000)
+    rule = (
+        "if redis.call('LLEN', key) > redis.call('LLEN', 'paid') then return {err='REFUSED no'} end"
+    )
+    load(client, library("orders", rule))
+    found = replies(client, *["RPUSH paid a"] * 2, *["RPUSH orders a"] * 3, "LLEN orders")
+    assert found == [b":1001\r\n", b":1002\r\n"] * 2 + [b"-REFUSED no\r\n", b":1002\r\n"]
+
+
+def test_a_removal_with_a_contract_is_not_done_in_parts(monkeypatch):
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    for key in ("free", "kept"):
+        client.ask("ZADD", key, *[word for n in range(4000) for word in (str(n), f"{n:0100}")])
+    load(client, library("kept", "return {err='REFUSED no'}"))
+    monkeypatch.setattr(limits, "ENTRY_BYTES_MAX", 100_000)
+    parts = []
+    note = Runner._note_unfinished
+    monkeypatch.setattr(Runner, "_note_unfinished", lambda *args: parts.append(note(*args)))
+    assert client.ask("ZREMRANGEBYSCORE", "free", "0", "2999") == b":3000\r\n"
+    assert parts
+    assert client.ask("ZREMRANGEBYSCORE", "kept", "0", "2999")[:1] == b"-"
+    assert client.ask("ZCARD", "kept") == b":4000\r\n"
+
+
+def test_a_leader_that_returns_knows_the_contracts_that_were_loaded_meanwhile():
+    cluster = Cluster()
+    first = cluster.leader()
+    assert Client(cluster, first).ask("SET", "stock:1", "-1") == OK
+    hand_over(cluster, cluster.follower())
+    load(Client(cluster, 1), STOCK)
+    hand_over(cluster, first)
+    assert refuses_everywhere(cluster)
+
+
+def test_contracts_hold_after_a_split_and_a_merge():
+    cluster = Cluster()
+    load(Client(cluster, 1), STOCK)
+    split(cluster, 0, 8192, 1)
+    assert refuses_everywhere(cluster)
+    merge(cluster)
+    assert refuses_everywhere(cluster)
+
+
+def test_contracts_hold_on_a_node_that_has_them_from_a_snapshot():
+    cluster = Cluster(flush_log_bytes=2_000, log_tail_entries=5)
+    node = cluster.follower()
+    cluster.stop(node)
+    client = Client(cluster, cluster.leader())
+    load(client, STOCK)
+    for number in range(60):
+        client.ask("SET", f"k{number}", "v" * 100)
+    cluster.start(node)
+    cluster.pass_ms(1_500)
+    assert cluster.nodes[node].counters["snapshots_installed"] == 1
+    hand_over(cluster, node)
+    assert refuses_everywhere(cluster)
+
+
+def test_an_endless_contract_refuses_the_write():
+    cluster = Cluster(script_us_max=1000)
+    client = Client(cluster, 1)
+    load(client, library("k", "while true do end"))
+    assert client.ask("SET", "k", "1").startswith(
+        b"-REFUSED by the contract rule: the script ran for too"
+    )
+    assert client.ask("DBSIZE") == b":0\r\n"
+
+
+def test_contracts_wait_for_the_level():
+    cluster = Cluster()
+    cluster.nodes[cluster.leader()].replicas[0].runner.context.level = 7
+    client = Client(cluster, 1)
+    assert b"finish the upgrade first" in client.ask("FUNCTION", "LOAD", STOCK)
+    assert client.ask("FUNCTION", "LIST") == b"*0\r\n"
+    load(client, "#!lua name=plain\nredis.register_function('f', function() end)")
+
+
+def test_a_contract_waits_for_a_key_that_a_transaction_has_locked():
+    cluster = Cluster(shards=4)
+    total, other = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    one, two = Client(cluster, 1), Client(cluster, 2)
+    load(one, library("*:order", f"redis.call('INCR', '{total}')"))
+    held = HeldLetters(cluster, Prepare)
+    one.send_exec(f"INCR {total}", f"INCR {other}")
+    cluster.run()
+    ticket = two.send("SET", f"{{{total}}}:order", "1")
+    cluster.run()
+    assert ticket not in two.replies
+    held.release()
+    cluster.pass_ms(100)
+    assert (two.replies[ticket], one.ask("GET", total)) == (OK, b"$1\r\n2\r\n")
+    assert settled(cluster)
+
+
+@pytest.mark.parametrize("delay", range(0, 24, 2))
+def test_a_deletion_in_several_shards_shows_the_old_values_to_a_new_contract(delay):
+    cluster = Cluster(shards=2)
+    keys = [key_in(cluster, shard) for shard in (0, 1)]
+    one, two = Client(cluster, 1), Client(cluster, 2)
+    one.ask("MSET", keys[0], "value", keys[1], "value")
+    one.send("FUNCTION", "LOAD", library("*", "if old ~= 'value' then return {err='REFUSED'} end"))
+    for _ in range(delay):
+        step(cluster)
+    ticket = two.send("DEL", *keys)
+    cluster.pass_ms(100)
+    assert two.replies[ticket] == b":2\r\n"

@@ -1,0 +1,51 @@
+"""The mutants of contracts.
+
+`Mutant` in patch.py explains the fields.
+"""
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["CONTRACT_MUTANTS"]
+
+
+def _mutant(number, what, place, old, new, test):
+    module, function = place.split(":")
+    return Mutant(
+        id=f"xCON{number}", what=what, module=f"quoit.{module}", function=function, old=old, new=new,
+        checks="test", test=f"tests/contracts/{test}",
+    )  # fmt: skip
+
+
+CONTRACT_MUTANTS = [
+    _mutant(
+        1, "a transaction over several shards asks no contract", "shard.borrowed:Borrowed.run",
+        "scripts.begin_spanning(last_us)",
+        "scripts.begin_spanning(last_us); self.runner.contracts.may_apply = False",
+        "test_cluster.py::test_stock_is_never_below_zero_while_leaders_are_killed[1]",
+    ),
+    _mutant(
+        2, "a MULTI goes on after a refusal", "shard.batch:Runner._transaction",
+        "not transaction.alone))", "False))",
+        "test_batches.py::test_a_refused_transaction_leaves_the_others_of_its_batch_alone",
+    ),
+    _mutant(
+        3, "a leader keeps the contracts of its earlier term", "data.scripts.contracts:Contracts.lead",
+        "self.forget()", "pass",
+        "test_batches.py::test_a_leader_that_returns_knows_the_contracts_that_were_loaded_meanwhile",
+    ),
+    _mutant(
+        4, "a contract ignores locks", "data.scripts.contracts:Contracts.enforce",
+        "view.is_locked = self.is_locked", "pass",
+        "test_batches.py::test_a_contract_waits_for_a_key_that_a_transaction_has_locked",
+    ),
+    _mutant(
+        5, "a collection with a contract stays open", "shard.batch:Runner._batch",
+        "keeps_open and contracts.may_apply", "False",
+        "test_batches.py::test_a_contract_sees_collections_that_a_batch_keeps_open",
+    ),
+    _mutant(
+        6, "a deletion borrows no values for a new contract", "node.services.coordinator:Coordinator._run",
+        "running.heads and", "False and",
+        "test_batches.py::test_a_deletion_in_several_shards_shows_the_old_values_to_a_new_contract",
+    ),
+]  # fmt: skip
