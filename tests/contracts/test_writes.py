@@ -59,10 +59,10 @@ def test_no_write_avoids_a_contract_and_a_refused_one_changes_nothing(db, write)
     db.rpush("list", 1, 2)
     db.rpush("stock:list", 1, 2)
     db.function_load(STOCK)
-    before = {key: db.dump(key) for key in db.keys()}
+    before = {key: db.dump(key) for key in db.scan_iter()}
     with pytest.raises(redis.ResponseError, match=OUT):
         write(db)
-    assert {key: db.dump(key) for key in db.keys()} == before
+    assert {key: db.dump(key) for key in db.scan_iter()} == before
     assert list(db.info("keyspace")) == ["db0"]
     assert db.decrby("stock:1", 5) == 0
 

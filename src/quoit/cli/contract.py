@@ -123,13 +123,13 @@ def test(
              "the store must be one of quoit", as_json=json)  # fmt: skip
     patterns = _load(copy, file, json)
     checked = sorted({key for pattern in patterns for key in call(copy, "KEYS", pattern)})
-    refused = [(_text(key), error) for key in checked if (error := _refusal(copy, key))]
+    refused = [(_text(key), why) for key in checked if (why := _refusal(copy, key))]
     if json:
-        listed = [{"key": key, "error": error} for key, error in refused]
+        listed = [{"key": key, "error": why} for key, why in refused]
         print_json("ContractTest", {"checked": len(checked), "refused": listed})
     else:
-        for key, error in refused:
-            print(f"{key}: {error}")
+        for key, why in refused:
+            print(f"{key}: {why}")
         print(f"{len(refused):,} of {len(checked):,} keys with a contract would be refused")
     if refused:
         raise typer.Exit(FAILED)

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from quoit.base.slots import DATABASES
 from quoit.data.errors import BatchFull, CommandError, KeyElsewhere
 from quoit.data.glob import Glob
-from quoit.data.keys import split_physical
+from quoit.data.keys import HEAD_BYTES, split_physical
 from quoit.data.scripts import library
 from quoit.data.scripts.cache import Usage
 from quoit.data.scripts.interpreter import forget_libraries, interpreter
@@ -92,8 +92,17 @@ class Contracts:
         )
 
     def due(self, view: View) -> list[bytes]:
-        """The engine keys that the running command has written and that may have contracts."""
-        return view.written(self._prefixes) if self._read(view) else []
+        """The engine keys that the running command has written and that have contracts."""
+        rules = self._rules or self._read(view)
+        written = view.written(self._prefixes)
+        if not written:
+            return written
+        return [
+            physical
+            for physical in written
+            if physical[1] < DATABASES
+            and any(glob.matches(physical[HEAD_BYTES:]) for glob, _ in rules)
+        ]
 
     def enforce(self, view: View, context: Context, due: list[bytes]) -> None:
         """Run the contracts of the keys that `due` has returned. Raises Refused, and then the caller must
@@ -107,8 +116,6 @@ class Contracts:
             for physical, record in view.records_before(due).items():
                 context.db, key = split_physical(physical)
                 matching = [one for glob, one in self._read(view) if glob.matches(key)]
-                if not matching or context.db >= DATABASES:
-                    continue
                 old = view.value_before(physical, record)
                 for contract in matching:
                     new = view.value(physical)
