@@ -159,6 +159,14 @@ LOG_SEGMENTS_MAX = 64
 DISK_RESERVE_BYTES = 16 * 1024 * 1024
 
 invariant(BULK_BYTES_DEFAULT <= BULK_BYTES_MAX, "default value limit above the protocol's")
+COPY_BATCH_KEYS = 250
+"""How many keys `quoit copy` reads and writes in one pipeline."""
+COPY_PIECE_BYTES = 1024 * 1024
+COPY_PIECE_ELEMENTS = 1000
+"""`quoit copy` reads and writes a large value in pieces of this size."""
+COPY_CHANGED_KEYS_MAX = 1_000_000
+"""If more changed keys wait to be copied, `quoit copy` forgets them and passes over all keys again."""
+
 # A replica proposes a batch while up to BATCH_BYTES_MAX are in flight. All of this must fit into one frame,
 # because a Paxos promise reports every entry that may not be chosen yet.
 invariant(

@@ -26,6 +26,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "audit": ("quoit.cli.audit", "show who changed what, and check that log"),
     "key": ("quoit.cli.key", "change the key of an encrypted directory; show data at rest"),
     "kv": ("quoit.cli.kv", "get, put, delete and list keys"),
+    "copy": ("quoit.cli.copy", "copy keys from or to Redis, also while it is in use"),
     "repair": ("quoit.cli.repair", "repair the log of a node that has no peers"),
     "bench": ("quoit.cli.bench", "measure the throughput and latency of a running cluster"),
     "sim": ("quoit.cli.sim", "run simulated clusters with faults"),

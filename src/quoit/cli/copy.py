@@ -1,0 +1,213 @@
+"""`quoit copy` copies keys between Redis and quoit, or between two stores of quoit."""
+
+import os
+import select
+import signal
+import sqlite3
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import typer
+
+from quoit.base.errors import QuoitError
+from quoit.cli import shared
+from quoit.cli.progress import showing
+from quoit.cli.shared import fail, new_app, print_json, run_app
+from quoit.copying.copier import Options, Tally
+from quoit.copying.errors import Denied, Unreachable, Unsuitable
+from quoit.copying.move import move
+from quoit.copying.store import Store
+from quoit.data.errors import CommandError
+
+__all__ = ["main"]
+
+app = new_app()
+
+_LINE_S = 10.0
+_AGAIN = "the same command continues the copy"
+
+
+class _Operator:
+    """The user of the command. Everything goes to standard error.
+
+    is_asked   whether the signal to cut over has come
+    _written   keys written since the last line
+    _change_s  when a round last wrote something; None before the first round
+    """
+
+    def __init__(self, idle_s: float | None, as_json: bool) -> None:
+        self._idle_s, self._as_json = idle_s, as_json
+        self.is_asked = False
+        self._written = 0
+        self._line_s = 0.0
+        self._change_s: float | None = None
+
+    def say(self, text: str) -> None:
+        if not self._as_json:
+            print(text, file=sys.stderr, flush=True)
+
+    def showing(self, what: str) -> AbstractContextManager[Callable[[float, int], None]]:
+        return showing(what, quiet=self._as_json)
+
+    def cuts_over(self, written: int, backlog: int) -> bool:
+        now_s = time.monotonic()
+        if self._change_s is None:
+            _has_pressed_enter()  # What was typed during the copy is no answer.
+            how = "press Enter, or run" if _has_keyboard() else "run"
+            self.say("following the source. To finish, stop its writers; then")
+            self.say(f"  {how}: kill -USR1 {os.getpid()}")
+            self._line_s = now_s + _LINE_S
+        if self._change_s is None or written:
+            self._change_s = now_s
+        self._written += written
+        if now_s >= self._line_s:
+            self.say(
+                f"following: {self._written:,} written since the last line, {backlog:,} waiting"
+            )
+            self._written, self._line_s = 0, now_s + _LINE_S
+        is_idle = self._idle_s is not None and now_s - self._change_s >= self._idle_s
+        return is_idle or self.is_asked or _has_pressed_enter()
+
+
+def _has_keyboard() -> bool:
+    """Whether the terminal is ours. A job in the background would be stopped if it read from it."""
+    with suppress(OSError, ValueError):
+        return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
+    return False
+
+
+def _has_pressed_enter() -> bool:
+    is_ready = _has_keyboard() and select.select([sys.stdin], [], [], 0)[0]
+    return bool(is_ready) and b"\n" in os.read(sys.stdin.fileno(), 4096)
+
+
+# Typer would quote surplus arguments, which can contain a password.
+@app.command(context_settings={"allow_extra_args": True})
+def copy(
+    context: typer.Context,
+    source: Annotated[str, typer.Argument(help="redis://HOST:PORT, rediss://... or file:DIR.")],
+    target: Annotated[str, typer.Argument(help="The same. With /N, only one database is copied.")],
+    keys: Annotated[
+        str | None,
+        typer.Option(metavar="PATTERN", help="Only the keys that match, and no libraries."),
+    ] = None,
+    follow: Annotated[
+        bool, typer.Option("--follow", help="Go on copying changes, until Enter or SIGUSR1.")
+    ] = False,
+    until_idle: Annotated[
+        float | None,
+        typer.Option(min=0, metavar="SECONDS", help="Follow until nothing changes for so long."),
+    ] = None,
+    replace: Annotated[
+        bool,
+        typer.Option("--replace", help="Overwrite keys that the target has with other values."),
+    ] = False,
+    delete: Annotated[
+        bool, typer.Option("--delete", help="Delete keys and libraries that only the target has.")
+    ] = False,
+    check: Annotated[bool, typer.Option("--check", help="Only compare; write nothing.")] = False,
+    json: Annotated[bool, typer.Option("--json", help="Machine-readable output.")] = False,
+) -> None:
+    """Copy all keys and libraries from SOURCE to TARGET, and compare both sides. Each can be Redis or quoit.
+
+    Passwords can be in QUOIT_SOURCE_PASSWORD and QUOIT_TARGET_PASSWORD. The exit code is 0 if the target
+    has everything, 5 if it had other values for some keys, and 1 if keys differ for another reason."""
+    follow = follow or until_idle is not None
+    if context.args:
+        hint = "put a pattern in quotes, as in --keys 'user:*'"
+        fail(shared.USAGE, "USAGE", "give one source and one target", hint, as_json=json)
+    if check and (follow or replace or delete):
+        message = "--check writes nothing, so it cannot follow, replace or delete"
+        fail(shared.USAGE, "USAGE", message, as_json=json)
+    options = Options(None if keys is None else os.fsencode(keys), replace, delete)
+    operator = _Operator(until_idle, json)
+    state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "quoit"
+    with (
+        _errors(json),
+        _signals(operator),
+        closing(_store(source, "source", json, must_exist=True)) as old,
+        closing(_store(target, "target", json, must_exist=check)) as new,
+    ):
+        tally = move(old, new, options, operator, state, follow=follow, only_check=check)
+    _report(tally, json, only_check=check)
+
+
+def _store(url: str, role: str, as_json: bool, *, must_exist: bool) -> Store:
+    # QUOIT_PASSWORD is not used, because it would be sent to both sides.
+    password = os.environ.get(f"QUOIT_{role.upper()}_PASSWORD", "")
+    store = Store(url, role, password=password, ca=os.environ.get("QUOIT_CA", ""))
+    if must_exist and store.directory and not Path(store.directory, "node.json").exists():
+        # A client would create an empty store there, and --delete would then empty the target.
+        message = f"there is no store in {store.directory}"
+        fail(shared.NOT_FOUND, "NO_SUCH_STORE", message, as_json=as_json)
+    return store
+
+
+@contextmanager
+def _signals(operator: _Operator) -> Iterator[None]:
+    """Let SIGUSR1 cut over. Other signals act as Ctrl-C does, so that the source gets its setting back."""
+    before = {
+        signal.SIGUSR1: signal.signal(
+            signal.SIGUSR1, lambda *_: setattr(operator, "is_asked", True)
+        )
+    }
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) == signal.SIG_DFL:
+            before[number] = signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    except KeyboardInterrupt:
+        operator.say(f"interrupted; {_AGAIN}")
+        raise
+    finally:
+        for restored, handler in before.items():
+            signal.signal(restored, handler)
+
+
+@contextmanager
+def _errors(as_json: bool) -> Iterator[None]:
+    """End the command with the exit code that fits an error."""
+    try:
+        yield
+    except (Unsuitable, CommandError) as error:
+        fail(shared.USAGE, "USAGE", str(error), as_json=as_json)
+    except Denied as error:
+        hint = (
+            "give passwords in the addresses, or in QUOIT_SOURCE_PASSWORD and QUOIT_TARGET_PASSWORD"
+        )
+        fail(shared.AUTH, "UNAUTHENTICATED", str(error), hint, as_json=as_json)
+    except Unreachable as error:
+        hint = f"an address without a port means 7379, and Redis usually has 6379; {_AGAIN}"
+        fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
+    except (QuoitError, sqlite3.Error) as error:
+        fail(shared.FAILED, "FAILED", str(error), _AGAIN, as_json=as_json)
+
+
+def _report(tally: Tally, as_json: bool, *, only_check: bool) -> None:
+    wrong = tally.different + tally.conflicts
+    if as_json:
+        facts = msgspec.structs.asdict(tally)
+        facts["repaired"], facts["bytes"] = facts.pop("written"), facts.pop("size")
+        print_json("Copy", facts)
+    else:
+        print(f"compared: keys {tally.keys:,}, libraries {tally.libraries:,}, different {wrong:,}")
+        if tally.extra:
+            print(f"only in the target, and left alone: {tally.extra:,}")
+        for example in tally.examples:
+            print(f"  {example}")
+    if tally.different or (wrong and only_check):
+        hint = "" if only_check else f"if clients write to the source, use --follow; {_AGAIN}"
+        fail(shared.FAILED, "DIFFERENT", "the two sides differ", hint, as_json=as_json)
+    if tally.conflicts:
+        message = "the target has values that this copy did not write; everything else was copied"
+        fail(shared.CONFLICT, "CONFLICT", message, "--replace overwrites them", as_json=as_json)
+
+
+def main(argv: list[str]) -> int:
+    """Run the command and return its exit code."""
+    return run_app(app, argv, "copy")

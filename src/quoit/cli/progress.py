@@ -1,0 +1,37 @@
+"""Shows how far long work is: with a bar on a terminal, and with a line now and then elsewhere."""
+
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from quoit.cli.cluster_client import size
+
+__all__ = ["showing"]
+
+_LINE_S = 10.0
+
+
+@contextmanager
+def showing(what: str, *, quiet: bool = False) -> Iterator[Callable[[float, int], None]]:
+    """A function that takes the part of the work that is done, from 0 to 1, and its size in bytes. It writes
+    to standard error. With `quiet`, only a terminal gets something."""
+    if sys.stderr.isatty():
+        from rich.console import Console
+        from rich.progress import Progress
+
+        with Progress(console=Console(stderr=True), transient=True) as bar:
+            task = bar.add_task(what, total=1)
+            yield lambda part, done: bar.update(
+                task, completed=part, description=f"{what} {size(done)}"
+            )
+        return
+    next_s = time.monotonic() + _LINE_S
+
+    def write_line(part: float, done: int) -> None:
+        nonlocal next_s
+        if not quiet and time.monotonic() >= next_s:
+            next_s = time.monotonic() + _LINE_S
+            print(f"{what}: {part:.0%}, {size(done)}", file=sys.stderr, flush=True)
+
+    yield write_line

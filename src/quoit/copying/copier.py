@@ -1,0 +1,296 @@
+"""Brings keys and libraries of the target up to date, or compares them.
+
+There is one step for everything: read a key on both sides, and write it if they differ. So every step can be
+repeated, and the first copy, a continued one and the comparison are the same pass over all keys.
+"""
+
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TypeVar
+
+import msgspec
+
+from quoit.base.limits import COPY_BATCH_KEYS
+from quoit.copying.errors import Refused, Unreachable
+from quoit.copying.ledger import Ledger
+from quoit.copying.reading import Unread, read_large, read_small
+from quoit.copying.store import Store, facts
+from quoit.copying.value import Value, agree, digest
+from quoit.copying.writing import is_scratch, scratch_prefix, write
+from quoit.data.glob import Glob
+
+__all__ = ["Copier", "Options", "Tally", "patiently"]
+
+_T = TypeVar("_T")
+_Pairs = dict[bytes, tuple[Value | None, Value | None]]
+"""name -> (what the source has, what the target has)"""
+
+_LIBRARIES = -1
+"""Stands in the place of a database for libraries."""
+_PATIENCE_S = 60.0
+_EXAMPLES = 10
+_SLACK_MS = 1000
+"""How exact an expiry time is that was computed from a time to live."""
+
+
+class Options(msgspec.Struct, frozen=True):
+    """What the user has asked for.
+
+    pattern  copy only the keys that match, and no libraries
+    replace  also overwrite keys that somebody else has written to the target
+    delete   also delete keys that only the target has
+    """
+
+    pattern: bytes | None = None
+    replace: bool = False
+    delete: bool = False
+
+
+class Tally(msgspec.Struct):
+    """What some steps have found and done. From `written` on, keys and libraries count alike.
+
+    keys, size   how many keys the source has, and about how many bytes
+    libraries    how many libraries the source has
+    written      differed, and were written or deleted
+    extra        only the target has them, and they were left alone
+    conflicts    somebody else has written them to the target, and they were left alone
+    different    differ for another reason
+    examples     the first conflicts and differences, each with its reason
+    """
+
+    keys: int = 0
+    size: int = 0
+    libraries: int = 0
+    written: int = 0
+    extra: int = 0
+    conflicts: int = 0
+    different: int = 0
+    examples: list[str] = []
+
+    def complain(self, db: int, name: bytes, reason: str, *, is_conflict: bool = False) -> None:
+        self.conflicts += is_conflict
+        self.different += not is_conflict
+        if len(self.examples) < _EXAMPLES:
+            shown = repr(name[:100].decode(errors="backslashreplace"))
+            what = f"library {shown}" if db == _LIBRARIES else f"{shown} in database {db}"
+            self.examples.append(f"{what}: {reason}")
+
+
+def patiently(step: Callable[[], _T]) -> _T:
+    """Repeat a step while a store is unreachable, for up to a minute."""
+    deadline = None
+    while True:
+        try:
+            return step()
+        except Unreachable:
+            deadline = deadline or time.monotonic() + _PATIENCE_S
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.5)
+
+
+class Copier:
+    """The steps of one copy. Databases have the numbers that they have in the source.
+
+    writes    False while it only compares
+    verifies  whether it reads again what it has written
+    _only     (source's, target's) if the addresses name a database
+    """
+
+    def __init__(self, source: Store, target: Store, ledger: Ledger, options: Options) -> None:
+        self._source, self._target, self._ledger, self._options = source, target, ledger, options
+        self._glob = Glob(b"*" if options.pattern is None else options.pattern)
+        self._prefix = scratch_prefix(ledger.token)
+        named = [db for db in (source.db, target.db) if db is not None]
+        self._only = (named[0], named[-1]) if named else None
+        self.writes = True
+        self.verifies = False
+
+    def wants(self, db: int, key: bytes) -> bool:
+        """Whether a key of the source belongs to this copy."""
+        is_chosen = self._only is None or db == self._only[0]
+        return is_chosen and self._glob.matches(key) and not is_scratch(key)
+
+    def everything(self, tally: Tally) -> Iterator[float]:
+        """A pass over all keys of both sides. After each step it yields the part that is done."""
+        sizes = patiently(partial(self._sizes, self._source))
+        total, seen = sum(sizes.values()), 0
+        self.libraries(tally)
+        for db in sizes:
+            for keys in self._scan(self._source, db):
+                self.keys(db, [key for key in keys if self.wants(db, key)], tally)
+                seen += len(keys)
+                yield min(seen / total, 1.0)
+        for there in patiently(partial(self._sizes, self._target)):
+            db = self._only[0] if self._only else there
+            for keys in self._scan(self._target, there):
+                self._sweep(db, keys, tally)
+                yield 1.0
+
+    def keys(self, db: int, keys: list[bytes], tally: Tally) -> None:
+        """The step for these keys."""
+        keys = list(dict.fromkeys(keys))
+        for at in range(0, len(keys), COPY_BATCH_KEYS):
+            batch = keys[at : at + COPY_BATCH_KEYS]
+            for key in patiently(partial(self._small, db, batch, tally)):
+                patiently(partial(self._large, db, key, tally))
+
+    def libraries(self, tally: Tally) -> None:
+        """The step for all libraries of functions."""
+        if self._options.pattern is None:
+            patiently(partial(self._libraries, tally))
+
+    def _there(self, db: int) -> int:
+        return self._only[1] if self._only else db
+
+    def _sizes(self, store: Store) -> dict[int, int]:
+        if self._only is None:
+            return store.sizes()
+        db = self._only[store is self._target]
+        return {db: size} if (size := store.call(db, "DBSIZE")) else {}
+
+    def _scan(self, store: Store, db: int) -> Iterator[list[bytes]]:
+        # The keys are matched here, so that the progress is known and scratch keys are found.
+        cursor = None
+        while cursor != b"0":
+            cursor, keys = patiently(partial(store.call, db, "SCAN", cursor or 0, "COUNT", 1000))
+            yield keys
+
+    def _sweep(self, db: int, keys: list[bytes], tally: Tally) -> None:
+        """The step for those of the target's keys that the source lacks."""
+        left = [("UNLINK", key) for key in keys if key.startswith(self._prefix)]
+        patiently(partial(self._target.run, self._there(db), left))
+        keys = [key for key in keys if self.wants(db, key)]
+        found = patiently(partial(self._source.run, db, [("EXISTS", key) for key in keys]))
+        self.keys(db, [key for key, n in zip(keys, found, strict=True) if n != 1], tally)
+
+    def _read_small(self, db: int, keys: list[bytes]) -> _Pairs:
+        ours = read_small(self._source, db, keys)
+        theirs = read_small(self._target, self._there(db), keys)
+        return {
+            key: (one, other)
+            for key, one, other in zip(keys, ours, theirs, strict=True)
+            if not isinstance(one, Unread) and not isinstance(other, Unread)
+        }
+
+    def _read_large(self, db: int, key: bytes) -> tuple[Value | None, Value | None]:
+        return read_large(self._source, db, key), read_large(self._target, self._there(db), key)
+
+    def _small(self, db: int, keys: list[bytes], tally: Tally) -> list[bytes]:
+        """Returns the keys that are not small. They are taken one at a time, which bounds the memory."""
+        pairs = self._read_small(db, keys)
+        self._reconcile(db, pairs, tally)
+        return [key for key in keys if key not in pairs]
+
+    def _large(self, db: int, key: bytes, tally: Tally) -> None:
+        try:
+            pair = self._read_large(db, key)
+        except Refused as error:
+            tally.keys += 1
+            tally.complain(db, key, str(error))
+        else:
+            self._reconcile(db, {key: pair}, tally)
+
+    def _libraries(self, tally: Tally) -> None:
+        ours, theirs = _libraries_of(self._source), _libraries_of(self._target)
+        pairs = {name: (ours.get(name), theirs.get(name)) for name in ours | theirs}
+        self._reconcile(_LIBRARIES, pairs, tally)
+
+    def _agree(self, one: Value | None, other: Value | None) -> bool:
+        now_ms = max(self._source.now_ms(), self._target.now_ms())
+        return agree(one, other, now_ms, 0 if self._source.has_expire_times else _SLACK_MS)
+
+    def _may_change(self, db: int, name: bytes, ours: Value | None, theirs: Value | None) -> bool:
+        is_asked = self._options.delete if ours is None else self._options.replace
+        return theirs is None or is_asked or self._ledger.owns(db, name, digest(theirs))
+
+    def _reconcile(self, db: int, pairs: _Pairs, tally: Tally) -> None:
+        differing = {
+            name: pair
+            for name, pair in pairs.items()
+            if pair[0] != pair[1] and not self._agree(*pair)
+        }
+        allowed = {
+            name: pair
+            for name, pair in pairs.items()
+            if pair[0] == pair[1] or self._may_change(db, name, *pair)
+        }
+        failures = self._write(db, allowed) if self.writes else {}
+        # Everything that can raise Unreachable comes before the counting, or a repetition would count twice.
+        if self.verifies or not self.writes:
+            for name in differing:
+                if name in allowed and name not in failures and (reason := self._recheck(db, name)):
+                    failures[name] = reason
+        values = [ours for ours, _ in pairs.values() if ours is not None]
+        if db == _LIBRARIES:
+            tally.libraries += len(values)
+        else:
+            tally.keys += len(values)
+            tally.size += sum(value.size() for value in values)
+        for name, (ours, _) in differing.items():
+            if name in failures:
+                tally.complain(db, name, failures[name])
+            elif name in allowed:
+                tally.written += self.writes
+            elif ours is None:
+                tally.extra += 1
+            else:
+                tally.complain(db, name, "the target has another value", is_conflict=True)
+
+    def _write(self, db: int, pairs: _Pairs) -> dict[bytes, str]:
+        """Make the target's values those of the source. Returns why for each that was not written."""
+        rows = [(name, digest(theirs), digest(ours)) for name, (ours, theirs) in pairs.items()]
+        self._ledger.claim(db, rows)
+        values = {name: ours for name, (ours, theirs) in pairs.items() if ours != theirs}
+        if db == _LIBRARIES:
+            failures = _write_libraries(self._target, values)
+        else:
+            failures = write(self._target, self._there(db), values, self._prefix)
+        # From now on, the old value would be somebody else's.
+        done = [(name, b"", after) for name, before, after in rows if before and name in values]
+        self._ledger.claim(db, [row for row in done if row[0] not in failures])
+        return failures
+
+    def _recheck(self, db: int, name: bytes) -> str:
+        """Read both sides again. Returns how they differ, or ""."""
+        try:
+            if db == _LIBRARIES:
+                ours, theirs = (_libraries_of(s).get(name) for s in (self._source, self._target))
+            else:
+                ours, theirs = self._read_large(db, name)
+        except Refused as error:
+            return str(error)
+        if self._agree(ours, theirs):
+            return ""
+        if ours is None or theirs is None:
+            return f"the {'source' if ours is None else 'target'} lacks it"
+        return (
+            "it expires at another time" if digest(ours) == digest(theirs) else "the values differ"
+        )
+
+
+def _libraries_of(store: Store) -> dict[bytes, Value]:
+    try:
+        reply = store.call(0, "FUNCTION", "LIST", "WITHCODE")
+    except Refused as error:
+        if "unknown command" in str(error):
+            return {}
+        raise
+    return {
+        one[b"library_name"]: Value(b"string", one[b"library_code"]) for one in map(facts, reply)
+    }
+
+
+def _write_libraries(store: Store, values: dict[bytes, Value | None]) -> dict[bytes, str]:
+    failures = {}
+    # Deletions come first, because a function may have moved to another library.
+    for name, value in sorted(values.items(), key=lambda item: item[1] is not None):
+        try:
+            if value is None:
+                store.call(0, "FUNCTION", "DELETE", name)
+            else:
+                store.call(0, "FUNCTION", "LOAD", "REPLACE", value.data)
+        except Refused as error:
+            failures[name] = str(error)
+    return failures

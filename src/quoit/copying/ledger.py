@@ -1,0 +1,92 @@
+"""The state file of a copy, which says which keys of the target are ours.
+
+A key is ours while it holds what this copy wrote there or found equal to the source. Only such keys are
+replaced or deleted without being asked. The file is a SQLite database:
+
+    owned(name, before, after)  name is a hash of database and key. A row is stored before the key is written,
+                                and has the digests of the old and the new value, so a crash leaves either
+    notes(name, text)           the token of the scratch keys, and a setting of the source to put back
+
+It has no names of keys, no values and no passwords. If it is lost, keys that differ become conflicts.
+"""
+
+import hashlib
+import secrets
+import sqlite3
+from collections.abc import Iterable
+from pathlib import Path
+
+from quoit.copying.errors import Unsuitable
+
+__all__ = ["Ledger"]
+
+_SCHEMA = """
+PRAGMA locking_mode = EXCLUSIVE;
+PRAGMA journal_mode = WAL;
+PRAGMA synchronous = NORMAL;
+BEGIN EXCLUSIVE;
+CREATE TABLE IF NOT EXISTS owned (name BLOB PRIMARY KEY, before BLOB, after BLOB) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS notes (name TEXT PRIMARY KEY, text TEXT);
+COMMIT;
+"""
+
+
+def _name(db: int, key: bytes) -> bytes:
+    return hashlib.blake2b(b"%d %b" % (db, key), digest_size=16).digest()
+
+
+class Ledger:
+    """The open state file of the copy that `job` describes. Only one process can have it, and only one
+    thread may use it.
+
+    is_resumed  whether an earlier run has left the file
+    token       distinguishes the scratch keys of this copy from those of others
+    """
+
+    def __init__(self, directory: Path, job: str) -> None:
+        name = hashlib.blake2b(job.encode(errors="surrogateescape"), digest_size=8).hexdigest()
+        self._path = directory / f"copy-{name}.sqlite"
+        try:
+            directory.mkdir(parents=True, exist_ok=True)
+            self._path.touch(mode=0o600)
+            self._file = sqlite3.connect(self._path, timeout=0)
+            self._file.executescript(_SCHEMA)
+        except (OSError, sqlite3.Error) as error:
+            if "locked" in str(error):
+                raise Unsuitable("the same copy is running already") from None
+            raise Unsuitable(
+                f"cannot use the state file {self._path}: {error}; XDG_STATE_HOME chooses another place"
+            ) from None
+        token = self.recall("token")
+        self.is_resumed = token is not None
+        self.token = token or secrets.token_hex(16)
+        self.note("token", self.token)
+
+    def owns(self, db: int, key: bytes, digest: bytes) -> bool:
+        """Whether a key of the target that has this digest is ours."""
+        query = "SELECT 1 FROM owned WHERE name = ? AND ? IN (before, after)"
+        return self._file.execute(query, (_name(db, key), digest)).fetchone() is not None
+
+    def claim(self, db: int, rows: Iterable[tuple[bytes, bytes, bytes]]) -> None:
+        """Store (key, digest before, digest after) for keys that are about to be written, or were."""
+        with self._file:
+            for key, before, after in rows:
+                if before or after:
+                    row = (_name(db, key), before, after)
+                    self._file.execute("REPLACE INTO owned VALUES (?, ?, ?)", row)
+                else:
+                    self._file.execute("DELETE FROM owned WHERE name = ?", (_name(db, key),))
+
+    def note(self, name: str, text: str | None) -> None:
+        """Remember a text for later runs, or forget it."""
+        with self._file:
+            self._file.execute("REPLACE INTO notes VALUES (?, ?)", (name, text))
+
+    def recall(self, name: str) -> str | None:
+        row = self._file.execute("SELECT text FROM notes WHERE name = ?", (name,)).fetchone()
+        return row[0] if row else None
+
+    def close(self, *, remove: bool) -> None:
+        self._file.close()
+        if remove:
+            self._path.unlink(missing_ok=True)

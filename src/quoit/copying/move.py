@@ -1,0 +1,221 @@
+"""The order of the work: check both sides, copy everything, follow the changes, and compare."""
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import Protocol
+
+from quoit.base.limits import COPY_CHANGED_KEYS_MAX
+from quoit.copying.changes import Changes
+from quoit.copying.copier import Copier, Options, Tally, patiently
+from quoit.copying.errors import Denied, Refused, Unsuitable
+from quoit.copying.ledger import Ledger
+from quoit.copying.notifications import SETTING, Notifications, restore_setting
+from quoit.copying.replication import Replication
+from quoit.copying.store import Store
+from quoit.copying.writing import scratch_prefix
+
+__all__ = ["Operator", "move"]
+
+_SKEW_MS = 10_000
+_ROUND_S = 0.05
+_LIBRARIES_S = 1.0
+
+
+class Operator(Protocol):
+    """Whoever watches a copy and decides when it ends."""
+
+    def say(self, text: str) -> None:
+        """Something has happened that is worth a line."""
+
+    def showing(self, what: str) -> AbstractContextManager[Callable[[float, int], None]]:
+        """A pass begins. The function takes the part that is done, and its bytes."""
+
+    def cuts_over(self, written: int, backlog: int) -> bool:
+        """Whether to stop following, after a round that has written so many keys."""
+
+
+def move(
+    source: Store,
+    target: Store,
+    options: Options,
+    operator: Operator,
+    state: Path,
+    *,
+    follow: bool = False,
+    only_check: bool = False,
+) -> Tally:
+    """Copy, and return what the comparison at the end has found; its `written` are keys that it repaired.
+
+    The state file in the directory `state` stays until a run ends without differences. Later runs then take
+    no key of the target for theirs, so they cannot undo what clients have written there since."""
+    source.greet()
+    target.greet()
+    _check(source, target)
+    job = [source.name, source.db, target.name, target.db, options.pattern, only_check]
+    ledger = Ledger(state, repr(job))
+    is_done = only_check
+    try:
+        copier = Copier(source, target, ledger, options)
+        work = _Work(copier, operator)
+        if only_check:
+            return work.compare()
+        _probe(source, target, ledger)
+        restore_setting(source, ledger)
+        if ledger.is_resumed:
+            operator.say("continuing an earlier copy; keys that are equal are not written again")
+        if follow:
+            with _changes(source, copier, ledger, operator) as changes:
+                tally = work.follow(changes)
+        else:
+            work.copy()
+            tally = work.compare()
+        is_done = not tally.different
+        return tally
+    finally:
+        ledger.close(remove=is_done)
+
+
+def _itself(source: Store, target: Store) -> Unsuitable:
+    return Unsuitable(f"{source.name} and {target.name} are the same store; nothing was copied")
+
+
+def _check(source: Store, target: Store) -> None:
+    # The nodes of different clusters can have equal identities, so `_probe` decides for them.
+    if source.name == target.name or (source.identity == target.identity and not source.is_quoit):
+        raise _itself(source, target)
+    if not target.has_expire_times:
+        raise Unsuitable(f"{target.name} is older than Redis 7, so it can only be a source")
+    if (skew_ms := abs(source.ahead_ms - target.ahead_ms)) > _SKEW_MS:
+        raise Unsuitable(
+            f"the clocks of the two stores differ by {skew_ms // 1000} s, so keys would expire at the "
+            "wrong time; set the clocks first"
+        )
+    if target.is_quoit and source.db is None and target.db is None:
+        for db in source.sizes():
+            try:
+                target.call(db, "PING")
+            except Refused:
+                raise Unsuitable(
+                    f"the source has keys in database {db}, which the target lacks; copy one database "
+                    f"at a time, as in {source.name}/{db}"
+                ) from None
+
+
+def _probe(source: Store, target: Store, ledger: Ledger) -> None:
+    """Refuse a source that sees what is written to the target: another node, or a proxy."""
+    key, db = scratch_prefix(ledger.token), target.db or source.db or 0
+    target.call(db, "SET", key, "", "PX", 60_000)
+    try:
+        # A user who may read only some keys gets an error, which proves nothing.
+        is_seen = source.ask(db, [("EXISTS", key)]) == [1]
+    finally:
+        target.call(db, "UNLINK", key)
+    if is_seen:
+        raise _itself(source, target)
+
+
+@contextmanager
+def _changes(
+    source: Store, copier: Copier, ledger: Ledger, operator: Operator
+) -> Iterator[Changes]:
+    """The best source of changed keys that this store has."""
+    with ExitStack() as stack:
+        if not source.is_quoit:
+            operator.say("asking the source for its replication stream")
+            stream = stack.enter_context(closing(Replication(source, copier.wants)))
+            try:
+                stream.open()
+            except (Refused, Denied) as error:
+                stream.close()
+                operator.say(f"following keyspace notifications, because PSYNC fails at {error}")
+            else:
+                yield stream
+                return
+        notifications = stack.enter_context(closing(Notifications(source, copier.wants, ledger)))
+        notifications.open()
+        if not notifications.is_confirmed:
+            operator.say(
+                f"the source refuses CONFIG; unless its {SETTING} is KA, changes are copied only at the end"
+            )
+        yield notifications
+
+
+class _Work:
+    """The passes and rounds of one run."""
+
+    def __init__(self, copier: Copier, operator: Operator) -> None:
+        self._copier, self._operator = copier, operator
+
+    def copy(self, changes: Changes | None = None) -> None:
+        """Copy everything, and again for as long as changes are lost meanwhile."""
+        is_complete = False
+        while not is_complete:
+            is_complete, tally = True, Tally()
+            with self._operator.showing("copying") as progress:
+                for part in self._copier.everything(tally):
+                    progress(part, tally.size)
+                    if changes and changes.backlog() > COPY_CHANGED_KEYS_MAX // 4:
+                        is_complete &= self._round(changes, Tally())
+        self._operator.say(f"copied: {tally.written:,} written, of {tally.keys:,} in the source")
+        if changes:
+            # The operator should know before the clients are stopped.
+            for example in tally.examples:
+                self._operator.say(f"not copied: {example}")
+
+    def follow(self, changes: Changes) -> Tally:
+        """Copy everything and then what changes, until the operator cuts over. Compare at the end."""
+        self.copy(changes)
+        libraries_s = 0.0
+        while True:
+            tally = Tally()
+            if not self._round(changes, tally):
+                self._operator.say(
+                    "the source was flushed, or changes were missed; passing over all keys"
+                )
+                self.copy(changes)
+                continue
+            if time.monotonic() >= libraries_s:
+                self._copier.libraries(tally)
+                libraries_s = time.monotonic() + _LIBRARIES_S
+            if self._operator.cuts_over(tally.written, changes.backlog()):
+                return self._finish(changes)
+            time.sleep(_ROUND_S)
+
+    def compare(self) -> Tally:
+        self._copier.writes = False
+        return self._last_pass()
+
+    def _finish(self, changes: Changes) -> Tally:
+        patiently(changes.catch_up)
+        self._round(changes, Tally())
+        # This pass also repairs what the source has not announced.
+        self._copier.verifies = True
+        tally = self._last_pass()
+        # Keys that were compared early differ by now if a client still writes to the source.
+        self._copier.writes = False
+        patiently(changes.catch_up)
+        late = Tally()
+        if not self._round(changes, late):
+            return self._last_pass()
+        if late.different and not tally.different:
+            tally.different = late.different
+            tally.examples += [
+                f"{example}; the source is still in use" for example in late.examples
+            ]
+        return tally
+
+    def _last_pass(self) -> Tally:
+        tally = Tally()
+        with self._operator.showing("comparing") as progress:
+            for part in self._copier.everything(tally):
+                progress(part, tally.size)
+        return tally
+
+    def _round(self, changes: Changes, tally: Tally) -> bool:
+        """Take the step for the keys that have changed. Returns False if nobody knows which they are."""
+        changed = patiently(changes.take)
+        for db, keys in (changed or {}).items():
+            self._copier.keys(db, keys, tally)
+        return changed is not None

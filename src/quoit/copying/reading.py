@@ -1,0 +1,227 @@
+"""Reads values, each as of one moment.
+
+Small values are read many at a time. A large one is read in pieces under WATCH, so that the store can serve
+others in between. If it changes meanwhile, it is read with one command, or a busy key would never be copied.
+"""
+
+from collections.abc import Callable
+from itertools import chain
+from typing import Any
+
+import redis
+
+from quoit.base.limits import COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS
+from quoit.copying.errors import Refused
+from quoit.copying.store import Command, Store, facts
+from quoit.copying.value import Group, Stream, Value
+
+__all__ = ["Unread", "read_large", "read_small"]
+
+_SMALL_BYTES = 64 * 1024
+_SMALL_ELEMENTS = 256
+_ATTEMPTS = 5
+_NO_KEY = -2
+
+_FIRST_PIECE: dict[bytes, Callable[[bytes], Command]] = {
+    b"string": lambda key: ("GETRANGE", key, 0, _SMALL_BYTES),
+    b"list": lambda key: ("LRANGE", key, 0, _SMALL_ELEMENTS),
+    b"set": lambda key: ("SSCAN", key, 0, "COUNT", _SMALL_ELEMENTS),
+    b"hash": lambda key: ("HSCAN", key, 0, "COUNT", _SMALL_ELEMENTS),
+    b"zset": lambda key: ("ZRANGE", key, 0, _SMALL_ELEMENTS, "WITHSCORES"),
+    b"stream": lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", _SMALL_ELEMENTS),
+}
+_WHOLE: dict[bytes, Callable[[bytes], Command]] = {
+    b"string": lambda key: ("GET", key),
+    b"list": lambda key: ("LRANGE", key, 0, -1),
+    b"set": lambda key: ("SMEMBERS", key),
+    b"hash": lambda key: ("HGETALL", key),
+    b"zset": lambda key: ("ZRANGE", key, 0, -1, "WITHSCORES"),
+    b"stream": lambda key: ("XINFO", "STREAM", key, "FULL", "COUNT", 0),
+}
+
+
+class Unread:
+    """Stands for a value that is large, changed while it was read, or has another problem."""
+
+
+def read_small(store: Store, db: int, keys: list[bytes]) -> list[Value | Unread | None]:
+    """The value of each key, None if it has none, or Unread if it needs `read_large`."""
+    types = store.run(db, [("TYPE", key) for key in keys])
+    known = [(key, type_) for key, type_ in zip(keys, types, strict=True) if type_ in _FIRST_PIECE]
+    reads = [_with_expiry(store, _FIRST_PIECE[type_](key), key) for key, type_ in known]
+    replies = iter(store.run(db, list(chain.from_iterable(reads))))
+    values: dict[bytes, Value] = {}
+    for (key, type_), read in zip(known, reads, strict=True):
+        reply = [next(replies) for _ in read][-1]
+        if _is_whole(reply) and (data := _if_complete(type_, reply[0])) is not None:
+            values[key] = _value(type_, data, reply[1:])
+    for key in _add_field_expiry(store, db, values):
+        del values[key]
+    return [
+        None if type_ == b"none" else values.get(key) or Unread()
+        for key, type_ in zip(keys, types, strict=True)
+    ]
+
+
+def read_large(store: Store, db: int, key: bytes) -> Value | None:
+    """The value of one key of any size. Raises Refused if it cannot be read."""
+    for attempt in range(_ATTEMPTS):
+        type_ = store.call(db, "TYPE", key)
+        if type_ == b"none":
+            return None
+        if type_ not in _WHOLE:
+            raise Refused(store.says(f"the type {type_.decode()} belongs to a module"))
+        if attempt:
+            reply = store.run(db, _with_expiry(store, _WHOLE[type_](key), key))[-1]
+        else:
+            reply = _read_watched(store, db, key, type_)
+        if _is_whole(reply):
+            value = _value(type_, reply[0], reply[1:])
+            if not _add_field_expiry(store, db, {key: value}):
+                return value
+    error = reply[0] if isinstance(reply, list) else reply
+    raise Refused(store.says(error if isinstance(error, Exception) else "it changes too often"))
+
+
+def _expiry_commands(store: Store, key: bytes) -> list[Command]:
+    return [("PEXPIRETIME", key)] if store.has_expire_times else [("PTTL", key), ("TIME",)]
+
+
+def _with_expiry(store: Store, read: Command, key: bytes) -> list[Command]:
+    return [("MULTI",), read, *_expiry_commands(store, key), ("EXEC",)]
+
+
+def _is_whole(reply: Any) -> bool:
+    """Whether a read with the expiry has found the key, and with the type that it had before."""
+    return (
+        isinstance(reply, list)
+        and not any(isinstance(part, Exception) for part in reply)
+        and reply[1] != _NO_KEY
+    )
+
+
+def _if_complete(type_: bytes, piece: Any) -> Any:
+    """The first piece of a value as `_WHOLE` would have read it, or None if there is more."""
+    if type_ in (b"set", b"hash"):
+        return piece[1] if piece[0] == b"0" else None
+    if type_ == b"stream":
+        info = facts(piece)
+        return piece if max(info[b"length"], _most_pending(info)) <= _SMALL_ELEMENTS else None
+    most = {b"string": _SMALL_BYTES, b"list": _SMALL_ELEMENTS, b"zset": 2 * _SMALL_ELEMENTS}
+    return piece if len(piece) <= most[type_] else None
+
+
+def _most_pending(info: dict[bytes, Any]) -> int:
+    return max((facts(group)[b"pel-count"] for group in info[b"groups"]), default=0)
+
+
+def _read_watched(store: Store, db: int, key: bytes, type_: bytes) -> list[Any] | None:
+    """The value and the replies about its expiry, or None if the key has changed meanwhile."""
+    try:
+        with store.watching(db, key) as pipeline:
+            data = _read_pieces(pipeline.execute_command, key, type_)
+            pipeline.multi()
+            for command in _expiry_commands(store, key):
+                pipeline.execute_command(*command)
+            return [data, *pipeline.execute()]
+    except (redis.WatchError, Refused):
+        return None
+
+
+def _read_pieces(call: Callable[..., Any], key: bytes, type_: bytes) -> Any:
+    """What `_WHOLE` would read, but SCAN may return an element twice."""
+    step = COPY_PIECE_ELEMENTS
+    if type_ == b"string":
+        starts = range(0, call("STRLEN", key), COPY_PIECE_BYTES)
+        return b"".join(call("GETRANGE", key, at, at + COPY_PIECE_BYTES - 1) for at in starts)
+    found: list[Any] = []
+    if type_ == b"list":
+        for at in range(0, call("LLEN", key), step):
+            found += call("LRANGE", key, at, at + step - 1)
+    elif type_ == b"zset":
+        for at in range(0, call("ZCARD", key), step):
+            found += call("ZRANGE", key, at, at + step - 1, "WITHSCORES")
+    elif type_ == b"stream":
+        return _read_stream(call, key)
+    else:
+        cursor = None
+        while cursor != b"0":
+            cursor, piece = call(
+                "SSCAN" if type_ == b"set" else "HSCAN", key, cursor or 0, "COUNT", step
+            )
+            found += piece
+    return found
+
+
+def _read_stream(call: Callable[..., Any], key: bytes) -> list[Any]:
+    # WATCH does not notice what happens in groups, so one reply must have all pending entries.
+    count = COPY_PIECE_ELEMENTS
+    while (
+        _most_pending(info := facts(call("XINFO", "STREAM", key, "FULL", "COUNT", count))) > count
+    ):
+        count = 2 * _most_pending(info)
+    entries = info[b"entries"]
+    while len(entries) < info[b"length"] and (
+        piece := call("XRANGE", key, b"(" + entries[-1][0], "+", "COUNT", COPY_PIECE_ELEMENTS)
+    ):
+        entries += piece
+    return list(chain.from_iterable(info.items()))
+
+
+def _value(type_: bytes, reply: Any, expiry: list[Any]) -> Value:
+    expires_ms = max(expiry[0], 0)
+    if len(expiry) > 1 and expiry[0] >= 0:
+        expires_ms += int(expiry[1][0]) * 1000 + int(expiry[1][1]) // 1000
+    data = reply
+    if type_ == b"set":
+        data = sorted(set(reply))
+    elif type_ == b"hash":
+        data = sorted(facts(reply).items())
+    elif type_ == b"zset":
+        # Servers print scores differently, and only some keep the sign of a zero.
+        data = sorted((member, float(score) + 0.0) for member, score in facts(reply).items())
+    elif type_ == b"stream":
+        data = _stream(facts(reply))
+    return Value(type_, data, expires_ms)
+
+
+def _stream(info: dict[bytes, Any]) -> Stream:
+    groups = [
+        Group(
+            group[b"name"],
+            group[b"last-delivered-id"],
+            -1 if group.get(b"entries-read") is None else group[b"entries-read"],
+            sorted(facts(consumer)[b"name"] for consumer in group[b"consumers"]),
+            [(row[0], row[1], row[2], row[3]) for row in group[b"pending"]],
+        )
+        for group in map(facts, info[b"groups"])
+    ]
+    return Stream(
+        [(id_, fields) for id_, fields in info[b"entries"]],
+        info[b"last-generated-id"],
+        info.get(b"max-deleted-entry-id", b"0-0"),
+        info.get(b"entries-added", info[b"length"]),
+        sorted(groups, key=lambda group: group.name),
+    )
+
+
+def _add_field_expiry(store: Store, db: int, values: dict[bytes, Value]) -> set[bytes]:
+    """Fill in when the fields of these hashes expire. Returns the keys that have lost a field meanwhile."""
+    if not store.has_field_expiry:
+        return set()
+    asked = [
+        (key, [name for name, _ in value.data[at : at + COPY_PIECE_ELEMENTS]])
+        for key, value in values.items()
+        if value.type == b"hash"
+        for at in range(0, len(value.data), COPY_PIECE_ELEMENTS)
+    ]
+    commands = [("HPEXPIRETIME", key, "FIELDS", len(names), *names) for key, names in asked]
+    changed = set()
+    for (key, names), times in zip(asked, store.run(db, commands), strict=True):
+        if not isinstance(times, list) or len(times) != len(names) or _NO_KEY in times:
+            changed.add(key)
+        else:
+            values[key].fields_ms.update(
+                (n, ms) for n, ms in zip(names, times, strict=True) if ms > 0
+            )
+    return changed

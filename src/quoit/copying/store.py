@@ -1,0 +1,226 @@
+"""One side of a copy: its address, its abilities, and its connections.
+
+Replies are those of RESP2, without redis-py's conversions. Messages name a store by `Store.name`, which has
+no password.
+"""
+
+import contextlib
+import os
+import re
+import socket
+import time
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import redis
+from redis import exceptions
+
+from quoit.base import limits
+from quoit.client import place as places
+from quoit.client.pool import Pool
+from quoit.copying.errors import Denied, Refused, Unreachable, Unsuitable
+
+__all__ = ["Command", "Store", "facts"]
+
+Command = Sequence[bytes | str | int]
+
+_ANSWER_S = 60.0
+_QUOIT_DATABASES = 16
+_REDIS_BULK_BYTES = 512 * 1024 * 1024
+_PASSING = (exceptions.ClusterDownError, exceptions.TryAgainError)
+_PASSING_WORDS = ("BUSY ", "UNKNOWN ", "MASTERDOWN ", "CLUSTERDOWN ")
+_FATAL = (exceptions.NoPermissionError, exceptions.ReadOnlyError, exceptions.OutOfMemoryError)
+
+
+def facts(reply: list[Any]) -> dict[bytes, Any]:
+    """A reply in which names and values alternate, as a dictionary."""
+    return dict(zip(reply[::2], reply[1::2], strict=True))
+
+
+class Store:
+    """A Redis server or a store of quoit. Raises Unsuitable if `url` is not the address of one.
+
+    name              the address without its password and options
+    directory         the path of a `file:` store, or ""
+    db                the database that the address names, if any
+
+    `greet` finds out the rest:
+
+    is_quoit          False for Redis and its relatives
+    identity          equal for one process, and for a Redis and its replicas
+    has_expire_times  whether it has PEXPIRETIME, which came with Redis 7
+    has_field_expiry  whether fields of hashes can expire
+    bulk_bytes_max    the longest argument that it accepts
+    ahead_ms          how far its clock is ahead of ours
+    """
+
+    def __init__(self, url: str, role: str, *, password: str = "", ca: str = "") -> None:
+        try:
+            place = places.parse(url)
+            # An unescaped / ? or # in a password would turn a part of it into the host.
+            is_valid = place.kind == places.DIRECTORY or (
+                place.kind == places.NODES and not re.match("[^/]*//[^/?#]*[/?#].*@", url)
+            )
+        except ValueError:
+            is_valid = False
+        if not is_valid:
+            # The parser's message can quote the address with its password.
+            raise Unsuitable(
+                f"the {role} is not the address of a store; write file:DIRECTORY or "
+                "redis://[USER:PASSWORD@]HOST:PORT, with %2F for a / in the password"
+            )
+        self._url = url
+        self._options: dict[str, Any] = {"protocol": 2, "socket_timeout": _ANSWER_S}
+        if password and place.kind == places.NODES:
+            self._options["password"] = password
+        if ca and place.tls:
+            self._options["ssl_ca_certs"] = ca
+        self._password: str = place.options.get("password") or password
+        self._clients: dict[int, redis.Redis] = {}
+        self.db: int | None = place.options.get("db")
+        self.directory = os.path.realpath(place.name) if place.kind == places.DIRECTORY else ""
+        hosts = ",".join(
+            f"[{host}]:{port}" if ":" in host else f"{host}:{port}" for host, port in place.hosts
+        )
+        scheme = "rediss" if place.tls else "redis"
+        self.name = f"file:{self.directory}" if self.directory else f"{scheme}://{hosts}"
+        self.is_quoit = self.has_expire_times = self.has_field_expiry = False
+        self.identity = ""
+        self.bulk_bytes_max = _REDIS_BULK_BYTES
+        self.ahead_ms = 0
+
+    def greet(self) -> None:
+        """Connect, and find out what the store is and what it can do."""
+        info = self.info()
+        if info.get("cluster_enabled") == "1":
+            raise Unsuitable(
+                f"{self.name} is in cluster mode and has only some of the keys; for quoit, name the "
+                "ordinary port. Redis Cluster is not supported"
+            )
+        self.is_quoit = info.get("server_name") == "quoit"
+        self.identity = info.get("master_replid") or info.get("run_id") or self.name
+        absent = b"quoit:copy:absent"
+        expiry, fields, bulk = self.ask(
+            self.db or 0,
+            [
+                ("PEXPIRETIME", absent),
+                ("HPEXPIRETIME", absent, "FIELDS", 1, "field"),
+                ("CONFIG", "GET", "proto-max-bulk-len"),
+            ],
+        )
+        # A user who may not read this key gets another error from a command that exists.
+        self.has_expire_times = "unknown command" not in str(expiry)
+        self.has_field_expiry = "unknown command" not in str(fields)
+        if isinstance(bulk, list) and bulk:
+            self.bulk_bytes_max = int(bulk[1])
+        elif self.is_quoit:
+            self.bulk_bytes_max = limits.BULK_BYTES_DEFAULT
+        before = time.time()
+        seconds, micros = self.call(0, "TIME")
+        theirs = int(seconds) + int(micros) / 1e6
+        # A slow reply must not look like a wrong clock.
+        self.ahead_ms = int(1000 * (theirs - min(max(theirs, before), time.time())))
+
+    def now_ms(self) -> int:
+        """The time by the store's clock."""
+        return int(time.time() * 1000) + self.ahead_ms
+
+    def info(self, *sections: str) -> dict[str, str]:
+        """The facts of INFO."""
+        lines = self.call(0, "INFO", *sections).decode(errors="replace").splitlines()
+        return dict(line.split(":", 1) for line in lines if ":" in line)
+
+    def sizes(self) -> dict[int, int]:
+        """The number of keys of each database that has any."""
+        if self.is_quoit:
+            return {db: size for db in range(_QUOIT_DATABASES) if (size := self.call(db, "DBSIZE"))}
+        return {
+            int(name[2:]): int(text.partition(",")[0].removeprefix("keys="))
+            for name, text in self.info("keyspace").items()
+            if re.fullmatch(r"db\d+", name)
+        }
+
+    def call(self, db: int, *words: bytes | str | int) -> Any:
+        """The reply to one command. Raises Refused or Denied if it is an error."""
+        (reply,) = self.run(db, [words])
+        if isinstance(reply, Exception):
+            raise Refused(self.says(reply))
+        return reply
+
+    def run(self, db: int, commands: Sequence[Command]) -> list[Any]:
+        """Like `ask`, but raises for errors that every further key would meet, such as a lack of memory."""
+        replies = self.ask(db, commands)
+        for reply in replies:
+            if isinstance(reply, _FATAL):
+                is_denied = isinstance(reply, exceptions.NoPermissionError)
+                raise (Denied if is_denied else Refused)(self.says(reply))
+        return replies
+
+    def ask(self, db: int, commands: Sequence[Command]) -> list[Any]:
+        """The replies to a pipeline, with errors as values. Raises Unreachable if another attempt may help."""
+        with self._translated(), self._client(db).pipeline(transaction=False) as pipeline:
+            for command in commands:
+                pipeline.execute_command(*command)
+            replies: list[Any] = pipeline.execute(raise_on_error=False)
+        for reply in replies:
+            if isinstance(reply, Exception) and _is_passing(reply):
+                raise Unreachable(self.says(reply))
+        return replies
+
+    @contextlib.contextmanager
+    def watching(self, db: int, key: bytes) -> Iterator[Any]:
+        """A redis-py pipeline that watches `key`. Its `execute` raises WatchError if the key has changed."""
+        with self._translated(), self._client(db).pipeline() as pipeline:
+            pipeline.watch(key)  # type: ignore[no-untyped-call]
+            yield pipeline
+
+    @contextlib.contextmanager
+    def line(self) -> Iterator[socket.socket]:
+        """A socket that has logged in. Unlike redis-py's connections, it never connects again by itself,
+        which would hide that messages were lost."""
+        pool = self._pool(0)
+        connection: Any = pool.connection_class(**pool.connection_kwargs)
+        try:
+            with self._translated():
+                connection.connect()
+                yield connection._sock
+        finally:
+            connection.disconnect()
+
+    def says(self, error: object) -> str:
+        """An error of this store as a message, without the password, which a server may quote."""
+        text = str(error)
+        return f"{self.name}: {text.replace(self._password, '***') if self._password else text}"
+
+    def close(self) -> None:
+        for client in self._clients.values():
+            client.connection_pool.disconnect()
+
+    def _pool(self, db: int) -> Pool:
+        pool = Pool.from_url(self._url, **self._options)
+        # The address would otherwise have the last word.
+        pool.connection_kwargs.update(db=db, protocol=2, decode_responses=False)
+        return pool
+
+    def _client(self, db: int) -> redis.Redis:
+        if db not in self._clients:
+            client = redis.Redis(connection_pool=self._pool(db))
+            client.response_callbacks.clear()
+            self._clients[db] = client
+        return self._clients[db]
+
+    @contextlib.contextmanager
+    def _translated(self) -> Iterator[None]:
+        try:
+            yield
+        except redis.WatchError:
+            raise
+        except (redis.AuthenticationError, exceptions.NoPermissionError) as error:
+            raise Denied(self.says(error)) from None
+        except (redis.RedisError, OSError) as error:
+            is_final = isinstance(error, redis.ResponseError) and not _is_passing(error)
+            raise (Refused if is_final else Unreachable)(self.says(error)) from None
+
+
+def _is_passing(error: Exception) -> bool:
+    return isinstance(error, _PASSING) or str(error).startswith(_PASSING_WORDS)

@@ -1,0 +1,114 @@
+"""What a key holds, and when two values count as the same."""
+
+import hashlib
+from typing import Any
+
+import msgspec
+
+__all__ = ["Group", "Stream", "Value", "agree", "digest"]
+
+_SOON_MS = 1000
+"""The clocks of two stores may differ by this much more than we have measured."""
+
+
+class Group(msgspec.Struct):
+    """A consumer group.
+
+    read     how many entries it has read, or -1 if that is unknown
+    pending  (ID, consumer, time of the last delivery, deliveries)
+    """
+
+    name: bytes
+    last: bytes
+    read: int
+    consumers: list[bytes]
+    pending: list[tuple[bytes, bytes, int, int]]
+
+
+class Stream(msgspec.Struct):
+    """A stream.
+
+    entries  (ID, names and values)
+    last     the greatest ID that it has ever had
+    deleted  the greatest ID that XDEL has removed
+    added    how many entries it has ever had
+    """
+
+    entries: list[tuple[bytes, list[bytes]]]
+    last: bytes
+    deleted: bytes
+    added: int
+    groups: list[Group]
+
+
+class Value(msgspec.Struct):
+    """The value of a key, or the source of a library as a string.
+
+    type        as TYPE names it
+    data        string: bytes; list: a list; set: a sorted list; hash: sorted (field, value);
+                zset: sorted (member, score); stream: a Stream
+    expires_ms  the Unix time at which the key expires, or 0
+    fields_ms   the same for those fields of a hash that expire
+    """
+
+    type: bytes
+    data: Any
+    expires_ms: int = 0
+    fields_ms: dict[bytes, int] = {}
+
+    def size(self) -> int:
+        """About how many bytes it has."""
+        return len(self.data if self.type == b"string" else msgspec.msgpack.encode(self.data))
+
+
+def _content(value: Value) -> Any:
+    """The part of a value that only a write can change, and that every server stores alike."""
+    if value.type == b"stream":
+        groups = [
+            (group.name, group.last, group.consumers, [(*row[:2], row[3]) for row in group.pending])
+            for group in value.data.groups
+        ]
+        return value.data.entries, value.data.last, groups
+    if value.fields_ms:
+        return [pair for pair in value.data if pair[0] not in value.fields_ms]
+    return value.data
+
+
+def digest(value: Value | None) -> bytes:
+    """A checksum that does not change while nobody writes to the key. It is empty for no value."""
+    if value is None:
+        return b""
+    encoded = msgspec.msgpack.encode((value.type, _content(value)))
+    return hashlib.blake2b(encoded, digest_size=16).digest()
+
+
+def _expiring_fields(value: Value, horizon_ms: int) -> list[tuple[bytes, bytes, int]]:
+    times = value.fields_ms
+    if not times:
+        return []
+    return [
+        (name, text, times[name]) for name, text in value.data if times.get(name, 0) > horizon_ms
+    ]
+
+
+def _lasting(value: Value | None, horizon_ms: int) -> Value | None:
+    if value is None or 0 < value.expires_ms <= horizon_ms:
+        return None
+    times = value.fields_ms
+    is_ending = times and len(times) == len(value.data) and max(times.values()) <= horizon_ms
+    return None if is_ending else value
+
+
+def agree(one: Value | None, other: Value | None, now_ms: int, slack_ms: int) -> bool:
+    """Whether two values are the same, and expire within `slack_ms` of each other. What expires about
+    `now_ms` does not count, because the two were read at different times."""
+    horizon_ms = now_ms + _SOON_MS
+    one, other = _lasting(one, horizon_ms), _lasting(other, horizon_ms)
+    if one is None or other is None:
+        return one is other
+    return (
+        one.type == other.type
+        and abs(one.expires_ms - other.expires_ms) <= slack_ms
+        and _content(one) == _content(other)
+        and _expiring_fields(one, horizon_ms) == _expiring_fields(other, horizon_ms)
+    )

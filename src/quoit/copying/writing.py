@@ -1,0 +1,210 @@
+"""Writes values so that a reader sees the old one or the new one, and never a part.
+
+A small value is replaced in one MULTI. A large one is built under a scratch name in the same hash slot, and
+then renamed. A scratch key expires by itself if the copy never comes back.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+from itertools import chain, count
+
+from redis.crc import key_slot
+
+from quoit.base.limits import COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS
+from quoit.copying.errors import Refused
+from quoit.copying.store import Command, Store
+from quoit.copying.value import Stream, Value
+
+__all__ = ["is_scratch", "scratch_prefix", "write"]
+
+_SCRATCH = re.compile(rb"quoit:copy:[0-9a-f]{32}:")
+_SCRATCH_MS = 24 * 3600 * 1000
+_WORD_BYTES = 64
+"""Each argument counts as this much more than its length, which limits the number of arguments, too."""
+_LENGTH = {
+    b"string": "STRLEN", b"list": "LLEN", b"set": "SCARD", b"hash": "HLEN", b"zset": "ZCARD",
+    b"stream": "XLEN",
+}  # fmt: skip
+
+
+def scratch_prefix(token: str) -> bytes:
+    """How the scratch keys of a copy begin. `token` has 32 hexadecimal digits."""
+    return f"quoit:copy:{token}:".encode()
+
+
+def is_scratch(key: bytes) -> bool:
+    """Whether this is a scratch key of any copy."""
+    return _SCRATCH.match(key) is not None
+
+
+def write(
+    store: Store, db: int, values: dict[bytes, Value | None], prefix: bytes
+) -> dict[bytes, str]:
+    """Replace keys, or delete those without a value. Returns why for each key that was not written."""
+    failures: dict[bytes, str] = {}
+    small: list[tuple[bytes, Command]] = []
+    for key, value in values.items():
+        try:
+            commands = _at_once(store, key, value)
+            if commands:
+                small += [(key, command) for command in commands]
+            elif value is not None:
+                _write_large(store, db, key, value, prefix + _tag(key_slot(key)))
+        except Refused as error:
+            failures[key] = str(error)
+    replies = store.run(db, [command for _, command in small])
+    for (key, _), reply in zip(small, replies, strict=True):
+        if error_ := _first_error(reply):
+            failures.setdefault(key, store.says(error_))
+    return failures
+
+
+def _first_error(reply: object) -> Exception | None:
+    parts = reply if isinstance(reply, list) else [reply]
+    return next((part for part in parts if isinstance(part, Exception)), None)
+
+
+def _at_once(store: Store, key: bytes, value: Value | None) -> list[Command]:
+    """The commands that replace a key at one moment, or none if the value is too large for that."""
+    if value is None:
+        return [("UNLINK", key)]
+    if value.fields_ms and not store.has_field_expiry:
+        raise Refused(store.says("fields of hashes cannot expire there"))
+    if value.type == b"string":
+        if len(value.data) > store.bulk_bytes_max:
+            raise Refused(store.says(f"a string has at most {store.bulk_bytes_max} bytes there"))
+        expiry: Command = ("PXAT", value.expires_ms) if value.expires_ms else ()
+        return [("SET", key, value.data, *expiry)] if len(value.data) <= COPY_PIECE_BYTES else []
+    parts = _parts(store, chain(_building(key, value), _field_expiry(key, value)))
+    first = next(parts)
+    if next(parts, None):
+        return []
+    ending: list[Command] = [("PEXPIREAT", key, value.expires_ms)] if value.expires_ms else []
+    return [("MULTI",), ("UNLINK", key), *first, *ending, ("EXEC",)]
+
+
+def _write_large(store: Store, db: int, key: bytes, value: Value, scratch: bytes) -> None:
+    def run(commands: list[Command]) -> None:
+        for reply in store.run(db, commands):
+            if error := _first_error(reply):
+                raise Refused(store.says(error))
+
+    lease = ("PEXPIRE", scratch, _SCRATCH_MS)
+    try:
+        run([("UNLINK", scratch)])
+        for part in _parts(store, _building(scratch, value)):
+            run([*part, lease])
+        length = len(value.data.entries if value.type == b"stream" else value.data)
+        if store.call(db, _LENGTH[value.type], scratch) != length:
+            raise Refused(store.says("it was evicted or deleted there while it was written"))
+        for part in _parts(store, _field_expiry(scratch, value)):
+            run(part)
+        if value.fields_ms and not store.call(db, "EXISTS", scratch):
+            run([("UNLINK", key)])  # All fields have expired.
+            return
+        # RENAME brings the lease along, so the key's own expiry comes in the same transaction.
+        expiry: Command = (
+            ("PEXPIREAT", key, value.expires_ms) if value.expires_ms else ("PERSIST", key)
+        )
+        run([("MULTI",), ("RENAME", scratch, key), expiry, ("EXEC",)])
+    except Refused:
+        store.ask(db, [("UNLINK", scratch)])
+        raise
+
+
+@cache
+def _tag(slot: int) -> bytes:
+    """A hash tag for this slot. Within a slot, quoit renames a key without copying its value."""
+    return next(b"{%d}" % number for number in count() if key_slot(b"%d" % number) == slot)
+
+
+def _weight(words: Command) -> int:
+    return sum(len(word) for word in words if isinstance(word, bytes)) + _WORD_BYTES * len(words)
+
+
+def _runs(items: Iterable[Command], most: int) -> Iterator[list[Command]]:
+    """The items in lists of at most `most`. Only a list with a single item is larger than a piece."""
+    run: list[Command] = []
+    total = 0
+    for item in items:
+        weight = _weight(item)
+        if run and (total + weight > COPY_PIECE_BYTES or len(run) == most):
+            yield run
+            run, total = [], 0
+        run.append(item)
+        total += weight
+    if run:
+        yield run
+
+
+def _parts(store: Store, commands: Iterable[Command]) -> Iterator[list[Command]]:
+    """The commands in lists that each fit into a transaction."""
+    for part in _runs(commands, COPY_PIECE_ELEMENTS):
+        # A server would answer a longer argument by closing the connection.
+        if any(isinstance(w, bytes) and len(w) > store.bulk_bytes_max for w in chain(*part)):
+            raise Refused(store.says(f"an element has at most {store.bulk_bytes_max} bytes there"))
+        yield part
+
+
+def _building(key: bytes, value: Value) -> Iterator[Command]:
+    """The commands that build a value under a free name."""
+    data = value.data
+    if value.type == b"string":
+        for at in range(0, len(data), COPY_PIECE_BYTES):
+            yield "SETRANGE", key, at, data[at : at + COPY_PIECE_BYTES]
+        return
+    if value.type == b"stream":
+        yield from _building_stream(key, data)
+        return
+    elements: Iterable[Command]
+    if value.type == b"hash":
+        name, elements = "HSET", data
+    elif value.type == b"zset":
+        name, elements = "ZADD", ((repr(score), member) for member, score in data)
+    else:
+        name, elements = "RPUSH" if value.type == b"list" else "SADD", ((one,) for one in data)
+    for run in _runs(elements, COPY_PIECE_ELEMENTS):
+        yield name, key, *chain.from_iterable(run)
+
+
+def _field_expiry(key: bytes, value: Value) -> Iterator[Command]:
+    for name, expires_ms in value.fields_ms.items():
+        yield "HPEXPIREAT", key, expires_ms, "FIELDS", 1, name
+
+
+def _order(id_: bytes) -> tuple[int, ...]:
+    return tuple(map(int, id_.split(b"-")))
+
+
+def _building_stream(key: bytes, stream: Stream) -> Iterator[Command]:
+    # An entry can be pending although it was deleted. XCLAIM needs the entry, so a stand-in is added for it.
+    entries: dict[bytes, Sequence[bytes]] = dict(stream.entries)
+    gone = {
+        row[0]: (b"", b"")
+        for group in stream.groups
+        for row in group.pending
+        if row[0] not in entries
+    }
+    entries |= gone
+    if not entries:
+        yield "XGROUP", "CREATE", key, "empty", 0, "MKSTREAM"
+        yield "XGROUP", "DESTROY", key, "empty"
+    for id_ in sorted(entries, key=_order) if gone else entries:
+        yield "XADD", key, id_, *entries[id_]
+    for group in stream.groups:
+        yield "XGROUP", "CREATE", key, group.name, 0
+        for consumer in group.consumers:
+            yield "XGROUP", "CREATECONSUMER", key, group.name, consumer
+        for id_, consumer, delivered_ms, deliveries in group.pending:
+            options: Command = ("TIME", delivered_ms, "RETRYCOUNT", deliveries, "FORCE", "JUSTID")
+            yield "XCLAIM", key, group.name, consumer, 0, id_, *options
+    # Unlike XDEL, trimming leaves the greatest deleted ID alone.
+    for id_ in gone:
+        if stream.entries and _order(id_) > _order(stream.entries[0][0]):
+            yield "XDEL", key, id_
+    if gone:
+        yield "XTRIM", key, "MAXLEN", len(stream.entries)
+    yield "XSETID", key, stream.last, "ENTRIESADDED", stream.added, "MAXDELETEDID", stream.deleted
+    for group in stream.groups:
+        yield "XGROUP", "SETID", key, group.name, group.last, "ENTRIESREAD", group.read
