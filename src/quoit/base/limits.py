@@ -10,6 +10,10 @@ __all__ = [
     "BULK_BYTES_MAX",
     "CLIENTS_BYTES_MAX",
     "COMMAND_US",
+    "COPY_BATCH_KEYS",
+    "COPY_CHANGED_KEYS_MAX",
+    "COPY_PIECE_BYTES",
+    "COPY_PIECE_ELEMENTS",
     "DISK_RESERVE_BYTES",
     "ENTRY_BYTES_MAX",
     "FORWARDED_REPLY_BYTES_MAX",
@@ -158,7 +162,6 @@ LOG_SEGMENTS_MAX = 64
 # A node refuses new writes while its disk has less free space than this besides what the engine has to write.
 DISK_RESERVE_BYTES = 16 * 1024 * 1024
 
-invariant(BULK_BYTES_DEFAULT <= BULK_BYTES_MAX, "default value limit above the protocol's")
 COPY_BATCH_KEYS = 250
 """How many keys `quoit copy` reads and writes in one pipeline."""
 COPY_PIECE_BYTES = 1024 * 1024
@@ -167,6 +170,7 @@ COPY_PIECE_ELEMENTS = 1000
 COPY_CHANGED_KEYS_MAX = 1_000_000
 """If more changed keys wait to be copied, `quoit copy` forgets them and passes over all keys again."""
 
+invariant(BULK_BYTES_DEFAULT <= BULK_BYTES_MAX, "default value limit above the protocol's")
 # A replica proposes a batch while up to BATCH_BYTES_MAX are in flight. All of this must fit into one frame,
 # because a Paxos promise reports every entry that may not be chosen yet.
 invariant(

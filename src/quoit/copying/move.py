@@ -159,10 +159,9 @@ class _Work:
                     if changes and changes.backlog() > COPY_CHANGED_KEYS_MAX // 4:
                         is_complete &= self._round(changes, Tally())
         self._operator.say(f"copied: {tally.written:,} written, of {tally.keys:,} in the source")
-        if changes:
-            # The operator should know before the clients are stopped.
-            for example in tally.examples:
-                self._operator.say(f"not copied: {example}")
+        # The comparison will not know why a write has failed, and comes when the clients have stopped.
+        for example in tally.examples:
+            self._operator.say(f"not copied: {example}")
 
     def follow(self, changes: Changes) -> Tally:
         """Copy everything and then what changes, until the operator cuts over. Compare at the end."""

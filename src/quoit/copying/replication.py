@@ -5,6 +5,8 @@ the commands that follow. Scripts, transactions and expiry appear there as their
 acknowledges offset 0, so that WAIT never counts it as a replica that has a write.
 """
 
+from itertools import pairwise
+
 import quoit.data.commands  # noqa: F401  (fills the table)
 from quoit.copying.changes import Line, Listener, Wants
 from quoit.copying.errors import Refused, Unreachable
@@ -90,6 +92,6 @@ class Replication(Listener):
         if name == b"MOVE":
             self._add(int(args[2]), args[1])
         elif name == b"COPY":
-            for option, number in zip(args[3:], args[4:], strict=False):
+            for option, number in pairwise(args[3:]):
                 if option.upper() == b"DB":
                     self._add(int(number), args[2])

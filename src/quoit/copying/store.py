@@ -157,7 +157,7 @@ class Store:
         return replies
 
     def ask(self, db: int, commands: Sequence[Command]) -> list[Any]:
-        """The replies to a pipeline, with errors as values. Raises Unreachable if another attempt may help."""
+        """The replies to a pipeline, with errors as values. Raises Unreachable if a retry may help."""
         with self._translated(), self._client(db).pipeline(transaction=False) as pipeline:
             for command in commands:
                 pipeline.execute_command(*command)

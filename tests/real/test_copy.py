@@ -1,0 +1,442 @@
+"""`quoit copy` between a real server and quoit. `snapshot` judges the result, and shares no code with it."""
+
+import contextlib
+import itertools
+import json
+import random
+import signal
+import subprocess
+import sys
+
+import pytest
+import redis
+
+import quoit
+from quoit.cli.main import dispatch
+from quoit.copying import reading, writing
+from quoit.copying.copier import Options
+from quoit.copying.move import move
+from quoit.copying.store import Store
+from tests.compare.real import FAR_S, commands, serve
+from tests.real.nodes import PATIENCE_S, Cluster, Repeating, port_of, until
+
+SETTING = "notify-keyspace-events"
+LIBRARY = "#!lua name=shop\nredis.register_function('price', function() return %d end)"
+ALL_TYPES = f"""
+SET text hello | SET empty '' | SET brief 1 EXAT {FAR_S} | PFADD seen a b c | SETBIT bits 77 1
+RPUSH list a b a | EXPIREAT list {FAR_S} | SADD set 1 2 x | HSET hash a 1 b 2 c 3 | GEOADD map 13.4 52.5 here
+HEXPIREAT hash {FAR_S} FIELDS 1 b | ZADD scores 0.1 a -inf b 1e300 c -0 d
+XADD jobs 1-1 a 1 a 2 | XADD jobs 2-1 b 2 | XADD jobs 3-1 c 3 | XADD jobs 10-1 d 4 | XADD jobs 11-1 e 5
+XGROUP CREATE jobs workers 0 | XGROUP CREATE jobs idle $ | XGROUP CREATECONSUMER jobs idle nobody
+XREADGROUP GROUP workers ann COUNT 4 STREAMS jobs > | XCLAIM jobs workers bob 0 2-1
+XTRIM jobs MAXLEN 4 | XDEL jobs 3-1 11-1 | XGROUP CREATE fresh readers $ MKSTREAM
+XADD drained 5-5 a 1 | XGROUP CREATE drained g 0 | XREADGROUP GROUP g ann STREAMS drained >
+XTRIM drained MAXLEN 0 | SELECT 3 | SET text other | SELECT 0
+"""
+
+
+class Side:
+    """A store, and a client for each database that leaves replies as they are."""
+
+    def __init__(self, url):
+        self.url = url
+        self._clients = {}
+
+    def client(self, db=0):
+        if db not in self._clients:
+            url = f"{self.url}{'&' if '?' in self.url else '?'}db={db}"
+            self._clients[db] = quoit.connect(url, protocol=2, socket_timeout=PATIENCE_S)
+            self._clients[db].response_callbacks.clear()
+        return self._clients[db]
+
+    def call(self, *words):
+        return self.client().execute_command(*words)
+
+    def all(self, many, db=0):
+        replies = []
+        many = iter(many)
+        while part := list(itertools.islice(many, 1000)):
+            with self.client(db).pipeline(transaction=False) as pipeline:
+                for words in part:
+                    pipeline.execute_command(*words)
+                replies += pipeline.execute()
+        return replies
+
+    def play(self, text):
+        db = 0
+        for words in commands(text):
+            if words[0] == b"SELECT":
+                db = int(words[1])
+            else:
+                self.client(db).execute_command(*words)
+
+    def setting(self):
+        return self.call("CONFIG", "GET", SETTING)[1]
+
+    def close(self):
+        for client in self._clients.values():
+            client.close()
+
+
+def pairs(reply):
+    return dict(zip(reply[::2], reply[1::2], strict=True))
+
+
+def snapshot(side):
+    """Everything that a store has."""
+    reads = {
+        b"string": "GET _", b"list": "LRANGE _ 0 -1", b"set": "SMEMBERS _", b"hash": "HGETALL _",
+        b"zset": "ZRANGE _ 0 -1 WITHSCORES", b"stream": "XINFO STREAM _ FULL COUNT 0",
+    }  # fmt: skip
+    found = {"libraries": sorted(one[-1] for one in side.call("FUNCTION", "LIST", "WITHCODE"))}
+    for db in range(5):
+        keys = side.client(db).execute_command("KEYS", "*")
+        types = side.all([("TYPE", key) for key in keys], db)
+        asked = [
+            [key if word == "_" else word for word in reads[type_].split()]
+            for key, type_ in zip(keys, types, strict=True)
+        ]
+        times = side.all([("PEXPIRETIME", key) for key in keys], db)
+        for key, type_, value, at in zip(keys, types, side.all(asked, db), times, strict=True):
+            if type_ == b"set":
+                value = set(value)
+            elif type_ == b"zset":
+                value = {member: float(score) for member, score in pairs(value).items()}
+            elif type_ == b"hash":
+                names = sorted(value[::2])
+                asking = ("HPEXPIRETIME", key, "FIELDS", len(names), *names)
+                value = pairs(value), side.all([asking], db)
+            elif type_ == b"stream":
+                value = {name: fact for name, fact in pairs(value).items() if b"radix" not in name}
+                value[b"groups"] = [group_facts(pairs(group)) for group in value[b"groups"]]
+            found[db, key] = type_, value, at
+    return found
+
+
+def group_facts(group):
+    names = [pairs(consumer)[b"name"] for consumer in group[b"consumers"]]
+    return group[b"name"], group[b"last-delivered-id"], group[b"pending"], names
+
+
+class Script:
+    """An operator who takes one step after each round of following, and cuts over after the last one. A step
+    that returns False is repeated."""
+
+    def __init__(self, *steps):
+        self.steps = list(steps)
+        self.said = []
+        self.say = self.said.append
+
+    def showing(self, what):
+        return contextlib.nullcontext(lambda part, size: None)
+
+    def cuts_over(self, written, backlog):
+        if self.steps and self.steps[0]() is not False:
+            del self.steps[0]
+        return not self.steps
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory):
+    with contextlib.contextmanager(serve)(tmp_path_factory.mktemp("redis")) as port:
+        old = Side(f"redis://127.0.0.1:{port}")
+        new = Side(f"file:{tmp_path_factory.mktemp('store')}?idle_s=1")
+        old.call("CONFIG", "SET", "repl-diskless-sync-delay", 0)
+        old.call("ACL", "SETUSER", "managed", "on", ">sesame", "~*", "&*", "+@all", "-psync")
+        with contextlib.closing(old), contextlib.closing(new):
+            yield old, new
+
+
+@pytest.fixture
+def old(servers):
+    servers[0].play(f"FLUSHALL | FUNCTION FLUSH | CONFIG SET {SETTING} ''")
+    return servers[0]
+
+
+@pytest.fixture
+def new(servers):
+    servers[1].play(f"FLUSHALL | FUNCTION FLUSH | CONFIG SET {SETTING} ''")
+    return servers[1]
+
+
+@pytest.fixture(autouse=True)
+def state(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return tmp_path / "state" / "quoit"
+
+
+@pytest.fixture
+def follow(state):
+    def run(source, target, *steps):
+        script = Script(*steps)
+        with (
+            contextlib.closing(Store(source, "source")) as one,
+            contextlib.closing(Store(target, "target")) as other,
+        ):
+            return move(one, other, Options(), script, state, follow=True), script
+
+    return run
+
+
+def copy(*words):
+    return dispatch(["copy", *words])
+
+
+def interrupt():
+    raise KeyboardInterrupt
+
+
+def add_large_values(side, count, text_bytes):
+    numbers = range(count)
+    side.all([("RPUSH", "long}list", *numbers), ("SADD", "{a}set", *numbers)])
+    side.call("HSET", "large:hash", *itertools.chain(*((n, n) for n in numbers)))
+    side.call("ZADD", "large:zset", *itertools.chain(*((n / 7, n) for n in numbers)))
+    side.all(("XADD", "large:stream", f"{n + 1}-1", "n", n) for n in numbers)
+    side.call("SET", "large:text", random.Random(1).randbytes(text_bytes))
+    side.play(f"""
+        XGROUP CREATE large:stream g 0 | XREADGROUP GROUP g ann COUNT {count - 9} STREAMS large:stream >
+        HEXPIREAT large:hash {FAR_S} FIELDS 2 7 99 | EXPIREAT large:zset {FAR_S}
+    """)
+
+
+@pytest.fixture
+def small_pieces(monkeypatch):
+    for module in (reading, writing):
+        monkeypatch.setattr(module, "COPY_PIECE_ELEMENTS", 100)
+        monkeypatch.setattr(module, "COPY_PIECE_BYTES", 20_000)
+
+
+def test_all_types_go_to_quoit_and_back(old, new, state, small_pieces):
+    old.play(ALL_TYPES)
+    add_large_values(old, 300, 70_000)
+    old.all([("FUNCTION", "LOAD", LIBRARY % 1), ("SET", b"\xff\r\n", b"\0"), ("SET", "", "")])
+    before = snapshot(old)
+    assert copy(old.url, new.url) == 0
+    assert snapshot(new) == before
+    old.play("FLUSHALL | FUNCTION FLUSH")
+    assert copy(new.url, old.url) == 0
+    assert snapshot(old) == before
+    assert not list(state.iterdir())
+
+
+def test_a_large_key_keeps_its_old_value_until_the_new_one_is_whole(
+    old, new, small_pieces, monkeypatch
+):
+    old.call("RPUSH", "list", *range(1000))
+    new.call("RPUSH", "list", "old")
+    lengths = []
+    ask = Store.ask
+
+    def ask_and_look(store, db, many):
+        replies = ask(store, db, many)
+        lengths.append(new.call("LLEN", "list"))
+        if len(lengths) < 1000 and new.call("DBSIZE") == 2 and new.call("KEYS", "*}"):
+            lengths.extend([1] * 1000)
+            interrupt()
+        return replies
+
+    monkeypatch.setattr(Store, "ask", ask_and_look)
+    assert copy(old.url, new.url, "--replace") == 130
+    assert copy(old.url, new.url, "--replace") == 0
+    assert set(lengths) == {1, 1000}
+    assert new.call("KEYS", "*") == [b"list"]
+
+
+def test_the_replication_stream_names_every_changed_key(old, new, follow):
+    old.play(ALL_TYPES)
+
+    def write():
+        old.all([("MULTI",), ("INCR", "count"), ("LPOP", "list"), ("EXEC",)])
+        old.call("EVAL", "redis.call('SELECT', 2) redis.call('SET', 'undeclared', 1)", 0)
+        old.call("FUNCTION", "LOAD", LIBRARY % 2)
+        old.play("""
+            RENAME text renamed | MOVE set 1 | COPY hash twin DB 4 | SORT list ALPHA STORE sorted
+            XACK jobs workers 2-1 | XGROUP DESTROY fresh readers | PERSIST brief | SPOP nothing
+            ZUNIONSTORE union 1 scores | BITOP NOT inverse bits | SELECT 3 | APPEND text !
+        """)
+
+    tally, _ = follow(old.url, new.url, write)
+    assert snapshot(new) == snapshot(old)
+    # The last pass would repair what the stream has missed. Libraries are not followed by the stream.
+    assert tally.different == 0
+    assert tally.written <= tally.libraries == 1
+
+
+def test_deletions_reach_only_the_keys_that_were_copied(old, new, follow):
+    old.play("MSET a 1 b 2 taken 3")
+    new.play("MSET own 1 taken 4 | SELECT 1 | SET own 2")
+    steps = (
+        lambda: old.play("DEL a own"),
+        lambda: not new.call("EXISTS", "a"),
+        lambda: old.play("FLUSHALL | SET c 5"),
+        lambda: not new.call("EXISTS", "b"),
+    )
+    tally, _ = follow(old.url, new.url, *steps)
+    assert new.call("MGET", "own", "taken", "c") == [b"1", b"4", b"5"]
+    assert (tally.extra, tally.different, tally.conflicts) == (3, 0, 0)
+
+
+def test_what_clients_write_to_the_target_too_early_is_kept(old, new, follow):
+    old.play("SET a 1")
+    tally, _ = follow(old.url, new.url, lambda: new.play("SET a newer"))
+    assert (tally.conflicts, new.call("GET", "a")) == (1, b"newer")
+
+
+def test_other_values_and_keys_of_the_target_go_only_if_the_user_asks(old, new, capsys):
+    old.play("MSET user:1 a user:2 b other c")
+    new.play("MSET user:1 x user:3 y own z")
+    asked = ("MGET", "user:1", "user:2", "user:3", "own", "other")
+    assert copy(old.url, new.url, "--check") == 1
+    assert new.call("DBSIZE") == 3
+    assert copy(old.url, new.url, "--keys", "user:*") == 5
+    assert "'user:1' in database 0" in capsys.readouterr().out
+    assert new.call(*asked) == [b"x", b"b", b"y", b"z", None]
+    assert copy(old.url, new.url, "--keys", "user:*", "--replace", "--delete") == 0
+    assert new.call(*asked) == [b"a", b"b", None, b"z", None]
+    assert copy(f"{old.url}/0", f"{new.url}&db=2") == 0
+    assert new.client(2).dbsize() == 3
+
+
+def test_an_interrupted_copy_goes_on_with_what_has_changed_meanwhile(old, new, follow):
+    new.play("MSET a 1 b 2 c 3")
+    with pytest.raises(KeyboardInterrupt):
+        follow(new.url, old.url, interrupt)
+    assert new.setting() == b""
+    new.play("DEL a | SET b 4")
+    assert copy(new.url, old.url) == 0
+    assert snapshot(old) == snapshot(new)
+
+
+def test_notifications_stand_in_for_psync_and_survive_a_broken_subscription(
+    old, new, follow, state
+):
+    old.play(f"{ALL_TYPES} CONFIG SET {SETTING} Ex")
+    before = old.setting()
+
+    def write_unheard():
+        kill = ("CLIENT", "KILL", "TYPE", "pubsub")
+        assert old.all([kill, ("SET", "unheard", 1)])[0] == 1
+
+    steps = (
+        lambda: old.play("SET heard 1"),
+        lambda: bool(new.call("EXISTS", "heard")),
+        write_unheard,
+        lambda: bool(new.call("EXISTS", "unheard")),
+        lambda: old.play("XACK jobs workers 2-1"),
+        lambda: (
+            not any(b"sesame" in path.read_bytes() for path in state.iterdir()) or pytest.fail()
+        ),
+    )
+    tally, script = follow(old.url.replace("//", "//managed:sesame@"), new.url, *steps)
+    assert tally.different == 0
+    assert snapshot(new) == snapshot(old)
+    assert old.setting() == before
+    assert "notifications" in str(script.said)
+    assert "sesame" not in str(script.said)
+
+
+def test_a_store_is_not_copied_onto_itself(old, cluster, capsys):
+    one, other = (f"redis://127.0.0.1:{port_of(node)}" for node in cluster.nodes[:2])
+    for source, target in ((one, other), (old.url, old.url.replace("127.0.0.1", "localhost"))):
+        assert copy(source, target, "--delete") == 2
+        assert "the same store" in capsys.readouterr().err
+
+
+def test_errors_show_no_password_and_change_nothing(old, new, tmp_path, capsys):
+    new.play("SET own 1")
+    wrong = old.url.replace("//", "//managed:hunter2@")
+    assert copy(wrong, new.url) == 7
+    assert copy(wrong.replace("redis:", "http:"), new.url) == 2
+    assert copy(wrong.replace("hunter2", "hunter2/x"), new.url) == 2
+    assert copy(old.url, new.url, wrong) == 2
+    assert copy(f"file:{tmp_path}/mistyped", new.url, "--delete") == 4
+    assert "hunter2" not in str(capsys.readouterr())
+    assert new.call("DBSIZE") == 1
+
+
+def test_a_key_that_the_target_cannot_hold_is_named_and_the_others_are_copied(old, new, capsys):
+    old.all([("SET", "k" * 70_000, 1), ("SET", "fine", 1)])
+    assert copy(old.url, new.url) == 1
+    assert "too long" in capsys.readouterr().err
+    assert new.call("KEYS", "*") == [b"fine"]
+
+
+def act(side, rng):
+    """A few random writes of all kinds."""
+    n, few = rng.randrange(100_000), rng.randrange(50)
+    script = "redis.call('INCR', KEYS[1]) redis.call('LPUSH', KEYS[2], 'lua')"
+    choices = [
+        [("APPEND", f"key:{n - n % 10}", "x"), ("DEL", f"key:{n}", f"list:{few}")],
+        [("SET", "new", n), ("RENAME", "new", f"moved:{few}"), ("MOVE", f"moved:{few}", 1)],
+        [("MULTI",), ("INCR", f"count:{few}"), ("SADD", f"set:{few}", n), ("EXEC",)],
+        [("EVAL", script, 2, f"count:{few}", f"list:{few}"), ("PFADD", "seen", n)],
+        [("HSET", f"hash:{few}", n, n), ("HEXPIRE", f"hash:{few}", 99_999, "FIELDS", 1, n)],
+        [("ZINCRBY", f"zset:{few}", 0.1, n % 9), ("EXPIRE", f"key:{n}", 99_999)],
+        [("XADD", "jobs", "*", "n", n), ("XREADGROUP", "GROUP", "workers", few, "STREAMS", "jobs", ">")],
+        [("LPUSH", "long}list", n), ("SET", f"brief:{few}", n, "PX", 50)],
+    ]  # fmt: skip
+    with side.client().pipeline(transaction=False) as pipeline:
+        for words in itertools.chain(*rng.sample(choices, 3)):
+            pipeline.execute_command(*words)
+        for reply in pipeline.execute(raise_on_error=False):
+            assert not isinstance(reply, redis.RedisError), reply
+
+
+def move_under_load(source, target, *options):
+    """Kill a first copy while clients write, and let a second one finish. Returns its report."""
+    command = [sys.executable, "-m", "quoit", "copy", source.url, target.url, "--follow", *options]
+    rng = random.Random(1)
+    with contextlib.ExitStack() as stack:
+
+        def start(*more):
+            process = subprocess.Popen([*command, *more], stdout=subprocess.PIPE)
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            return process
+
+        def wait_for(process, mark):
+            source.call("SET", "mark", mark)
+            while target.call("GET", "mark") != mark:
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    pytest.fail(f"the copy has ended with {process.wait(0.1)}")
+
+        with Repeating(lambda: act(source, rng)) as writers:
+            first = start()
+            until(lambda: target.call("DBSIZE") > 5000)
+            first.kill()
+            first.wait()
+            second = start("--json")
+            wait_for(second, b"first pass")
+            wait_for(second, b"following")
+            writers.progress(100)
+        second.send_signal(signal.SIGUSR1)
+        report = second.communicate()[0]
+        print(writers.rounds, "rounds of writes:", report)
+        assert second.returncode == 0
+    return json.loads(report)["data"]
+
+
+@pytest.mark.long
+def test_100_000_keys_move_to_a_cluster_and_back_while_clients_write(old, tmp_path):
+    old.play(ALL_TYPES)
+    add_large_values(old, 20_000, 10_000_000)
+    old.call("FUNCTION", "LOAD", LIBRARY % 1)
+    kinds = [("SET", "x" * 100)] * 6 + [
+        ("RPUSH", 1, 2),
+        ("SADD", 1),
+        ("HSET", 1, 2),
+        ("ZADD", 1, 2),
+    ]
+    old.all((kinds[n % 10][0], f"key:{n}", *kinds[n % 10][1:]) for n in range(100_000))
+    old.all(("XADD", f"stream:{n}", "*", "n", n) for n in range(3000))
+    with Cluster(tmp_path / "cluster").started(shards=4) as cluster:
+        hosts = ",".join(f"127.0.0.1:{port_of(node)}" for node in cluster.nodes)
+        with contextlib.closing(Side(f"redis://{hosts}")) as new:
+            report = move_under_load(old, new)
+            assert report["keys"] > 100_000
+            assert report["repaired"] == 0
+            assert snapshot(new) == snapshot(old)
+            old.play("FLUSHALL | FUNCTION FLUSH")
+            move_under_load(new, old)
+            assert snapshot(old) == snapshot(new)
+            assert new.setting() == b""
