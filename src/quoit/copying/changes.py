@@ -51,7 +51,7 @@ class Line:
 
     def send(self, *words: bytes) -> None:
         self._socket.settimeout(_SILENCE_S)
-        self._socket.sendall(hiredis.pack_command(words))
+        self._socket.sendall(hiredis.pack_command(words))  # type: ignore[arg-type]
 
     def read_line(self) -> bytes:
         """The next line that is not empty. Redis sends empty ones while it prepares a replica's data."""

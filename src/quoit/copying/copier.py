@@ -241,6 +241,13 @@ class Copier:
     def _write(self, db: int, pairs: _Pairs) -> dict[bytes, str]:
         """Make the target's values those of the source. Returns why for each that was not written."""
         rows = [(name, digest(theirs), digest(ours)) for name, (ours, theirs) in pairs.items()]
+        overwrites = any(theirs is not None and ours != theirs for ours, theirs in pairs.values())
+        if overwrites and self._source.may_have_lost_data():
+            # The target may have the only copy by now.
+            raise Refused(
+                f"{self._source.name} has restarted and may have lost data; the target still has what was "
+                "copied. Go on only if the source's keys are the right ones"
+            )
         self._ledger.claim(db, rows)
         values = {name: ours for name, (ours, theirs) in pairs.items() if ours != theirs}
         if db == _LIBRARIES:

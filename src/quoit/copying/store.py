@@ -85,7 +85,7 @@ class Store:
         scheme = "rediss" if place.tls else "redis"
         self.name = f"file:{self.directory}" if self.directory else f"{scheme}://{hosts}"
         self.is_quoit = self.has_expire_times = self.has_field_expiry = False
-        self.identity = ""
+        self.identity = self._run_id = ""
         self.bulk_bytes_max = _REDIS_BULK_BYTES
         self.ahead_ms = 0
 
@@ -99,6 +99,7 @@ class Store:
             )
         self.is_quoit = info.get("server_name") == "quoit"
         self.identity = info.get("master_replid") or info.get("run_id") or self.name
+        self._run_id = info.get("run_id", "")
         absent = b"quoit:copy:absent"
         expiry, fields, bulk = self.ask(
             self.db or 0,
@@ -120,6 +121,10 @@ class Store:
         theirs = int(seconds) + int(micros) / 1e6
         # A slow reply must not look like a wrong clock.
         self.ahead_ms = int(1000 * (theirs - min(max(theirs, before), time.time())))
+
+    def may_have_lost_data(self) -> bool:
+        """Whether this is a Redis that has restarted since `greet`, or was replaced by another one."""
+        return not self.is_quoit and self.info("server").get("run_id", "") != self._run_id
 
     def now_ms(self) -> int:
         """The time by the store's clock."""
@@ -160,7 +165,7 @@ class Store:
         """The replies to a pipeline, with errors as values. Raises Unreachable if a retry may help."""
         with self._translated(), self._client(db).pipeline(transaction=False) as pipeline:
             for command in commands:
-                pipeline.execute_command(*command)
+                pipeline.execute_command(*command)  # type: ignore[no-untyped-call]
             replies: list[Any] = pipeline.execute(raise_on_error=False)
         for reply in replies:
             if isinstance(reply, Exception) and _is_passing(reply):
