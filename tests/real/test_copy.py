@@ -407,9 +407,9 @@ def act(side, rng):
             assert not isinstance(reply, redis.RedisError), reply
 
 
-def move_under_load(source, target, *options):
+def move_under_load(source, target):
     """Kill a first copy while clients write, and let a second one finish. Returns its report."""
-    command = [sys.executable, "-m", "quoit", "copy", source.url, target.url, "--follow", *options]
+    command = [sys.executable, "-m", "quoit", "copy", source.url, target.url, "--follow"]
     rng = random.Random(1)
     with contextlib.ExitStack() as stack:
 
@@ -441,27 +441,40 @@ def move_under_load(source, target, *options):
     return json.loads(report)["data"]
 
 
-@pytest.mark.long
-def test_100_000_keys_move_to_a_cluster_and_back_while_clients_write(old, tmp_path):
-    old.play(ALL_TYPES)
-    add_large_values(old, 20_000, 10_000_000)
-    old.call("FUNCTION", "LOAD", LIBRARY % 1)
+def fill(side):
+    side.play(ALL_TYPES)
+    add_large_values(side, 20_000, 10_000_000)
+    side.call("FUNCTION", "LOAD", LIBRARY % 1)
     kinds = [("SET", "x" * 100)] * 6 + [
         ("RPUSH", 1, 2),
         ("SADD", 1),
         ("HSET", 1, 2),
         ("ZADD", 1, 2),
     ]
-    old.all((kinds[n % 10][0], f"key:{n}", *kinds[n % 10][1:]) for n in range(100_000))
-    old.all(("XADD", f"stream:{n}", "*", "n", n) for n in range(3000))
+    side.all((kinds[n % 10][0], f"key:{n}", *kinds[n % 10][1:]) for n in range(100_000))
+    side.all(("XADD", f"stream:{n}", "*", "n", n) for n in range(3000))
+
+
+@pytest.fixture
+def sharded(tmp_path):
     with Cluster(tmp_path / "cluster").started(shards=4) as cluster:
         hosts = ",".join(f"127.0.0.1:{port_of(node)}" for node in cluster.nodes)
-        with contextlib.closing(Side(f"redis://{hosts}")) as new:
-            report = move_under_load(old, new)
-            assert report["keys"] > 100_000
-            assert report["repaired"] == 0
-            assert snapshot(new) == snapshot(old)
-            old.play("FLUSHALL | FUNCTION FLUSH")
-            move_under_load(new, old)
-            assert snapshot(old) == snapshot(new)
-            assert new.setting() == b""
+        with contextlib.closing(Side(f"redis://{hosts}")) as side:
+            yield side
+
+
+@pytest.mark.long
+def test_100_000_keys_move_to_a_cluster_while_clients_write(old, sharded):
+    fill(old)
+    report = move_under_load(old, sharded)
+    assert report["keys"] > 100_000
+    assert report["repaired"] == 0
+    assert snapshot(sharded) == snapshot(old)
+
+
+@pytest.mark.long
+def test_100_000_keys_move_back_while_clients_write(old, sharded):
+    fill(sharded)
+    assert move_under_load(sharded, old)["keys"] > 100_000
+    assert snapshot(old) == snapshot(sharded)
+    assert sharded.setting() == b""
