@@ -7,6 +7,7 @@ import random
 import signal
 import subprocess
 import sys
+import time
 
 import pytest
 import redis
@@ -128,11 +129,13 @@ class Script:
         self.steps = list(steps)
         self.said = []
         self.say = self.said.append
+        self.deadline = time.monotonic() + PATIENCE_S
 
     def showing(self, what):
         return contextlib.nullcontext(lambda part, size: None)
 
     def cuts_over(self, written, backlog):
+        assert time.monotonic() < self.deadline, f"{len(self.steps)} steps are left"
         if self.steps and self.steps[0]() is not False:
             del self.steps[0]
         return not self.steps
@@ -257,11 +260,11 @@ def test_the_replication_stream_names_every_changed_key(old, new, follow):
             ZUNIONSTORE union 1 scores | BITOP NOT inverse bits | SELECT 3 | APPEND text !
         """)
 
-    tally, _ = follow(old.url, new.url, write)
+    tally, script = follow(old.url, new.url, write, lambda: bool(new.call("FUNCTION", "LIST")))
     assert snapshot(new) == snapshot(old)
-    # The last pass would repair what the stream has missed. Libraries are not followed by the stream.
-    assert tally.different == 0
-    assert tally.written <= tally.libraries == 1
+    # The last pass would repair what the stream has missed.
+    assert (tally.different, tally.written) == (0, 0)
+    assert "notifications" not in str(script.said)
 
 
 def test_deletions_reach_only_the_keys_that_were_copied(old, new, follow):
