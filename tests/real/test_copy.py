@@ -394,7 +394,7 @@ def act(side, rng):
     n, few = rng.randrange(100_000), rng.randrange(50)
     script = "redis.call('INCR', KEYS[1]) redis.call('LPUSH', KEYS[2], 'lua')"
     choices = [
-        [("APPEND", f"key:{n - n % 10}", "x"), ("DEL", f"key:{n}", f"list:{few}")],
+        [("APPEND", f"key:{n - n % 10}", "x"), ("DEL", f"key:{n % 2000}", f"list:{few}")],
         [("SET", "new", n), ("RENAME", "new", f"moved:{few}"), ("MOVE", f"moved:{few}", 1)],
         [("MULTI",), ("INCR", f"count:{few}"), ("SADD", f"set:{few}", n), ("EXEC",)],
         [("EVAL", script, 2, f"count:{few}", f"list:{few}"), ("PFADD", "seen", n)],
