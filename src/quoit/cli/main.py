@@ -28,6 +28,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "kv": ("quoit.cli.kv", "get, put, delete and list keys"),
     "backup": ("quoit.cli.backup", "back up a running store, and restore any moment"),
     "contract": ("quoit.cli.contract", "list the rules for writes, or try new ones on the keys"),
+    "copy": ("quoit.cli.copy", "copy keys from or to Redis, also while it is in use"),
     "repair": ("quoit.cli.repair", "repair the log of a node that has no peers"),
     "bench": ("quoit.cli.bench", "measure the throughput and latency of a running cluster"),
     "sim": ("quoit.cli.sim", "run simulated clusters with faults"),
