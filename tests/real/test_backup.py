@@ -65,7 +65,8 @@ def test_a_directory_is_backed_up_and_restored(tmp_path, backup, capsys):
     assert backup("verify", place)[1]["restores"] == [[full["restores"][0][0], more["moment"]]]
 
     then = tmp_path / "then"
-    assert backup("restore", place, then, "--at", moment) == (0, {"moment": moment, "keys": 2503})
+    restored = {"moment": moment, "keys": 2503, "needed_tls": False}
+    assert backup("restore", place, then, "--at", moment) == (0, restored)
     shutil.copytree(then, tmp_path / "bare", ignore=shutil.ignore_patterns("data"))
     assert dispatch(["repair", str(tmp_path / "bare")]) != 0, "the log alone does not have the data"
     capsys.readouterr()

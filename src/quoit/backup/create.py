@@ -5,11 +5,11 @@ The shards that splits create are found in the logs. If some slots are unknown a
 was compacted or a shard has ended, their shards get bases, and it begins again with a later moment.
 """
 
+import math
 import time
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
-from hashlib import sha256
 
 import msgspec
 
@@ -45,15 +45,22 @@ def create(
     archive: Archive,
     *,
     full: bool = False,
+    chain_s: float = math.inf,
     progress: Progress = lambda part, size: None,
 ) -> Backup:
-    """Make a backup and return it. It continues the newest one, unless `full` is set or the chain has grown
-    larger than a full backup. Raises BackupError, and what Source raises."""
-    last = _newest(archive)
+    """Make a backup and return it. It continues the newest one, unless `full` is set, or the chain is broken,
+    larger than a full backup or older than `chain_s`. Raises BackupError, and what Source raises."""
+    ages = archive.ages()
+    last = _newest(archive, ages)
     heads = source.heads()
     if last is not None:
         _check_same_store(last, heads)
-        if not full and last.more_bytes <= max(last.full_bytes, _CHAIN_BYTES_MIN):
+    archive.claim(_origin(heads))
+    if last is not None and not _has_chain(last, ages):
+        last, full = None, True
+    if last is not None and not full:
+        is_small = last.more_bytes <= max(last.full_bytes, _CHAIN_BYTES_MIN)
+        if is_small and ages[last.full_moment] < chain_s:
             return _Run(source, archive, last, progress).complete(heads)
     backup = _Run(source, archive, None, progress, reuses=not full, after=last).complete(heads)
     if last is not None and last.moment < (first := backup.restores[0][0]) - 1:
@@ -64,12 +71,18 @@ def create(
     return backup
 
 
-def _newest(archive: Archive) -> Backup | None:
+def _newest(archive: Archive, ages: dict[int, float]) -> Backup | None:
     """The newest backup. None if it is damaged, so that the next one does not depend on it."""
-    for moment in archive.moments()[-1:]:
+    for moment in sorted(ages)[-1:]:
         with suppress(Damaged):
             return archive.backup(moment)
     return None
+
+
+def _has_chain(last: Backup, ages: dict[int, float]) -> bool:
+    """False if backups that `last` needs were deleted, for instance by a rule of the bucket. This reads no
+    object, so only `verify` finds other damage."""
+    return last.full_moment in ages and sum(one >= last.full_moment for one in ages) >= last.length
 
 
 def _origin(heads: list[Head]) -> int:
@@ -153,6 +166,8 @@ class _Run:
         backup = Backup(
             moment=moment,
             previous=previous.moment if previous else 0,
+            full_moment=previous.full_moment if previous else moment,
+            length=previous.length + 1 if previous else 1,
             origin=origin,
             restores=restores,
             pieces=self.pieces,
@@ -334,7 +349,7 @@ class _Run:
                 slot = min(int.from_bytes(records[-1][0][2:4], "big"), SLOTS)
                 done = max(0, slot - at.slot_low) / (at.slot_high - at.slot_low + 1)
                 self.part = max(self.part, (number + min(done, 1)) / count)
-                digest = sha256(msgspec.msgpack.encode(records)).hexdigest()[:16]
+                digest = self.archive.fingerprint(records)
                 objects.append(self._put(f"{shard}/part-{at.index:016d}-{digest}", records))
                 records, size = [], 0
             if cursor is None:

@@ -2,7 +2,16 @@
 
 from quoit.base.errors import QuoitError
 
-__all__ = ["BackupError", "Conflict", "Damaged", "NoSuchMoment", "Unavailable"]
+__all__ = [
+    "BackupError",
+    "Conflict",
+    "Damaged",
+    "NoSuchMoment",
+    "Refused",
+    "Unavailable",
+    "Unreachable",
+    "WrongKey",
+]
 
 
 class BackupError(QuoitError):
@@ -19,6 +28,18 @@ class Damaged(BackupError):
 
 class NoSuchMoment(BackupError):
     """No backup has the moment."""
+
+
+class Refused(BackupError):
+    """The bucket's address or credentials are wrong, or it lacks what backups need."""
+
+
+class Unreachable(BackupError):
+    """The bucket did not answer in time, or has failed."""
+
+
+class WrongKey(BackupError):
+    """The backups need a key, another key, or none."""
 
 
 class Unavailable(BackupError):

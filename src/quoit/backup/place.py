@@ -1,18 +1,20 @@
 """A place keeps objects that never change. Their names look like relative paths."""
 
 import os
+import tempfile
+import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Protocol
-
-from obstore.exceptions import AlreadyExistsError, BaseError
-from obstore.store import LocalStore
 
 from quoit.backup.errors import BackupError
 from quoit.runtime.paths import expanded
 
-__all__ = ["Place", "open_place"]
+__all__ = ["PARTIAL", "Place", "open_place", "sync"]
+
+PARTIAL = ".partial-"
+"""A file has this and some random letters behind its name until it is complete."""
 
 
 class Place(Protocol):
@@ -26,20 +28,34 @@ class Place(Protocol):
         """The object, or None if there is none."""
         ...
 
-    def names(self, folder: str = "") -> list[str]:
-        """The full names of the objects that are directly in `folder`."""
+    def has(self, name: str) -> bool:
+        """Whether the object exists."""
+        ...
+
+    def ages(self, folder: str = "") -> dict[str, float]:
+        """Full name -> seconds since it was written, for the objects that are directly in `folder`."""
+        ...
+
+    def folders(self) -> list[str]:
+        """The folders at the top."""
+        ...
+
+    def delete(self, name: str) -> None:
+        """Remove an object durably, if it exists."""
         ...
 
 
 def open_place(where: str, *, create: bool = False) -> Place:
     """The place that a user has named. With `create`, a directory that is missing is made."""
     if "://" in where:
-        raise BackupError(f"{where.partition(':')[0]}:// is no place for backups; name a directory")
+        from quoit.backup.bucket import Bucket  # Directories need not load obstore.
+
+        return Bucket(where)
     return Directory(Path(expanded(where)), create=create)
 
 
 class Directory:
-    """A place in the file system. Only the owner may read a new one, because it has all data."""
+    """A Place in the file system. Only the owner may read what it creates, because that has all data."""
 
     def __init__(self, path: Path, *, create: bool) -> None:
         self.path = path
@@ -49,43 +65,61 @@ class Directory:
                 sync(path.parent)
             if not path.is_dir():
                 raise BackupError(f"{path} is not a directory; name one that has backups")
-            self._store = LocalStore(path.resolve())
 
     def create(self, name: str, data: bytes) -> bool:
-        """See Place."""
-        is_new = True
+        path, is_new = self.path / name, True
         with self._errors():
-            try:
-                self._store.put(name, data, mode="create")
-            except AlreadyExistsError:
-                is_new = False
-            # obstore syncs nothing, and whoever wrote the object first may have been interrupted.
-            for path in (Path(name), *Path(name).parents):
-                sync(self.path / path)
+            if path.parent != self.path:
+                path.parent.mkdir(0o700, exist_ok=True)
+            # The bytes are durable before they have the name, so a power cut leaves no torn object.
+            with tempfile.NamedTemporaryFile(dir=path.parent, prefix=path.name + PARTIAL) as file:
+                file.write(data)
+                file.flush()
+                os.fsync(file.fileno())
+                try:
+                    os.link(file.name, path)
+                except FileExistsError:
+                    is_new = False
+            # Whoever wrote the object first may have been interrupted before this.
+            for folder in Path(name).parents:
+                sync(self.path / folder)
         return is_new
 
     def read(self, name: str) -> bytes | None:
-        """See Place."""
-        with self._errors():
-            try:
-                return bytes(self._store.get(name).bytes())
-            except FileNotFoundError:
-                return None
+        with self._errors(), suppress(FileNotFoundError):
+            return (self.path / name).read_bytes()
+        return None
 
-    def names(self, folder: str = "") -> list[str]:
-        """See Place."""
+    def has(self, name: str) -> bool:
         with self._errors():
-            return [
-                one["path"] for one in self._store.list_with_delimiter(folder or None)["objects"]
-            ]
+            return (self.path / name).exists()
+
+    def ages(self, folder: str = "") -> dict[str, float]:
+        found, now_s = {}, time.time()
+        with self._errors():
+            if folder and not (self.path / folder).exists():
+                return {}
+            for path in (self.path / folder).iterdir():
+                with suppress(FileNotFoundError):  # Another run has just removed it.
+                    if path.is_file():
+                        found[os.path.join(folder, path.name)] = now_s - path.stat().st_mtime
+        return found
+
+    def folders(self) -> list[str]:
+        with self._errors():
+            return [path.name for path in self.path.iterdir() if path.is_dir()]
+
+    def delete(self, name: str) -> None:
+        with self._errors():
+            (self.path / name).unlink(missing_ok=True)
+            sync((self.path / name).parent)
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
         try:
             yield
-        except (OSError, BaseError) as error:
-            reason = str(error).partition("\n")[0]
-            raise BackupError(f"cannot use {self.path}: {reason}") from error
+        except OSError as error:
+            raise BackupError(f"cannot use {self.path}: {error}") from error
 
 
 def sync(path: Path) -> None:

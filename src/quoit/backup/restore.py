@@ -55,10 +55,14 @@ T = TypeVar("T")
 
 
 class Restored(msgspec.Struct, frozen=True):
-    """The moment that was restored, and the number of its keys, including those that have expired since."""
+    """moment       the moment that was restored
+    keys         the number of its keys, including those that have expired since
+    needed_tls   whether `plain` was off in the store that was backed up; it is on in the new one
+    """
 
     moment: int
     keys: int
+    needed_tls: bool
 
 
 def restore(
@@ -118,7 +122,8 @@ def _restore(
         sync(directory.parent)
     finally:
         shutil.rmtree(building, ignore_errors=True)
-    return Restored(moment, sum(keys_of_databases(state.counts).values()))
+    keys = sum(keys_of_databases(state.counts).values())
+    return Restored(moment, keys, not chain[-1].settings.plain)
 
 
 async def _run_node(directory: Path) -> int:

@@ -1,7 +1,7 @@
 """Reads a store with the command HISTORY, and waits for it while nodes fail and leaders change."""
 
 import time
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 import redis
@@ -22,11 +22,19 @@ class Gone(Exception):
     """The store no longer has what was asked for."""
 
 
+class Client(Protocol):
+    """What a source needs of redis.Redis."""
+
+    def execute_command(self, *words: Any) -> Any:
+        """The reply to one command."""
+        ...
+
+
 class Source:
     """A store. All methods raise Unavailable if there is no progress for `wait_s` seconds, and the errors of
     redis-py if the client may not read the history."""
 
-    def __init__(self, client: redis.Redis, wait_s: float = WAIT_S) -> None:
+    def __init__(self, client: Client, wait_s: float = WAIT_S) -> None:
         self.client = client
         self.wait_s = wait_s
         self._has_answered = False
@@ -72,7 +80,7 @@ class Source:
         end_s = time.monotonic() + self.wait_s
         while True:
             try:
-                reply = self.client.execute_command("HISTORY", *words)  # type: ignore[no-untyped-call]
+                reply = self.client.execute_command("HISTORY", *words)
             except (redis.AuthenticationError, NoPermissionError):
                 raise
             except (redis.ConnectionError, redis.TimeoutError) as error:

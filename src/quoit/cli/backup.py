@@ -1,12 +1,18 @@
 """`quoit backup` copies a running store, and restores it as of any moment."""
 
+import math
+import os
+import re
+import signal
 import sys
+import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Annotated, Any
 
+import msgspec
 import redis
 import typer
 from redis.exceptions import NoPermissionError
@@ -15,20 +21,31 @@ import quoit
 from quoit.backup.archive import Archive, Backup
 from quoit.backup.coverage import Moments
 from quoit.backup.create import create as create_backup
-from quoit.backup.errors import Conflict, Damaged, NoSuchMoment, Unavailable
+from quoit.backup.errors import (
+    Conflict,
+    Damaged,
+    NoSuchMoment,
+    Refused,
+    Unavailable,
+    Unreachable,
+    WrongKey,
+)
 from quoit.backup.place import open_place
+from quoit.backup.prune import KEEP_MIN_S, prune
 from quoit.backup.restore import restore as restore_backup
 from quoit.backup.source import WAIT_S, Source
 from quoit.backup.verify import Survey, survey
-from quoit.base.errors import QuoitError
+from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli import shared
+from quoit.cli.any_node import AnyNode
 from quoit.cli.cluster_client import size
-from quoit.cli.password import HOW_TO_GIVE, password_from_environment
+from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.progress import showing
 from quoit.cli.shared import fail, new_app, print_json, run_app
 from quoit.client.directory_server import log_to
 from quoit.client.place import DIRECTORY, NODES, parse
 from quoit.runtime.paths import expanded
+from quoit.runtime.sealed_directory import master_key
 
 __all__ = ["main"]
 
@@ -37,12 +54,21 @@ app = new_app(
     group=True,
 )
 
-Where = Annotated[str, typer.Argument(metavar="PLACE", help="The directory for the backups.")]
+Where = Annotated[str, typer.Argument(metavar="PLACE", help="A directory, or s3://BUCKET/FOLDER.")]
+KeyFile = Annotated[
+    str, typer.Option(envvar="QUOIT_KEY_FILE", help="File with the key of encrypted backups.")
+]
+KeyCommand = Annotated[
+    str, typer.Option(envvar="QUOIT_KEY_COMMAND", help="Command that prints that key.")
+]
 AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _ANSWER_S = 30.0
+_UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+_AGAIN_S = 60.0
+"""With --every, a run that has failed is repeated after this time at the latest."""
 
 
 @app.command()
@@ -55,39 +81,83 @@ def create(
     wait: Annotated[
         float, typer.Option(min=0, help="Seconds to wait for a shard without a leader.")
     ] = WAIT_S,
+    every: Annotated[
+        str,
+        typer.Option(
+            metavar="TIME", help="Go on until stopped, with a backup every 30s, 5m, 1h..."
+        ),
+    ] = "",
+    keep: Annotated[
+        str,
+        typer.Option(metavar="TIME", help="Remove what no restore to the last 12h, 7d... needs."),
+    ] = "",
+    key_file: KeyFile = "",
+    key_command: KeyCommand = "",
     json: AsJson = False,
 ) -> None:
     """Make a backup. The first one copies everything, later ones only what is new."""
-    with _errors(place, json), closing(_connect(url, json)) as client:
-        source = Source(client, wait)
-        source.record()  # A wrong address should not leave an empty directory behind.
-        archive = Archive(open_place(place, create=True))
-        with showing("copying", quiet=json) as progress:
-            backup = create_backup(source, archive, full=full, progress=progress)
-    if json:
-        print_json("Backup", _facts(backup))
+    every_s = _seconds("--every", every, json) if every else None
+    keep_s = max(_seconds("--keep", keep, json), KEEP_MIN_S) if keep else math.inf
+    key = _key(key_file, key_command, json)
+    is_first = True
+
+    def run() -> None:
+        nonlocal is_first
+        with closing(_connect(url, json)) as client:
+            source = Source(client, wait)
+            source.record()  # A wrong address should not leave an empty directory behind.
+            # If the directory vanishes later, its disk is probably not mounted.
+            archive = Archive(open_place(place, create=is_first), key)
+            with showing("copying", quiet=json) as progress:
+                backup = create_backup(
+                    source, archive, full=full and is_first, chain_s=keep_s / 2, progress=progress
+                )
+        is_first, removed = False, 0
+        try:
+            removed = prune(archive, keep_s) if keep else 0
+        finally:
+            _print_backup(backup, removed, json)
+
+    if every_s is None:
+        with _errors(place, json):
+            run()
         return
-    print(f"backed up as of {_time(backup.moment)}: {_kind(backup)}, {size(backup.size)}")
-    if backup.previous and backup.restores != [(backup.previous + 1, backup.moment)]:
-        print("the logs no longer had all changes since the last backup; of the time since then,")
-        _print_moments(backup.restores)
+    with suppress(KeyboardInterrupt), _interrupted_by_sigterm():
+        while True:
+            began_s, pause_s = time.monotonic(), every_s
+            try:
+                with _errors(place, json):
+                    run()
+            except typer.Exit as error:
+                # Waiting does not help against these. Rights that have worked before may come back.
+                hopeless = (shared.USAGE, shared.CONFLICT, *((shared.AUTH,) if is_first else ()))
+                if error.exit_code in hopeless:
+                    raise
+                pause_s = min(every_s, _AGAIN_S)
+            time.sleep(max(0.0, began_s + pause_s - time.monotonic()))
 
 
 @app.command()
-def ls(place: Where, json: AsJson = False) -> None:
+def ls(
+    place: Where, key_file: KeyFile = "", key_command: KeyCommand = "", json: AsJson = False
+) -> None:
     """List the backups, and the times that a restore can choose."""
+    key = _key(key_file, key_command, json)
     with _errors(place, json):
-        found = survey(Archive(open_place(place)), reads_all=False)
+        found = survey(Archive(open_place(place), key), reads_all=False)
     for backup in () if json else found.backups:
         print(f"{_time(backup.moment)}  {_kind(backup):<11}  {size(backup.size):>9}")
     _report(found, json)
 
 
 @app.command()
-def verify(place: Where, json: AsJson = False) -> None:
+def verify(
+    place: Where, key_file: KeyFile = "", key_command: KeyCommand = "", json: AsJson = False
+) -> None:
     """Read every object, and say which times can be restored. Fails if something is damaged."""
+    key = _key(key_file, key_command, json)
     with _errors(place, json), showing("reading", quiet=json) as progress:
-        found = survey(Archive(open_place(place)), reads_all=True, progress=progress)
+        found = survey(Archive(open_place(place), key), reads_all=True, progress=progress)
         if not (found.backups or found.problems):
             raise NoSuchMoment("this place has no backups")
     if not (json or found.problems):
@@ -106,26 +176,68 @@ def restore(
             "--json. Default: the newest backup."
         ),
     ] = "",
+    key_file: KeyFile = "",
+    key_command: KeyCommand = "",
     json: AsJson = False,
 ) -> None:
     """Create a store with the data, the users and the settings of a backup."""
     moment = _moment(at, json) if at else None
+    key = _key(key_file, key_command, json)
     output = log_to(sys.stderr)
     try:
-        with _errors(place, json), showing("restoring", quiet=json) as progress:
-            archive = Archive(open_place(place))
+        with (
+            _interrupted_by_sigterm(),
+            _errors(place, json),
+            showing("restoring", quiet=json) as progress,
+        ):
+            archive = Archive(open_place(place), key)
             restored = restore_backup(archive, Path(expanded(directory)), moment, progress)
     finally:
         output.finish()
     if json:
-        print_json("Restore", {"moment": restored.moment, "keys": restored.keys})
+        print_json("Restore", msgspec.structs.asdict(restored))
         return
     keys = "1 key" if restored.keys == 1 else f"{restored.keys:,} keys"
     print(f"restored {keys} as of {_time(restored.moment)}")
+    if restored.needed_tls:
+        print(
+            "the old store refused connections without TLS, and this one accepts them; when it has"
+        )
+        print("certificates, run: quoit settings plain off")
+    if key is not None:
+        print("the new directory is not encrypted")
     print(f"  quoit serve --data-dir {directory}")
 
 
-def _connect(url: str, as_json: bool) -> redis.Redis:
+def _key(file: str, command: str, as_json: bool) -> bytes | None:
+    given = "" if file or command else os.environ.get("QUOIT_KEY", "")
+    try:
+        return master_key(given, expanded(file), command)
+    except BadRequest as error:
+        fail(shared.USAGE, "USAGE", str(error), as_json=as_json)
+
+
+def _seconds(option: str, text: str, as_json: bool) -> float:
+    match = re.fullmatch(r"([0-9]{1,5}(?:\.[0-9]+)?)([smhd])", text)
+    if match is None or not float(match[1]):
+        hint = "write a number above 0 and a unit, as in 30s, 5m, 12h or 7d"
+        fail(
+            shared.USAGE, "USAGE", f"{option} {text} is not a length of time", hint, as_json=as_json
+        )
+    return float(match[1]) * _UNITS_S[match[2]]
+
+
+@contextmanager
+def _interrupted_by_sigterm() -> Iterator[None]:
+    """Let SIGTERM raise KeyboardInterrupt, so that unfinished files are removed."""
+    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(signal.SIGTERM, before)
+
+
+def _connect(url: str, as_json: bool) -> redis.Redis | AnyNode:
     try:
         store = parse(url)
     except ValueError as error:
@@ -135,11 +247,7 @@ def _connect(url: str, as_json: bool) -> redis.Redis:
         fail(
             shared.NOT_FOUND, "NO_SUCH_STORE", f"there is no store in {store.name}", as_json=as_json
         )
-    options: dict[str, Any] = {"socket_timeout": _ANSWER_S}
-    if store.kind == NODES and "password" not in store.options:
-        if password := password_from_environment():
-            options |= {"username": store.options.get("username", "default"), "password": password}
-    return quoit.connect(url, **options)
+    return AnyNode(url) if store.kind == NODES else quoit.connect(url, socket_timeout=_ANSWER_S)
 
 
 @contextmanager
@@ -157,6 +265,13 @@ def _errors(place: str, as_json: bool) -> Iterator[None]:
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except Unavailable as error:
         fail(shared.UNAVAILABLE, "TRY_AGAIN", str(error), "quoit status", as_json=as_json)
+    except Unreachable as error:
+        fail(shared.CONNECT, "CANNOT_CONNECT", str(error), as_json=as_json)
+    except Refused as error:
+        fail(shared.AUTH, "REFUSED", str(error), as_json=as_json)
+    except WrongKey as error:
+        hint = "the key comes from --key-file, --key-command, QUOIT_KEY_FILE, QUOIT_KEY_COMMAND or QUOIT_KEY"
+        fail(shared.USAGE, "WRONG_KEY", str(error), hint, as_json=as_json)
     except NoSuchMoment as error:
         hint = f"quoit backup ls {place}"
         fail(shared.NOT_FOUND, "NO_SUCH_MOMENT", str(error), hint, as_json=as_json)
@@ -166,6 +281,21 @@ def _errors(place: str, as_json: bool) -> Iterator[None]:
         fail(shared.CONFLICT, "CONFLICT", str(error), as_json=as_json)
     except QuoitError as error:
         fail(shared.FAILED, "FAILED", str(error), as_json=as_json)
+
+
+def _print_backup(backup: Backup, removed: int, as_json: bool) -> None:
+    if as_json:
+        print_json("Backup", {**_facts(backup), "removed": removed})
+    else:
+        print(f"backed up as of {_time(backup.moment)}: {_kind(backup)}, {size(backup.size)}")
+        if backup.previous and backup.restores != [(backup.previous + 1, backup.moment)]:
+            print(
+                "the logs no longer had all changes since the last backup; of the time since then,"
+            )
+            _print_moments(backup.restores)
+        if removed:
+            print(f"removed {removed:,} old backup{'s' * (removed > 1)}")
+    sys.stdout.flush()
 
 
 def _report(found: Survey, as_json: bool) -> None:

@@ -1,0 +1,77 @@
+"""Removes old backups. A backup needs all earlier ones of its chain, so they go together.
+
+Ages are those of the objects, and count from the newest backup. So only the place's own clock matters.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+
+import msgspec
+
+from quoit.backup.archive import Archive, Backup
+from quoit.backup.errors import Damaged
+
+__all__ = ["KEEP_MIN_S", "prune"]
+
+KEEP_MIN_S = 3600.0
+"""A restore may still read what was the newest backup so long ago, and a run may still need what it wrote."""
+
+
+def prune(archive: Archive, keep_s: float) -> int:
+    """Remove what is older than `keep_s`, unless a younger backup needs it. Returns the number of backups
+    that are gone. Raises BackupError; with Damaged, the newest backup is not whole and nothing was removed."""
+    keep_s = max(keep_s, KEEP_MIN_S)
+    ages = archive.ages()
+    if not ages:
+        return 0
+    # Most calls end here, after they have read one or two objects.
+    first = next(_readable(archive, sorted(_wanted(ages, keep_s))), None)
+    if first is None or first.full_moment <= min(ages):
+        return 0
+    _read_all(archive, max(ages))
+
+    # That took time, in which other runs may have added backups. Later ones have only young objects.
+    objects, ages = archive.object_ages(), archive.ages()
+    limit_s = ages[max(ages)] + keep_s
+    kept = _wanted(ages, keep_s)
+    needed: set[str] = set()
+    for backup in _readable(archive, (one for one in sorted(ages, reverse=True) if one in kept)):
+        kept.add(backup.previous)
+        needed.update(one.name for piece in backup.pieces for one in piece.objects)
+    # The newest goes first, so that whatever an interruption leaves can still be restored.
+    gone = sorted(ages.keys() - kept, reverse=True)
+    for moment in gone:
+        archive.remove(moment)
+    for name, age_s in objects.items():
+        if age_s > limit_s and name not in needed:
+            archive.place.delete(name)
+    return len(gone)
+
+
+def _wanted(ages: dict[int, float], keep_s: float) -> set[int]:
+    """The backups that stay for their own sake."""
+    newest_s = ages[max(ages)]
+    wanted = {moment for moment, age_s in ages.items() if age_s <= newest_s + keep_s}
+    earlier = [moment for moment, age_s in ages.items() if age_s > newest_s + KEEP_MIN_S]
+    return wanted | set(sorted(earlier)[-1:])
+
+
+def _readable(archive: Archive, moments: Iterable[int]) -> Iterator[Backup]:
+    """These backups without the damaged ones, which restore nothing and so need nothing."""
+    for moment in moments:
+        with suppress(Damaged):
+            yield archive.backup(moment)
+
+
+def _read_all(archive: Archive, moment: int) -> None:
+    """Raise Damaged unless this backup can be restored."""
+    try:
+        for backup in archive.chain(moment):
+            for piece in backup.pieces:
+                for stored in piece.objects:
+                    archive.get(stored, msgspec.Raw)
+    except Damaged as error:
+        raise Damaged(
+            f"the newest backup cannot be restored, because {error}. No old one was removed; make a new one "
+            "with --full"
+        ) from error
