@@ -1,6 +1,7 @@
 """A place in a bucket of an object store. obstore finds the endpoint and the credentials in the environment,
 under the names that each cloud uses."""
 
+import os
 import re
 import time
 from collections.abc import Iterator
@@ -21,7 +22,7 @@ from quoit.backup.errors import BackupError, Refused, Unreachable
 __all__ = ["Bucket"]
 
 _SCHEMES = ("s3", "gs", "az")
-_CLIENT: Any = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(seconds=60)}
+_TIMEOUTS = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(seconds=60)}
 _RETRIES: Any = {"max_retries": 4, "retry_timeout": timedelta(seconds=15)}
 """No attempt begins after `retry_timeout`, so a request ends within 75 seconds and one pause."""
 
@@ -41,8 +42,11 @@ class Bucket:
                 f"write {scheme}://BUCKET/FOLDER, and put credentials into the environment"
             )
         self.url = url
+        # With any options for its client, obstore no longer reads this variable.
+        allows_http = os.environ.get("AWS_ALLOW_HTTP", "").lower() in ("1", "true")
+        client: Any = {**_TIMEOUTS, "allow_http": allows_http}
         with self._errors():
-            self._store = from_url(url, client_options=_CLIENT, retry_config=_RETRIES)
+            self._store = from_url(url, client_options=client, retry_config=_RETRIES)
 
     def create(self, name: str, data: bytes) -> bool:
         with self._errors(), suppress(AlreadyExistsError):

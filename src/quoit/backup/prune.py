@@ -19,7 +19,7 @@ KEEP_MIN_S = 3600.0
 
 def prune(archive: Archive, keep_s: float) -> int:
     """Remove what is older than `keep_s`, unless a younger backup needs it. Returns the number of backups
-    that are gone. Raises BackupError; with Damaged, the newest backup is not whole and nothing was removed."""
+    that are gone. Raises BackupError; after Damaged, nothing was removed."""
     keep_s = max(keep_s, KEEP_MIN_S)
     ages = archive.ages()
     if not ages:

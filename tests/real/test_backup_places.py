@@ -1,0 +1,250 @@
+"""What `quoit backup` keeps where: buckets, keys, and the removal of old backups."""
+
+import json
+import os
+import socket
+import subprocess
+import sys
+from contextlib import closing
+from datetime import timedelta
+
+import pytest
+
+import quoit
+from quoit.backup import bucket
+from quoit.backup.archive import Archive
+from quoit.backup.create import create
+from quoit.backup.errors import BackupError, Conflict, Damaged
+from quoit.backup.place import open_place
+from quoit.backup.restore import replayed
+from quoit.backup.sealing import seal, unseal
+from quoit.backup.source import Source
+from quoit.cli.main import dispatch
+from quoit.data.keys import physical_key
+from quoit.data.record import decode_record
+from quoit.storage.memory import MemoryEngine
+from tests.real import s3_server
+from tests.real.nodes import until
+
+KEY = "k" * 32
+HOUR_S = 3600
+
+
+@pytest.fixture(scope="module")
+def store(tmp_path_factory):
+    """The address of a store, and a client."""
+    url = f"file:{tmp_path_factory.mktemp('store')}/data"
+    with closing(quoit.connect(url)) as db:
+        db.set("key", "first")
+        yield url, db
+
+
+@pytest.fixture
+def backup(store, capsys, monkeypatch):
+    """Runs `quoit backup ... --json`, and returns its data or its error."""
+    monkeypatch.setenv("QUOIT_URL", store[0])
+
+    def run(*words):
+        dispatch(["backup", *map(str, words), "--json"])
+        out, err = capsys.readouterr()
+        return json.loads(err)["error"] if err else json.loads(out)["data"]
+
+    return run
+
+
+@pytest.fixture
+def s3(monkeypatch):
+    for name in list(os.environ):
+        if name.startswith("AWS_") or name.lower().endswith("_proxy"):
+            monkeypatch.delenv(name)
+    with s3_server.serving() as server:
+        # With an endpoint and credentials, obstore asks nobody else.
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", s3_server.ACCESS_KEY)
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "dummy")
+        monkeypatch.setenv("AWS_ALLOW_HTTP", "true")
+        yield server
+
+
+def newest_value(place, key=None):
+    archive, engine = Archive(open_place(str(place)), key), MemoryEngine()
+    moment = archive.moments()[-1]
+    replayed(archive, archive.chain(moment), engine, moment)
+    return decode_record(engine.get(physical_key(0, b"key"))).payload
+
+
+def files(place):
+    return {path for path in place.rglob("*") if path.is_file()}
+
+
+def let_pass(place, hours):
+    for path in files(place):
+        then_s = path.stat().st_mtime - hours * HOUR_S
+        os.utime(path, (then_s, then_s))
+
+
+def test_a_bucket_keeps_encrypted_backups_and_loses_old_ones(store, backup, s3, monkeypatch):
+    monkeypatch.setenv("QUOIT_KEY", KEY)
+    place = "s3://backups/shop"
+    assert backup("create", place)["full"]
+    store[1].set("key", "in a bucket")
+    assert not backup("create", place)["full"]
+    assert newest_value(place, KEY.encode()) == b"in a bucket"
+    old = set(s3.objects) - {"shop/store"}
+    for _ in range(2):
+        for name, (data, written) in s3.objects.items():
+            s3.objects[name] = (data, written - timedelta(hours=3))
+        assert backup("create", place, "--keep", "2h")["full"]
+    assert not old & set(s3.objects) and not backup("verify", place)["problems"]
+    assert all(data.startswith(b"QBK") for data, _ in s3.objects.values())
+
+
+def test_a_bucket_that_cannot_be_used_says_why(backup, s3, monkeypatch):
+    assert "does not exist" in backup("create", "s3://other/shop")["message"]
+    assert "hidden" not in backup("ls", "s3://name:hidden@backups")["message"]
+    s3.overwrites = True
+    assert "overwrites" in backup("create", "s3://backups")["message"]
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "wrong")
+    assert "refuses access (InvalidAccessKeyId)" in backup("ls", "s3://backups")["message"]
+    monkeypatch.setitem(bucket._RETRIES, "max_retries", 0)
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{deaf.getsockname()[1]}")
+        assert backup("ls", "s3://backups")["code"] == "CANNOT_CONNECT"
+        monkeypatch.delenv("AWS_ALLOW_HTTP")
+        assert "AWS_ALLOW_HTTP" in backup("ls", "s3://backups")["message"]
+
+
+def test_a_place_has_one_key_or_none(tmp_path, backup):
+    plain, sealed = tmp_path / "plain", tmp_path / "sealed"
+    right, wrong = ("--key-command", f"echo {KEY}"), ("--key-command", f"echo other{KEY}")
+    backup("create", plain)
+    backup("create", sealed, *right)
+    (first,) = sealed.glob("at-*")
+    backup("create", sealed, *right)
+    first.write_bytes(next(plain.glob("at-*")).read_bytes())
+    assert "comes from another place" in backup("verify", sealed, *right)["problems"][0]
+    cases = ((plain, right), (sealed, wrong), (sealed, ()))
+    for place, key in cases:
+        assert backup("restore", place, tmp_path / "then", *key)["code"] == "WRONG_KEY"
+    for path in tmp_path.glob("*/at-*"):
+        path.unlink()  # The first runs were interrupted.
+    before = files(tmp_path)
+    for place, key in cases:
+        assert backup("create", place, *key)["code"] == "WRONG_KEY"
+    assert files(tmp_path) == before
+
+
+def test_no_change_of_a_sealed_object_goes_unnoticed():
+    size, key = 256 * 1024, KEY.encode()
+    plain = bytes(3 * size)
+    data = seal("name", plain, key)
+    assert unseal("name", data, key) == plain
+    front, (one, two, three) = (
+        data[: -3 * (size + 16)],
+        (data[-number * (size + 16) :][: size + 16] for number in (3, 2, 1)),
+    )
+    for changed in (front, front + one + two, front + two + one + three, data + b"x", data[:5]):
+        with pytest.raises(Damaged):
+            unseal("name", changed, key)
+    with pytest.raises(Damaged):
+        unseal("other", data, key)
+
+
+def test_only_the_owner_can_read_backups_in_a_directory_that_existed(tmp_path, backup):
+    tmp_path.chmod(0o755)
+    backup("create", tmp_path)
+    assert {path.stat().st_mode & 0o077 for path in tmp_path.rglob("*")} == {0}
+
+
+def test_old_chains_go_and_nothing_else(tmp_path, store, backup):
+    moments = []
+    for hour in range(0, 30, 2):
+        store[1].set("key", hour)
+        moments.append(backup("create", tmp_path, "--keep", "7h")["moment"])
+        if not hour:
+            first = files(tmp_path) - {tmp_path / "store"}
+            left, foreign = tmp_path / "store.partial-abc", tmp_path / "0" / "notes"
+            left.touch()
+            foreign.touch()
+        found = backup("verify", tmp_path)
+        ((low, high),) = found["restores"]
+        assert not found["problems"] and low <= moments[-4:][0] and high == moments[-1]
+        assert len(moments) < 8 or low > moments[-8]
+        let_pass(tmp_path, 2)
+    assert not first & files(tmp_path) and not left.exists() and foreign.exists()
+    assert newest_value(tmp_path) == b"28"
+
+
+def test_nothing_goes_within_an_hour_or_while_the_newest_backup_is_damaged(tmp_path, backup):
+    backup("create", tmp_path)
+    old = files(tmp_path)
+    let_pass(tmp_path, 0.4)
+    assert backup("create", tmp_path, "--full", "--keep", "1s")["removed"] == 0
+    let_pass(tmp_path, 2)
+    before = files(tmp_path)
+    backup("create", tmp_path)
+    min((files(tmp_path) - before) & set(tmp_path.glob("0/log-*"))).write_bytes(b"")
+    let_pass(tmp_path, 2)
+    assert backup("create", tmp_path, "--keep", "1d")["removed"] == 0
+    for path in old:
+        os.utime(path, (0, 0))
+    for path in sorted(tmp_path.glob("at-*"))[:-3]:
+        os.utime(path, (0, 0))
+    assert backup("create", tmp_path, "--keep", "1d")["code"] == "DAMAGED"
+    assert old <= files(tmp_path)
+    assert backup("create", tmp_path, "--keep", "1d", "--full")["removed"]
+
+
+@pytest.mark.parametrize("lost", [0, 1])
+def test_a_chain_that_has_lost_a_backup_is_not_continued(tmp_path, backup, lost):
+    for _ in range(3):
+        backup("create", tmp_path)
+    sorted(tmp_path.glob("at-*"))[lost].unlink()
+    assert backup("create", tmp_path)["full"]
+
+
+def test_a_damaged_backup_does_not_open_the_place_to_another_store(tmp_path, store):
+    class Other(Source):
+        def heads(self):
+            return [
+                type(head)(head.position, head.origin + 1, head.seq) for head in super().heads()
+            ]
+
+    create(Source(store[1]), Archive(open_place(str(tmp_path))))
+    next(tmp_path.glob("at-*")).write_bytes(b"")
+    with pytest.raises(Conflict):
+        create(Other(store[1]), Archive(open_place(str(tmp_path))))
+
+
+def test_a_run_whose_objects_were_removed_claims_nothing(tmp_path, store):
+    def remove_parts(part, size):
+        for path in tmp_path.glob("0/part-*"):
+            path.unlink()
+
+    with pytest.raises(BackupError, match="removed meanwhile"):
+        create(Source(store[1]), Archive(open_place(str(tmp_path))), progress=remove_parts)
+    assert not list(tmp_path.glob("at-*"))
+
+
+def test_repeated_backups_outlast_an_outage_and_end_on_sigterm(tmp_path, store, backup):
+    disk, link, out = tmp_path / "disk", tmp_path / "link", tmp_path / "out"
+    disk.mkdir()
+    link.symlink_to(disk)
+    words = ["backup", "create", link, "--url", store[0], "--every", "0.2s"]
+    with (
+        out.open("w") as file,
+        subprocess.Popen([sys.executable, "-m", "quoit", *words], stdout=file, stderr=file) as run,
+    ):
+        try:
+            until(lambda: "incremental" in out.read_text())
+            link.unlink()
+            until(lambda: "is not a directory" in out.read_text())
+            done = out.read_text().count("backed up")
+            store[1].set("key", "later")
+            link.symlink_to(disk)
+            until(lambda: out.read_text().count("backed up") > done + 1)
+        finally:
+            run.terminate()
+    assert run.returncode == 0 and "Traceback" not in out.read_text()
+    assert newest_value(disk) == b"later" and not backup("verify", disk)["problems"]
