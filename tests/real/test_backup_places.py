@@ -110,7 +110,8 @@ def test_a_bucket_that_cannot_be_used_says_why(backup, s3, monkeypatch):
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
         monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{deaf.getsockname()[1]}")
-        assert backup("ls", "s3://backups")["code"] == "CANNOT_CONNECT"
+        error = backup("ls", "s3://backups")
+        assert error["code"] == "CANNOT_CONNECT" and "does not answer" in error["message"]
         monkeypatch.delenv("AWS_ALLOW_HTTP")
         assert "AWS_ALLOW_HTTP" in backup("ls", "s3://backups")["message"]
 

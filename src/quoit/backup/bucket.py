@@ -100,6 +100,9 @@ def _explained(url: str, error: Exception) -> BackupError:
         return Refused(f"the bucket of {url} does not exist ({reason}); create it first")
     if "BadScheme" in text:
         return Refused(f"the endpoint of {url} has no TLS; to accept that, set AWS_ALLOW_HTTP=true")
+    if "error sending request" in reason:
+        server = re.search(r"https?://([^/\s]+)", reason)
+        reason = f"{server[1] if server else 'its server'} does not answer"
     return Unreachable(
         f"cannot use {url}: {reason}; check the endpoint, the region and the network"
     )
