@@ -25,6 +25,8 @@ from quoit.data.record import decode_record
 from quoit.storage.memory import MemoryEngine
 from tests.real import s3_server
 from tests.real.nodes import until
+from tests.real.test_command import Serving
+from tests.real.test_command import quoit as command
 
 KEY = "k" * 32
 HOUR_S = 3600
@@ -249,3 +251,15 @@ def test_repeated_backups_outlast_an_outage_and_end_on_sigterm(tmp_path, store, 
             run.terminate()
     assert run.returncode == 0 and "Traceback" not in out.read_text()
     assert newest_value(disk) == b"later" and not backup("verify", disk)["problems"]
+
+
+@pytest.mark.long
+def test_a_store_with_tls_is_backed_up_with_the_credentials_of_the_command(tmp_path):
+    place = str(tmp_path / "backups")
+    with Serving(tmp_path, "--listen", "0.0.0.0") as node, socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        url = f"redis://127.0.0.1:{deaf.getsockname()[1]},127.0.0.1:{node.resp}"
+        words = ("backup", "create", place, "--url", url, "--ca", str(node.data / "ca.pem"))
+        assert command(*words, "--every", "1s", QUOIT_PASSWORD="wrong").returncode == 7
+        assert command(*words, QUOIT_PASSWORD_FILE=str(node.data / "password")).returncode == 0
+    assert "plain off" in command("backup", "restore", place, str(tmp_path / "then")).stdout
