@@ -206,8 +206,9 @@ class LocalCluster:
                 for name in ("resp", "admin", "peer", "cluster")
                 if name in node
             }
-            while not usual or in_use((resp, admin, peer)) or taken & {resp, admin, peer}:
-                ((resp, admin, peer),), usual = choose(1, 0), True
+            is_free = usual and not in_use((resp, admin, peer))
+            while not is_free or taken & {resp, admin, peer}:
+                ((resp, admin, peer),), is_free = choose(1, 0), True
             node = {
                 "name": f"n{number}", "id": number, "pid": 0, "resp": f"127.0.0.1:{resp}",
                 "peer": f"127.0.0.1:{peer}", "admin": f"127.0.0.1:{admin}",

@@ -41,6 +41,7 @@ def sleepers(cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator
 
     monkeypatch.setattr(LocalCluster, "command", command)
     yield cluster
+    cluster.reload()
     for node in cluster.nodes:
         if cluster.running(node):
             cluster.kill(node)
