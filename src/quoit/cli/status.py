@@ -65,11 +65,18 @@ def _needs_all(status: dict[str, Any]) -> bool:
     return str(status.get("consensus", "")).endswith("/all")
 
 
+def _behind(status: dict[str, Any], shard: dict[str, Any]) -> list[int]:
+    """The nodes whose replicas have not caught up, according to the leader or to the node that answered."""
+    own = [status["node_id"]] if shard.get("role") == "incomplete" else []
+    return [*shard.get("behind", ()), *own]
+
+
 def _spare_voters(status: dict[str, Any], shard: dict[str, Any]) -> int:
-    """How many more voters the shard can lose and still accept writes; below 0 if it accepts none now. The
-    replica of the node that answered does not vote while it is damaged or incomplete."""
+    """How many more voters the shard can lose and still accept writes; below 0 if it accepts none now. Voters
+    that are behind do not count, and neither does a damaged replica of the node that answered."""
     up = {peer["id"] for peer in status["peers"] if peer["connected"]}
-    if shard.get("role") in ("damaged", "incomplete"):
+    up.difference_update(_behind(status, shard))
+    if shard.get("role") == "damaged":
         up.discard(status.get("node_id"))
     voters = len(shard["replicas"])
     need = voters if _needs_all(status) else voters // 2 + 1
@@ -125,6 +132,10 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     if damaged:
         verb = "is" if len(damaged) == 1 else "are"
         text += f" {len(damaged)} of this node's replicas {verb} damaged and cannot vote yet."
+    behind = {node for shard in _every_shard(status) for node in _behind(status, shard)}
+    late = [peer["name"] for peer in peers if peer["connected"] and peer["id"] in behind]
+    if late:
+        text += f" Still catching up: {', '.join(late)}."
     if status.get("rebuilding"):
         text += " This node's data were damaged; it is copying them again from the other replicas."
     if status.get("lost"):
@@ -136,7 +147,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         text += f" At the last start, {status['mended']}. Check the disk."
     if status.get("job"):
         text += f" Under way: {status['job']}."
-    well = not (headless or record_lost or damaged or status.get("rebuilding"))
+    well = not (headless or record_lost or damaged or late or status.get("rebuilding"))
     return well and live == len(peers), text
 
 

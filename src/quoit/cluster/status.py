@@ -56,6 +56,9 @@ class ShardStatus(msgspec.Struct):
     """Nodes that receive the log but do not vote."""
     config_index: int = 0
     """Index of the log entry that made these nodes the members; 0 for the first members."""
+    behind: list[int] = []
+    """The voters that the leader cannot reach, or that have not caught up with it. Empty if there is no
+    leader, or if it runs an older release."""
 
 
 class UpgradeStatus(msgspec.Struct):

@@ -1,7 +1,7 @@
 """Checks whether the cluster accepts writes, and whether it still would without a certain node.
 
-All results are the view of one node: a voter counts while it is connected to that node, and the node's own
-replica counts unless it is damaged or incomplete."""
+All results are the view of one node: a voter counts while it is connected to that node, unless the
+shard's leader says that it is behind. The node's own replica must not be damaged or incomplete."""
 
 from quoit.base.slots import META_SHARD
 from quoit.cluster.status import NodeStatus, ShardStatus
@@ -59,8 +59,13 @@ def losses(status: NodeStatus, without: int = 0) -> dict[int, str]:
             found[shard.id] = (
                 f"{shard_name(shard.id)} has {len(voters)} of {len(shard.replicas)} voters and needs {need}"
             )
+            late = [one.name for one in status.peers if one.id in live and one.id in shard.behind]
+            if late:
+                found[shard.id] += f" (still catching up: {', '.join(late)})"
     return found
 
 
 def _counts(status: NodeStatus, shard: ShardStatus, node: int) -> bool:
+    if node in shard.behind:
+        return False
     return node != status.node_id or shard.role not in ("damaged", "incomplete")

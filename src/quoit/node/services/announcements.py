@@ -2,8 +2,11 @@
 
 Nodes without a replica learn from this where to send commands, and all nodes learn what to tell clients and
 users. Replicas are created and removed because of announcements (shards.py), so leaders repeat them. They
-announce only members that are committed and applied.
+announce only members that are committed and applied. They also name the voters that are behind, so that every
+node can tell an operator whether another one may stop.
 """
+
+from collections.abc import Container
 
 import msgspec
 
@@ -13,6 +16,7 @@ from quoit.node.links import Links
 from quoit.node.service import Service, reader
 from quoit.node.shards import Shards
 from quoit.placement.shard_map import ShardRange
+from quoit.quorum.agreement import Agreement
 from quoit.quorum.members import Members
 from quoit.shard.replica import Replica
 
@@ -31,6 +35,10 @@ that does not may have no replica, because another shard there still had the slo
 _SETTLED_TIMES = 5
 """The others then get only one repetition in so many. It must be well below _SILENT_TIMES, also that of
 older releases."""
+_BEHIND_US = 2_000_000
+"""A voter is behind if it takes longer than this to store what is committed."""
+_NEWS_TIMES = 3
+"""When a voter falls behind or catches up, so many of the regular repetitions go to all peers."""
 
 
 class Leading(msgspec.Struct, frozen=True, array_like=True):
@@ -45,9 +53,55 @@ class Leading(msgspec.Struct, frozen=True, array_like=True):
     slot_high: int
     epoch: int
     """When the shard got these slots (shard/state.py)."""
+    behind: tuple[int, ...] = ()
+    """The voters that are known not to keep up. Older releases neither send nor read this."""
 
 
 _read = reader(Leading)
+
+
+class _Pace:
+    """Which voters keep up with one leadership. The leader looks once for each repetition.
+
+    `Agreement.keeps_up` alone would not do. It changes with each burst of writes, and it stays true of a
+    voter that has stopped a few entries before the end. So each voter gets the commit index as its goal, and
+    a new goal when it is there. Patience is counted in looks, so that a leader that was frozen blames nobody.
+
+    term    the term of the leadership
+    behind  the voters that were disconnected or late, and have not caught up since; at first those that the
+            previous leader named
+    goals   connected voter -> the index that it must reach, and how many looks have found it short of that
+    news    how many more repetitions go to all peers, because `behind` has changed
+    """
+
+    def __init__(self, term: int, behind: tuple[int, ...]) -> None:
+        self.term = term
+        self.behind = behind
+        self.goals: dict[int, tuple[int, int]] = {}
+        self.news = 0
+
+    def look(self, core: Agreement, connected: Container[int], patience: int, now_us: int) -> None:
+        """Judge each voter. One that has not reached its goal after `patience` looks is late."""
+        behind, goals = [], {}
+        for peer in core.members.voters:
+            if peer == core.id:
+                continue
+            if peer not in connected:
+                behind.append(peer)
+                continue
+            goal, looks = self.goals.get(peer, (core.commit_index, 0))
+            if core.reached(peer) >= goal and core.hears((peer,), now_us):
+                goals[peer] = (core.commit_index, 0)
+                # To count again, a voter must be well within the limit. Otherwise the answer would flap.
+                counts = peer not in self.behind or core.keeps_up(peer) or looks < patience // 2
+            else:
+                goals[peer] = (goal, looks + 1)
+                counts = peer not in self.behind and looks < patience
+            if not counts:
+                behind.append(peer)
+        self.goals = goals
+        self.news = _NEWS_TIMES if tuple(behind) != self.behind else max(0, self.news - 1)
+        self.behind = tuple(behind)
 
 
 class Announcements(Service):
@@ -55,6 +109,8 @@ class Announcements(Service):
     known       shard -> the newest announcement
     heard_us    shard -> when that announcement was last repeated
     changed_us  shard -> when this node's replica last changed (Service.replica_changed)
+    behind      shard -> the voters that are behind, according to its latest leader, which may be this node
+    paces       shard that this node leads -> how its voters keep up
     repeated    how often this node has repeated its announcements
     """
 
@@ -69,6 +125,8 @@ class Announcements(Service):
         self.known: dict[int, Leading] = {}
         self.heard_us: dict[int, int] = {}
         self.changed_us: dict[int, int] = {}
+        self.behind: dict[int, tuple[int, ...]] = {}
+        self.paces: dict[int, _Pace] = {}
         self.next_us = 0
         self.repeated = 0
 
@@ -83,6 +141,10 @@ class Announcements(Service):
             if known.config_index <= replica.state.config_index:
                 return own
         return known.members if known is not None else self.first.get(shard, Members(()))
+
+    def behind_in(self, shard: int) -> tuple[int, ...]:
+        """The voters that do not keep up, as far as the shard's latest leader has said."""
+        return self.behind.get(shard, ())
 
     def is_silent(self, shard: int) -> bool:
         """Whether no leader of the shard has announced itself lately. This is only meaningful on a node
@@ -117,8 +179,11 @@ class Announcements(Service):
         self.repeated += 1
         connected = self.links.connected
         new = [peer for peer, since in connected.items() if now_us - since < _SETTLED_US]
-        for replica in self._led():
-            if now_us - self.changed_us.get(replica.id, 0) < _SETTLED_US:
+        led = self._led()
+        self.paces = {replica.id: self._look(replica, now_us) for replica in led}
+        for replica in led:
+            changed = now_us - self.changed_us.get(replica.id, 0) < _SETTLED_US
+            if changed or self.paces[replica.id].news:
                 to = list(connected)
             elif self.repeated % _SETTLED_TIMES == 0:
                 core = replica.core
@@ -127,6 +192,16 @@ class Announcements(Service):
             else:
                 to = new
             self._announce(replica, to)
+
+    def _look(self, replica: Replica, now_us: int) -> _Pace:
+        """Find out which voters of a shard that this node leads are behind."""
+        pace = self.paces.get(replica.id)
+        if pace is None or pace.term != replica.core.term:
+            pace = _Pace(replica.core.term, self.behind_in(replica.id))
+        patience = max(2, _BEHIND_US // self._every_us)
+        pace.look(replica.core, self.links.connected, patience, now_us)
+        self.behind[replica.id] = pace.behind
+        return pace
 
     def _led(self) -> list[Replica]:
         """The shards to announce. The first members of a new shard were agreed on by the shard from which it
@@ -154,6 +229,7 @@ class Announcements(Service):
             state.slot_low,
             state.slot_high,
             state.epoch,
+            self.behind_in(replica.id),
         )
         for peer in peers:
             self.links.send(peer, self.number, leading)
@@ -173,6 +249,7 @@ class Announcements(Service):
             self.commands.slots_moved(None)
         self.known[shard] = leading
         self.heard_us[shard] = now_us
+        self.behind[shard] = leading.behind
         self.commands.leader_announced(shard, peer, now_us)
         place = ShardRange(shard, leading.slot_low, leading.slot_high, leading.members.voters)
         self.shards.members_announced(

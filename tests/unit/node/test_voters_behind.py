@@ -1,0 +1,110 @@
+"""The checks of a rolling restart count only the voters that have caught up."""
+
+import msgspec
+
+from quoit.cli.status import sentence
+from quoit.gateways.admin.health import leaderless, losses, readiness
+from quoit.node.services.announcements import Announcements, Leading
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.letters import letters, sealed
+
+ALL_WELL = {(True, True, True)}
+WAIT = {(False, False, False)}
+
+
+def answers(cluster, stopping):
+    """What the nodes say: whether `stopping` may stop, `quoit status --check`, and whether one can be lost."""
+    found = set()
+    for member in cluster.members.values():
+        status = member.status()
+        assert not leaderless(status) and not losses(status), "the cluster accepts writes"
+        assert all(readiness(status, False).values())
+        healthy, text = sentence(msgspec.to_builtins(status))
+        found.add((not losses(status, stopping), healthy, "you can lose 1 more node" in text))
+    return found
+
+
+def return_late():
+    """A voter is back, and its snapshot cannot end while it is in `cluster.still`."""
+    cluster = Cluster(flush_log_bytes=1000, log_tail_entries=0, log_tail_bytes=100)
+    away = cluster.follower()
+    cluster.stop(away)
+    client = Client(cluster, cluster.leader())
+    for number in range(30):
+        client.ask("SET", f"k{number}", b"v" * 100)
+        cluster.pass_ms(10)
+    cluster.still = {away}
+    cluster.start(away)
+    cluster.pass_ms(200)
+    assert cluster.nodes[away].replicas[0].core.incomplete
+    return cluster, away
+
+
+def test_no_node_may_stop_until_a_returned_voter_has_its_snapshot():
+    cluster, away = return_late()
+    leader = cluster.leader()
+    for _ in range(7):  # Voters that answer get no regular announcements after five seconds.
+        assert answers(cluster, leader) == WAIT
+        cluster.pass_s(1)
+    status = cluster.members[leader].status()
+    assert f"Still catching up: n{away}." in sentence(msgspec.to_builtins(status))[1]
+    assert f"(still catching up: n{away})" in losses(status, leader)[0]
+    assert not losses(status, away), "the voter that is behind may stop"
+    cluster.still = set()
+    cluster.pass_s(1)
+    assert answers(cluster, leader) == ALL_WELL
+
+
+def test_a_new_leader_does_not_count_a_voter_that_was_behind():
+    cluster, _ = return_late()
+    leader = cluster.move_leader()
+    assert answers(cluster, leader) == WAIT
+
+
+def test_a_change_of_the_leader_does_not_change_the_answers():
+    cluster = Cluster()
+    cluster.held = {cluster.followers()[-1]}
+    leader = cluster.move_leader()
+    for _ in range(5):
+        assert answers(cluster, leader) == ALL_WELL
+        cluster.pass_ms(50)
+
+
+def test_a_busy_follower_counts_and_causes_no_announcements_but_a_stuck_one_does_not_count():
+    cluster = Cluster()
+    cluster.pass_s(6)
+    leader, busy = cluster.leader(), cluster.follower()
+    core, client = cluster.nodes[leader].replicas[0].core, Client(cluster, leader)
+    heard = []
+
+    def edit(source, target, frame):
+        heard.extend(one for one in letters(frame) if isinstance(one, Leading))
+        return frame
+
+    cluster.edit = edit
+    cluster.held = {busy}
+    for writes in (70, 3, 3, 3, 3, 3, 3, 3, 3, 3):
+        for _ in range(writes):
+            client.ask("INCR", "n")
+        cluster.pass_ms(300, 50)
+        assert core.reached(busy) < core.commit_index
+        assert answers(cluster, leader) == ALL_WELL
+        cluster.persist(busy)
+    assert not heard
+    client.ask("INCR", "n")
+    cluster.pass_s(3)
+    assert answers(cluster, leader) == WAIT
+    heard.clear()
+    cluster.pass_s(1)
+    assert not heard, "only a change is announced"
+
+
+def test_all_voters_count_under_a_leader_of_an_older_release():
+    cluster, away = return_late()
+    leader = cluster.leader()
+    (other,) = set(cluster.followers()) - {away}
+    member = cluster.members[other]
+    assert losses(member.status(), leader)
+    older = msgspec.structs.astuple(member.announcements.known[0])[:7]
+    member.node.on_frame(leader, sealed(Announcements, older))
+    assert not losses(member.status(), leader)
