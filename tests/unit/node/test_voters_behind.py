@@ -13,7 +13,7 @@ WAIT = {(False, False, False)}
 
 
 def answers(cluster, stopping):
-    """What the nodes say: whether `stopping` may stop, `quoit status --check`, and whether one can be lost."""
+    """What the nodes answer: `stopping` may stop, the cluster is healthy, and it can lose a node."""
     found = set()
     for member in cluster.members.values():
         status = member.status()

@@ -84,7 +84,7 @@ class _Pace:
         """Judge each voter. One that has not reached its goal after `patience` looks is late."""
         behind, goals = [], {}
         for peer in core.members.voters:
-            if peer == core.id:
+            if peer == core.leader:
                 continue
             if peer not in connected:
                 behind.append(peer)
