@@ -787,7 +787,7 @@ class View:
             yield newer[address] if address in newer else next(older)
 
     def pages(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """(address, page) of all pages of a generation, in order. `prefix` is its prefix."""
+        """(address, page) of all pages of a generation that begin with `prefix`, in order."""
         high = _prefix_end(prefix)
         pairs = iter(self._engine_scan(prefix, high))
         if not self._batch:
@@ -799,8 +799,10 @@ class View:
         self._new_pages = []
         changes = [(effects.items, effects.ranges) for effects in self._below]
         changes.append((self._overlay, self._ranges))
-        for (items, ranges), generations in zip(changes, self._generations, strict=True):
-            changed = {one: items[one] for one in generations.get(prefix, ()) if one in items}
+        generation = prefix[:_GENERATION_BYTES]
+        for (items, flushed), generations in zip(changes, self._generations, strict=True):
+            changed = {one: items[one] for one in generations.get(generation, ()) if one in items}
+            ranges = [] if flushed and _is_library(prefix) else flushed
             if changed or ranges:
                 pairs = _apply_overlay(pairs, changed, ranges, prefix, high)
         return pairs
@@ -887,10 +889,13 @@ class View:
         self._transactions[key] = record
 
     def flush_db(self, db: int) -> None:
-        """Delete all keys of `db` in this shard."""
+        """Delete all keys of `db` in this shard. The changes of libraries stay, also their deletions. The
+        caller must write the other pages of libraries again (commands/keyspace.py)."""
         invariant(self._batch, "a read must not write")
         overlay = self._overlay
-        dropped = [physical for physical in overlay if physical[1] == db]
+        dropped = [
+            physical for physical in overlay if physical[1] == db and not _is_library(physical)
+        ]
         total = (self.counts or {}).get(db, 0)
         if not total and not dropped and self.is_counted:
             return
@@ -981,6 +986,11 @@ def _joined(physical: bytes, payload: bytes, page: EngineGet) -> bytes:
     numbers = range(-(-length // CHUNK_BYTES))
     chunks = [page(prefix + number.to_bytes(5, "big")) or b"" for number in numbers]
     return b"".join([chunk.ljust(CHUNK_BYTES, b"\0") for chunk in chunks])[:length]
+
+
+def _is_library(physical: bytes) -> bool:
+    """Whether this is the address of a page of the function libraries, which have generation 0."""
+    return physical[0] == _PAGE_BYTE and not any(physical[4:_GENERATION_BYTES])
 
 
 def _item_bytes(physical: bytes, raw: bytes | None) -> int:

@@ -7,7 +7,7 @@ only a few operations on Python integers.
 """
 
 from quoit.data.commands.parse import integer_or_none
-from quoit.data.errors import NOT_AN_INTEGER, SYNTAX, CommandError
+from quoit.data.errors import NOT_AN_INTEGER, SYNTAX, WRONGTYPE, CommandError
 from quoit.data.table import Context, command
 from quoit.data.view import View
 from quoit.wire import resp
@@ -105,7 +105,9 @@ def _options(args: list[bytes]) -> tuple[bool, bool, bool, int]:
 def _string(view: View, db: int, key: bytes) -> bytes:
     try:
         return view.get_string(db, key) or b""
-    except CommandError:
+    except CommandError as error:
+        if str(error) != WRONGTYPE:
+            raise
         raise CommandError("ERR The specified keys must contain string values") from None
 
 

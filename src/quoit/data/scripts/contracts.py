@@ -81,11 +81,8 @@ class Contracts:
         return self._rules
 
     def cover(self, view: View, keys: list[bytes]) -> bool:
-        """Whether one of these keys has a contract, or may have one because they cannot be read."""
-        try:
-            rules = self._read(view)
-        except CommandError:
-            return True
+        """Whether one of these keys has a contract."""
+        rules = self._read(view)
         prefixes = self._prefixes
         return any(
             glob.matches(key) for key in keys if key.startswith(prefixes) for glob, _ in rules
@@ -104,12 +101,13 @@ class Contracts:
             and any(glob.matches(physical[HEAD_BYTES:]) for glob, _ in rules)
         ]
 
-    def enforce(self, view: View, context: Context, due: list[bytes]) -> None:
+    def enforce(self, view: View, context: Context, due: list[bytes], ran_us: int) -> None:
         """Run the contracts of the keys that `due` has returned. Raises Refused, and then the caller must
-        undo the command. Raises BatchFull and KeyElsewhere as commands do."""
+        undo the command. Raises BatchFull and KeyElsewhere as commands do. If the command is a script, it
+        has run for `ran_us`, and its contracts get only the rest of its time."""
         scripts = context.scripts
         db, rights, used_us = context.db, context.rights, scripts.used_us
-        began_us = scripts.now_us()
+        began_us = scripts.now_us() - ran_us
         context.rights = None
         view.is_locked = self.is_locked
         try:

@@ -13,6 +13,7 @@ been a contract, which requires level 8.
 
 import msgspec
 
+from quoit.data.deadline import Overdue
 from quoit.data.errors import CommandError
 from quoit.data.keys import generation_prefix
 from quoit.data.scripts.interpreter import Function, interpreter
@@ -99,8 +100,14 @@ def libraries(view: View) -> list[tuple[bytes, Library]]:
 
 
 def contracts(view: View) -> list[Contract]:
-    """The contracts of all libraries, in the order in which they run."""
-    page = view.page(libraries_prefix(view) + b"c")
+    """The contracts of all libraries, in the order in which they run. There are none if their page was in a
+    damaged part of the disk. That can seem so although it has never existed, and must not stop all writes."""
+    try:
+        page = view.page(libraries_prefix(view) + b"c")
+    except Overdue:
+        raise
+    except CommandError:
+        return []
     return [] if page is None else _contracts(page)
 
 
@@ -109,7 +116,6 @@ def _put_contracts(view: View, name: bytes, new: list[Contract]) -> None:
     old = contracts(view)
     every = sorted([one for one in old if one.library != name] + new, key=lambda one: one.library)
     if every != old:
-        # An empty list stays, because a flush in the same batch would forget that the page was deleted.
         view.put_page(libraries_prefix(view) + b"c", _encode(every))
 
 
