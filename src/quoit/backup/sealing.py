@@ -19,7 +19,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from quoit.backup.errors import Damaged, WrongKey
-from quoit.runtime.sealed_directory import _derived, _wrap
+from quoit.runtime.sealed_directory import wrapped, wrapping_key
 
 __all__ = ["is_sealed", "seal", "unseal"]
 
@@ -38,7 +38,7 @@ def is_sealed(data: bytes) -> bool:
 def seal(name: str, plain: bytes, master: bytes) -> bytes:
     """The bytes to store under this name."""
     key, salt = os.urandom(32), os.urandom(_SALT_BYTES)
-    head = json.dumps({"wraps": _wrap(key, master)}).encode()
+    head = json.dumps({"wraps": wrapped(key, master)}).encode()
     front = _START.pack(_MAGIC, len(head)) + head + salt
     cipher, bound = _cipher(key, salt), front + name.encode()
     chunks = (cipher.encrypt(nonce, chunk, bound) for nonce, chunk in _chunks(plain, _CHUNK_BYTES))
@@ -47,7 +47,7 @@ def seal(name: str, plain: bytes, master: bytes) -> bytes:
 
 def unseal(name: str, data: bytes, master: bytes) -> bytes:
     """What was sealed. Raises WrongKey or Damaged."""
-    own, wrapping = _derived(master)
+    own, wrapping = wrapping_key(master)
     try:
         end = _START.size + _START.unpack_from(data)[1]
         wraps = dict(json.loads(data[_START.size : end])["wraps"])

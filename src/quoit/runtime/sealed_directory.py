@@ -28,7 +28,7 @@ from quoit.base.errors import BadRequest, DiskFault
 from quoit.runtime.disk import RealDisk
 from quoit.storage.small_file import replace_file
 
-__all__ = ["is_encrypted", "is_sealed", "master_key", "rotate", "unseal"]
+__all__ = ["is_encrypted", "is_sealed", "master_key", "rotate", "unseal", "wrapped", "wrapping_key"]
 
 _FILES = ("key.json", "key.json.copy")
 _SEALED = "sealed"
@@ -139,7 +139,7 @@ def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -
         raise BadRequest(f"{directory} is not an encrypted data directory")
     with _guarded(directory):
         key, wraps = _unwrap(directory, old)
-        _write(directory, (wraps if keep_old else {}) | _wrap(key, new))
+        _write(directory, (wraps if keep_old else {}) | wrapped(key, new))
 
 
 def _explained(directory: Path, error: OSError) -> str:
@@ -190,7 +190,7 @@ def _create(directory: Path, master: bytes) -> None:
     except OSError:
         sealed.rmdir()
         raise
-    _write(directory, _wrap(key, master))
+    _write(directory, wrapped(key, master))
 
 
 def _unlock(sealed: Path, key: bytes) -> None:
@@ -204,17 +204,18 @@ def _unlock(sealed: Path, key: bytes) -> None:
         os.fsync(fd)
 
 
-def _derived(master: bytes) -> tuple[str, bytes]:
+def wrapping_key(master: bytes) -> tuple[str, bytes]:
     """The name of a master key, and the key of its wrap."""
     name = hmac.digest(master, b"quoit key name 1", "sha256").hex()[:16]
     return name, hmac.digest(master, b"quoit key wrap 1", "sha256")
 
 
-def _wrap(key: bytes, master: bytes) -> dict[str, str]:
+def wrapped(key: bytes, master: bytes) -> dict[str, str]:
+    """The name of the master key -> `key`, encrypted with it."""
     # This import takes long, and stores without a key must not pay for it.
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    name, wrapping = _derived(master)
+    name, wrapping = wrapping_key(master)
     nonce = os.urandom(_NONCE_BYTES)
     return {name: (nonce + AESGCM(wrapping).encrypt(nonce, key, None)).hex()}
 
@@ -224,7 +225,7 @@ def _unwrap(directory: Path, master: bytes) -> tuple[bytes, dict[str, str]]:
     from cryptography.exceptions import InvalidTag
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    name, wrapping = _derived(master)
+    name, wrapping = wrapping_key(master)
     for file in _FILES:
         wraps = _read(directory / file)
         with contextlib.suppress(KeyError, TypeError, ValueError, InvalidTag):

@@ -10,7 +10,6 @@ from typing import Any
 import pytest
 import redis
 
-from quoit.cli import kv
 from quoit.cli.clients import connect_url
 from quoit.cli.main import dispatch
 
@@ -109,7 +108,7 @@ def test_kv_says_how_to_give_a_password(
     def refuse(*_: Any) -> None:
         raise redis.AuthenticationError(text)
 
-    monkeypatch.setattr(kv, "call", refuse)
+    monkeypatch.setattr("quoit.cli.server.call", refuse)
     assert dispatch(["kv", "get", "a", "--json"]) == 7
     error = json.loads(capsys.readouterr().err)["error"]
     assert error["message"] == "wrong or missing password"

@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from quoit.base.slots import META_SHARD
-from quoit.cli import kv
+from quoit.cli import server
 from quoit.cli.main import dispatch
 from quoit.cli.status import _show, idle_nodes, sentence, state_of, upgrade_text
 from quoit.cli.writers import longest_pause
@@ -193,7 +193,7 @@ def test_each_error_has_its_code(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    monkeypatch.setattr(kv, "connect_url", lambda url: _Refusing(error))
+    monkeypatch.setattr(server, "connect_url", lambda url: _Refusing(error))
     assert dispatch(["kv", "put", "a", "b", "--json"]) == code
     streams = capsys.readouterr()
     told = json.loads(streams.err)["error"]
@@ -228,7 +228,7 @@ class _Store:
 @pytest.fixture
 def store(monkeypatch: pytest.MonkeyPatch) -> _Store:
     found = _Store()
-    monkeypatch.setattr(kv, "connect_url", lambda url: found)
+    monkeypatch.setattr(server, "connect_url", lambda url: found)
     return found
 
 
@@ -305,5 +305,5 @@ def test_status_says_what_an_upgrade_waits_for(
 
 def test_status_shows_paths_as_they_are(capsys: pytest.CaptureFixture[str]) -> None:
     lost = "some keys (the damaged files are in /data[/old]/data.damaged-1)"
-    _show({"peers": [], "shards": [], "consensus": "raft"}, lost)
+    _show({"peers": [], "shards": [], "consensus": "raft"}, lost, [])
     assert "/data[/old]/" in capsys.readouterr().out

@@ -79,7 +79,8 @@ def test_who_joins_by_one_node_is_known_to_all_and_founds_nothing(tmp_path):
         await third.start()
         await until(lambda: 3 in first.member.links.connected and 1 in third.member.links.connected)
         assert await Client(third).insist("GET", "a") == b"$1\r\n1\r\n"
-        assert second.node.replicas == third.node.replicas == {}
+        # The cluster's record gets its copies even without rebalancing.
+        assert {*second.node.replicas, *third.node.replicas} <= {META_SHARD}
         for number in (1, 2, 3):
             await until(lambda number=number: list(peer_ports(tmp_path, number)) == [1, 2, 3])
             assert view(tmp_path, number).founders == (1,)

@@ -7,8 +7,17 @@ from quoit.base.slots import META_SHARD
 from quoit.cluster.status import NodeStatus, ShardStatus
 from quoit.quorum.members import quorums
 
-__all__ = ["RECORD_CHECK", "find_node", "leaderless", "losses", "readiness", "shard_name"]
+__all__ = [
+    "CATCHING_UP",
+    "RECORD_CHECK",
+    "find_node",
+    "leaderless",
+    "losses",
+    "readiness",
+    "shard_name",
+]
 
+CATCHING_UP = "still catching up"
 RECORD_CHECK = "cluster-record-has-a-leader"
 """The readiness check of the meta shard. All other checks concern clients' data."""
 
@@ -61,7 +70,7 @@ def losses(status: NodeStatus, without: int = 0) -> dict[int, str]:
             )
             late = [one.name for one in status.peers if one.id in live and one.id in shard.behind]
             if late:
-                found[shard.id] += f" (still catching up: {', '.join(late)})"
+                found[shard.id] += f" ({CATCHING_UP}: {', '.join(late)})"
     return found
 
 

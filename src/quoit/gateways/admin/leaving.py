@@ -11,12 +11,14 @@ from quoit.cluster.state import (
     NodeRecord,
 )
 from quoit.gateways.admin.answers import Wrong, error
-from quoit.gateways.admin.health import losses, shard_name
+from quoit.gateways.admin.health import CATCHING_UP, losses, shard_name
 
 __all__ = ["check_decommission", "check_drain", "check_remove"]
 
 
 def _refuse(text: str) -> Wrong:
+    if CATCHING_UP in text:
+        return Wrong(error(503, "NOT_YET", f"{text}; nothing was changed, try again"))
     return Wrong(error(409, "REFUSED", text))
 
 
