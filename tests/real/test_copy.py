@@ -5,6 +5,7 @@ import itertools
 import json
 import random
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -16,15 +17,20 @@ import quoit
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.copying import reading, writing
-from quoit.copying.copier import Options
+from quoit.copying.copier import Copier, Options
 from quoit.copying.errors import Refused
 from quoit.copying.move import move
 from quoit.copying.store import Store
 from tests.compare.real import FAR_S, commands, serve
-from tests.real.nodes import PATIENCE_S, Cluster, Repeating, port_of, sure, until
+from tests.real.nodes import PATIENCE_S, Cluster, Repeating, client_at, port_of, sure, until
 
 SETTING = "notify-keyspace-events"
 LIBRARY = "#!lua name=shop\nredis.register_function('price', function() return %d end)"
+CONTRACT = """#!lua name=rules
+redis.register_contract{name='stock', keys='stock:*', callback=function(key, old, new)
+  if new and tonumber(new) < 0 then return redis.error_reply('REFUSED out of stock') end
+  redis.call('INCR', 'writes')
+end}"""
 ALL_TYPES = f"""
 SET text hello | SET empty '' | SET brief 1 EXAT {FAR_S} | PFADD seen a b c | SETBIT bits 77 1
 RPUSH list a b a | EXPIREAT list {FAR_S} | SADD set 1 2 x | HSET hash a 1 b 2 c 3 | GEOADD map 13.4 52.5 here
@@ -48,7 +54,9 @@ class Side:
     def client(self, db=0):
         if db not in self._clients:
             url = f"{self.url}{'&' if '?' in self.url else '?'}db={db}"
-            self._clients[db] = quoit.connect(url, protocol=2, socket_timeout=PATIENCE_S)
+            self._clients[db] = quoit.connect(
+                url, protocol=2, socket_timeout=PATIENCE_S, socket_connect_timeout=PATIENCE_S
+            )
             self._clients[db].response_callbacks.clear()
         return self._clients[db]
 
@@ -162,6 +170,13 @@ def old(servers):
 def new(servers):
     servers[1].play(f"FLUSHALL | FUNCTION FLUSH | CONFIG SET {SETTING} ''")
     return servers[1]
+
+
+@pytest.fixture
+def then(tmp_path):
+    """A second store of quoit."""
+    with contextlib.closing(Side(f"file:{tmp_path}/then?idle_s=1")) as side:
+        yield side
 
 
 @pytest.fixture(autouse=True)
@@ -360,7 +375,97 @@ def test_a_source_that_restarts_without_its_data_does_not_empty_the_target(new, 
         source.play("SET a 1")
         with pytest.raises(Refused, match="has restarted"):
             follow(source.url, new.url, start)
-    assert new.call("GET", "a") == b"1"
+        # The next run must not finish what this one has refused to do.
+        source.play("SET b 2")
+        assert copy(source.url, new.url) == 0
+    assert new.call("MGET", "a", "b") == [b"1", b"2"]
+
+
+def test_an_empty_source_does_not_empty_the_target(old, new, capsys):
+    old.play("SET a 1")
+    assert copy(new.url, old.url, "--replace", "--delete") == 2
+    assert "swapped" in capsys.readouterr().err
+    assert old.call("GET", "a") == b"1"
+
+
+def test_contracts_do_not_run_again_for_the_keys_that_are_copied(then, new, follow):
+    then.play("SET stock:older -1")
+    # A new store accepts contracts only when its level has risen.
+    sure(lambda: new.call("FUNCTION", "LOAD", "REPLACE", CONTRACT))
+    new.play("FUNCTION FLUSH")
+    sure(lambda: then.call("FUNCTION", "LOAD", "REPLACE", CONTRACT))
+    then.play("SET stock:tea 1 | SET stock:tea 2")
+    assert copy(then.url, new.url) == 0
+    assert snapshot(new) == snapshot(then)
+    new.play("FLUSHALL | FUNCTION FLUSH")
+    steps = (lambda: then.play("SET stock:milk 1"), lambda: bool(new.call("EXISTS", "stock:milk")))
+    tally, _ = follow(then.url, new.url, *steps)
+    assert (tally.different, tally.conflicts, tally.libraries) == (0, 0, 1)
+    assert snapshot(new) == snapshot(then)
+
+
+def test_a_repair_that_changes_another_key_of_the_target_is_noticed(old, new, follow):
+    old.play("MSET stock:tea 1 writes 1")
+
+    def disturb():
+        new.play("DEL stock:tea")
+        sure(lambda: new.call("FUNCTION", "LOAD", "REPLACE", CONTRACT))
+
+    tally, _ = follow(old.url, new.url, disturb)
+    assert new.call("GET", "writes") == b"2"
+    assert tally.conflicts == 1
+
+
+def test_a_conflict_that_arises_during_the_comparison_is_reported(old, new, follow, monkeypatch):
+    new.play("SET a theirs")
+    everything = Copier.everything
+
+    def everything_and_a_late_write(copier, tally):
+        yield from everything(copier, tally)
+        if copier.verifies:
+            old.play("SET a ours")
+
+    monkeypatch.setattr(Copier, "everything", everything_and_a_late_write)
+    assert follow(old.url, new.url, lambda: None)[0].conflicts == 1
+
+
+def test_a_user_with_only_some_keys_is_told_what_is_missing(old, cluster, capsys):
+    port = port_of(cluster.nodes[0])
+    url = f"redis://shop:sesame@127.0.0.1:{port}"
+    with client_at(port) as client:
+
+        def acl(*words):
+            sure(lambda: client.execute_command("ACL", *words))
+
+        sure(lambda: client.mset({"shop:1": 1, "other": 2}))
+        acl("SETUSER", "shop", "on", ">sesame", "~shop:*", "+@all")
+        try:
+            assert copy(url, old.url) == 7
+            assert "--keys" in capsys.readouterr().err
+            assert copy(url, old.url, "--keys", "o*") == 7
+            assert copy(url, old.url, "--keys", "shop:*") == 0
+            assert copy(old.url, url, "--keys", "shop:*") == 7
+            assert "quoit:copy:*" in capsys.readouterr().err
+        finally:
+            acl("DELUSER", "shop")
+    assert old.call("KEYS", "*") == [b"shop:1"]
+
+
+def test_an_address_without_a_port_means_the_usual_one_that_answers(old, new, monkeypatch, capsys):
+    old.play("SET a 1")
+    port = int(old.url.rpartition(":")[2])
+    bare = "redis://managed:sesame@127.0.0.1/0"
+    with socket.socket() as other:
+        other.bind(("127.0.0.1", 0))
+        closed = other.getsockname()[1]
+        monkeypatch.setattr("quoit.copying.store._USUAL_PORTS", (closed,))
+        assert copy(bare, new.url) == 3
+        monkeypatch.setattr("quoit.copying.store._USUAL_PORTS", (closed, port))
+        assert copy(bare, new.url) == 0
+        assert f"the source is {old.url}" in capsys.readouterr().err
+        other.listen()
+        assert copy(bare, new.url) == 2
+        assert "both" in capsys.readouterr().err
 
 
 def test_a_store_is_not_copied_onto_itself(old, cluster, capsys):

@@ -90,7 +90,7 @@ def _has_pressed_enter() -> bool:
 @app.command(context_settings={"allow_extra_args": True})
 def copy(
     context: typer.Context,
-    source: Annotated[str, typer.Argument(help="redis://HOST:PORT, rediss://... or file:DIR.")],
+    source: Annotated[str, typer.Argument(help="redis://HOST[:PORT], rediss://... or file:DIR.")],
     target: Annotated[str, typer.Argument(help="The same. With /N, only one database is copied.")],
     keys: Annotated[
         str | None,
@@ -182,7 +182,7 @@ def _errors(as_json: bool) -> Iterator[None]:
         )
         fail(shared.AUTH, "UNAUTHENTICATED", str(error), hint, as_json=as_json)
     except Unreachable as error:
-        hint = f"an address without a port means 7379, and Redis usually has 6379; {_AGAIN}"
+        hint = "--ca FILE names the authority to trust" if "CERTIFICATE" in str(error) else _AGAIN
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except (QuoitError, sqlite3.Error) as error:
         fail(shared.FAILED, "FAILED", str(error), _AGAIN, as_json=as_json)

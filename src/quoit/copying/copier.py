@@ -12,7 +12,7 @@ from typing import TypeVar
 import msgspec
 
 from quoit.base.limits import COPY_BATCH_KEYS
-from quoit.copying.errors import Refused, Unreachable
+from quoit.copying.errors import Denied, Refused, Unreachable
 from quoit.copying.ledger import Ledger
 from quoit.copying.reading import Unread, read_large, read_small
 from quoit.copying.store import Store, facts
@@ -95,6 +95,7 @@ class Copier:
 
     writes    False while it only compares
     verifies  whether it reads again what it has written
+    follows   whether more writes are to come after this pass
     _only     (source's, target's) if the addresses name a database
     """
 
@@ -105,7 +106,7 @@ class Copier:
         named = [db for db in (source.db, target.db) if db is not None]
         self._only = (named[0], named[-1]) if named else None
         self.writes = True
-        self.verifies = False
+        self.verifies = self.follows = False
 
     def wants(self, db: int, key: bytes) -> bool:
         """Whether a key of the source belongs to this copy."""
@@ -127,6 +128,9 @@ class Copier:
             for keys in self._scan(self._target, there):
                 self._sweep(db, keys, tally)
                 yield 1.0
+        # Contracts would refuse older keys, and repeat effects that the source's keys have already.
+        if not self.follows:
+            self.libraries(tally, with_contracts=True)
 
     def keys(self, db: int, keys: list[bytes], tally: Tally) -> None:
         """The step for these keys."""
@@ -136,10 +140,25 @@ class Copier:
             for key in patiently(partial(self._small, db, batch, tally)):
                 patiently(partial(self._large, db, key, tally))
 
-    def libraries(self, tally: Tally) -> None:
-        """The step for all libraries of functions."""
+    def libraries(self, tally: Tally, *, with_contracts: bool = False) -> None:
+        """The step for the libraries of functions that have no contracts, or for the others."""
         if self._options.pattern is None:
-            patiently(partial(self._libraries, tally))
+            patiently(partial(self._libraries, tally, with_contracts))
+
+    def target_has_contracts(self) -> bool:
+        """Whether a write to the target may change other keys there."""
+        if not self._target.is_quoit:
+            return False
+        try:
+            return any(
+                map(_has_contracts, patiently(partial(_libraries_of, self._target)).values())
+            )
+        except Denied:
+            return True
+
+    def target_has_evicted(self) -> bool:
+        """Whether a write to the target may have deleted other keys there."""
+        return patiently(self._target.has_evicted)
 
     def _there(self, db: int) -> int:
         return self._only[1] if self._only else db
@@ -192,9 +211,13 @@ class Copier:
         else:
             self._reconcile(db, {key: pair}, tally)
 
-    def _libraries(self, tally: Tally) -> None:
+    def _libraries(self, tally: Tally, with_contracts: bool) -> None:
         ours, theirs = _libraries_of(self._source), _libraries_of(self._target)
-        pairs = {name: (ours.get(name), theirs.get(name)) for name in ours | theirs}
+        pairs = {
+            name: (ours.get(name), theirs.get(name))
+            for name in ours | theirs
+            if _has_contracts(ours.get(name)) == with_contracts
+        }
         self._reconcile(_LIBRARIES, pairs, tally)
 
     def _agree(self, one: Value | None, other: Value | None) -> bool:
@@ -246,7 +269,7 @@ class Copier:
             # The target may have the only copy by now.
             raise Refused(
                 f"{self._source.name} has restarted and may have lost data; the target still has what was "
-                "copied. Go on only if the source's keys are the right ones"
+                "copied. If the source's keys are the right ones, go on with --replace"
             )
         self._ledger.claim(db, rows)
         values = {name: ours for name, (ours, theirs) in pairs.items() if ours != theirs}
@@ -275,6 +298,10 @@ class Copier:
         return (
             "it expires at another time" if digest(ours) == digest(theirs) else "the values differ"
         )
+
+
+def _has_contracts(library: Value | None) -> bool:
+    return library is not None and b"register_contract" in library.data
 
 
 def _libraries_of(store: Store) -> dict[bytes, Value]:

@@ -5,7 +5,7 @@ replaced or deleted without being asked. The file is a SQLite database:
 
     owned(name, before, after)  name is a hash of database and key. A row is stored before the key is written,
                                 and has the digests of the old and the new value, so a crash leaves either
-    notes(name, text)           the token of the scratch keys, and a setting of the source to put back
+    notes(name, text)           the token of the scratch keys, the source's run ID, and a setting to put back
 
 It has no names of keys, no values and no passwords. If it is lost, keys that differ become conflicts.
 """
@@ -76,6 +76,11 @@ class Ledger:
                     self._file.execute("REPLACE INTO owned VALUES (?, ?, ?)", row)
                 else:
                     self._file.execute("DELETE FROM owned WHERE name = ?", (_name(db, key),))
+
+    def disown(self) -> None:
+        """From now on, no key of the target is ours."""
+        with self._file:
+            self._file.execute("DELETE FROM owned")
 
     def note(self, name: str, text: str | None) -> None:
         """Remember a text for later runs, or forget it."""

@@ -1,8 +1,10 @@
 """The order of the work: check both sides, copy everything, follow the changes, and compare."""
 
+import secrets
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Protocol
 
@@ -50,9 +52,14 @@ def move(
 
     The state file in the directory `state` stays until a run ends without differences. Later runs then take
     no key of the target for theirs, so they cannot undo what clients have written there since."""
-    source.greet()
-    target.greet()
-    _check(source, target)
+    for store in (source, target):
+        if store.find_port():
+            operator.say(f"the {store.role} is {store.name}")
+        # A wrong address fails at once, but an election is waited for.
+        store.info("server")
+        patiently(store.greet)
+    patiently(partial(_check, source, target))
+    patiently(partial(_check_rights, source, options.pattern))
     job = [source.name, source.db, target.name, target.db, options.pattern, only_check]
     ledger = Ledger(state, repr(job))
     is_done = only_check
@@ -61,10 +68,11 @@ def move(
         work = _Work(copier, operator)
         if only_check:
             return work.compare()
-        _probe(source, target, ledger)
-        restore_setting(source, ledger)
-        if ledger.is_resumed:
-            operator.say("continuing an earlier copy; keys that are equal are not written again")
+        patiently(partial(_probe, source, target, ledger))
+        patiently(partial(restore_setting, source, ledger))
+        if options.delete:
+            patiently(partial(_check_direction, source, target))
+        _resume(source, ledger, operator)
         if follow:
             with _changes(source, copier, ledger, operator) as changes:
                 tally = work.follow(changes)
@@ -103,10 +111,56 @@ def _check(source: Store, target: Store) -> None:
                 ) from None
 
 
+def _check_rights(source: Store, pattern: bytes | None) -> None:
+    """Refuse a user from whom SCAN hides keys, because the comparison would not miss them either."""
+    if not source.is_quoit or any(byte in b"?[\\" for byte in pattern or b""):
+        return
+    sample = (b"*" if pattern is None else pattern).replace(b"*", secrets.token_hex(8).encode())
+    try:
+        source.run(0, [("EXISTS", sample)])
+    except Denied:
+        raise Denied(
+            f"the user of {source.name} may not read all keys that are to be copied; use another one, "
+            "or name this user's keys with --keys"
+        ) from None
+
+
+def _check_direction(source: Store, target: Store) -> None:
+    """Refuse to let an empty source empty the target."""
+    db = target.db if source.db is None else source.db
+    there = db if target.db is None else target.db
+    ours, theirs = source.sizes(), target.sizes()
+    if (not ours and theirs) if db is None else (db not in ours and there in theirs):
+        raise Unsuitable(
+            f"{source.name} has no keys, so --delete would only delete those of {target.name}; nothing "
+            "was changed. Are source and target swapped?"
+        )
+
+
+def _resume(source: Store, ledger: Ledger, operator: Operator) -> None:
+    if ledger.recall("run_id") not in (None, source.run_id):
+        # The target may have the only copy of what the earlier run has written.
+        ledger.disown()
+        operator.say(
+            "the source has restarted since the earlier copy and may have lost data, so only --replace "
+            "overwrites what was copied then, and only --delete deletes it"
+        )
+    elif ledger.is_resumed:
+        operator.say("continuing an earlier copy; keys that are equal are not written again")
+    ledger.note("run_id", source.run_id)
+
+
 def _probe(source: Store, target: Store, ledger: Ledger) -> None:
     """Refuse a source that sees what is written to the target: another node, or a proxy."""
     key, db = scratch_prefix(ledger.token), target.db or source.db or 0
-    target.call(db, "SET", key, "", "PX", 60_000)
+    try:
+        target.call(db, "SET", key, "", "PX", 60_000)
+    except (Denied, Refused) as error:
+        if isinstance(error, Refused) and "REFUSED" not in str(error):
+            raise
+        raise type(error)(
+            f"{error} (the target must accept temporary keys named quoit:copy:*)"
+        ) from None
     try:
         # A user who may read only some keys gets an error, which proves nothing.
         is_seen = source.ask(db, [("EXISTS", key)]) == [1]
@@ -165,6 +219,7 @@ class _Work:
 
     def follow(self, changes: Changes) -> Tally:
         """Copy everything and then what changes, until the operator cuts over. Compare at the end."""
+        self._copier.follows = True
         self.copy(changes)
         libraries_s = 0.0
         while True:
@@ -190,16 +245,22 @@ class _Work:
         patiently(changes.catch_up)
         self._round(changes, Tally())
         # This pass also repairs what the source has not announced.
-        self._copier.verifies = True
+        self._copier.verifies, self._copier.follows = True, False
+        has_contracts = self._copier.target_has_contracts()
         tally = self._last_pass()
+        # A repair can change keys of the target that were compared before it.
+        if tally.written and (has_contracts or self._copier.target_has_evicted()):
+            repaired, tally = tally.written, self.compare()
+            tally.written = repaired
         # Keys that were compared early differ by now if a client still writes to the source.
         self._copier.writes = False
         patiently(changes.catch_up)
         late = Tally()
         if not self._round(changes, late):
             return self._last_pass()
-        if late.different and not tally.different:
-            tally.different = late.different
+        if (late.different and not tally.different) or (late.conflicts and not tally.conflicts):
+            tally.different = tally.different or late.different
+            tally.conflicts = tally.conflicts or late.conflicts
             tally.examples += [
                 f"{example}; the source is still in use" for example in late.examples
             ]

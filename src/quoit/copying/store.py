@@ -17,6 +17,7 @@ from redis import exceptions
 
 from quoit.base import limits
 from quoit.client import place as places
+from quoit.client.nodes import Hosts
 from quoit.client.pool import Pool
 from quoit.copying.errors import Denied, Refused, Unreachable, Unsuitable
 
@@ -25,6 +26,8 @@ __all__ = ["Command", "Store", "facts"]
 Command = Sequence[bytes | str | int]
 
 _ANSWER_S = 60.0
+_USUAL_PORTS = (6379, places.PORT)
+_CONNECT_S = 5.0
 _QUOIT_DATABASES = 16
 _REDIS_BULK_BYTES = 512 * 1024 * 1024
 _PASSING = (exceptions.ClusterDownError, exceptions.TryAgainError)
@@ -41,6 +44,7 @@ class Store:
     """A Redis server or a store of quoit. Raises Unsuitable if `url` is not the address of one.
 
     name              the address without its password and options
+    role              "source" or "target"
     directory         the path of a `file:` store, or ""
     db                the database that the address names, if any
 
@@ -48,6 +52,7 @@ class Store:
 
     is_quoit          False for Redis and its relatives
     identity          equal for one process, and for a Redis and its replicas
+    run_id            changes when a Redis restarts, which may cost it its data; empty for quoit
     has_expire_times  whether it has PEXPIRETIME, which came with Redis 7
     has_field_expiry  whether fields of hashes can expire
     bulk_bytes_max    the longest argument that it accepts
@@ -69,7 +74,7 @@ class Store:
                 f"the {role} is not the address of a store; write file:DIRECTORY or "
                 "redis://[USER:PASSWORD@]HOST:PORT, with %2F for a / in the password"
             )
-        self._url = url
+        self._url, self.role = url, role
         self._options: dict[str, Any] = {"protocol": 2, "socket_timeout": _ANSWER_S}
         if password and place.kind == places.NODES:
             self._options["password"] = password
@@ -77,6 +82,7 @@ class Store:
             self._options["ssl_ca_certs"] = ca
         self._password: str = place.options.get("password") or password
         self._clients: dict[int, redis.Redis] = {}
+        self._hosts: Hosts | None = None
         self.db: int | None = place.options.get("db")
         self.directory = os.path.realpath(place.name) if place.kind == places.DIRECTORY else ""
         hosts = ",".join(
@@ -85,9 +91,28 @@ class Store:
         scheme = "rediss" if place.tls else "redis"
         self.name = f"file:{self.directory}" if self.directory else f"{scheme}://{hosts}"
         self.is_quoit = self.has_expire_times = self.has_field_expiry = False
-        self.identity = self._run_id = ""
+        self.identity = self.run_id = ""
         self.bulk_bytes_max = _REDIS_BULK_BYTES
         self.ahead_ms = 0
+
+    def find_port(self) -> bool:
+        """If the address is one host without a port, add Redis' or quoit's, whichever answers, and return
+        True. Raises Unreachable if neither does, and Unsuitable if both do."""
+        bare = re.match(r"rediss?://([^/?#]*@)?(\[[^]/?#]*\]|[^/?#:,@]+)(?=[/?#]|$)", self._url)
+        if not bare:
+            return False
+        ((host, _),) = places.parse(self._url).hosts
+        name = self.name.rpartition(":")[0]
+        ports = [port for port in _USUAL_PORTS if _is_listening(host, port)]
+        if not ports:
+            raise Unreachable(f"{name} does not answer at {' or '.join(map(str, _USUAL_PORTS))}")
+        if len(ports) > 1:
+            raise Unsuitable(
+                f"{name} answers at both {ports[0]} and {ports[1]}; add the port of the {self.role}"
+            )
+        self._url = f"{bare[0]}:{ports[0]}{self._url[bare.end() :]}"
+        self.name = f"{name}:{ports[0]}"
+        return True
 
     def greet(self) -> None:
         """Connect, and find out what the store is and what it can do."""
@@ -99,7 +124,7 @@ class Store:
             )
         self.is_quoit = info.get("server_name") == "quoit"
         self.identity = info.get("master_replid") or info.get("run_id") or self.name
-        self._run_id = info.get("run_id", "")
+        self.run_id = "" if self.is_quoit else info.get("run_id", "")
         absent = b"quoit:copy:absent"
         expiry, fields, bulk = self.ask(
             self.db or 0,
@@ -124,7 +149,11 @@ class Store:
 
     def may_have_lost_data(self) -> bool:
         """Whether this is a Redis that has restarted since `greet`, or was replaced by another one."""
-        return not self.is_quoit and self.info("server").get("run_id", "") != self._run_id
+        return not self.is_quoit and self.info("server").get("run_id", "") != self.run_id
+
+    def has_evicted(self) -> bool:
+        """Whether this is a Redis that has dropped keys to make room for others."""
+        return not self.is_quoit and self.info("stats").get("evicted_keys", "0") != "0"
 
     def now_ms(self) -> int:
         """The time by the store's clock."""
@@ -205,6 +234,10 @@ class Store:
         pool = Pool.from_url(self._url, **self._options)
         # The address would otherwise have the last word.
         pool.connection_kwargs.update(db=db, protocol=2, decode_responses=False)
+        # With one list of nodes for all databases, a dead node is waited for and reported only once.
+        if "hosts" in pool.connection_kwargs:
+            self._hosts = self._hosts or pool.connection_kwargs["hosts"]
+            pool.connection_kwargs["hosts"] = self._hosts
         return pool
 
     def _client(self, db: int) -> redis.Redis:
@@ -225,6 +258,14 @@ class Store:
         except (redis.RedisError, OSError) as error:
             is_final = isinstance(error, redis.ResponseError) and not _is_passing(error)
             raise (Refused if is_final else Unreachable)(self.says(error)) from None
+
+
+def _is_listening(host: str, port: int) -> bool:
+    try:
+        socket.create_connection((host, port), _CONNECT_S).close()
+    except OSError:
+        return False
+    return True
 
 
 def _is_passing(error: Exception) -> bool:
