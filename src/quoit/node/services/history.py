@@ -3,6 +3,7 @@
     PASS  writes a mark (shard/intents.py), and answers when it is applied
     LOG   the applied entries after an index
     BASE  the shard's data at one index, part by part
+    SEEK  the index from which LOG gives all entries after a moment
 
 The node that leads the shard answers. Only its data surely match its state record: after a crash, the engine
 of a follower may have newer records. A base stays on the node where it began, even if the leader changes.
@@ -27,11 +28,23 @@ from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.shard.intents import FORGET, mark, transactions_range
 from quoit.shard.replay import Position
 from quoit.shard.replica import Replica
+from quoit.shard.seeking import first_moment, givers_after, last_until
 from quoit.wire import resp
 
-__all__ = ["BASE", "LOG", "PASS", "BasePart", "Head", "History", "LogPart", "Question"]
+__all__ = [
+    "BASE",
+    "LOG",
+    "PASS",
+    "SEEK",
+    "BasePart",
+    "Head",
+    "History",
+    "LogPart",
+    "Question",
+    "Start",
+]
 
-PASS, LOG, BASE = range(3)
+PASS, LOG, BASE, SEEK = range(4)
 
 _PART_BYTES = 256 * 1024
 """A part ends with the record or entry that exceeds this size."""
@@ -85,9 +98,22 @@ class BasePart(msgspec.Struct, frozen=True, array_like=True):
     cursor: tuple[int, int, int] | None
 
 
+class Start(msgspec.Struct, frozen=True, array_like=True):
+    """The answer to SEEK.
+
+    after   the index for LOG. The effects up to it are not later than `moment`, and all others are
+    moment  the one that was asked for. For 0, the earliest one for which SEEK succeeds
+    ended   the shards that this one has taken, and that had effects after `moment`. They may have taken others
+    """
+
+    after: int
+    moment: int
+    ended: list[int]
+
+
 class Question(msgspec.Struct, frozen=True, array_like=True):
-    """kind    PASS, LOG or BASE
-    after   for LOG, the index of the last entry that is known
+    """kind    PASS, LOG, BASE or SEEK
+    after   for LOG, the index of the last entry that is known. For SEEK, a moment, or 0 for the oldest one
     cursor  for all parts of a BASE but the first: (node, number of the copy, number of the part)
     """
 
@@ -213,6 +239,8 @@ class History(Service):
             done(_NO_LEVEL)
         elif question.kind == LOG:
             done(_log_part(replica, question.after))
+        elif question.kind == SEEK:
+            done(_start(replica, question.after))
         elif question.kind == BASE:
             self._prepare_copy(shard, done)
         elif replica.state.given is not None:
@@ -294,3 +322,21 @@ def _log_part(replica: Replica, after: int) -> bytes:
         before = crc32c(core.entries_between(after, after + 1, 0)[0].data)
     entries = core.entries_between(after + 1, applied + 1, _PART_BYTES)
     return _bulk(LogPart(entries, before, after + len(entries) < applied))
+
+
+def _start(replica: Replica, moment: int) -> bytes:
+    core, state = replica.core, replica.state
+    low, high = core.first_index, state.applied_index
+
+    def read(index: int) -> Entry:
+        return core.entries_between(index, index + 1, 0)[0]
+
+    # The first entry of a log never has effects.
+    first = first_moment(read, low, high)
+    oldest = 0 if low <= 2 else max(0, first[1] - 1) if first else state.moment
+    if 0 < moment < oldest:
+        return _COMPACTED % (replica.id, low)
+    moment = moment or oldest
+    after = last_until(read, low, high, moment)
+    later = map(read, range(after + 1, high + 1)) if state.taken else ()
+    return _bulk(Start(after, moment, givers_after(later, moment)))
