@@ -28,6 +28,8 @@ _ROOM_RETRY_US = 1_000_000
 _COMPACT_US = 10_000_000
 """The least time between two flushes that only prepare a compaction of deleted data."""
 _SEGMENTS_KEPT = 4
+_HISTORY_SHARE = 4
+"""The history takes at most this part of the room that the node does not need."""
 
 
 class Disk:
@@ -43,6 +45,8 @@ class Disk:
     _claimed     how many bytes of the room for the log belong to entries that are not in a log write yet
     _most_free   the most free space that the disk has had since the start
     _growth      how many bytes the log's next segment can have besides those that are reserved for it
+    _spare       the room that the node does not need, with that of the history
+    _retired     removed replica -> (index, term) up to which its log on the disk is committed
     """
 
     __slots__ = (
@@ -54,7 +58,9 @@ class Disk:
         "_listeners",
         "_most_free",
         "_removes",
+        "_retired",
         "_slowest_us",
+        "_spare",
         "_started_us",
         "_submitted_us",
         "_waiting",
@@ -109,6 +115,8 @@ class Disk:
         self._claimed = 0
         self._growth = 0
         self._most_free = 0
+        self._spare = 1 << 62
+        self._retired: dict[int, tuple[int, int]] = {}
         self._listeners: list[Callable[[int], None]] = []
         self._waiting: list[tuple[int, Callable[[int], None]]] = []
 
@@ -116,6 +124,10 @@ class Disk:
 
     def append(self, update: ShardUpdate) -> None:
         """Let the next log write contain this."""
+        if update.reset is not None and update.shard in self._retired:
+            # The history gets only compacted entries, and needs the last ones of a shard that has ended.
+            last = self._retired.pop(update.shard)
+            self.updates.append(ShardUpdate(update.shard, None, [], None, last))
         self.updates.append(update)
 
     def take(self, replica: Replica, ready: Ready) -> None:
@@ -201,6 +213,10 @@ class Disk:
         # room for the whole one.
         more = min(limits.DISK_RESERVE_BYTES, self._most_free // 8)
         needed = keep if self.has_room else keep + more
+        if not self.log.volatile:
+            if free < needed and self.log.old.discard():
+                free = self.log.free_bytes(keep)
+            self._spare = max(0, free + self.log.old.bytes_used - 2 * keep)
         self.has_room = self.log.has_room and free >= needed
         self.can_delete = self.has_room or not self.log.is_scarce
         self._growth = max(0, free - keep) if self.has_room else 0
@@ -268,6 +284,18 @@ class Disk:
         for shard, peer, message in after:
             self.links.outgoing(peer).core.append((shard, message))
         self.log.release()
+
+    def retire(self, replica: Replica) -> None:
+        """Note how far the log of a replica is committed, and `forget` the replica."""
+        core, index = replica.core, replica.state.applied_index
+        for update in self.updates:
+            if update.shard == replica.id and update.reset is not None:
+                index = 0
+            elif update.shard == replica.id and update.entries:
+                index = min(index, update.entries[0].index - 1)
+        if not core.incomplete and (term := core.term_at(index)):
+            self._retired[replica.id] = (index, term)
+        self.forget(replica.id)
 
     def forget(self, shard: int) -> None:
         """Discard everything that waits here for a replica that is being dropped. A late acknowledgement
@@ -341,6 +369,21 @@ class Disk:
                 self.updates.append(update)
             elif replica.id in holding and self.compaction.is_stuck(replica):
                 self.stuck.append(replica.id)
+
+    # The history (storage/history.py)
+
+    def is_giving_up(self, shard: int) -> bool:
+        """Whether entries of the shard have left its replica, and have not reached the history yet."""
+        updates = self.updates + (self.write.updates if self.write is not None else [])
+        return shard in self._retired or any(
+            update.shard == shard and update.compacted is not None for update in updates
+        )
+
+    def limit_history(self, bytes_max: int, since_ms: int) -> None:
+        """See `OldSegments.limit`. The history gets less if the disk has little room."""
+        old = self.log.old
+        old.limit(min(bytes_max, self._spare // _HISTORY_SHARE), since_ms)
+        self._removes = self._removes or (old.has_chores and self.has_room)
 
     # Erasing deleted data (runtime/erasure.py)
 

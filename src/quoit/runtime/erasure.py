@@ -11,6 +11,9 @@ so there is time for a long round, and to repeat one that has failed:
 The round is done when the files that it found at step 2 are gone, with their spare copies. Only then does
 `erased.json` get the time at which it began: {"begun_ms": Unix time}. So a process that ends early leaves the
 round to the next one.
+
+The history may keep a removed segment under another name. Its deletions came after the round before, so it
+goes within `erase_after_days` of that one's beginning (node/services/retention.py).
 """
 
 import asyncio
@@ -88,6 +91,7 @@ class Erasure:
         self._look_s = 0.0
         self._round: asyncio.Task[None] | None = None
         self.begun_ms = self._read()
+        member.retention.erased_ms = lambda: self.begun_ms
 
     @property
     def is_running(self) -> bool:

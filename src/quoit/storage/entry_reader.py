@@ -29,12 +29,15 @@ class EntryFiles:
         file = self._open.get(number)
         if file is None:
             try:
-                file = self._open[number] = self._disk.open(form.segment_name(number))
+                file = self._open[number] = self._open_file(number)
             except FileNotFoundError:
                 raise Corruption(
                     f"{form.segment_name(number)} is missing; somebody removed it while the node was running"
                 ) from None
         return file
+
+    def _open_file(self, number: int) -> File:
+        return self._disk.open(form.segment_name(number))
 
     def forget(self, number: int) -> None:
         """Close the file of a segment that is about to be removed."""

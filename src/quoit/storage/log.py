@@ -22,14 +22,16 @@ from quoit.base.check import invariant
 from quoit.base.errors import Corruption, DataLost, DiskFault
 from quoit.base.ids import Index, ShardId, Term
 from quoit.base.seams import Disk, File
-from quoit.quorum.agreement import Entry, HardState
+from quoit.quorum.agreement import GIVE, TAKE, Entry, HardState
 from quoit.storage import log_format as form
 from quoit.storage.api import Recovery, ShardRecovery, ShardUpdate
 from quoit.storage.entry_reader import EntryFiles, ShardReader
+from quoit.storage.history import OldSegments
+from quoit.storage.history_files import Chores
 from quoit.storage.mark import MarkBuilder, MarkFile
 from quoit.storage.recovery import Found, recover
 from quoit.storage.salvage import Sole, salvage
-from quoit.storage.segments import Segments
+from quoit.storage.segments import Segments, size_of
 from quoit.storage.shard_scan import ShardScan
 from quoit.storage.unheard import end_unheard, known_sequence, note_unheard
 
@@ -38,6 +40,7 @@ __all__ = ["Log", "Write"]
 
 Place = tuple[File, int]
 """A file, and an offset in it."""
+_MERGES = (GIVE, TAKE)
 
 
 class Write(msgspec.Struct, gc=False):
@@ -56,6 +59,8 @@ class Write(msgspec.Struct, gc=False):
     """Whether the mark must be synced too, because a hard state changes or a segment begins."""
     removals: list[int]
     """Segments that are no longer needed."""
+    chores: Chores | None = None
+    """Changes of the history's files."""
 
 
 class _Shard:
@@ -63,6 +68,7 @@ class _Shard:
 
     base        locations[0] is the location of entry base + 1
     compacted   (index, term) of the durable compaction point
+    given_up    the history has got the entries up to here, or will never get them
     last_index  index of the last entry, including the write that was prepared last
     chosen      Paxos: entries up to here are known to be chosen
     damaged     (must_reach, must_term) while the shard is damaged, else None (see ShardRecovery)
@@ -70,12 +76,14 @@ class _Shard:
     """
 
     __slots__ = (
-        "base", "chosen", "compacted", "damaged", "hard_state", "keeps_promises", "last_index", "locations",
+        "base", "chosen", "compacted", "damaged", "given_up", "hard_state", "keeps_promises", "last_index",
+        "locations",
     )  # fmt: skip
 
     def __init__(self, scan: ShardScan | None = None) -> None:
         self.base: Index = scan.base if scan else 0
         self.compacted: tuple[Index, Term] = scan.compacted if scan else (0, 0)
+        self.given_up: Index = self.compacted[0]
         self.hard_state = scan.hard_state if scan else HardState()
         self.locations = scan.locations if scan else array("Q")
         self.last_index: Index = scan.last_index if scan else 0
@@ -91,6 +99,8 @@ class Log:
     dead      why the log refuses all work, or ""
     amnesia   whether earlier damage may have erased all records of some shard
     volatile  whether it keeps nothing (volatile.py)
+    old       the history, which gets the compacted entries
+    _sizes    segment -> how many bytes its records take at most, unless it is the present one
     _unheard  whether no peer has heard of this process (unheard.py)
     _padding_max  how many bytes a record may need to fill its last page; 0 if records may share a page
     _ends     whether the next record begins a new segment, even if it fits into the present one
@@ -125,6 +135,8 @@ class Log:
         self._padding_max = form.PAGE + form.ITEM_HEAD if form.WHOLE_PAGES in disk.list() else 0
         self._ends = False
         self._shards: dict[ShardId, _Shard] = {}
+        self._sizes: dict[int, int] = {}
+        self.old = OldSegments(disk)
 
     @classmethod
     def open(
@@ -142,6 +154,9 @@ class Log:
                 mark_file.close()
                 raise
         log = cls(disk, found, mark_file, segment_bytes)
+        # After a loss, the shards go on with other entries than those that a reader may have seen.
+        has_lost = bool(found.mended and sole is not None and sole.lost)
+        log.old.open(0 if has_lost else min(found.highest, default=0))
         recovery = log._begin(found)
         return log, recovery
 
@@ -175,6 +190,10 @@ class Log:
         for shard, scan in scans.items():
             scan.finish()
             self._shards[shard] = _Shard(scan)
+            for first, locations in scan.past:
+                self.old.take(shard, first, locations)
+            for index in scan.merges:
+                self.old.note_merge(shard, index)
         parts: list[bytes] = []
         at = form.encode_item(
             parts, segment, form.RECORD_HEAD, form.ORIGIN, 0, 0, found.end_segment,
@@ -192,6 +211,8 @@ class Log:
         note_unheard(self._disk, segment, known)
         if not found.damaged and found.end_segment in self._highest:
             self._segments.cut(found.end_segment, found.end_offset)
+        for number in self._highest:
+            self._sizes[number] = size_of(self._disk, form.segment_name(number))
         shards = {shard: scan.result(shard) for shard, scan in sorted(scans.items())}
         return Recovery(
             shards, found.damaged, found.torn_bytes, found.notes, self.amnesia, known,
@@ -217,6 +238,7 @@ class Log:
         fresh = self._ends or end > self._segments.capacity
         if fresh:
             self._ends = False
+            self._sizes[self._segment] = self._offset
             self._segment += 1
             self._offset = 0
             self._highest[self._segment] = {}
@@ -246,7 +268,7 @@ class Log:
         self._outstanding = True
         return Write(
             data, segment, offset, fresh, self.sequence, updates, locations,
-            self._builder.encode(self.sequence), promises or fresh, removals,
+            self._builder.encode(self.sequence), promises or fresh, removals, self.old.take_chores(),
         )  # fmt: skip
 
     def _pad(self, parts: list[bytes]) -> None:
@@ -295,6 +317,8 @@ class Log:
             for entry in update.entries:
                 index = entry.index
                 locations.append((shard, index, place | offset))
+                if entry.kind in _MERGES:
+                    self.old.note_merge(shard, index)
                 offset = item(
                     parts, segment, offset, form.ENTRY, entry.kind, shard, index, entry.term,
                     entry.data,
@@ -377,8 +401,10 @@ class Log:
         try:
             if not write.promises:
                 self._mark.write(write.mark, sync=False)
+            if write.chores is not None:
+                write.chores.tidy(self._disk)
             if write.removals:
-                segments.remove(write.removals)
+                segments.remove(write.removals, write.chores)
             segments.look_ahead(write.offset)
         except DiskFault as error:
             self.dead = f"the log's files could not be maintained: {error}"
@@ -388,7 +414,7 @@ class Log:
         """Where the record and its mark belong, if `commit` and `note` would only write them. The caller
         then does that instead: it writes and syncs the record, and afterwards writes the mark. Otherwise
         None."""
-        if self.dead or write.new_segment or write.promises or write.removals:
+        if self.dead or write.new_segment or write.promises or write.removals or write.chores:
             return None
         file = self._segments.file_for(write.offset)
         return None if file is None else ((file, write.offset), self._mark.place(sync=False))
@@ -404,7 +430,10 @@ class Log:
         for update in write.updates:
             if update.reset is not None:
                 shard = shards[update.shard]
-                shard.base = update.reset.index
+                # Entries of this write might replace some whose locations are still here.
+                if all(one[0] != update.shard for one in write.locations):
+                    self._hand_over(update.shard, shard)
+                shard.base = shard.given_up = update.reset.index
                 shard.compacted = (update.reset.index, update.reset.term)
                 shard.locations = array("Q")
             if update.compacted is not None:
@@ -428,9 +457,19 @@ class Log:
         for update in write.updates:
             if update.compacted is not None:
                 shard = shards[update.shard]
+                self._hand_over(update.shard, shard)
                 drop = min(max(0, shard.compacted[0] - shard.base), len(shard.locations))
                 del shard.locations[:drop]
                 shard.base += drop
+
+    def _hand_over(self, number: ShardId, shard: _Shard) -> None:
+        """Hand the entries that were compacted since the last call over to the history."""
+        after, last = max(shard.given_up, shard.base), shard.compacted[0]
+        if last > after:
+            self.old.take(
+                number, after + 1, shard.locations[after - shard.base : last - shard.base]
+            )
+            shard.given_up = last
 
     # Reading entries
 
@@ -462,6 +501,7 @@ class Log:
                 break
             self._files.forget(number)
             self._removals.append(number)
+            self.old.release(number, self._sizes.pop(number))
             del self._highest[number]
             released += 1
         return released

@@ -4,6 +4,7 @@
     spare.reserve              room reserved for the next segment; never read
     synced.mark                how far the log was synced, and what each shard promised (mark.py)
     whole-pages                if the user has created it, each record fills whole pages (see below)
+    *.old, *.index, history.wanted  the history (history_files.py), which recovery never reads
 
 recovery.py describes what a node makes of them after a start.
 

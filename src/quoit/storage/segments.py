@@ -5,15 +5,17 @@ allocated as a whole, and the next segment (the spare) is allocated in advance. 
 disk while there is still room for urgent writes, and never in the middle of a record.
 
 A segment takes an eighth of the free space at most, so that a small disk keeps room for the data. On a full
-disk, even smaller ones must do. A node can then start, and delete."""
+disk, even smaller ones must do. A node can then start, and delete. The history is deleted before
+the log goes without room."""
 
 from contextlib import suppress
 
 from quoit.base.errors import DiskFault, DiskFull
 from quoit.base.seams import Disk, File
 from quoit.storage import log_format as form
+from quoit.storage.history_files import Chores, sweep
 
-__all__ = ["Segments"]
+__all__ = ["Segments", "size_of"]
 
 _SMALLEST = 1024
 """The smallest segment on a full disk is this part of an ordinary one."""
@@ -34,7 +36,7 @@ class Segments:
         self._segment_bytes = segment_bytes
         self._useful = segment_bytes // _SHARE
         self._file: File | None = None
-        self._spare = _size_of(disk, form.SPARE)
+        self._spare = size_of(disk, form.SPARE)
         self._ask_at = segment_bytes // 2
         self.room = True
         self.capacity = segment_bytes
@@ -72,6 +74,8 @@ class Segments:
                 file.allocate(wanted)
                 return wanted
             except DiskFull:
+                if sweep(self._disk):
+                    continue
                 if wanted <= smallest:
                     raise
                 wanted = max(smallest, wanted // 4)
@@ -123,6 +127,8 @@ class Segments:
         """Allocate the spare segment unless it exists. Returns False if the disk has no room for a useful
         one."""
         size = self._affordable()
+        if size < self._useful and sweep(self._disk):
+            size = self._affordable()
         if size > self._spare:
             disk = self._disk
             try:
@@ -139,9 +145,12 @@ class Segments:
         self.room = self._spare >= self._useful
         return self.room
 
-    def remove(self, numbers: list[int]) -> None:
-        """Remove segments durably, one by one from the oldest, so that a crash never leaves a gap."""
+    def remove(self, numbers: list[int], chores: Chores | None = None) -> None:
+        """Remove segments durably, one by one from the oldest, so that a crash never leaves a gap. The
+        history may take them."""
         for number in numbers:
+            if chores is not None:
+                chores.retire(self._disk, number)
             with suppress(FileNotFoundError):
                 self._disk.remove(form.segment_name(number))
             self._disk.sync_directory()
@@ -163,7 +172,7 @@ class Segments:
             self._file = None
 
 
-def _size_of(disk: Disk, name: str) -> int:
+def size_of(disk: Disk, name: str) -> int:
     """The size of a file, or 0 if there is none."""
     if name not in disk.list():
         return 0

@@ -4,7 +4,7 @@ from array import array
 
 from quoit.base import limits
 from quoit.base.ids import Index, ShardId, Term
-from quoit.quorum.agreement import CONFIG, Entry, HardState
+from quoit.quorum.agreement import CONFIG, GIVE, TAKE, Entry, HardState
 from quoit.storage import log_format as form
 from quoit.storage.api import ShardRecovery
 
@@ -25,11 +25,13 @@ class ShardScan:
     bytes      size of the data of the others
     locations  segment << 32 | offset of each entry's item; Invariant: as many as entries
     damaged    whether synced data were lost; must_reach and must_term limit what may have been promised
+    past       (first index, locations) of the compacted entries that the segments still have
+    merges     the indexes of the entries GIVE and TAKE
     """
 
     __slots__ = (
         "base", "bytes", "chosen", "compacted", "damaged", "entries", "hard_state", "keeps_promises",
-        "locations", "must_reach", "must_term", "unloaded",
+        "locations", "merges", "must_reach", "must_term", "past", "unloaded",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -41,6 +43,8 @@ class ShardScan:
         self.unloaded = 0
         self.bytes = 0
         self.locations = array("Q")
+        self.past: list[tuple[Index, array[int]]] = []
+        self.merges: list[Index] = []
         self.damaged = False
         self.keeps_promises = False
         self.must_reach: Index = 0
@@ -67,6 +71,8 @@ class ShardScan:
                 self._clear(entry.index - 1)
         entries.append(entry)
         locations.append(location)
+        if entry.kind in (GIVE, TAKE):
+            self.merges.append(entry.index)
         self.bytes += len(entry.data)
         if self.bytes > 2 * _LOADED_BYTES:
             self._unload()
@@ -93,6 +99,7 @@ class ShardScan:
         if kind == form.HARD:
             self.hard_state = HardState(a, b)
         elif kind == form.RESET:
+            self._note_past()
             self._clear(a)
             self.compacted = (a, b)
         elif kind == form.CHOSEN:
@@ -107,6 +114,11 @@ class ShardScan:
         elif kind == form.HEALED:
             self.damaged, self.must_reach, self.must_term = False, 0, 0
 
+    def _note_past(self) -> None:
+        """Remember where the compacted entries are, before they are dropped."""
+        if self.compacted[0] > self.base and self.locations:
+            self.past.append((self.base + 1, self.locations[: self.compacted[0] - self.base]))
+
     def _last(self, index: Index) -> None:
         """The shard's last index was `index` at this point of the log. If that differs from the entries so
         far, the missing ones were in removed segments. They must be compacted, and `finish` checks that."""
@@ -115,6 +127,7 @@ class ShardScan:
 
     def finish(self) -> None:
         """Drop compacted entries. If entries are missing that were not compacted, the shard is damaged."""
+        self._note_past()
         index, _ = self.compacted
         if index >= self.base:
             drop = min(index - self.base, len(self.entries))

@@ -6,6 +6,7 @@ from contextlib import suppress
 from quoit.base.errors import Corruption, DiskFull
 from quoit.base.seams import Disk
 from quoit.storage import log_format as form
+from quoit.storage.history_files import sweep
 from quoit.storage.mark import MarkFile
 from quoit.storage.recovery import recover, segment_numbers
 
@@ -16,9 +17,9 @@ START_BYTES = 1024 * 1024
 
 
 def give_room(disk: Disk) -> None:
-    """If the disk of the log is full, shorten the spare segment, or cut off the unused end of the last one.
-    No other process may use the log."""
-    if disk.free_bytes() >= START_BYTES:
+    """If the disk of the log is full, delete the history, shorten the spare segment, or cut off the unused
+    end of the last one. No other process may use the log."""
+    if disk.free_bytes() >= START_BYTES or (sweep(disk) and disk.free_bytes() >= START_BYTES):
         return
     if form.SPARE in disk.list():
         spare = disk.open(form.SPARE)

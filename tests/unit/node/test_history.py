@@ -134,6 +134,22 @@ def end(cluster, shard):
     cluster.run()
 
 
+def lose_history(cluster, *numbers):
+    """These nodes, or all, delete the entries that they have compacted."""
+    for number in numbers or cluster.nodes:
+        disk = cluster.nodes[number].disk
+        disk.end_segment()
+        cluster.pass_ms(10)
+        disk.when_flushed(lambda now_us: None)
+        cluster.pass_ms(10)
+        replicas = cluster.nodes[number].replicas
+        disk.forget_entries(
+            replicas, {shard: disk.log.reach(shard) for shard in replicas}, waits=True
+        )
+        cluster.pass_ms(10)
+        disk.log.old.discard()
+
+
 def test_a_node_without_replicas_gives_every_moment_across_a_split_and_a_merge(archive):
     cluster = Cluster(4)
     outsider = next(number for number, node in cluster.nodes.items() if not node.replicas)
@@ -157,7 +173,9 @@ def test_a_node_without_replicas_gives_every_moment_across_a_split_and_a_merge(a
 
 
 @pytest.mark.parametrize("is_idle", [True, False])
-def test_a_shard_that_has_ended_leaves_a_gap_only_if_it_had_more_writes(archive, is_idle):
+def test_a_shard_that_has_ended_leaves_a_gap_only_if_writes_of_it_are_no_longer_kept(
+    archive, is_idle
+):
     cluster = Cluster()
     split(cluster)
     write(cluster, "old")
@@ -169,6 +187,7 @@ def test_a_shard_that_has_ended_leaves_a_gap_only_if_it_had_more_writes(archive,
     Client(cluster, 1).ask("SET", "b", "in the lower half")
     merge(cluster)
     end(cluster, 1)
+    lose_history(cluster)
     last = back_up(cluster, archive)
     assert (last.restores == [(first.moment + 1, last.moment)]) == is_idle
     for moment in (last.restores[-1][0], last.moment):
@@ -182,6 +201,7 @@ def test_a_compacted_log_leads_to_a_new_base_and_a_gap(archive):
     lost = write(cluster, "lost")
     for number in range(40):
         write(cluster, f"{number}")
+    lose_history(cluster)
     last = back_up(cluster, archive)
     assert last.previous == first.moment and any(piece.base for piece in last.pieces)
     assert not any(low <= lost <= high for low, high in restorable(archive))

@@ -13,10 +13,12 @@ import pytest
 import quoit
 from quoit.base.errors import BadRequest
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from quoit.node.services.history import LOG, Question
 from quoit.runtime import erasure
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.driver import Driver
 from quoit.runtime.seams import RealClock
+from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.shard.receipts import LEVEL, Once
 from quoit.storage import engine as rocks
 from tests.unit.runtime.test_driver import Client, free_ports, options
@@ -277,3 +279,37 @@ def test_the_server_of_a_file_store_finishes_its_round_before_it_ends(tmp_path):
     (tmp_path / "erased.json").write_text(f'{{"begun_ms":{int(time.time() * 1000) - 4 * DAY_MS}}}')
     visit(lambda store: store.ping())
     assert not files_with(tmp_path, word)
+
+
+def test_the_history_outlasts_a_round_but_not_the_promise(tmp_path, later):
+    word = secrets.token_urlsafe(36)
+
+    async def main():
+        driver = Driver(options(tmp_path, 1, free_ports(1), "rocks"))
+        await driver.start()
+        client, member = Client(driver), driver.member
+        await until(lambda: member.commands.level >= HISTORY_LEVEL and 0 in member.shards.serving)
+
+        async def first_entries():
+            replies = []
+            while not replies or replies[-1].startswith(b"-TRYAGAIN"):
+                count = len(replies)
+                member.history.ask(Question(LOG, 0, 0), replies.append)
+                driver.kick()
+                await until(lambda count=count: len(replies) > count)
+            return replies[-1]
+
+        await first_entries()
+        assert await client.ask("SET", "key", word) == b"+OK\r\n"
+        assert await client.ask("DEL", "key") == b":1\r\n"
+        before_ms = driver.clock.wall_ms()
+        later(3.5)
+        await erased(driver, before_ms)
+        assert {name.rpartition(".")[2] for name in files_with(tmp_path, word)} == {"old"}
+        assert word.encode() in await first_entries()
+        later(3.4)
+        await until(lambda: not files_with(tmp_path, word))
+        assert (await first_entries()).startswith(b"-GONE")
+        await driver.stop()
+
+    asyncio.run(main())

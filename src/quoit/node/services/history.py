@@ -7,6 +7,11 @@
 
 The node that leads the shard answers. Only its data surely match its state record: after a crash, the engine
 of a follower may have newer records. A base stays on the node where it began, even if the leader changes.
+
+If the leader no longer has the entries for LOG or SEEK, neither in its log nor in its history (node/past.py),
+it asks the other nodes, one after the other. For a shard that has ended, the node that was asked does that.
+GONE means that no connected node has them.
+
 Questions may be lost, and whoever asks repeats them after TRYAGAIN.
 """
 
@@ -15,20 +20,19 @@ from functools import partial
 
 import msgspec
 
-from quoit.base.checksum import crc32c
 from quoit.base.seams import Clock
 from quoit.base.slots import META_SHARD
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
+from quoit.node.past import LogPart, Past, Start
 from quoit.node.service import Service, reader
 from quoit.node.services.participant import run_step
+from quoit.node.services.retention import Retention
 from quoit.node.shards import Shards
-from quoit.quorum.agreement import Entry
 from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.shard.intents import FORGET, mark, transactions_range
 from quoit.shard.replay import Position
 from quoit.shard.replica import Replica
-from quoit.shard.seeking import first_moment, givers_after, last_until
 from quoit.wire import resp
 
 __all__ = [
@@ -50,6 +54,8 @@ _PART_BYTES = 256 * 1024
 """A part ends with the record or entry that exceeds this size."""
 _PART_RECORDS = 1000
 _COPIES_MAX = 16
+_READS_MAX = 256
+"""How many questions may wait for old segments."""
 _COPY_US = 60_000_000
 """A base ends if nobody asks for its next part in this time, because it keeps old files of the engine."""
 _ANSWER_US = 3_000_000
@@ -62,7 +68,9 @@ _NO_LEADER = b"-TRYAGAIN shard %d has no leader, or it did not answer\r\n"
 _NO_LEVEL = b"-TRYAGAIN nodes may still run an older release; finish the upgrade first\r\n"
 _TOO_MANY = b"-TRYAGAIN too many shards are being copied from this node\r\n"
 _ENDED = b"-GONE shard %d was merged with another one\r\n"
-_COMPACTED = b"-GONE the log of shard %d begins at entry %d\r\n"
+_BUSY = b"-TRYAGAIN too many questions wait for the history of this node\r\n"
+_MOVING = b"-TRYAGAIN entries of shard %d are on their way into the history\r\n"
+_COMPACTED = b"-GONE these entries of shard %d are no longer kept\r\n"
 _COPY_ENDED = b"-GONE this copy of shard %d has ended; begin another one\r\n"
 
 
@@ -72,18 +80,6 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
     position: Position
     origin: int
     seq: int
-
-
-class LogPart(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to LOG.
-
-    before  CRC32C of the data of the entry before `entries`, or None if the log no longer has it
-    more    whether later entries are applied already
-    """
-
-    entries: list[Entry]
-    before: int | None
-    more: bool
 
 
 class BasePart(msgspec.Struct, frozen=True, array_like=True):
@@ -98,29 +94,19 @@ class BasePart(msgspec.Struct, frozen=True, array_like=True):
     cursor: tuple[int, int, int] | None
 
 
-class Start(msgspec.Struct, frozen=True, array_like=True):
-    """The answer to SEEK.
-
-    after   the index for LOG. The effects up to it are not later than `moment`, and all others are
-    moment  the one that was asked for. For 0, the earliest one for which SEEK succeeds
-    ended   the shards that this one has taken, and that had effects after `moment`. They may have taken others
-    """
-
-    after: int
-    moment: int
-    ended: list[int]
-
-
 class Question(msgspec.Struct, frozen=True, array_like=True):
     """kind    PASS, LOG, BASE or SEEK
     after   for LOG, the index of the last entry that is known. For SEEK, a moment, or 0 for the oldest one
     cursor  for all parts of a BASE but the first: (node, number of the copy, number of the part)
+    takes   if set, the node answers from what it has itself, even if it does not lead. For SEEK, it must know
+            of so many shards that this one has taken; -1 says that the shard has ended
     """
 
     kind: int
     shard: int
     after: int = 0
     cursor: tuple[int, int, int] | None = None
+    takes: int | None = None
 
 
 class Ask(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -163,19 +149,31 @@ class History(Service):
     asked     number -> (until when to wait, shard, who gets the reply) for the questions of this node
     copies    number -> base that is being read from this node
     flushing  number -> (until when to wait, shard, who gets the reply) for bases that wait for a flush
+    reading   how many questions wait for old segments
+    run_aside  calls a function that reads files, and gives its result to another one. The driver replaces it,
+              so that the first one runs in a thread
     """
 
     number = 24
 
-    def __init__(self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher) -> None:
+    def __init__(
+        self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher, retention: Retention
+    ) -> None:
         self.clock = clock
         self.links = links
         self.shards = shards
         self.commands = commands
+        self.retention = retention
+        self.reading = 0
+        self.run_aside: Callable[[Callable[[], bytes], Done], None] = lambda read, done: done(
+            read()
+        )
         self.asked: dict[int, tuple[int, int, Done]] = {}
         self.copies: dict[int, Copy] = {}
         self.flushing: dict[int, tuple[int, int, Done]] = {}
         self._last_number = links.guard.own.life
+        for replica in shards.replicas.values():
+            shards.disk.compaction.note_moment(replica)
 
     @property
     def is_kept(self) -> bool:
@@ -184,15 +182,25 @@ class History(Service):
 
     def ask(self, question: Question, done: Done) -> None:
         """Call `done` once with the RESP reply, perhaps at once. The node needs a turn afterwards."""
-        shard, links = question.shard, self.links
+        shard = question.shard
+        if self.commands.level >= HISTORY_LEVEL:
+            self.retention.want()
         node = question.cursor[0] if question.cursor else self.commands.leader_of(shard)
         if (
             not question.cursor
             and shard not in self.shards.serving
             and self.shards.has_ended(shard)
         ):
-            done(_ENDED % shard)
-        elif node == links.own or node in links.connected:
+            if question.kind in (LOG, SEEK):
+                self._search(question, -1, done)
+            else:
+                done(_ENDED % shard)
+        else:
+            self._ask_node(node, question, done)
+
+    def _ask_node(self, node: int, question: Question, done: Done) -> None:
+        shard, links = question.shard, self.links
+        if node == links.own or node in links.connected:
             number = self._next_number()
             self.asked[number] = (self.clock.now_us() + _ANSWER_US, shard, done)
             links.send(node, self.number, Ask(number, question))
@@ -233,14 +241,16 @@ class History(Service):
         replica = self.shards.serving.get(shard)
         if question.cursor is not None:
             done(self._part(shard, *question.cursor[1:]))
+        elif question.takes is not None:
+            self._look(question, done)
         elif replica is None or shard == META_SHARD:
             done(_NO_LEADER % shard)
         elif self.commands.level < HISTORY_LEVEL:
             done(_NO_LEVEL)
-        elif question.kind == LOG:
-            done(_log_part(replica, question.after))
-        elif question.kind == SEEK:
-            done(_start(replica, question.after))
+        elif question.kind == LOG and question.after > replica.state.applied_index:
+            done(_NO_LEADER % shard)  # A newer leader has applied more.
+        elif question.kind in (LOG, SEEK):
+            self._search(question, len(replica.state.taken), done)
         elif question.kind == BASE:
             self._prepare_copy(shard, done)
         elif replica.state.given is not None:
@@ -250,6 +260,62 @@ class History(Service):
                 self.commands, replica, FORGET, mark(shard), partial(_marked, replica, done),
                 partial(done, _NO_LEADER % shard),
             )  # fmt: skip
+
+    def _search(self, question: Question, takes: int, done: Done) -> None:
+        """Look here, and then on the other nodes until one has the entries."""
+        shard = question.shard
+        question = msgspec.structs.replace(question, takes=takes)
+        failure = _COMPACTED % shard
+        others: list[int] | None = None
+
+        def answered(reply: bytes) -> None:
+            nonlocal failure, others
+            if not reply.startswith(b"-"):
+                done(reply)
+                return
+            if not reply.startswith(b"-GONE"):
+                failure = reply
+            if others is None:
+                replica = self.shards.replicas.get(shard)
+                members = replica.core.members.everyone if replica is not None else ()
+                others = sorted(self.links.connected, key=lambda peer: (peer in members, peer))
+            if others:
+                self._ask_node(others.pop(), question, answered)
+            else:
+                done(failure)
+
+        self._look(question, answered)
+
+    def _look(self, question: Question, done: Done) -> None:
+        """Answer LOG or SEEK from what this node has."""
+        shard = question.shard
+        if not self.is_kept or shard == META_SHARD:
+            done(_COMPACTED % shard)
+            return
+        past = Past(
+            shard, self.shards.replicas.get(shard), shard in self.shards.serving, self.shards.disk
+        )
+        if question.kind == LOG:
+            found = past.log_part(question.after, _PART_BYTES)
+        else:
+            found = past.start(question.after, question.takes or 0, self.clock.wall_ms())
+
+        def reply(answer: LogPart | Start | None) -> bytes:
+            return _COMPACTED % shard if answer is None else _bulk(answer)
+
+        def finished(answer: bytes) -> None:
+            self.reading -= 1
+            done(answer)
+
+        if not isinstance(found, LogPart) and self.shards.disk.is_giving_up(shard):
+            done(_MOVING % shard)
+        elif not callable(found):
+            done(reply(found))
+        elif self.reading >= _READS_MAX:
+            done(_BUSY)
+        else:
+            self.reading += 1
+            self.run_aside(lambda: reply(found()), finished)
 
     def _prepare_copy(self, shard: int, done: Done) -> None:
         if len(self.copies) + len(self.flushing) >= _COPIES_MAX:
@@ -309,34 +375,3 @@ def _marked(replica: Replica, done: Done, reply: bytes) -> None:
         done(_bulk(_head(replica)))
     else:
         done(b"-TRYAGAIN shard %d took no mark: %b" % (replica.id, reply[1:]))
-
-
-def _log_part(replica: Replica, after: int) -> bytes:
-    core, applied = replica.core, replica.state.applied_index
-    if after + 1 < core.first_index:
-        return _COMPACTED % (replica.id, core.first_index)
-    if after > applied:
-        return _NO_LEADER % replica.id  # A newer leader has applied more.
-    before = None
-    if after >= core.first_index:
-        before = crc32c(core.entries_between(after, after + 1, 0)[0].data)
-    entries = core.entries_between(after + 1, applied + 1, _PART_BYTES)
-    return _bulk(LogPart(entries, before, after + len(entries) < applied))
-
-
-def _start(replica: Replica, moment: int) -> bytes:
-    core, state = replica.core, replica.state
-    low, high = core.first_index, state.applied_index
-
-    def read(index: int) -> Entry:
-        return core.entries_between(index, index + 1, 0)[0]
-
-    # The first entry of a log never has effects.
-    first = first_moment(read, low, high)
-    oldest = 0 if low <= 2 else max(0, first[1] - 1) if first else state.moment
-    if 0 < moment < oldest:
-        return _COMPACTED % (replica.id, low)
-    moment = moment or oldest
-    after = last_until(read, low, high, moment)
-    later = map(read, range(after + 1, high + 1)) if state.taken else ()
-    return _bulk(Start(after, moment, givers_after(later, moment)))
