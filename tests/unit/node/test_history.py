@@ -136,6 +136,7 @@ def end(cluster, shard):
 
 def lose_history(cluster, *numbers):
     """These nodes, or all, delete the entries that they have compacted."""
+    cluster.pass_ms(100)
     for number in numbers or cluster.nodes:
         disk = cluster.nodes[number].disk
         disk.end_segment()
@@ -148,6 +149,7 @@ def lose_history(cluster, *numbers):
         )
         cluster.pass_ms(10)
         disk.log.old.discard()
+        assert not disk.log.old.reader(0).runs
 
 
 def test_a_node_without_replicas_gives_every_moment_across_a_split_and_a_merge(archive):
@@ -188,6 +190,7 @@ def test_a_shard_that_has_ended_leaves_a_gap_only_if_writes_of_it_are_no_longer_
     merge(cluster)
     end(cluster, 1)
     lose_history(cluster)
+    end(cluster, 1)  # The record of this cluster knows nothing of it.
     last = back_up(cluster, archive)
     assert (last.restores == [(first.moment + 1, last.moment)]) == is_idle
     for moment in (last.restores[-1][0], last.moment):
