@@ -14,6 +14,7 @@ from quoit.cluster.state import ClusterState, encode_cluster
 from quoit.data.effects import decode_effects
 from quoit.data.keys import split_physical
 from quoit.data.record import decode_record
+from quoit.node.disk import Disk
 from quoit.node.services import history
 from quoit.node.services.history import BASE, LOG, PASS, Question
 from quoit.quorum.agreement import EFFECTS
@@ -175,9 +176,10 @@ def test_a_node_without_replicas_gives_every_moment_across_a_split_and_a_merge(a
 
 
 @pytest.mark.parametrize("is_idle", [True, False])
-def test_a_shard_that_has_ended_leaves_a_gap_only_if_writes_of_it_are_no_longer_kept(
-    archive, is_idle
+def test_a_shard_that_has_ended_leaves_a_gap_only_if_writes_of_it_are_lost(
+    archive, is_idle, monkeypatch
 ):
+    monkeypatch.setattr(Disk, "retire", lambda self, replica: self.forget(replica.id))
     cluster = Cluster()
     split(cluster)
     write(cluster, "old")
@@ -189,8 +191,6 @@ def test_a_shard_that_has_ended_leaves_a_gap_only_if_writes_of_it_are_no_longer_
     Client(cluster, 1).ask("SET", "b", "in the lower half")
     merge(cluster)
     end(cluster, 1)
-    lose_history(cluster)
-    end(cluster, 1)  # The record of this cluster knows nothing of it.
     last = back_up(cluster, archive)
     assert (last.restores == [(first.moment + 1, last.moment)]) == is_idle
     for moment in (last.restores[-1][0], last.moment):
