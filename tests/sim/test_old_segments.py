@@ -61,5 +61,5 @@ def check(question, answer, log):
         return
     start = msgspec.msgpack.decode(answer, type=Start)
     for index, entry in log.items():
-        if entry.kind == EFFECTS:
+        if moment_of(entry):
             assert (moment_of(entry) <= start.moment) == (index <= start.after)

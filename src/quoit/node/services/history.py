@@ -20,6 +20,7 @@ from functools import partial
 
 import msgspec
 
+from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.base.slots import META_SHARD
 from quoit.node.dispatcher import Dispatcher
@@ -296,7 +297,7 @@ class History(Service):
             shard, self.shards.replicas.get(shard), shard in self.shards.serving, self.shards.disk
         )
         if question.kind == LOG:
-            found = past.log_part(question.after, _PART_BYTES)
+            found = past.log_part(question.after, min(_PART_BYTES, limits.FRAME_BYTES_MAX // 4))
         else:
             found = past.start(question.after, question.takes or 0, self.clock.wall_ms())
 
