@@ -14,6 +14,7 @@ from quoit.cluster.state import ClusterState, encode_cluster
 from quoit.data.effects import decode_effects
 from quoit.data.keys import split_physical
 from quoit.data.record import decode_record
+from quoit.node.disk import Disk
 from quoit.node.services import history
 from quoit.node.services.history import BASE, LOG, PASS, Question
 from quoit.quorum.agreement import EFFECTS
@@ -134,6 +135,24 @@ def end(cluster, shard):
     cluster.run()
 
 
+def lose_history(cluster, *numbers):
+    """These nodes, or all, delete the entries that they have compacted."""
+    cluster.pass_ms(100)
+    for number in numbers or cluster.nodes:
+        disk = cluster.nodes[number].disk
+        disk.end_segment()
+        cluster.pass_ms(10)
+        disk.when_flushed(lambda now_us: None)
+        cluster.pass_ms(10)
+        replicas = cluster.nodes[number].replicas
+        disk.forget_entries(
+            replicas, {shard: disk.log.reach(shard) for shard in replicas}, waits=True
+        )
+        cluster.pass_ms(10)
+        disk.log.old.discard()
+        assert not disk.log.old.reader(0).runs
+
+
 def test_a_node_without_replicas_gives_every_moment_across_a_split_and_a_merge(archive):
     cluster = Cluster(4)
     outsider = next(number for number, node in cluster.nodes.items() if not node.replicas)
@@ -157,7 +176,10 @@ def test_a_node_without_replicas_gives_every_moment_across_a_split_and_a_merge(a
 
 
 @pytest.mark.parametrize("is_idle", [True, False])
-def test_a_shard_that_has_ended_leaves_a_gap_only_if_it_had_more_writes(archive, is_idle):
+def test_a_shard_that_has_ended_leaves_a_gap_only_if_writes_of_it_are_lost(
+    archive, is_idle, monkeypatch
+):
+    monkeypatch.setattr(Disk, "retire", lambda self, replica: self.forget(replica.id))
     cluster = Cluster()
     split(cluster)
     write(cluster, "old")
@@ -182,6 +204,7 @@ def test_a_compacted_log_leads_to_a_new_base_and_a_gap(archive):
     lost = write(cluster, "lost")
     for number in range(40):
         write(cluster, f"{number}")
+    lose_history(cluster)
     last = back_up(cluster, archive)
     assert last.previous == first.moment and any(piece.base for piece in last.pieces)
     assert not any(low <= lost <= high for low, high in restorable(archive))
