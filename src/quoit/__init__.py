@@ -17,9 +17,19 @@ if TYPE_CHECKING:
     import redis
     import redis.asyncio
 
-    from quoit.client.errors import OutcomeUnknown
+    from quoit.client.changes import Change, changes
+    from quoit.client.errors import ChangesGone, OutcomeUnknown
+    from quoit.client.once import once
 
-__all__ = ["OutcomeUnknown", "__version__", "connect", "connect_async"]
+__all__ = [
+    "Change", "ChangesGone", "OutcomeUnknown", "__version__", "changes", "connect", "connect_async", "once",
+]  # fmt: skip
+
+_LAZY = {
+    "Change": "changes", "ChangesGone": "errors", "OutcomeUnknown": "errors", "changes": "changes",
+    "once": "once",
+}  # fmt: skip
+"""Name -> its module in quoit.client. They need redis-py, which is slow to import."""
 
 
 def connect(url: str, **options: Any) -> "redis.Redis":
@@ -44,9 +54,8 @@ def connect_async(url: str, **options: Any) -> "redis.asyncio.Redis":
 
 
 def __getattr__(name: str) -> Any:
-    # The exception derives from one of redis-py, which is slow to import.
-    if name == "OutcomeUnknown":
-        from quoit.client.errors import OutcomeUnknown
+    if name in _LAZY:
+        from importlib import import_module
 
-        return OutcomeUnknown
+        return getattr(import_module(f"quoit.client.{_LAZY[name]}"), name)
     raise AttributeError(f"module 'quoit' has no attribute {name!r}")

@@ -1,8 +1,8 @@
-"""Exceptions of quoit's clients. Both derive from redis-py's ConnectionError."""
+"""Exceptions of quoit's clients. They derive from those of redis-py."""
 
 import redis
 
-__all__ = ["DirectoryUnusable", "OutcomeUnknown"]
+__all__ = ["ChangesGone", "DirectoryUnusable", "OutcomeUnknown"]
 
 
 class OutcomeUnknown(redis.ConnectionError):
@@ -12,3 +12,7 @@ class OutcomeUnknown(redis.ConnectionError):
 
 class DirectoryUnusable(redis.ConnectionError):
     """No server can run for the directory. The message says why. Nothing was changed."""
+
+
+class ChangesGone(redis.ResponseError):
+    """The store no longer has the changes behind a consumer's offset, or it is another store."""

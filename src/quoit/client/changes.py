@@ -1,0 +1,232 @@
+"""A consumer of the change feed (node/services/feed.py) whose offset commits together with its results.
+
+The key `changes:NAME` has the ID of the last change that was committed. A commit succeeds only if that is
+still the ID that this consumer saw last. So of several consumers with one name, only one commits a change,
+and the others go on behind the stored ID."""
+
+from collections import deque
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass, field
+from typing import Any
+
+import redis
+import redis.asyncio
+
+from quoit.client.errors import ChangesGone
+from quoit.client.once import Writes, commit_if, commit_if_async
+
+__all__ = ["Change", "Changes", "changes"]
+
+_COUNT = 200
+_BLOCK_MS = 5000
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """One change. Keys and values are bytes, unless the client decodes responses.
+
+    id     its ID in the stream
+    key    None if `type` is `flush`
+    type   the key's type as TYPE names it, `none` after a deletion or expiry, or `flush`
+    value  of a string of up to 4 KiB, otherwise None
+    slots  after FLUSHDB or FLUSHALL, the slots whose keys were deleted
+    """
+
+    id: str
+    key: Any
+    type: str
+    value: Any
+    slots: range | None
+    _consumer: "Changes" = field(repr=False, compare=False)
+    _round: int = field(repr=False, compare=False)
+
+    def commit(self, writes: Writes = lambda tx: None, *watches: str | bytes) -> Any:
+        """Commit the commands that `writes(tx)` queues, and that this change and all earlier ones are done.
+        Returns False, and changes nothing, if the stored offset has moved. The loop then goes on behind that.
+        `watches` are as in `quoit.once`. With a client for asyncio, await the result."""
+        return self._consumer.commit(self.id, self._round, writes, watches)
+
+
+class Changes:
+    """What `changes` returns: an iterator, or an asynchronous one for a client for asyncio.
+
+    _stored   the offset in the store, as far as this consumer knows
+    _after    the ID behind which to read; None if the offset has to be read first
+    _entries  (ID, fields) that were read and not handed out yet
+    _handed   the ID of the latest change that was handed out since the offset was read
+    _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
+    """
+
+    def __init__(self, db: Any, pattern: bytes, name: str | None, start: str, block: bool) -> None:
+        self._db, self._block = db, _BLOCK_MS if block else None
+        self._is_async = isinstance(db, redis.asyncio.Redis)
+        number = int(db.connection_pool.connection_kwargs.get("db") or 0)
+        self._stream = b"__keyspace@%d__:%b" % (number, pattern)
+        self._key = b"" if name is None else b"changes:" + name.encode()
+        # Unlike `$`, `+` is answered with an ID, so nothing is missed between two reads.
+        self._start = "+" if start == "$" else start
+        self._stored: str | None = None
+        self._after = None if self._key else self._start
+        self._entries: deque[tuple[str, dict[str, Any]]] = deque()
+        self._handed: str | None = None
+        self._round = 0
+
+    def __iter__(self) -> Iterator[Change]:
+        if self._is_async:
+            raise TypeError("with a client for asyncio, use `async for`")
+        return self
+
+    def __aiter__(self) -> AsyncIterator[Change]:
+        if not self._is_async:
+            raise TypeError("`async for` needs a client from quoit.connect_async")
+        return self
+
+    def __next__(self) -> Change:
+        while True:
+            if self._after is None:
+                self._resume(self._db.get(self._key))
+            elif not self._entries:
+                try:
+                    if not self._take(self._read()):
+                        raise StopIteration
+                except redis.ResponseError as error:
+                    self._failed(error, self._db.get(self._key) if self._key else None)
+            elif isinstance(found := self._next(), Change):
+                return found
+            elif found:
+                self.commit(found, self._round, lambda tx: None, ())
+
+    async def __anext__(self) -> Change:
+        while True:
+            if self._after is None:
+                self._resume(await self._db.get(self._key))
+            elif not self._entries:
+                try:
+                    if not self._take(await self._read()):
+                        raise StopAsyncIteration
+                except redis.ResponseError as error:
+                    self._failed(error, await self._db.get(self._key) if self._key else None)
+            elif isinstance(found := self._next(), Change):
+                return found
+            elif found:
+                await self.commit(found, self._round, lambda tx: None, ())
+
+    # Reading
+
+    def _resume(self, stored: str | bytes | None) -> None:
+        self._stored, self._handed = _text(stored) if stored else None, None
+        self._after = self._stored or self._start
+
+    def _read(self) -> Any:
+        return self._db.xread({self._stream: self._after}, count=_COUNT, block=self._block)
+
+    def _take(self, reply: Any) -> bool:
+        """Keep the entries of a reply to XREAD. Returns whether to go on."""
+        if not reply:
+            return self._block is not None
+        entries = next(iter(reply.values())) if isinstance(reply, dict) else reply[0][1]
+        # Some releases of redis-py wrap the entries in another list for RESP3.
+        for id, fields in entries[0] if isinstance(entries[0][0], tuple | list) else entries:
+            self._after = _text(id)
+            self._entries.append((self._after, {_text(one): fields[one] for one in fields}))
+        return True
+
+    def _failed(self, error: redis.ResponseError, stored: str | bytes | None) -> None:
+        """Raise the error, unless another consumer has got further meanwhile."""
+        if not str(error).startswith("GONE"):
+            raise error
+        if (_text(stored) if stored else None) == self._stored:
+            raise ChangesGone(str(error)) from None
+        self._start_again()
+
+    def _next(self) -> Change | str | None:
+        """Take the next entry. Returns its change, or an ID to commit, or None."""
+        id, fields = self._entries.popleft()
+        if "progress" in fields:
+            # The offset must not pass a change that the program has not committed.
+            return id if self._key and self._handed is None else None
+        if "type" not in fields:
+            raise redis.ResponseError(f"the key {self._stream!r} hides the changes; delete it")
+        if self._key and fields.get("key") in (self._key, self._key.decode()):
+            return None  # Each commit would cause another change.
+        self._handed = id
+        slots = None
+        if "slots" in fields:
+            low, high = map(int, _text(fields["slots"]).split("-"))
+            slots = range(low, high + 1)
+        kind = _text(fields["type"])
+        return Change(id, fields.get("key"), kind, fields.get("value"), slots, self, self._round)
+
+    # Committing
+
+    def commit(self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]) -> Any:
+        """See Change.commit."""
+        if not self._key:
+            raise ValueError("only a consumer with a name can commit; nothing was changed")
+        if self._is_async:
+            return self._commit_async(id, round, writes, watches)
+        if not self._is_open(id, round):
+            return False
+        done = False
+        try:
+            done = commit_if(self._db, self._key, self._stored, id, writes, watches)
+        finally:
+            self._committed(id, done)
+        return done
+
+    async def _commit_async(
+        self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]
+    ) -> bool:
+        if not self._is_open(id, round):
+            return False
+        done = False
+        try:
+            done = await commit_if_async(self._db, self._key, self._stored, id, writes, watches)
+        finally:
+            self._committed(id, done)
+        return done
+
+    def _is_open(self, id: str, round: int) -> bool:
+        return round == self._round and _numbers(id) > _numbers(self._stored or "0")
+
+    def _committed(self, id: str, done: bool) -> None:
+        """After a failure, only the store knows whether the change has to come again."""
+        if not done:
+            self._start_again()
+            return
+        self._stored = id
+        if self._handed == id:
+            self._handed = None
+
+    def _start_again(self) -> None:
+        self._after = None
+        self._entries.clear()
+        self._round += 1
+
+
+def changes(
+    db: redis.Redis | redis.asyncio.Redis,
+    pattern: str | bytes = "*",
+    *,
+    name: str | None = None,
+    start: str = "0",
+    block: bool = True,
+) -> Changes:
+    """The changes of the keys that match `pattern`, for `for` or, with a client for asyncio, `async for`.
+
+    name   lets changes commit. The consumer goes on behind the last change that was committed with this name
+    start  where to begin otherwise: `0` at the oldest change that is kept, `$` with new ones, or behind an ID
+    block  whether to wait for more changes. If not, the loop ends when it has had all
+
+    The loop raises ChangesGone if the store no longer has the changes that would come next."""
+    return Changes(
+        db, pattern.encode() if isinstance(pattern, str) else pattern, name, start, block
+    )
+
+
+def _text(word: str | bytes) -> str:
+    return word.decode() if isinstance(word, bytes) else word
+
+
+def _numbers(id: str) -> list[int]:
+    return [int(part) for part in id.split("-")]

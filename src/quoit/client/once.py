@@ -1,0 +1,116 @@
+"""Writes that take effect once, however often a task is delivered. They commit together with a key that has
+the task's id, in one MULTI that watches this key."""
+
+import inspect
+from collections.abc import Callable, Coroutine
+from typing import Any, overload
+
+import redis
+import redis.asyncio
+
+__all__ = ["Writes", "commit_if", "commit_if_async", "once"]
+
+Writes = Callable[[Any], object]
+"""Gets a pipeline and queues commands in it."""
+
+_WEEK_S = 7 * 86400
+
+
+@overload
+def once(
+    db: redis.Redis, id: str | bytes | int, writes: Writes, *watches: str | bytes, keep_s: int = ...
+) -> bool: ...
+@overload
+def once(
+    db: redis.asyncio.Redis,
+    id: str | bytes | int,
+    writes: Writes,
+    *watches: str | bytes,
+    keep_s: int = ...,
+) -> Coroutine[Any, Any, bool]: ...
+def once(
+    db: Any, id: str | bytes | int, writes: Writes, *watches: str | bytes, keep_s: int = _WEEK_S
+) -> Any:
+    """Commit the commands that `writes(tx)` queues, together with the key `once:ID`. Returns False, and
+    changes nothing, if that was done in the last `keep_s` seconds. So it is safe to call this again after any
+    connection error, including OutcomeUnknown.
+
+    With `watches`, `writes` may read these keys first, and has to call `tx.multi()` before it writes. It is
+    called again if one of them changes meanwhile. If a command fails, the others take effect, as in any
+    MULTI, and the id counts as done.
+
+    With a client for asyncio, await the result. `writes` may then be a coroutine function."""
+    if not isinstance(id, str | bytes | int) or id in ("", b""):
+        raise ValueError(f"the id of a task must be a number or a string that is not empty: {id!r}")
+    if not isinstance(keep_s, int) or keep_s < 1:
+        raise ValueError("keep_s must be a whole number of seconds, at least 1")
+    key = b"once:" + (id if isinstance(id, bytes) else str(id).encode())
+    commit = commit_if_async if isinstance(db, redis.asyncio.Redis) else commit_if
+    return commit(db, key, None, "1", writes, watches, keep_s)
+
+
+def commit_if(
+    db: Any,
+    key: bytes,
+    old: str | None,
+    new: str,
+    writes: Writes,
+    watches: tuple[str | bytes, ...],
+    keep_s: int | None = None,
+) -> bool:
+    """Commit `writes` and set `key` to `new`, if its value is `old`. Returns whether it was."""
+    while True:
+        with db.pipeline() as tx:
+            try:
+                tx.watch(key, *watches)
+                if not _equals(tx.get(key), old):
+                    return False
+                if not watches:
+                    _begin(tx)
+                if inspect.iscoroutine(result := writes(tx)):
+                    result.close()
+                    raise TypeError(
+                        "a coroutine function needs a client for asyncio; nothing was changed"
+                    )
+                _begin(tx)
+                tx.set(key, new, ex=keep_s).execute()
+            except redis.WatchError:
+                continue
+            return True
+
+
+async def commit_if_async(
+    db: Any,
+    key: bytes,
+    old: str | None,
+    new: str,
+    writes: Writes,
+    watches: tuple[str | bytes, ...],
+    keep_s: int | None = None,
+) -> bool:
+    """Like `commit_if`, for asyncio."""
+    while True:
+        async with db.pipeline() as tx:
+            try:
+                await tx.watch(key, *watches)
+                if not _equals(await tx.get(key), old):
+                    return False
+                if not watches:
+                    _begin(tx)
+                if inspect.iscoroutine(result := writes(tx)):
+                    await result
+                _begin(tx)
+                await tx.set(key, new, ex=keep_s).execute()
+            except redis.WatchError:
+                continue
+            return True
+
+
+def _begin(tx: Any) -> None:
+    """Queue commands from now on. After WATCH, a pipeline runs them at once."""
+    if not tx.explicit_transaction:
+        tx.multi()
+
+
+def _equals(stored: str | bytes | None, value: str | None) -> bool:
+    return stored == (value.encode() if value and isinstance(stored, bytes) else value)
