@@ -20,6 +20,7 @@ from tests.mutants.table_commands import COMMAND_MUTANTS
 from tests.mutants.table_data import DATA_MUTANTS
 from tests.mutants.table_disk import DISK_MUTANTS
 from tests.mutants.table_expiry import EXPIRY_MUTANTS
+from tests.mutants.table_feed import FEED_MUTANTS
 from tests.mutants.table_history import HISTORY_MUTANTS
 from tests.mutants.table_load import LOAD_MUTANTS
 from tests.mutants.table_locks import LOCK_MUTANTS
@@ -39,7 +40,7 @@ __all__ = ["MUTANTS", "Hunt", "find", "hunt"]
 RUNS_MAX = 500
 MUTANTS = [
     *GENERAL_MUTANTS, *PAXOS_MUTANTS, *TRANSACTION_MUTANTS, *SPLITTING_MUTANTS, *MEMBER_MUTANTS,
-    *EXPIRY_MUTANTS, *DATA_MUTANTS, *REPLICA_MUTANTS, *LOAD_MUTANTS,
+    *EXPIRY_MUTANTS, *FEED_MUTANTS, *DATA_MUTANTS, *REPLICA_MUTANTS, *LOAD_MUTANTS,
     *USER_MUTANTS,
     *LOCK_MUTANTS, *COMMAND_MUTANTS, *WAITING_MUTANTS, *RECORD_MUTANTS, *DISK_MUTANTS, *CLIENT_MUTANTS,
     *ONCE_MUTANTS, *HISTORY_MUTANTS, *TESTED_MUTANTS,

@@ -230,6 +230,12 @@ class Rights:
         """Whether the user may learn that this key exists or has changed."""
         return self.reads_all or any(selector.may_use(key, "") for selector in self._selectors)
 
+    def may_follow(self, key: bytes) -> bool:
+        """Whether the user gets the changes of this key from XREAD."""
+        return any(
+            one.allowed("xread") is True and one.may_use(key, "R") for one in self._selectors
+        )
+
     def may_hear(self, channel: bytes, *, is_pattern: bool = False) -> bool:
         """Whether the user may be subscribed to the channel or pattern."""
         return any(one.may_hear(channel, is_pattern=is_pattern) for one in self._selectors)

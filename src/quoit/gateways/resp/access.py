@@ -14,6 +14,7 @@ from quoit.gateways.passwords import RIGHT, TOO_MANY
 from quoit.gateways.resp.commands.client import describe
 from quoit.gateways.resp.splice import elements
 from quoit.node.services.channels import PATTERN
+from quoit.node.services.feed import reads_changes
 from quoit.node.session import Session
 from quoit.wire import resp
 
@@ -116,6 +117,9 @@ class Access:
         denial = connection.rights.denial(spec, args) if connection.rights is not None else None
         if denial is None:
             return None
+        is_direct = spec.name == "XREAD" and connection.multi is None
+        if is_direct and denial.reason == "key" and reads_changes(args):
+            return None  # The feed checks each key. In a transaction, the name is an ordinary key.
         if problem := subcommand_error(spec, args):
             return resp.error(problem)  # Clients probe for subcommands, which is no denial.
         self.note(connection, denial, "toplevel" if connection.multi is None else "multi")

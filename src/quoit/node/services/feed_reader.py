@@ -1,0 +1,318 @@
+"""Merges the logs of all shards into one sequence of changes, for the feed (feed.py).
+
+A change has the place (moment, shard << 24 | number within its entry), which is the same on every node. A
+reader hands out a change only when every shard has passed its moment, so nothing can turn up before it later.
+It asks for marks (shard/intents.py) only if it has something to hand out.
+
+A reader begins with shards that together have all slots, and with those that they have taken since its place.
+From there, each split names another shard to read, and each GIVE ends one.
+
+The methods that need answers are generators. They yield questions for the History service and receive the
+replies. If they yield none, they go on at the next tick. They may be abandoned at any `yield`.
+"""
+
+from bisect import bisect_right
+from collections.abc import Callable, Generator, Iterable
+from typing import NamedTuple, TypeVar
+
+import msgspec
+
+from quoit.base.limits import SLOTS
+from quoit.data.effects import Effects
+from quoit.data.keys import HEAD_BYTES, MAIN
+from quoit.data.record import STRING, TYPE, TYPE_NAMES, decode_record
+from quoit.node.services.history import LOG, PASS, SEEK, Head, LogPart, Question, Start
+from quoit.shard.merging import Take
+from quoit.shard.replay import Position, steps
+from quoit.wire import resp
+
+__all__ = ["HEAD", "LAST", "Asking", "Change", "FeedReader", "Gone", "Place", "Stalled", "progress"]
+
+Place = tuple[int, int]
+T = TypeVar("T")
+Asking = Generator[list[Question], list[bytes], T]
+
+HEAD = -1
+"""The kind of a question that is answered like PASS, but writes nothing. The feed answers it itself."""
+LAST = (1 << 40) - 1
+"""The place behind all changes of a moment."""
+
+_VALUE_BYTES_MAX = 4096
+_REPLY_BYTES = 1024 * 1024
+"""A reply ends with the change that exceeds this size. With so much, a reader reads only shards that lag."""
+_CHANGE_BYTES = 200
+"""About what a change takes besides its fields."""
+_ROUNDS_MAX = 16
+"""After so many parts of each log, a reader says how far it has got, even if nothing has matched."""
+_QUIET_US = 60_000_000
+_ENDLESS = 1 << 62
+
+
+class Gone(Exception):
+    """The store no longer has the changes that would come next."""
+
+
+class Stalled(Exception):
+    """A shard does not answer now. The reader has lost nothing."""
+
+
+class Change(NamedTuple):
+    """An entry of the stream. `fields` are in RESP. `key` is None if it is not about one key."""
+
+    place: Place
+    key: bytes | None
+    fields: bytes
+
+
+def progress(place: Place) -> Change:
+    """An entry that only has a newer ID."""
+    return Change(place, None, resp.bulk_array((b"progress", b"1")))
+
+
+class _Cursor(msgspec.Struct):
+    """How far one shard was read.
+
+    at     its `index` is the last entry that was read, and all later effects come after its `moment`
+    known  the children of the splits up to this index were found when the reader began
+    """
+
+    at: Position
+    known: int
+
+
+class FeedReader:
+    """The changes of the wanted keys of one database.
+
+    told     the place that the client knows; (0, 0) stands for the oldest one
+    after    all changes up to this place were handed out
+    cursors  shard -> how far it was read; empty if the reader has to find its place first
+    found    the changes behind `after` that were read, in order; size: about how much memory they take
+    written  the latest moment at which any key was seen to change
+    is_ours  whether `told` is known to be a place in the history of this store
+    """
+
+    def __init__(
+        self,
+        shards: Callable[[], list[int]],
+        db: int,
+        wants: Callable[[bytes], bool],
+        place: Place,
+        *,
+        is_ours: bool,
+    ) -> None:
+        self.shards = shards
+        self.prefix = MAIN + bytes((db,))
+        self.wants = wants
+        self.told = self.after = place
+        self.is_ours = is_ours
+        self.cursors: dict[int, _Cursor] = {}
+        self.found: list[Change] = []
+        self.size = self.written = 0
+
+    def present(self) -> Asking[list[Change]]:
+        """An entry whose ID lies between all that can be read now and all that is not committed yet."""
+        heads = yield from self._heads(PASS)
+        self.told = self.after = (min(head.position.moment for head in heads), LAST)
+        return [progress(self.told)]
+
+    def read(self, count: int, wall_us: int) -> Asking[list[Change]]:
+        """The next changes, at most `count`. Raises Gone and Stalled."""
+        if not self.cursors:
+            yield from self._begin()
+        try:
+            changes = yield from self._read(count, wall_us)
+        except Stalled:
+            changes = self._take(count)
+            if not changes:
+                raise
+        except Gone:
+            # The missing entries may be from before `after`. Another search will show.
+            self.cursors, self.found, self.size = {}, [], 0
+            raise Stalled from None
+        if changes:
+            self.told = changes[-1].place
+        return changes
+
+    # Finding the place
+
+    def _heads(self, kind: int) -> Asking[list[Head]]:
+        replies = yield [Question(kind, shard) for shard in self.shards()]
+        try:
+            heads = [_decode(reply, Head) for reply in replies]
+        except Gone:
+            raise Stalled from None
+        ranges = [(head.position.slot_low, head.position.slot_high + 1) for head in heads]
+        if [0, *(end for _, end in ranges)] != [*(low for low, _ in ranges), SLOTS]:
+            raise Stalled  # Slots are changing hands.
+        return heads
+
+    def _begin(self) -> Asking[None]:
+        heads = yield from self._heads(HEAD)
+        moment, rest = self.after
+        origin = min((head.origin for head in heads if head.origin), default=_ENDLESS)
+        if 0 < moment < origin and not self.is_ours:
+            raise Gone
+        self.is_ours = True
+        live = {head.position.shard: head.position for head in heads}
+        if moment:
+            starts = yield from self._seek(live, moment if rest == LAST else moment - 1)
+        else:
+            starts = yield from self._seek(live, 0)
+            if oldest := max(start.moment for start in starts.values()):
+                self.after = (oldest, LAST)
+                starts = yield from self._seek(live, oldest)
+        for shard, start in starts.items():
+            # A split or merge after the heads were read must not be left out.
+            known = live[shard].index if shard in live else _ENDLESS
+            self.cursors[shard] = _Cursor(Position(shard, min(start.after, known), 0, -1), known)
+
+    def _seek(self, live: dict[int, Position], moment: int) -> Asking[dict[int, Start]]:
+        """Where to begin in all shards that have effects after `moment`."""
+        starts: dict[int, Start] = {}
+        takers: dict[int, int] = {}
+        shards = list(live)
+        while shards:
+            asked, shards = shards, []
+            replies = yield [Question(SEEK, shard, moment) for shard in asked]
+            for shard, reply in zip(asked, replies, strict=True):
+                if not moment and shard in takers and reply.startswith(b"-GONE"):
+                    taker = takers[shard]
+                    last = yield from _last_moment(shard, taker, starts[taker].after)
+                    starts[shard] = Start(0, last, [])
+                    continue
+                starts[shard] = _decode(reply, Start)
+                for giver in starts[shard].ended:
+                    if shard not in live or giver in live[shard].taken:
+                        takers[giver] = shard
+                        shards.append(giver)
+        return starts
+
+    # Reading
+
+    @property
+    def passed(self) -> int:
+        """The moment up to which all shards were read."""
+        return min(cursor.at.moment for cursor in self.cursors.values())
+
+    def _ready(self) -> int:
+        """How many of the changes that were found may be handed out."""
+        return bisect_right(self.found, (self.passed, LAST), key=lambda change: change.place)
+
+    def _read(self, count: int, wall_us: int) -> Asking[list[Change]]:
+        finished: set[int] = set()
+        rounds = 0
+        has_marked = False
+        is_quiet = 0 < self.told[0] < wall_us - _QUIET_US
+        while True:
+            ready, passed = self._ready(), self.passed
+            is_full = self.size > _REPLY_BYTES or len(self.found) >= count
+            is_tired = rounds >= _ROUNDS_MAX
+            if ready >= count or (ready and (is_tired or self.size > _REPLY_BYTES)):
+                return self._take(count)
+            if is_tired and passed > self.after[0]:
+                break
+            unread = [
+                shard
+                for shard, cursor in self.cursors.items()
+                if shard not in finished and (cursor.at.moment == passed or not is_full)
+            ]
+            if unread:
+                finished |= yield from self._read_parts(unread)
+                rounds += 1
+                if not finished.issuperset(unread):
+                    yield []  # Other clients go first.
+                continue
+            if ready and (has_marked or ready == len(self.found)):
+                return self._take(count)
+            goal = self.found[-1].place[0] if self.found else 0
+            if (is_quiet or is_tired) and self.written > self.told[0]:
+                goal = max(goal, self.written)
+            if goal <= passed or (has_marked and not self.found):
+                break
+            lagging = [shard for shard in self.cursors if self.cursors[shard].at.moment < goal]
+            replies = yield [Question(PASS, shard) for shard in lagging if shard in finished]
+            for reply in replies:
+                _decode(reply, Head)
+            finished.difference_update(lagging)
+            has_marked = True
+        self.after = max(self.after, (passed, LAST))
+        return [progress(self.after)] if (is_quiet or is_tired) and passed > self.told[0] else []
+
+    def _read_parts(self, shards: list[int]) -> Asking[set[int]]:
+        """Read on in these shards. Returns those that have nothing more now."""
+        replies = yield [Question(LOG, shard, self.cursors[shard].at.index) for shard in shards]
+        parts = [_decode(reply, LogPart) for reply in replies]
+        for shard, part in zip(shards, parts, strict=True):
+            cursor = self.cursors[shard]
+            for at, what in steps(cursor.at, part.entries):
+                cursor.at = at
+                if isinstance(what, Effects):
+                    self._collect(shard, what)
+                elif isinstance(what, Position) and at.index > cursor.known:
+                    self.cursors[what.shard] = _Cursor(what, 0)
+                elif at.given is not None:
+                    del self.cursors[shard]
+                    break
+        self.found.sort(key=lambda change: change.place)
+        return {shard for shard, part in zip(shards, parts, strict=True) if not part.more}
+
+    def _collect(self, shard: int, effects: Effects) -> None:
+        if effects.moment and (effects.items or effects.ranges):
+            self.written = max(self.written, effects.moment)
+            for number, key, fields in self._changes(effects):
+                place = (effects.moment, shard << 24 | number)
+                if place > self.after:
+                    self.found.append(Change(place, key, resp.bulk_array(fields)))
+                    self.size += _size(self.found[-1])
+
+    def _changes(self, effects: Effects) -> Iterable[tuple[int, bytes | None, list[bytes]]]:
+        """(number within the entry, key, fields) of the changes that are wanted."""
+        for low, end in effects.ranges:
+            if low.startswith(self.prefix):
+                slots = (int.from_bytes(low[2:], "big"), int.from_bytes(end[2:], "big") - 1)
+                yield 0, None, [b"type", b"flush", b"slots", b"%d-%d" % slots]
+        for number, (physical, raw) in enumerate(effects.items.items(), 1):
+            if physical.startswith(self.prefix) and self.wants(key := physical[HEAD_BYTES:]):
+                fields = [b"key", key, b"type", TYPE_NAMES[raw[0] & TYPE] if raw else b"none"]
+                record = decode_record(raw) if raw else None
+                if record and record.type == STRING and len(record.payload) <= _VALUE_BYTES_MAX:
+                    fields += (b"value", record.payload)
+                yield number, key, fields
+
+    def _take(self, count: int) -> list[Change]:
+        """Hand out the first changes that are ready."""
+        taken, size = [], 0
+        for change in self.found[: min(count, self._ready())]:
+            if size > _REPLY_BYTES:
+                break
+            taken.append(change)
+            size += _size(change)
+            self.after = change.place
+        del self.found[: len(taken)]
+        self.size -= size
+        return taken
+
+
+def _last_moment(giver: int, taker: int, index: int) -> Asking[int]:
+    """The last moment of a shard whose log is gone, from the entry after `index` that has taken it."""
+    at = Position(taker, index, 0, -1)
+    while True:
+        (reply,) = yield [Question(LOG, taker, at.index)]
+        part = _decode(reply, LogPart)
+        for step in steps(at, part.entries):
+            at, what = step
+            if isinstance(what, Take) and what.giver == giver:
+                return what.moment
+        if not part.more:
+            raise Stalled
+        yield []
+
+
+def _size(change: Change) -> int:
+    return _CHANGE_BYTES + len(change.fields)
+
+
+def _decode(reply: bytes, kind: type[T]) -> T:
+    if reply[:1] == b"-":
+        raise Gone if reply.startswith(b"-GONE") else Stalled
+    return msgspec.msgpack.decode(reply[reply.index(b"\n") + 1 : -2], type=kind)

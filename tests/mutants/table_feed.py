@@ -1,0 +1,62 @@
+"""The mutants of the change feed. `Mutant` in patch.py explains the fields."""
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["FEED_MUTANTS"]
+
+_READER = "quoit.node.services.feed_reader"
+_TESTS = "tests/unit/node/test_feed.py::"
+_FOLLOWS = _TESTS + "test_a_node_without_replicas_follows_a_split_a_merge_and_a_new_leader"
+
+FEED_MUTANTS = [
+    Mutant(
+        id="xFE1",
+        what="the feed goes on past a shard that lags",
+        module=_READER,
+        function="FeedReader._ready",
+        old="(self.passed, LAST)",
+        new="(_ENDLESS, LAST)",
+        checks="PAST",
+        test=_TESTS + "test_the_feed_waits_for_a_shard_that_lags",
+    ),
+    Mutant(
+        id="xFE2",
+        what="the feed skips entries that were compacted",
+        module=_READER,
+        function="FeedReader._begin",
+        old="moment if rest == LAST else moment - 1",
+        new="0",
+        checks="PAST",
+        test=_TESTS + "test_an_id_from_before_the_log_is_gone",
+    ),
+    Mutant(
+        id="xFE3",
+        what="the feed accepts an ID from before a restore",
+        module=_READER,
+        function="FeedReader._begin",
+        old="0 < moment < origin",
+        new="False",
+        checks="PAST",
+        test=_TESTS + "test_an_id_of_an_earlier_store_is_gone",
+    ),
+    Mutant(
+        id="xFE4",
+        what="the feed does not read the child of a split",
+        module=_READER,
+        function="FeedReader._read_parts",
+        old="self.cursors[what.shard] = _Cursor(what, 0)",
+        new="pass",
+        checks="PAST",
+        test=_TESTS + "test_a_waiting_consumer_follows_a_split",
+    ),
+    Mutant(
+        id="xFE5",
+        what="the feed does not read a shard that was merged",
+        module=_READER,
+        function="FeedReader._seek",
+        old="shards.append(giver)",
+        new="pass",
+        checks="PAST",
+        test=_FOLLOWS,
+    ),
+]

@@ -1,0 +1,262 @@
+"""The change feed of clusters in one process, where the test decides what happens between two reads."""
+
+import random
+
+import hiredis
+import pytest
+
+from quoit.node.services import feed_reader, history
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_history import end, state
+from tests.unit.node.test_splitting import keys, merge, split
+
+STREAM = "__keyspace@0__:*"
+
+
+class Consumer:
+    """Remembers its ID and all changes, as (key, value or type)."""
+
+    def __init__(self, cluster, node=1, after="0", stream=STREAM):
+        self.cluster, self.node, self.after, self.stream = cluster, node, after, stream
+        self.seen = []
+
+    def send(self, *options):
+        self.client = Client(self.cluster, self.node)
+        self.client.send("XREAD", *options, "STREAMS", self.stream, self.after)
+        self.cluster.run()
+
+    def take(self, ms=8000):
+        """The fields of the entries in the reply, or its error, or ... if it does not come."""
+        for _ in range(ms // 10):
+            if self.client.replies:
+                break
+            self.cluster.pass_ms(10)
+        if not self.client.replies:
+            return ...
+        reader = hiredis.Reader(replyError=str, encoding="utf-8")
+        reader.feed(self.client.replies[1])
+        reply = reader.gets()
+        if not isinstance(reply, list):
+            return reply
+        self.after = reply[0][1][-1][0]
+        entries = [dict(zip(words[::2], words[1::2], strict=True)) for _, words in reply[0][1]]
+        self.seen += [
+            (one["key"], one.get("value", one["type"])) for one in entries if "key" in one
+        ]
+        return entries
+
+    def read(self, *options):
+        self.send(*options)
+        return self.take()
+
+    def read_all(self, *options):
+        while (reply := self.read(*options)) is not None:
+            assert isinstance(reply, list), reply
+        return self.seen
+
+
+def write(cluster, value, count=8):
+    """Set some keys one by one, and return their changes."""
+    client = Client(cluster, cluster.leader())
+    for key in keys(count):
+        assert client.ask("SET", key, value) == b"+OK\r\n"
+    return [(key, value) for key in keys(count)]
+
+
+def entries(cluster):
+    return sum(one.state.applied_index for one in cluster.nodes[1].replicas.values())
+
+
+def test_changes_say_what_became_of_each_key():
+    cluster = Cluster(1, shards=2)
+    client = Client(cluster, 1)
+    for line in ("SET a 1", "RPUSH b x", "DEL a", f"SET a {'x' * 5000}", "SET c 2 PX 50"):
+        client.ask(*line.split())
+    client.session.db = 3
+    client.ask("SET", "elsewhere", "v")
+    cluster.pass_ms(1500)
+    client.ask("FLUSHALL")
+    *changes, lower, upper = Consumer(cluster).read()
+    assert [list(one.values()) for one in changes] == [
+        ["a", "string", "1"], ["b", "list"], ["a", "none"], ["a", "string"], ["c", "string", "2"],
+        ["c", "none"],
+    ]  # fmt: skip
+    assert sorted([lower["slots"], upper["slots"]]) == ["0-8191", "8192-16383"]
+    other = Consumer(cluster, stream="__keyspace@3__:else*").read()
+    assert [one["type"] for one in other] == ["string", "flush"]
+
+
+@pytest.mark.parametrize("forgets", [False, True])
+def test_a_node_without_replicas_follows_a_split_a_merge_and_a_new_leader(forgets, monkeypatch):
+    monkeypatch.setattr(history, "_PART_BYTES", 300)
+    cluster = Cluster(4)
+    outsider = next(number for number, node in cluster.nodes.items() if not node.replicas)
+    cluster.pass_ms(500)
+    consumer, written = Consumer(cluster, outsider), []
+
+    def give():
+        cluster.members[cluster.leader(1)].splitting.give(1, 0, state(cluster, 1).epoch)
+        cluster.pass_ms(500)
+        assert state(cluster).taken == (1,)
+
+    def kill():
+        cluster.stop(cluster.leader())
+        cluster.settle()
+
+    for number, trouble in enumerate((lambda: split(cluster), give, kill)):
+        written += write(cluster, f"{number}")
+        trouble()
+        if forgets:
+            cluster.members[outsider].feed.kept.clear()
+        consumer.read("COUNT", "3")
+    assert consumer.read_all("COUNT", "5") == written
+
+
+def test_a_waiting_consumer_follows_a_split():
+    cluster = Cluster(1)
+    consumer = Consumer(cluster)
+    consumer.send("BLOCK", "0")
+    split(cluster)
+    written = write(cluster, "v")
+    consumer.take()
+    assert consumer.read_all() == written
+
+
+def test_the_feed_waits_for_a_shard_that_lags():
+    cluster = Cluster(shards=2)
+    client, consumer = Client(cluster, cluster.leader(1)), Consumer(cluster)
+    client.ask("MSET", "a", "0", "b", "0")
+    consumer.read_all()
+
+    def without_the_upper_shard(source, target, frame):
+        frame.core = [one for one in frame.core if one[0] != 1]
+        return frame
+
+    cluster.edit = without_the_upper_shard
+    client.send("SET", "a", "earlier")
+    cluster.run()
+    Client(cluster, 1).ask("SET", "b", "later")
+    consumer.send()
+    assert consumer.take(30) is ...
+    cluster.edit = None
+    consumer.take()
+    assert consumer.read_all()[2:] == [("a", "earlier"), ("b", "later")]
+
+
+def test_an_id_from_before_the_log_is_gone():
+    cluster = Cluster(1, flush_log_bytes=2_000, log_tail_entries=8, segment_bytes=4096)
+    written = write(cluster, "first", 1)
+    consumer = Consumer(cluster)
+    consumer.read()
+    for number in range(20):
+        written += write(cluster, f"{number}")
+    reply = consumer.read()
+    kept = Consumer(cluster).read_all()
+    assert kept and kept == written[-len(kept) :]
+    # A node that keeps old segments has them all.
+    assert consumer.seen == written if kept == written else reply.startswith("GONE")
+
+
+def test_a_shard_that_has_ended_is_not_left_out():
+    cluster = Cluster()
+    split(cluster)
+    written = write(cluster, "old")
+    consumer = Consumer(cluster)
+    consumer.read("COUNT", "1")
+    merge(cluster)
+    end(cluster, 1)
+    cluster.members[1].feed.kept.clear()
+    written += write(cluster, "new")
+    reply = consumer.read()
+    assert consumer.seen == written or reply.startswith("GONE")
+    kept = Consumer(cluster).read_all()
+    assert len(kept) >= 8 and kept == written[-len(kept) :]
+
+
+def test_an_id_of_an_earlier_store_is_gone():
+    earlier = Cluster(1)
+    write(earlier, "v", 1)
+    consumer = Consumer(earlier)
+    consumer.read()
+    consumer.cluster = Cluster(1)
+    consumer.cluster.pass_ms(100)
+    assert consumer.read().startswith("GONE")
+    write(consumer.cluster, "v", 1)
+    assert consumer.read().startswith("GONE")
+
+
+def test_a_waiting_consumer_causes_no_entries_until_a_key_matches():
+    cluster = Cluster(shards=2)
+    write(cluster, "old")
+    cluster.pass_ms(100)
+    before, consumer = entries(cluster), Consumer(cluster, after="$", stream="__keyspace@0__:a*")
+    assert consumer.read("BLOCK", "100") is None
+    consumer.send("BLOCK", "0")
+    write(cluster, "new")
+    assert consumer.take(1500) is ... and entries(cluster) == before + 8
+    Client(cluster, 2).ask("SET", "a", "v")
+    consumer.take(200)
+    assert consumer.seen == [("a", "v")]
+
+
+def test_a_quiet_consumer_learns_of_progress_once():
+    cluster = Cluster(1, shards=2)
+    consumer = Consumer(cluster, after="+", stream="__keyspace@0__:a*")
+    assert consumer.read() == [{"progress": "1"}]
+    write(cluster, "v")
+    assert consumer.read() is None
+    cluster.clock.wall_shift_ms += 61_000
+    assert consumer.read() == [{"progress": "1"}]
+    before = entries(cluster)
+    for _ in range(3):
+        cluster.clock.wall_shift_ms += 61_000
+        consumer.read_all()
+    assert entries(cluster) == before
+
+
+def test_work_and_replies_are_bounded(monkeypatch):
+    monkeypatch.setattr(history, "_PART_BYTES", 1)
+    monkeypatch.setattr(feed_reader, "_REPLY_BYTES", 500)
+    cluster = Cluster(1, shards=2)
+    written = write(cluster, "v", 60)
+    Client(cluster, 1).ask("SET", "a", "v")
+    picky = Consumer(cluster, stream="__keyspace@0__:a")
+    assert picky.read() == [{"progress": "1"}] and picky.read_all() == [("a", "v")]
+    consumer = Consumer(cluster)
+    assert len(consumer.read()) <= 3 and consumer.read_all() == [*written, ("a", "v")]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(12))
+def test_random_histories_come_whole_and_once(seed, monkeypatch):
+    rng = random.Random(seed)
+    monkeypatch.setattr(history, "_PART_BYTES", rng.choice((1, 400, 100_000)))
+    cluster = Cluster()
+    consumers, written, upper = [Consumer(cluster, node) for node in (1, 2, 3)], [], 0
+    for number in range(1, 30):
+        cluster.pass_ms(300)
+        chosen = rng.sample(keys(), 4)
+        client = Client(cluster, rng.randint(1, 3))
+        assert (
+            client.transact(*(f"SET {key} {number}" for key in chosen))
+            == b"*4\r\n" + 4 * b"+OK\r\n"
+        )
+        written += [(key, f"{number}") for key in chosen]
+        cluster.pass_ms(50)
+        if rng.random() < 0.3 and upper:
+            leader = cluster.members[cluster.leader(upper)]
+            assert leader.splitting.give(upper, 0, state(cluster, upper).epoch) == ""
+            cluster.pass_ms(500)
+            upper = 0
+        elif rng.random() < 0.3 and not upper:
+            split(cluster, 0, rng.randrange(4000, 12000), upper := number)
+        elif rng.random() < 0.15:
+            cluster.stop(victim := cluster.leader())
+            cluster.start(victim)
+            cluster.settle()
+        consumer = rng.choice(consumers)
+        consumer.node = rng.choice((consumer.node, 1, 2, 3))
+        consumer.read("COUNT", f"{rng.randint(1, 20)}")
+    for consumer in consumers:
+        seen = consumer.read_all("COUNT", "7")
+        assert sorted(seen, key=lambda one: one[0]) == sorted(written, key=lambda one: one[0])

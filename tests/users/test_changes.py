@@ -1,0 +1,147 @@
+"""The change feed as clients see it, `quoit.changes` and `quoit.once`."""
+
+import asyncio
+
+import pytest
+import redis
+
+import quoit
+
+STREAM = "__keyspace@0__:*"
+READ = f"XREAD STREAMS {STREAM} 0"
+
+
+def keys_in(reply):
+    return [fields[1] for _, fields in reply[0][1]]
+
+
+def test_a_user_gets_the_changes_of_the_keys_that_it_may_read(cluster):
+    cluster.add("shop", "~shop:* %W~drop:* +@all (~other:* +get)")
+    cluster.add("blind", "~* +get")
+    admin, shop = cluster.line(), cluster.line(2, "shop")
+    admin("MSET secret 1 drop:1 2 other:1 3")
+    admin("SET shop:1 4")
+    assert keys_in(shop(READ)) == [b"shop:1"]
+    assert cluster.line(1, "blind")(READ).startswith("NOPERM")
+    admin("XADD", STREAM, "1-1", "field", "private")
+    assert keys_in(admin(READ)) == [b"private"]
+    assert shop(READ).startswith("NOPERM")
+    assert shop("EVAL", f"return redis.call('XREAD', 'STREAMS', '{STREAM}', 0)", "0")[:3] == "ERR"
+    assert shop("MULTI") == b"OK" and shop(READ).startswith("NOPERM")
+
+
+def test_rights_that_change_during_a_wait_count(cluster):
+    cluster.add("shop", "~shop:* ~lost:* +@all")
+    admin, shop, leaving = cluster.line(), cluster.line(2, "shop"), cluster.line(2, "shop")
+    leaving.send(f"XREAD BLOCK 0 STREAMS {STREAM} $", "RESET")
+    cluster.run(0.2)
+    admin("SET secret 1")
+    admin("SET shop:1 1")
+    assert keys_in(leaving.take()) == [b"shop:1"]
+    shop.send(f"XREAD BLOCK 0 STREAMS {STREAM} $")
+    cluster.run(0.2)
+    assert admin("ACL SETUSER shop resetkeys ~shop:*") == b"OK"
+    admin("SET lost:1 1")
+    assert shop.take()[0][1][0][1] == [b"progress", b"1"]
+
+
+def test_it_waits_like_any_xread_and_a_key_takes_precedence(cluster):
+    line, other = cluster.line(), cluster.line()
+    number = str(line("CLIENT ID"))
+    line.send(f"XREAD BLOCK 0 STREAMS {STREAM} $", "SET behind 1")
+    assert line.take(0.3) is ... and other("CLIENT", "UNBLOCK", number) == 1
+    assert (line.take(), line.take()) == (None, b"OK")
+    assert line(f"XREADGROUP GROUP g c STREAMS {STREAM} >").startswith("NOGROUP")
+    assert "only stream" in line(f"XREAD STREAMS s {STREAM} 0 0")
+    assert "Invalid stream ID" in line(f"XREAD STREAMS {STREAM} x")
+    assert "syntax" in line(f"XREAD NOACK STREAMS {STREAM} 0")
+    assert line(f"XREAD STREAMS {STREAM} {'9' * 19}-{'9' * 19}") is None
+    other("XADD", STREAM, "1-1", "field", "first")
+    assert line(f"XREAD STREAMS s {STREAM} 0 1-1") is None
+    for streams, key in ((f"{STREAM} $", STREAM), (f"s t {STREAM} $ $ $", "s")):
+        line.send(f"XREAD BLOCK 0 STREAMS {streams}")
+        assert line.take(0.3) is ...
+        other("XADD", key, "*", "field", "second")
+        assert keys_in(line.take()) == [b"second"]
+    assert cluster.member(1).commands.pending == cluster.member(1).commands.pending_bytes == 0
+
+
+def add(change):
+    return change.commit(lambda tx: tx.incrby("sum", int(change.value)))
+
+
+@pytest.mark.parametrize("options", [{"protocol": 2}, {"protocol": 3, "decode_responses": True}])
+def test_two_consumers_with_one_name_commit_each_change_once(cluster, options):
+    db = cluster.client(**options)
+    for number in (1, 10, 100):
+        db.set(f"orders:{number}", number)
+    one, other = (quoit.changes(db, "orders:*", name="sum", block=False) for _ in range(2))
+    first, late, later = next(one), next(other), next(other)
+    cluster.lose_reply()
+    assert add(first) and not add(first) and not add(late) and not add(later)
+    assert [add(change) for change in other] == [True, True]
+    assert [add(change) for change in one] == [False] and int(db.get("sum")) == 111
+
+
+def test_progress_is_committed_only_behind_committed_changes(cluster):
+    db = cluster.client()
+    assert not list(quoit.changes(db, "a", name="n", start="$", block=False))
+    db.set("a", 1)
+    consumer, start = quoit.changes(db, "a", name="n", block=False), db.get("changes:n")
+    change = next(consumer)
+    db.set("b", 1)
+    cluster.run(0.1)
+    for served in cluster.served.values():
+        served.machine.clock.jump_wall(61_000)
+    assert not list(consumer) and db.get("changes:n") == start
+    assert add(change)
+    db.set("b", 2)
+    assert not list(quoit.changes(db, "a", name="n", block=False))
+    assert db.get("changes:n").decode() > change.id
+    # A consumer of all keys does not feed on its own commits.
+    assert len([one.commit() for one in quoit.changes(db, name="all", block=False)]) < 10
+    with pytest.raises(quoit.ChangesGone):
+        next(quoit.changes(db, start="5-0"))
+
+
+def test_consumers_and_tasks_work_with_asyncio(cluster):
+    async def main():
+        db = cluster.async_client()
+
+        async def double(tx):
+            value = int(await tx.get("orders:1"))
+            tx.multi()
+            tx.set("orders:2", 2 * value)
+
+        assert await quoit.once(db, 1, lambda tx: tx.incrby("orders:1", 5))
+        assert [await quoit.once(db, 2, double, "orders:1") for _ in range(2)] == [True, False]
+        for _ in range(2):
+            async for change in quoit.changes(db, "orders:*", name="sum", block=False):
+                assert await add(change)
+        assert await db.get("sum") == b"15"
+
+    asyncio.run(main())
+
+
+def test_a_task_takes_effect_once():
+    db = quoit.connect("memory:")
+
+    def fail(tx):
+        tx.incr("count")
+        raise KeyError
+
+    def overtaken(tx):
+        assert quoit.once(db, "task", lambda tx: tx.incr("count"), keep_s=100)
+        tx.incr("count")
+
+    with pytest.raises(KeyError):
+        quoit.once(db, "task", fail)
+    assert not quoit.once(db, "task", overtaken)
+    assert db.get("count") == b"1" and 0 < db.ttl("once:task") <= 100
+    with pytest.raises(ValueError, match="id of a task"):
+        quoit.once(db, None, fail)
+
+
+def test_a_store_in_memory_says_that_it_keeps_no_changes():
+    with pytest.raises(redis.ResponseError, match="keeps no changes"):
+        next(quoit.changes(quoit.connect("memory:")))
