@@ -11,6 +11,15 @@ STREAM = "__keyspace@0__:*"
 READ = f"XREAD STREAMS {STREAM} 0"
 
 
+@pytest.fixture
+def cluster(new_cluster):
+    """A new cluster has moments only when its level has risen. `+` waits for that."""
+    cluster = new_cluster()
+    for node in cluster.served:
+        cluster.client(node).xread({STREAM: "+"})
+    return cluster
+
+
 def keys_in(reply):
     return [fields[1] for _, fields in reply[0][1]]
 
@@ -77,9 +86,11 @@ def test_two_consumers_with_one_name_commit_each_change_once(cluster, options):
         db.set(f"orders:{number}", number)
     one, other = (quoit.changes(db, "orders:*", name="sum", block=False) for _ in range(2))
     first, late, later = next(one), next(other), next(other)
-    cluster.lose_reply()
     assert add(first) and not add(first) and not add(late) and not add(later)
-    assert [add(change) for change in other] == [True, True]
+    cluster.lose_reply()
+    with pytest.raises(quoit.OutcomeUnknown):
+        add(next(other))
+    assert [add(change) for change in other] == [True]
     assert [add(change) for change in one] == [False] and int(db.get("sum")) == 111
 
 

@@ -16,6 +16,7 @@ from typing import TextIO, cast
 import structlog
 
 from quoit.base.errors import BadRequest, EngineDamaged, QuoitError
+from quoit.base.slots import META_SHARD
 from quoit.gateways.resp.gateway import RespGateway, settings_of_process
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.directory import DirectoryLock, connected_socket
@@ -26,6 +27,7 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
 from quoit.runtime.process import run_process, start_again, started
 from quoit.runtime.sealed_directory import is_sealed
+from quoit.wire.handshake import PROTOCOL
 
 __all__ = ["log_to", "main"]
 
@@ -140,8 +142,11 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
         await driver.stop()
         return
     # A client whose last server was killed may send a write again, which only this level recognizes.
-    until_s = time.monotonic() + _LEVEL_S
-    while driver.member.commands.level < driver.member.levels.sealed:
+    # A new store waits for the newest one, or the change feed would lack its first writes.
+    levels, until_s = driver.member.levels, time.monotonic() + _LEVEL_S
+    is_empty = not any(one.state.seq for one in replicas.values() if one.id != META_SHARD)
+    is_new = is_empty and levels.since_us(driver.clock.now_us()) >= options.node.way_back_us
+    while driver.member.commands.level < (PROTOCOL if is_new else levels.sealed):
         if stop.is_set() or driver.failed.done() or time.monotonic() > until_s:
             break
         await asyncio.sleep(_LEADER_POLL_S)

@@ -4,8 +4,8 @@
 
     ID = Unix time in ms - (us within it << 40 | shard << 24 | number within the entry)
 
-An ID names a moment (shard/history_clock.py), so it means the same on every node, and after splits, merges and
-elections. feed_reader.py finds the changes.
+An ID names a moment (shard/history_clock.py), so it means the same on every node, and after splits, merges
+and elections. feed_reader.py finds the changes.
 
 Each such XREAD is a blocking command (waiting.py) whose attempt comes here, and lasts until there is a reply
 or the wait has ended. So time-outs, CLIENT UNBLOCK, changed rights and the node's stop work as for any other.
@@ -73,7 +73,7 @@ _TOO_MANY = b"-BUSY too many clients read changes from this node; try another on
 _DENIED = b"-NOPERM No permissions to access a key\r\n"
 _NO_LEVEL = "TRYAGAIN nodes may still run an older release; finish the upgrade first"
 _NOT_ALONE = "ERR a stream of changes must be the only stream of its XREAD"
-_IN_MEMORY = "ERR a store in memory keeps no changes; use file:DIRECTORY or a simulated cluster of quoit.testing"
+_IN_MEMORY = "ERR a store in memory keeps no changes; use file:DIRECTORY or a simulated cluster"
 
 
 class Look(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -249,11 +249,10 @@ class Feed(Service):
         count = _count(request.words[1:-3])
         is_new = text in (b"$", b"+")
         if is_new:
-            level = self.commands.level
             # The frames with the first questions tell all leaders to go on behind this moment.
-            place = (self.links.history_clock.next(self.clock.wall_ms(), level), LAST)
-            if not place[0]:
-                raise CommandError(_NO_LEVEL)
+            wall_ms = self.clock.wall_ms()
+            moment = self.links.history_clock.next(wall_ms, self.commands.level)
+            place = (moment or wall_ms * 1000 - 1, LAST)
         else:
             place = _place(text)
         kept = self._unkeep((name, request.rights, place))
