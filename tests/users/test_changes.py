@@ -90,6 +90,7 @@ def test_two_consumers_with_one_name_commit_each_change_once(cluster, options):
     cluster.lose_reply()
     with pytest.raises(quoit.OutcomeUnknown):
         add(next(other))
+    cluster.run(1)
     assert [add(change) for change in other] == [True]
     assert [add(change) for change in one] == [False] and int(db.get("sum")) == 111
 
@@ -109,8 +110,9 @@ def test_progress_is_committed_only_behind_committed_changes(cluster):
     db.set("b", 2)
     assert not list(quoit.changes(db, "a", name="n", block=False))
     assert db.get("changes:n").decode() > change.id
-    # A consumer of all keys does not feed on its own commits.
-    assert len([one.commit() for one in quoit.changes(db, name="all", block=False)]) < 10
+    # Consumers of all keys do not feed on commits.
+    seen = [one.key for one in quoit.changes(db, name="all", block=False) if one.commit()]
+    assert seen == [b"a", b"b", b"sum", b"b"]
     with pytest.raises(quoit.ChangesGone):
         next(quoit.changes(db, start="5-0"))
 

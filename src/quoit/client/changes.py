@@ -17,6 +17,7 @@ from quoit.client.once import Writes, commit_if, commit_if_async
 
 __all__ = ["Change", "Changes", "changes"]
 
+_OFFSETS = b"changes:"
 _COUNT = 200
 _BLOCK_MS = 5000
 
@@ -62,7 +63,7 @@ class Changes:
         self._is_async = isinstance(db, redis.asyncio.Redis)
         number = int(db.connection_pool.connection_kwargs.get("db") or 0)
         self._stream = b"__keyspace@%d__:%b" % (number, pattern)
-        self._key = b"" if name is None else b"changes:" + name.encode()
+        self._key = b"" if name is None else _OFFSETS + name.encode()
         # Unlike `$`, `+` is answered with an ID, so nothing is missed between two reads.
         self._start = "+" if start == "$" else start
         self._stored: str | None = None
@@ -147,7 +148,7 @@ class Changes:
             return id if self._key and self._handed is None else None
         if "type" not in fields:
             raise redis.ResponseError(f"the key {self._stream!r} hides the changes; delete it")
-        if self._key and fields.get("key") in (self._key, self._key.decode()):
+        if self._key and fields.get("key", "")[: len(_OFFSETS)] in (_OFFSETS, _OFFSETS.decode()):
             return None  # Each commit would cause another change.
         self._handed = id
         slots = None

@@ -206,7 +206,8 @@ class FeedReader:
         while True:
             ready, passed = self._ready(), self.passed
             is_full = self.size > _REPLY_BYTES or len(self.found) >= count
-            is_tired = rounds >= _ROUNDS_MAX
+            # A client without an ID would have all of this read again with its next command.
+            is_tired = rounds >= _ROUNDS_MAX or (not (self.told[0] or self.found) and rounds > 2)
             if ready >= count or (ready and (is_tired or self.size > _REPLY_BYTES)):
                 return self._take(count)
             if is_tired and passed > self.after[0]:
