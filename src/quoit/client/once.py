@@ -19,7 +19,10 @@ _WEEK_S = 7 * 86400
 @overload
 def once(
     db: redis.Redis, id: str | bytes | int, writes: Writes, *watches: str | bytes, keep_s: int = ...
-) -> bool: ...
+) -> bool:
+    """With a client for threads."""
+
+
 @overload
 def once(
     db: redis.asyncio.Redis,
@@ -27,7 +30,10 @@ def once(
     writes: Writes,
     *watches: str | bytes,
     keep_s: int = ...,
-) -> Coroutine[Any, Any, bool]: ...
+) -> Coroutine[Any, Any, bool]:
+    """With a client for asyncio."""
+
+
 def once(
     db: Any, id: str | bytes | int, writes: Writes, *watches: str | bytes, keep_s: int = _WEEK_S
 ) -> Any:
