@@ -146,15 +146,14 @@ def test_the_feed_waits_for_a_shard_that_lags():
 def test_an_id_from_before_the_log_is_gone():
     cluster = Cluster(1, flush_log_bytes=2_000, log_tail_entries=8, segment_bytes=4096)
     written = write(cluster, "first", 1)
-    consumer = Consumer(cluster)
-    consumer.read()
+    # Nobody has read the history so far, so the node keeps no old segments.
+    consumer = Consumer(cluster, after=f"{state(cluster).moment // 1000 + 1}-0")
+    cluster.pass_ms(10)
     for number in range(20):
         written += write(cluster, f"{number}")
-    reply = consumer.read()
+    assert consumer.read()[:4] == "GONE"
     kept = Consumer(cluster).read_all()
     assert kept and kept == written[-len(kept) :]
-    # A node that keeps old segments has them all.
-    assert consumer.seen == written if kept == written else reply.startswith("GONE")
 
 
 def test_a_shard_that_has_ended_is_not_left_out():
