@@ -1,5 +1,6 @@
 """Local clusters: ports, cluster.json, and acting only on processes that are the recorded ones."""
 
+import itertools
 import json
 import os
 import signal
@@ -99,7 +100,9 @@ def test_a_cluster_gets_the_default_ports_if_it_prefers_them_and_all_are_free(
 ) -> None:
     taken: list[int] = []
     monkeypatch.setattr(module, "in_use", lambda ports: [port for port in ports if port in taken])
-    monkeypatch.setattr(module, "choose", lambda count, base_port: [(1, 2, 3)] * count)
+    # An added node must not get the ports of a stopped one, although they are free.
+    free = itertools.cycle([(1, 2, 3), (1, 2, 3), (4, 5, 6)])
+    monkeypatch.setattr(module, "choose", lambda count, base_port: [next(free)] * count)
 
     def ports(name: str, *, prefer_defaults: bool) -> list[str]:
         cluster = LocalCluster(tmp_path / name)
@@ -108,9 +111,9 @@ def test_a_cluster_gets_the_default_ports_if_it_prefers_them_and_all_are_free(
         return [node["resp"].rpartition(":")[2] for node in cluster.nodes]
 
     assert ports("default", prefer_defaults=True) == ["7379", "7389", "7399"]
-    assert ports("free", prefer_defaults=False) == ["1", "1", "1"]
+    assert ports("free", prefer_defaults=False) == ["1", "1", "4"]
     taken.append(7411)
-    assert ports("taken", prefer_defaults=True) == ["1", "1", "1"]
+    assert ports("taken", prefer_defaults=True) == ["1", "1", "4"]
     taken[:] = [7420]
     assert ports("added", prefer_defaults=True) == ["7379", "7389", "1"]
 
