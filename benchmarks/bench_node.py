@@ -28,6 +28,7 @@ from quoit.runtime.seams import RealClock
 from quoit.storage.buffered import BufferedEngine
 from quoit.storage.engine import RocksEngine
 from quoit.storage.log import Log
+from quoit.wire.handshake import PROTOCOL
 
 CLIENTS = 64
 KEYS = 100_000
@@ -78,7 +79,7 @@ class Cluster:
             config = NodeConfig(
                 node_id=number, cluster_id="bench", nodes=peers, shards=1, disk_hang_us=1 << 40,
                 election_timeout_us=3_000_000, heartbeat_us=600_000, give_back_after_us=1 << 40,
-                pending_commands_min=1 << 30,
+                pending_commands_min=1 << 30, sealed=PROTOCOL,
             )  # fmt: skip
             self.members[number] = Member(
                 config, RealClock(), random.Random(number), engine, log, recovery, _quiet
@@ -88,13 +89,18 @@ class Cluster:
             for other in self.nodes:
                 if other != number:
                     node.on_peer(other, True)
-        while not any(0 in node.serving for node in self.nodes.values()):
+        while not self._is_ready():
             time.sleep(0.01)
             for node in self.nodes.values():
                 node.tick()
             self.kicked = {1, 2, 3}
             self.settle()
         self.leader = next(number for number, node in self.nodes.items() if 0 in node.serving)
+
+    def _is_ready(self) -> bool:
+        """Whether there is a leader, and the level at which nodes do all that they do in production."""
+        has_level = all(member.commands.level == PROTOCOL for member in self.members.values())
+        return has_level and any(0 in node.serving for node in self.nodes.values())
 
     def turn(self, number: int) -> Any:
         begun = now()

@@ -1,0 +1,62 @@
+"""Counts the machine instructions that three nodes execute for a command. Unlike times, the counts are the
+same on a busy machine, so they show differences of one percent. It needs valgrind.
+
+    PYTHONPATH=src python benchmarks/instructions.py
+    PYTHONPATH=OTHER-CHECKOUT/src python benchmarks/instructions.py
+
+The nodes are those of bench_node.py, without sockets. The counts include making up the commands.
+"""
+
+import os
+import re
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from bench_node import Cluster, Load
+
+ROWS = {
+    "GET, 64 clients": ("get", 1, 30, 64),
+    "SET, 64 clients": ("set", 1, 30, 64),
+    "SET, depth 16": ("set", 16, 3, 64),
+    "SET, one client": ("set", 1, 300, 1),
+}
+"""Name -> (command, depth of the pipelines, rounds, clients)."""
+
+
+def work(place: Path) -> None:
+    """Run the rows under valgrind, which writes a file at each call of `getppid`."""
+    load = Load(Cluster(place))
+    load.run(load.set, 16, 5)
+    subprocess.run(
+        ["callgrind_control", "-i", "on", str(os.getpid())], capture_output=True, check=True
+    )
+    os.getppid()
+    for command, *sizes in ROWS.values():
+        load.run(getattr(load, command), *sizes)
+        os.getppid()
+
+
+def main() -> None:
+    """Print a line for each row."""
+    with tempfile.TemporaryDirectory() as place:
+        options = [
+            "--instr-atstart=no",
+            "--dump-before=getppid",
+            f"--callgrind-out-file={place}/out",
+        ]
+        subprocess.run(
+            ["valgrind", "-q", "--tool=callgrind", *options, sys.executable, __file__, place],
+            env={**os.environ, "PYTHONHASHSEED": "0"},
+            check=True,
+        )
+        for number, (name, (_, depth, rounds, clients)) in enumerate(ROWS.items(), 2):
+            total = re.findall(r"^totals: (\d+)", Path(f"{place}/out.{number}").read_text(), re.M)[
+                0
+            ]
+            print(f"{name:16} {int(total) // (depth * rounds * clients):9,} instructions")
+
+
+if __name__ == "__main__":
+    work(Path(sys.argv[1])) if len(sys.argv) > 1 else main()
