@@ -17,8 +17,8 @@ from pathlib import Path
 from bench_node import Cluster, Load
 
 ROWS = {
-    "GET, 64 clients": ("get", 1, 30, 64),
-    "SET, 64 clients": ("set", 1, 30, 64),
+    "GET, 64 clients": ("get", 1, 200, 64),
+    "SET, 64 clients": ("set", 1, 60, 64),
     "SET, depth 16": ("set", 16, 3, 64),
     "SET, one client": ("set", 1, 300, 1),
 }
