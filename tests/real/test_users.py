@@ -17,7 +17,7 @@ pytestmark = pytest.mark.real
 def test_users_from_the_first_one_to_a_forgotten_password(tmp_path, capsys, monkeypatch):
     with Cluster(tmp_path).started(1) as cluster:
         (node,) = cluster.nodes
-        monkeypatch.setenv("QUOIT_URL", f"redis://{node['resp']}")
+        monkeypatch.setenv("QUOIT_URL", f"redis://127.0.0.1:1,{node['resp']}")
 
         def user(*words):
             assert dispatch(["user", *words, "--json"]) == 0, capsys.readouterr()

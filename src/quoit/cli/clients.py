@@ -2,7 +2,9 @@
 they give up after a few seconds."""
 
 import os
+import re
 import socket
+from contextlib import suppress
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -13,6 +15,7 @@ from redis.retry import Retry
 from quoit.cli.admin_client import is_here, look_here
 from quoit.cli.credentials import HOW_TO_TRUST, known
 from quoit.cli.password import password_from_environment, user_from_environment
+from quoit.client.place import parse
 from quoit.runtime.tls import NEEDS_TLS
 
 __all__ = ["call", "connect", "connect_url", "is_verified"]
@@ -34,8 +37,9 @@ def connect(port: int) -> redis.Redis:
 def connect_url(url: str) -> redis.Redis:
     """A client of the node at `redis://[:PASSWORD@]HOST:PORT/DB`. If the URL has no password, the client
     takes it from the environment. Raises ValueError if the URL is invalid, and PermissionError if the
-    password or the authority cannot be read. It uses TLS by the rules of admin_client.py."""
-    url, verified = _with_tls(url)
+    password or the authority cannot be read. It uses TLS by the rules of admin_client.py. Of several
+    hosts, it takes the first that accepts a connection."""
+    url, verified = _with_tls(_of_one_host(url))
     parts = urlsplit(url)
     given = known.login if parts.scheme == "rediss" else password_from_environment
     password = None if parts.password else given()
@@ -50,6 +54,21 @@ def connect_url(url: str) -> redis.Redis:
     if verified:
         found.connection_pool.connection_class = _Verified
     return found
+
+
+def _of_one_host(url: str) -> str:
+    found = re.fullmatch(r"(\w+://(?:[^/?]*@)?)([^/?@]*,[^/?@]*)([/?].*)?", url, re.DOTALL)
+    if found is None:
+        return url
+    hosts = parse(url).hosts
+    host, port = next((one for one in hosts if _accepts(*one)), hosts[0])
+    return f"{found[1]}{f'[{host}]' if ':' in host else host}:{port}{found[3] or ''}"
+
+
+def _accepts(host: str, port: int) -> bool:
+    with suppress(OSError), socket.create_connection((host, port), CONNECT_S):
+        return True
+    return False
 
 
 def _with_tls(url: str) -> tuple[str, bool]:

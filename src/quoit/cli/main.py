@@ -43,11 +43,11 @@ def _help() -> str:
     width = max(len(name) for name in COMMANDS)
     rows = "\n".join(f"  {name:<{width}}  {text}" for name, (_, text) in COMMANDS.items())
     return (
-        "quoit: a Redis-compatible store that never loses an acknowledged write.\n"
+        "quoit: a Redis-compatible store that never loses an acknowledged write.\n\n"
         "  quoit demo                             kill a node of a running cluster and lose nothing\n"
         "  quoit local start --nodes 3 --dir q    start a cluster to experiment with\n"
         "  quoit serve                            start one node on redis://127.0.0.1:7379\n\n"
-        f"{rows}\n"
+        f"Commands:\n{rows}\n\n"
         "Run `quoit COMMAND --help` for details. Programs can add --json. quoit sends no telemetry."
     )
 

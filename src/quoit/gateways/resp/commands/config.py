@@ -161,7 +161,8 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
                 return resp.error(failed + f"argument must be between {least} and {most} inclusive")
             changes[name] = number
         elif value.decode("utf-8", "replace").lower() != known[name]:
-            return resp.error(failed + "can't set immutable config")
+            hint = "; use ACL SETUSER default resetpass >PASSWORD" if name == "requirepass" else ""
+            return resp.error(f"{failed}can't set immutable config{hint}")
     settings = gateway.settings
     if "maxclients" in changes:
         settings.clients_max = changes["maxclients"]
