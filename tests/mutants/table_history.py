@@ -8,6 +8,7 @@ __all__ = ["HISTORY_MUTANTS"]
 
 _MACHINE = "quoit.shard.state_machine"
 _TESTS = "tests/unit/node/test_history.py::"
+_OLD = "tests/unit/node/test_old_segments.py::"
 
 _TRANSFERS: dict[str, Any] = {
     "safety_us": 4_000_000, "clients": 1, "pipeliners": 0, "readers": 0, "collectors": 0, "commanders": 0,
@@ -76,5 +77,25 @@ HISTORY_MUTANTS = [
         new="pass",
         checks="PAST",
         test=_TESTS + "test_moments_rise_after_a_restart_with_a_slow_clock",
+    ),
+    Mutant(
+        id="xHM7",
+        what="compaction does not note where the history begins",
+        module="quoit.node.compaction",
+        function="Compaction.note_moment",
+        old="known[state.applied_index] = state.moment",
+        new="known[state.applied_index] = 0",
+        checks="PAST",
+        test=_OLD + "test_a_quiet_shard_without_entries_lacks_nothing_after_its_last_write",
+    ),
+    Mutant(
+        id="xHM8",
+        what="the history begins later than a reader asked for, and does not say so",
+        module="quoit.node.past",
+        function="Past._start_in",
+        old=" or 0 < moment < min(bounds)",
+        new="",
+        checks="PAST",
+        test=_OLD + "test_history_bytes_removes_the_oldest_entries_and_the_gap_is_reported",
     ),
 ]

@@ -106,6 +106,8 @@ class Chores(msgspec.Struct):
         if number in self.retired:
             with suppress(DiskFault, FileNotFoundError):
                 _write_index(disk, self.retired[number])
+                # Otherwise a power cut could keep the new name, and lose the index.
+                disk.sync_directory()
                 with closing(disk.open(form.segment_name(number))) as file:
                     file.truncate(min(file.size(), self.retired[number].size))
                 disk.rename(form.segment_name(number), _name(number, _OLD))

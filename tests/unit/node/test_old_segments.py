@@ -10,6 +10,7 @@ from quoit.node.services.history import LOG, PASS, SEEK, LogPart, Question, Star
 from quoit.quorum.agreement import EFFECTS
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_history import back_up, end, lose_history, state, values, write
+from tests.unit.node.test_later_writes import Store
 from tests.unit.node.test_splitting import merge, split
 
 DAY_MS = 86_400_000
@@ -231,3 +232,42 @@ def test_the_history_leaves_most_of_a_small_disk_free(monkeypatch):
     )
     cluster.pass_ms(50)
     assert 0 < old.bytes_used <= before // 4 and len(old_files(cluster)) == len(old.segments)
+
+
+def test_the_writes_that_a_repair_keeps_hide_no_changes():
+    store = Store()
+    cluster = store.cluster
+    before = write(cluster, "before the gap")
+    lost = store.lose("SET", "lost", "v")
+    last = write(cluster, "behind the gap")
+    store.repair(lost)
+    later = entries(cluster, ask(cluster, SEEK, before).after)
+    assert any(b"behind the gap" in entry.data for entry in later)
+    assert moments(later) == [state(cluster).moment] and state(cluster).moment > last
+
+
+class PowerCut(BaseException):
+    """Nothing in the node may catch it."""
+
+
+@pytest.mark.parametrize("done", range(6))
+def test_a_power_cut_while_a_segment_becomes_an_old_one_leaves_no_gap(done):
+    cluster = small(1)
+    written = fill(cluster, 10)
+    disk, steps = cluster.disks[1], []
+
+    def cut(step, name):
+        if steps or name.endswith(".index"):
+            steps.append(step)
+            if len(steps) > done:
+                raise PowerCut
+
+    disk.on_step = cut
+    with pytest.raises(PowerCut):
+        for number in range(50):
+            written.append(write(cluster, f"{number:020}"))
+    disk.on_step = lambda step, name: None
+    restart(cluster)
+    written += fill(cluster, 10)
+    assert set(written) <= set(moments(entries(cluster)))
+    assert len(old_files(cluster)) == len(old_files(cluster, ending=".index"))
