@@ -42,7 +42,7 @@ from quoit.data.record import (
     generation_of,
     version_of,
 )
-from quoit.data.scripts.library import FunctionEntry, Library, libraries_range
+from quoit.data.scripts.library import Contract, FunctionEntry, Library, libraries_range
 from quoit.data.tally import EXPIRING, EXPIRY_S, expiry_s
 from quoit.data.view import View
 from quoit.quorum.agreement import EFFECTS, Entry
@@ -381,14 +381,20 @@ def _count(counts: dict[int, int], db: int, raw: bytes | None, sign: int) -> Non
 
 
 def _libraries_fit(prefix: bytes, pages: dict[bytes, bytes]) -> bool:
-    """Whether the functions are exactly those of the libraries (data/scripts/library.py)."""
+    """Whether the functions are exactly those of the libraries (data/scripts/library.py), and each contract
+    has its library."""
     stored, listed = [], []
+    needed, present = set(), set()
     for address, page in pages.items():
         kind, name = address[len(prefix) : len(prefix) + 1], address[len(prefix) + 1 :]
         if kind == b"l":
             library = msgspec.msgpack.decode(page, type=Library)
             listed += [(one[0].lower(), name, library.digest) for one in library.functions]
+            present.add((name, library.digest))
+        elif kind == b"c":
+            contracts = msgspec.msgpack.decode(page, type=list[Contract])
+            needed = {(one.library, one.digest) for one in contracts}
         else:
             function = msgspec.msgpack.decode(page, type=FunctionEntry)
             stored.append((name, function.library, function.digest))
-    return sorted(stored) == sorted(listed)
+    return sorted(stored) == sorted(listed) and needed <= present

@@ -166,6 +166,8 @@ def test_the_longest_pause(moments: list[tuple[float, int]], pause: float) -> No
 class _Refusing:
     """A client whose every command meets one error."""
 
+    connection_pool = redis.ConnectionPool()
+
     def __init__(self, error: Exception) -> None:
         self.error = error
 

@@ -356,3 +356,13 @@ def test_a_transaction_whose_decision_was_lost_is_aborted():
     store.repair(steps[1:])  # Only the intent is left.
     assert store.ask("MGET", "a", "b") == b"*2\r\n$-1\r\n$-1\r\n"
     assert store.ask("EXISTS", "{a}2", "{b}2") == b":2\r\n"
+
+
+def test_a_contract_that_was_loaded_behind_the_gap_stays():
+    store = Store()
+    store.ask("SET", "a", "1")
+    lost = store.lose("SET", "lost", "v")
+    contract = "name='no', keys='a', callback=function() return redis.error_reply('REFUSED no') end"
+    store.ask("FUNCTION", "LOAD", f"#!lua name=shop\nredis.register_contract{{{contract}}}")
+    store.repair(lost)
+    assert store.ask("SET", "a", "2").startswith(b"-REFUSED")

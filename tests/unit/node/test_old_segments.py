@@ -271,3 +271,16 @@ def test_a_power_cut_while_a_segment_becomes_an_old_one_leaves_no_gap(done):
     written += fill(cluster, 10)
     assert set(written) <= set(moments(entries(cluster)))
     assert len(old_files(cluster)) == len(old_files(cluster, ending=".index"))
+
+
+def test_a_damaged_entry_of_the_live_log_is_a_gap_and_stops_no_node():
+    cluster = Cluster(1)
+    cluster.pass_ms(100)
+    fill(cluster, 10)
+    cluster.nodes[1].replicas[0].core.log.cache_bytes_max = 100
+    fill(cluster, 3)
+    disk = cluster.disks[1]
+    name = [one for one in disk.list() if one.endswith(".log")][-1]
+    disk.flip_at(name, disk.open(name).pread(0, 1 << 16).index(b"%020d" % 3))
+    fill(cluster, 3)
+    assert ask(cluster, LOG, 0) == GONE

@@ -75,8 +75,7 @@ def libraries_prefix(view: View) -> bytes:
 
 def libraries_range(slot_low: int) -> tuple[bytes, bytes]:
     """The engine's range [low, high) of the libraries in a shard that begins with this slot. `low` is the
-    common
-    prefix of the addresses."""
+    common prefix of the addresses."""
     head = b"m\0" + slot_low.to_bytes(2, "big")
     return generation_prefix(head, 0), generation_prefix(head, 1)
 

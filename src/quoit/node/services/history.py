@@ -21,6 +21,7 @@ from functools import partial
 import msgspec
 
 from quoit.base import limits
+from quoit.base.errors import Corruption
 from quoit.base.seams import Clock
 from quoit.base.slots import META_SHARD
 from quoit.node.dispatcher import Dispatcher
@@ -296,10 +297,14 @@ class History(Service):
         past = Past(
             shard, self.shards.replicas.get(shard), shard in self.shards.serving, self.shards.disk
         )
-        if question.kind == LOG:
-            found = past.log_part(question.after, min(_PART_BYTES, limits.FRAME_BYTES_MAX // 4))
-        else:
-            found = past.start(question.after, question.takes or 0, self.clock.wall_ms())
+        try:
+            if question.kind == LOG:
+                found = past.log_part(question.after, min(_PART_BYTES, limits.FRAME_BYTES_MAX // 4))
+            else:
+                found = past.start(question.after, question.takes or 0, self.clock.wall_ms())
+        except Corruption:
+            # The entry was applied long ago, so only the history lacks it. That must not stop the node.
+            found = None
 
         def reply(answer: LogPart | Start | None) -> bytes:
             return _COMPACTED % shard if answer is None else _bulk(answer)
