@@ -38,6 +38,9 @@ class Mixed(Cluster):
             {key: node[key] for key in node if key != "cluster"} if is_old else node
         )
 
+    def _wait_for_level(self, deadline):
+        """The cluster begins with the older release, which never reaches this level."""
+
     def _spawn(self, node):
         data = Path(node["data"])
         data.mkdir(parents=True, exist_ok=True)

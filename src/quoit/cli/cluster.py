@@ -33,10 +33,12 @@ from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.config import settled
 from quoit.cli.ports import choose, cluster_ports, default_ports, in_use
 from quoit.cli.shared import fetch_status
+from quoit.cluster.levels import HOLDS
 from quoit.cluster.state import REMOVED, ClusterState
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.paths import expanded
 from quoit.runtime.record_file import read_record
+from quoit.wire.handshake import PROTOCOL
 
 __all__ = ["DIRECTORY", "LocalCluster", "NoSuchNode", "NotAllStarted"]
 
@@ -59,7 +61,8 @@ class NotAllStarted(BadRequest):
 class LocalCluster:
     """The cluster in a directory.
 
-    data  the content of cluster.json, which is empty before `create`
+    data     the content of cluster.json, which is empty before `create`
+    _is_new  whether this object has started the cluster's very first process, and not waited for its level yet
     """
 
     def __init__(self, directory: Path) -> None:
@@ -68,6 +71,7 @@ class LocalCluster:
         self.file = self.directory / "cluster.json"
         self.data: dict[str, Any] = {}
         self._children: list[subprocess.Popen[bytes]] = []
+        self._is_new = False
         self.reload()
 
     def hint(self, words: str) -> str:
@@ -260,6 +264,7 @@ class LocalCluster:
 
     def start(self, timeout_s: float = START_S) -> None:
         """Start every member that does not run, and wait until all of them know a leader for every shard.
+        A new cluster also has its level then.
 
         Raises NotAllStarted if only some of them get that far; nothing is stopped then. Raises BadRequest if
         none does, after stopping the nodes that this call started."""
@@ -273,6 +278,8 @@ class LocalCluster:
             failures = [self._failure(node, deadline, with_record=True) for node in members]
             if all(failures):
                 raise BadRequest("\n  ".join(["the cluster was not started:", *failures]))
+            if not any(failures):
+                self._wait_for_level(deadline)
         except BaseException:
             self.stop_all(started)
             raise
@@ -300,6 +307,7 @@ class LocalCluster:
                 raise BadRequest(f"{node['name']} runs already (pid {node['pid']})")
             if "cluster" in node and in_use([int(_port(node["cluster"]))]):
                 node["cluster"] = self._free_address()
+            self._is_new = self._is_new or not any(on_disk.values())
             process = self._spawn(node)
             self._children.append(process)
             node["pid"] = process.pid
@@ -440,6 +448,20 @@ class LocalCluster:
         for node in wanted:
             if reason := self._failure(node, deadline, with_record=names is None):
                 raise BadRequest(reason)
+        if names is None:
+            self._wait_for_level(deadline)
+
+    def _wait_for_level(self, deadline: float) -> None:
+        """Wait until a new cluster may use all features. Before, it refuses users, contracts and backups, and
+        its writes are missing from the change feed. An upgraded cluster may take a day, so nobody waits."""
+        members = self.members if self._is_new else []
+        self._is_new = False
+        for node in members:
+            while time.monotonic() < deadline and all(map(self.running, members)):
+                status = self.status(node)
+                if status is not None and not _level_will_rise(status):
+                    break
+                time.sleep(_POLL_S)
 
     def _failure(self, node: dict[str, Any], deadline: float, *, with_record: bool) -> str:
         """Wait until clients can use the node. Returns why they cannot, or "" once they can."""
@@ -480,6 +502,11 @@ class LocalCluster:
             if status and status["shards"][shard]["role"] == "leader":
                 return node
         return None
+
+
+def _level_will_rise(status: dict[str, Any]) -> bool:
+    held_by = (status.get("upgrade") or {}).get("held_by", {})
+    return status.get("level", PROTOCOL) < PROTOCOL and HOLDS not in held_by.values()
 
 
 def _state(pid: int) -> str:

@@ -280,6 +280,23 @@ def remove(cluster: LocalCluster, number: int, told: int) -> None:
         write_record(RealDisk(node["data"]), ClusterState(nodes=records))
 
 
+def test_only_the_first_start_waits_for_the_level(
+    answering: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fetch, low = module.fetch_status, [0] * 10
+
+    def rising(admin: str, timeout_s: float) -> dict[str, Any]:
+        return {**fetch(admin, timeout_s), "level": low.pop() if low else module.PROTOCOL}
+
+    monkeypatch.setattr(module, "fetch_status", rising)
+    answering.start()
+    assert not low
+    answering.stop_all()
+    low += [0] * 10
+    LocalCluster(answering.directory).start()
+    assert len(low) == 7
+
+
 def test_a_start_that_fails_leaves_nothing_behind(
     answering: LocalCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
