@@ -158,3 +158,58 @@ def test_a_task_takes_effect_once():
 def test_a_store_in_memory_says_that_it_keeps_no_changes():
     with pytest.raises(redis.ResponseError, match="keeps no changes"):
         next(quoit.changes(quoit.connect("memory:")))
+
+
+def test_no_consumer_group_hides_the_changes(cluster):
+    line = cluster.line()
+    for option in ("", " MKSTREAM"):
+        assert "no consumer groups" in line(f"XGROUP CREATE {STREAM} group ${option}")
+    assert line("EXISTS", STREAM) == 0
+    line("XADD", STREAM, "1-1", "field", "value")
+    assert line(f"XGROUP CREATE {STREAM} group 0 MKSTREAM") == b"OK"
+    assert line("XGROUP CREATE __keyspace@x__:* group 0 MKSTREAM") == b"OK"
+
+
+@pytest.mark.parametrize("start", ["0", "$"])
+def test_a_consumer_keeps_its_place_if_a_flush_deletes_its_offset(cluster, start):
+    db = cluster.client()
+    consumer = quoit.changes(db, "orders:*", name="sum", start=start, block=False)
+    assert not list(consumer)
+    db.set("orders:1", 1)
+    assert [add(change) for change in consumer] == [True]
+    db.flushall()
+    db.set("orders:2", 10)
+    for change in consumer:
+        add(change) if change.value else change.commit()
+    assert db.get("sum") == b"10"
+
+
+@pytest.mark.parametrize(
+    ("writes", "watches"),
+    [(lambda tx: tx.incr("count"), ["other"]), (lambda tx: tx.incr("count").execute(), [])],
+    ids=["before multi", "own execute"],
+)
+def test_a_task_cannot_write_outside_its_transaction(writes, watches):
+    async def main():
+        db = quoit.connect_async("memory:")
+        with pytest.raises(ValueError, match="nothing was changed"):
+            await quoit.once(db, "task", writes, *watches)
+        assert not await db.keys()
+
+    db = quoit.connect("memory:")
+    with pytest.raises(ValueError, match="nothing was changed"):
+        quoit.once(db, "task", writes, *watches)
+    assert not db.keys()
+    asyncio.run(main())
+
+
+def test_each_write_to_a_large_collection_is_a_change(cluster):
+    db = cluster.client()
+    many = {f"field{number}": number for number in range(600)}
+    db.pipeline().hset("h", mapping=many).zadd("z", many).rpush("l", *many).execute()
+    consumer = quoit.changes(db, block=False)
+    assert len(list(consumer)) == 3
+    db.hset("h", "field7", 8)
+    db.zincrby("z", 1, "field7")
+    db.lset("l", 300, "other")
+    assert [change.type for change in consumer] == ["hash", "zset", "list"]

@@ -51,6 +51,7 @@ class Change:
 class Changes:
     """What `changes` returns: an iterator, or an asynchronous one for a client for asyncio.
 
+    _start    where to go on if the store has no offset. FLUSHDB deletes it, so this follows the offset
     _stored   the offset in the store, as far as this consumer knows
     _after    the ID behind which to read; None if the offset has to be read first
     _entries  (ID, fields) that were read and not handed out yet
@@ -116,7 +117,7 @@ class Changes:
 
     def _resume(self, stored: str | bytes | None) -> None:
         self._stored, self._handed = _text(stored) if stored else None, None
-        self._after = self._stored or self._start
+        self._after = self._start = self._stored or self._start
 
     def _read(self) -> Any:
         return self._db.xread({self._stream: self._after}, count=_COUNT, block=self._block)
@@ -195,7 +196,7 @@ class Changes:
         if not done:
             self._start_again()
             return
-        self._stored = id
+        self._stored = self._start = id
         if self._handed == id:
             self._handed = None
 

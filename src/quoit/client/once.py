@@ -2,11 +2,14 @@
 the task's id, in one MULTI that watches this key."""
 
 import inspect
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from typing import Any, overload
 
 import redis
 import redis.asyncio
+
+from quoit.client.kinds import HARMLESS, kind_of
 
 __all__ = ["Writes", "commit_if", "commit_if_async", "once"]
 
@@ -43,7 +46,8 @@ def once(
 
     With `watches`, `writes` may read these keys first, and has to call `tx.multi()` before it writes. It is
     called again if one of them changes meanwhile. If a command fails, the others take effect, as in any
-    MULTI, and the id counts as done.
+    MULTI, and the id counts as done. A write before `tx.multi()` raises ValueError, and so does
+    `tx.execute()`.
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function."""
     if not isinstance(id, str | bytes | int) or id in ("", b""):
@@ -73,7 +77,9 @@ def commit_if(
                     return False
                 if not watches:
                     _begin(tx)
-                if inspect.iscoroutine(result := writes(tx)):
+                with _guarded(tx):
+                    result = writes(tx)
+                if inspect.iscoroutine(result):
                     result.close()
                     raise TypeError(
                         "a coroutine function needs a client for asyncio; nothing was changed"
@@ -103,13 +109,35 @@ async def commit_if_async(
                     return False
                 if not watches:
                     _begin(tx)
-                if inspect.iscoroutine(result := writes(tx)):
-                    await result
+                with _guarded(tx):
+                    if inspect.iscoroutine(result := writes(tx)):
+                        await result
                 _begin(tx)
                 await tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError:
                 continue
             return True
+
+
+@contextmanager
+def _guarded(tx: Any) -> Iterator[None]:
+    """Refuse writes that would take effect without the key. A write to a watched key would even make the
+    transaction begin again for ever."""
+    run = tx.immediate_execute_command
+
+    def read(*args: Any, **options: Any) -> Any:
+        if kind_of(args[0]) not in HARMLESS:
+            raise ValueError(f"call tx.multi() before {args[0]}; nothing was changed")
+        return run(*args, **options)
+
+    def execute(*args: Any, **options: Any) -> None:
+        raise ValueError("only queue the writes, without tx.execute(); nothing was changed")
+
+    tx.immediate_execute_command, tx.execute = read, execute
+    try:
+        yield
+    finally:
+        del tx.immediate_execute_command, tx.execute
 
 
 def _begin(tx: Any) -> None:

@@ -1,5 +1,6 @@
 """Commands on streams and their consumer groups."""
 
+import re
 from collections.abc import Iterable
 from itertools import islice
 
@@ -19,7 +20,10 @@ from quoit.data.table import COMMANDS, Context, Handler, command, subcommand_err
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["xadd"]
+__all__ = ["FEED_NAME", "xadd"]
+
+FEED_NAME = re.compile(rb"__keyspace@([0-9]|1[0-5])__:(.*)", re.DOTALL)
+"""The name of a stream of changes (node/services/feed.py), with its database and pattern."""
 
 _UINT64_MAX = (1 << 64) - 1
 _MAX_ID = b"\xff" * ID_BYTES
@@ -31,6 +35,10 @@ _TOP_ITEM = "ERR The ID specified in XADD is equal or smaller than the target st
 _NO_STREAM = (
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use "
     "the MKSTREAM option to create an empty stream automatically."
+)
+_FEED_GROUP = (
+    "ERR a stream of changes has no consumer groups; read it with XREAD, and put the changes into a queue to "
+    "share work"
 )
 _MEANINGLESS = (
     "ERR The {0} ID is meaningless in the context of XREADGROUP: you want to read the history of this "
@@ -979,6 +987,10 @@ def xgroup(view: View, args: list[bytes], context: Context) -> bytes:
             raise _wrong_options(args)
         at += 1
     stream = Stream(view, context.db, args[2])
+    if not stream.exists and FEED_NAME.fullmatch(args[2]):
+        raise CommandError(
+            _FEED_GROUP
+        )  # A key with this name would hide the changes from everybody.
     if not stream.exists and not make:
         raise CommandError(_NO_STREAM)
     group = stream.group(args[3])

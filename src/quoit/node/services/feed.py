@@ -21,6 +21,7 @@ import msgspec
 from quoit.base.errors import BadRequest
 from quoit.base.seams import Clock
 from quoit.data.commands.parse import integer
+from quoit.data.commands.streams import FEED_NAME
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.glob import Glob
 from quoit.data.rights import decode_rights
@@ -51,7 +52,6 @@ from quoit.wire import resp
 
 __all__ = ["Feed", "reads_changes"]
 
-_NAME = re.compile(rb"__keyspace@([0-9]|1[0-5])__:(.*)", re.DOTALL)
 _ID = re.compile(rb"(\d{1,19})(?:-(\d{1,20}))?")
 _XREAD, _EXISTS = COMMANDS[b"XREAD"], COMMANDS[b"EXISTS"]
 
@@ -99,7 +99,7 @@ _Key = tuple[bytes, bytes, Place]
 def reads_changes(args: list[bytes]) -> bool:
     """Whether this XREAD has one stream, with the name of a stream of changes."""
     keys = keys_of(_XREAD, args)
-    return len(keys) == 1 and _NAME.fullmatch(keys[0]) is not None
+    return len(keys) == 1 and FEED_NAME.fullmatch(keys[0]) is not None
 
 
 class _Request(list[bytes]):
@@ -191,7 +191,7 @@ class Feed(Service):
         self, session: Session, ticket: int, args: list[bytes], seconds: float | None
     ) -> bool:
         """Accept an XREAD that waits for `seconds`, if it names a stream of changes."""
-        names = [key for key in keys_of(_XREAD, args) if _NAME.fullmatch(key)]
+        names = [key for key in keys_of(_XREAD, args) if FEED_NAME.fullmatch(key)]
         if not names:
             return False
         deadline_us = self.clock.now_us() + max(1, int(seconds * 1_000_000)) if seconds else 0
@@ -241,7 +241,7 @@ class Feed(Service):
     def _open(self, item: Item) -> _Read:
         request: _Request = item.args
         name, text = request.words[-2:]
-        found = _NAME.fullmatch(name)
+        found = FEED_NAME.fullmatch(name)
         if found is None or not reads_changes(request.words):
             raise CommandError(_NOT_ALONE)
         if not self.history.is_kept:
