@@ -1,6 +1,7 @@
 """The change feed as clients see it, `quoit.changes` and `quoit.once`."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 import redis
@@ -137,7 +138,7 @@ def test_consumers_and_tasks_work_with_asyncio(cluster):
 
 
 def test_a_task_takes_effect_once():
-    db = quoit.connect("memory:")
+    db = quoit.connect("memory:task-once")
 
     def fail(tx):
         tx.incr("count")
@@ -190,17 +191,35 @@ def test_a_consumer_keeps_its_place_if_a_flush_deletes_its_offset(cluster, start
     ids=["before multi", "own execute"],
 )
 def test_a_task_cannot_write_outside_its_transaction(writes, watches):
+    url = "memory:outside-the-transaction"
+
     async def main():
-        db = quoit.connect_async("memory:")
+        db = quoit.connect_async(url)
         with pytest.raises(ValueError, match="nothing was changed"):
             await quoit.once(db, "task", writes, *watches)
         assert not await db.keys()
 
-    db = quoit.connect("memory:")
+    db = quoit.connect(url)
     with pytest.raises(ValueError, match="nothing was changed"):
         quoit.once(db, "task", writes, *watches)
     assert not db.keys()
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("node", [1, 2, 3])
+def test_a_task_takes_effect_once_if_a_node_dies_between_watch_and_exec(cluster, node):
+    db, calls = cluster.client(), []
+
+    def writes(tx):
+        if not calls:
+            cluster.kill(node)
+        calls.append(tx.incr("a").incr("b").incr("c"))
+
+    with suppress(quoit.OutcomeUnknown):
+        quoit.once(db, "task", writes)
+    cluster.run(3)
+    quoit.once(db, "task", writes)
+    assert db.mget("a", "b", "c") == [b"1"] * 3
 
 
 def test_each_write_to_a_large_collection_is_a_change(cluster):

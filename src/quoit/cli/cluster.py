@@ -62,7 +62,7 @@ class LocalCluster:
     """The cluster in a directory.
 
     data     the content of cluster.json, which is empty before `create`
-    _is_new  whether this object has started the cluster's very first process, and not waited for its level yet
+    _is_new  whether this object has started the cluster's first process, and has yet to wait for the level
     """
 
     def __init__(self, directory: Path) -> None:

@@ -5,9 +5,11 @@ import random
 import hiredis
 import pytest
 
-from quoit.node.services import feed_reader, history
+from quoit.cluster.state import ClusterState
+from quoit.node.services import feed, feed_reader, history
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_history import end, state
+from tests.unit.node.test_old_segments import old_files, restart, small
 from tests.unit.node.test_splitting import keys, merge, split
 
 STREAM = "__keyspace@0__:*"
@@ -225,11 +227,33 @@ def test_work_and_replies_are_bounded(monkeypatch):
     assert len(consumer.read()) <= 3 and consumer.read_all() == [*written, ("a", "v")]
 
 
+def test_consumers_that_catch_up_take_turns_with_other_clients(monkeypatch):
+    for module in (feed, feed_reader):
+        monkeypatch.setattr(module, "TICK_BYTES", 200)
+    cluster = Cluster(1, shards=4)
+    written = write(cluster, "v", 60)
+    consumers = [Consumer(cluster) for _ in range(3)]
+    for consumer in consumers:
+        consumer.send()
+    readers = [read.reader for read in cluster.members[1].feed.reads]
+    assert len(readers) == 3
+    for _ in range(3):
+        before = sum(len(reader.found) for reader in readers)
+        cluster.pass_ms(10)
+        assert sum(len(reader.found) for reader in readers) - before <= 25
+    assert all(reader.scanned for reader in readers)
+    for consumer in consumers:
+        consumer.take()
+        assert consumer.read_all() == written
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("seed", range(12))
 def test_random_histories_come_whole_and_once(seed, monkeypatch):
     rng = random.Random(seed)
     monkeypatch.setattr(history, "_PART_BYTES", rng.choice((1, 400, 100_000)))
+    for module in (feed, feed_reader):
+        monkeypatch.setattr(module, "TICK_BYTES", 300 if seed % 2 else 100_000)
     cluster = Cluster()
     consumers, written, upper = [Consumer(cluster, node) for node in (1, 2, 3)], [], 0
     for number in range(1, 30):
@@ -259,3 +283,36 @@ def test_random_histories_come_whole_and_once(seed, monkeypatch):
     for consumer in consumers:
         seen = consumer.read_all("COUNT", "7")
         assert sorted(seen, key=lambda one: one[0]) == sorted(written, key=lambda one: one[0])
+
+
+def test_changes_come_from_old_segments_across_a_split_a_merge_and_restarts(monkeypatch):
+    cluster = small()
+    consumer = Consumer(cluster, after="+")
+    consumer.read()
+    written = write(cluster, "first", 30)
+    split(cluster)
+    written += write(cluster, "second", 30)
+    merge(cluster)
+    monkeypatch.setattr(ClusterState, "has_ended", lambda self, shard: shard == 1)
+    end(cluster, 1)
+    written += write(cluster, "third", 30)
+    for number in (1, 2, 3):
+        restart(cluster, number)
+    end(cluster, 1)
+    assert old_files(cluster)
+    for _ in range(6):
+        consumer.read("COUNT", "13")
+        cluster.members[1].feed.kept.clear()
+    assert consumer.read_all() == Consumer(cluster, 2).read_all() == written
+
+
+def test_a_damaged_old_segment_is_gone_and_not_a_wait_for_ever():
+    cluster = small(1)
+    consumer = Consumer(cluster, after="+")
+    consumer.read()
+    written = [change for number in range(40) for change in write(cluster, f"{number:020}")]
+    cluster.disks[1].flip_at(old_files(cluster)[3], 2000)
+    while isinstance(reply := consumer.read("BLOCK", "0"), list):
+        pass
+    assert reply is not ... and reply.startswith("GONE")
+    assert consumer.seen == written[: len(consumer.seen)]

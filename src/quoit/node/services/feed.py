@@ -32,6 +32,7 @@ from quoit.node.service import Service, reader
 from quoit.node.services.feed_reader import (
     HEAD,
     LAST,
+    TICK_BYTES,
     Asking,
     Change,
     FeedReader,
@@ -161,9 +162,10 @@ class _Read(msgspec.Struct, eq=False):
 class Feed(Service):
     """See the module's docstring.
 
-    reads  the attempts that read changes (a dict used as an ordered set)
+    reads  the attempts that read changes (a dict used as an ordered set), in the order of their turns
     kept   (until when, reader) for clients that will probably go on where they are; the oldest first
     looks  number -> (until when to wait, who gets the reply) for each Look of this node
+    _scanned  how many bytes of the logs all readers have looked through since the last tick
     """
 
     number = 26
@@ -180,7 +182,7 @@ class Feed(Service):
         self.reads: dict[_Read, None] = {}
         self.kept: dict[_Key, tuple[int, FeedReader]] = {}
         self.looks: dict[int, tuple[int, Callable[[bytes], None]]] = {}
-        self._kept_bytes = 0
+        self._kept_bytes = self._scanned = 0
         self._last_number = links.guard.own.life
         self.commands.submit_feed = self.submit
         self.commands.follow = self.attempt
@@ -283,7 +285,7 @@ class Feed(Service):
         if read.work is None:
             return
         try:
-            questions = next(read.work) if replies is None else read.work.send(replies)
+            questions = self._step(read.reader, read.work, replies)
         except StopIteration as end:
             read.stalled_us = 0
             self._looked(read, end.value)
@@ -299,10 +301,25 @@ class Feed(Service):
             for number, question in enumerate(questions):
                 self._ask(question, partial(self._heard, read, number))
 
+    def _step(
+        self, reader: FeedReader, work: Asking[list[Change]], replies: list[bytes] | None
+    ) -> list[Question]:
+        before = reader.scanned
+        try:
+            return next(work) if replies is None else work.send(replies)
+        finally:
+            self._scanned += reader.scanned - before
+
     def _heard(self, read: _Read, number: int, reply: bytes) -> None:
         read.replies[number] = reply
-        if None not in read.replies:
-            self._go_on(read, [one for one in read.replies if one is not None])
+        self._resume(read)
+
+    def _resume(self, read: _Read) -> None:
+        """Let the reader go on if it has all replies, unless other clients must come first."""
+        if read.work is None or self._scanned >= TICK_BYTES or None in read.replies:
+            return
+        self.reads[read] = self.reads.pop(read)
+        self._go_on(read, [one for one in read.replies if one is not None])
 
     def _looked(self, read: _Read, changes: list[Change]) -> None:
         item, now_us = read.attempt, self.clock.now_us()
@@ -386,6 +403,7 @@ class Feed(Service):
 
     def tick(self, now_us: int) -> None:
         """End the attempts whose wait is over, and let the others look again if something may be new."""
+        self._scanned = 0
         while self.kept and next(iter(self.kept.values()))[0] <= now_us:
             self._unkeep(next(iter(self.kept)))
         for number, (until_us, done) in list(self.looks.items()):
@@ -399,8 +417,7 @@ class Feed(Service):
             if _session(item).closed or (item.args.blocks and (is_over or _has_ended(read))):
                 self._end(read, resp.null_array(item.proto))
             elif read.work is not None:
-                if not read.replies:
-                    self._go_on(read, [])
+                self._resume(read)
             elif now_us >= read.again_us or (applied != read.applied and not read.stalled_us):
                 self._look(read)
 

@@ -26,7 +26,18 @@ from quoit.shard.merging import Take
 from quoit.shard.replay import Position, steps
 from quoit.wire import resp
 
-__all__ = ["HEAD", "LAST", "Asking", "Change", "FeedReader", "Gone", "Place", "Stalled", "progress"]
+__all__ = [
+    "HEAD",
+    "LAST",
+    "TICK_BYTES",
+    "Asking",
+    "Change",
+    "FeedReader",
+    "Gone",
+    "Place",
+    "Stalled",
+    "progress",
+]
 
 Place = tuple[int, int]
 T = TypeVar("T")
@@ -36,6 +47,9 @@ HEAD = -1
 """The kind of a question that is answered like PASS, but writes nothing. The feed answers it itself."""
 LAST = (1 << 40) - 1
 """The place behind all changes of a moment."""
+
+TICK_BYTES = 128 * 1024
+"""After looking through so much of the logs, the readers of a node pause until the next tick."""
 
 _VALUE_BYTES_MAX = 4096
 _REPLY_BYTES = 1024 * 1024
@@ -89,6 +103,8 @@ class FeedReader:
     found    the changes behind `after` that were read, in order; size: about how much memory they take
     written  the latest moment at which any key was seen to change
     is_ours  whether `told` is known to be a place in the history of this store
+    missed   whether the latest look has found that entries are missing
+    scanned  how many bytes of the logs it has looked through
     """
 
     def __init__(
@@ -107,7 +123,8 @@ class FeedReader:
         self.is_ours = is_ours
         self.cursors: dict[int, _Cursor] = {}
         self.found: list[Change] = []
-        self.size = self.written = 0
+        self.size = self.written = self.scanned = 0
+        self.missed = False
 
     def present(self) -> Asking[list[Change]]:
         """An entry whose ID lies between all that can be read now and all that is not committed yet."""
@@ -121,14 +138,19 @@ class FeedReader:
             yield from self._begin()
         try:
             changes = yield from self._read(count, wall_us)
+            self.missed = False
         except Stalled:
             changes = self._take(count)
             if not changes:
                 raise
         except Gone:
-            # The missing entries may be from before `after`. Another search will show.
-            self.cursors, self.found, self.size = {}, [], 0
-            raise Stalled from None
+            changes = self._take(count)
+            if not changes:
+                if self.missed:
+                    raise  # A search does not see damage in the middle of a segment.
+                # The missing entries may be from before `after`. Another search will show.
+                self.cursors, self.found, self.size, self.missed = {}, [], 0, True
+                raise Stalled from None
         if changes:
             self.told = changes[-1].place
         return changes
@@ -242,9 +264,18 @@ class FeedReader:
     def _read_parts(self, shards: list[int]) -> Asking[set[int]]:
         """Read on in these shards. Returns those that have nothing more now."""
         replies = yield [Question(LOG, shard, self.cursors[shard].at.index) for shard in shards]
-        parts = [_decode(reply, LogPart) for reply in replies]
-        for shard, part in zip(shards, parts, strict=True):
-            cursor = self.cursors[shard]
+        for reply in replies:
+            _check(reply)
+        finished, paused_at = set(), self.scanned
+        for shard, reply in zip(shards, replies, strict=True):
+            if self.scanned - paused_at >= TICK_BYTES:
+                self.found.sort(key=lambda change: change.place)
+                paused_at = self.scanned
+                yield []
+            self.scanned += len(reply)
+            cursor, part = self.cursors[shard], _decode(reply, LogPart)
+            if not part.more:
+                finished.add(shard)
             for at, what in steps(cursor.at, part.entries):
                 cursor.at = at
                 if isinstance(what, Effects):
@@ -255,7 +286,7 @@ class FeedReader:
                     del self.cursors[shard]
                     break
         self.found.sort(key=lambda change: change.place)
-        return {shard for shard, part in zip(shards, parts, strict=True) if not part.more}
+        return finished
 
     def _collect(self, shard: int, effects: Effects) -> None:
         if effects.moment and (effects.items or effects.ranges):
@@ -313,7 +344,11 @@ def _size(change: Change) -> int:
     return _CHANGE_BYTES + len(change.fields)
 
 
-def _decode(reply: bytes, kind: type[T]) -> T:
+def _check(reply: bytes) -> None:
     if reply[:1] == b"-":
         raise Gone if reply.startswith(b"-GONE") else Stalled
+
+
+def _decode(reply: bytes, kind: type[T]) -> T:
+    _check(reply)
     return msgspec.msgpack.decode(reply[reply.index(b"\n") + 1 : -2], type=kind)
