@@ -237,7 +237,7 @@ def test_consumers_that_catch_up_take_turns_with_other_clients(monkeypatch):
         consumer.send()
     readers = [read.reader for read in cluster.members[1].feed.reads]
     assert len(readers) == 3
-    for _ in range(3):
+    for _ in range(8):
         before = sum(len(reader.found) for reader in readers)
         cluster.pass_ms(10)
         assert sum(len(reader.found) for reader in readers) - before <= 25
