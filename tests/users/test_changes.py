@@ -1,6 +1,7 @@
 """The change feed as clients see it, `quoit.changes` and `quoit.once`."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 import redis
@@ -137,7 +138,7 @@ def test_consumers_and_tasks_work_with_asyncio(cluster):
 
 
 def test_a_task_takes_effect_once():
-    db = quoit.connect("memory:")
+    db = quoit.connect("memory:task-once")
 
     def fail(tx):
         tx.incr("count")
@@ -158,3 +159,76 @@ def test_a_task_takes_effect_once():
 def test_a_store_in_memory_says_that_it_keeps_no_changes():
     with pytest.raises(redis.ResponseError, match="keeps no changes"):
         next(quoit.changes(quoit.connect("memory:")))
+
+
+def test_no_consumer_group_hides_the_changes(cluster):
+    line = cluster.line()
+    for option in ("", " MKSTREAM"):
+        assert "no consumer groups" in line(f"XGROUP CREATE {STREAM} group ${option}")
+    assert line("EXISTS", STREAM) == 0
+    line("XADD", STREAM, "1-1", "field", "value")
+    assert line(f"XGROUP CREATE {STREAM} group 0 MKSTREAM") == b"OK"
+    assert line("XGROUP CREATE __keyspace@x__:* group 0 MKSTREAM") == b"OK"
+
+
+@pytest.mark.parametrize("start", ["0", "$"])
+def test_a_consumer_keeps_its_place_if_a_flush_deletes_its_offset(cluster, start):
+    db = cluster.client()
+    consumer = quoit.changes(db, "orders:*", name="sum", start=start, block=False)
+    assert not list(consumer)
+    db.set("orders:1", 1)
+    assert [add(change) for change in consumer] == [True]
+    db.flushall()
+    db.set("orders:2", 10)
+    for change in consumer:
+        add(change) if change.value else change.commit()
+    assert db.get("sum") == b"10"
+
+
+@pytest.mark.parametrize(
+    ("writes", "watches"),
+    [(lambda tx: tx.incr("count"), ["other"]), (lambda tx: tx.incr("count").execute(), [])],
+    ids=["before multi", "own execute"],
+)
+def test_a_task_cannot_write_outside_its_transaction(writes, watches):
+    url = "memory:outside-the-transaction"
+
+    async def main():
+        db = quoit.connect_async(url)
+        with pytest.raises(ValueError, match="nothing was changed"):
+            await quoit.once(db, "task", writes, *watches)
+        assert not await db.keys()
+
+    db = quoit.connect(url)
+    with pytest.raises(ValueError, match="nothing was changed"):
+        quoit.once(db, "task", writes, *watches)
+    assert not db.keys()
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("node", [1, 2, 3])
+def test_a_task_takes_effect_once_if_a_node_dies_between_watch_and_exec(cluster, node):
+    db, calls = cluster.client(), []
+
+    def writes(tx):
+        if not calls:
+            cluster.kill(node)
+        calls.append(tx.incr("a").incr("b").incr("c"))
+
+    with suppress(quoit.OutcomeUnknown):
+        quoit.once(db, "task", writes)
+    cluster.run(3)
+    quoit.once(db, "task", writes)
+    assert db.mget("a", "b", "c") == [b"1"] * 3
+
+
+def test_each_write_to_a_large_collection_is_a_change(cluster):
+    db = cluster.client()
+    many = {f"field{number}": number for number in range(600)}
+    db.pipeline().hset("h", mapping=many).zadd("z", many).rpush("l", *many).execute()
+    consumer = quoit.changes(db, block=False)
+    assert len(list(consumer)) == 3
+    db.hset("h", "field7", 8)
+    db.zincrby("z", 1, "field7")
+    db.lset("l", 300, "other")
+    assert [change.type for change in consumer] == ["hash", "zset", "list"]

@@ -21,6 +21,7 @@ import msgspec
 from quoit.base.errors import BadRequest
 from quoit.base.seams import Clock
 from quoit.data.commands.parse import integer
+from quoit.data.commands.streams import FEED_NAME
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.glob import Glob
 from quoit.data.rights import decode_rights
@@ -31,6 +32,7 @@ from quoit.node.service import Service, reader
 from quoit.node.services.feed_reader import (
     HEAD,
     LAST,
+    TICK_BYTES,
     Asking,
     Change,
     FeedReader,
@@ -51,7 +53,6 @@ from quoit.wire import resp
 
 __all__ = ["Feed", "reads_changes"]
 
-_NAME = re.compile(rb"__keyspace@([0-9]|1[0-5])__:(.*)", re.DOTALL)
 _ID = re.compile(rb"(\d{1,19})(?:-(\d{1,20}))?")
 _XREAD, _EXISTS = COMMANDS[b"XREAD"], COMMANDS[b"EXISTS"]
 
@@ -99,7 +100,7 @@ _Key = tuple[bytes, bytes, Place]
 def reads_changes(args: list[bytes]) -> bool:
     """Whether this XREAD has one stream, with the name of a stream of changes."""
     keys = keys_of(_XREAD, args)
-    return len(keys) == 1 and _NAME.fullmatch(keys[0]) is not None
+    return len(keys) == 1 and FEED_NAME.fullmatch(keys[0]) is not None
 
 
 class _Request(list[bytes]):
@@ -161,9 +162,10 @@ class _Read(msgspec.Struct, eq=False):
 class Feed(Service):
     """See the module's docstring.
 
-    reads  the attempts that read changes (a dict used as an ordered set)
+    reads  the attempts that read changes (a dict used as an ordered set), in the order of their turns
     kept   (until when, reader) for clients that will probably go on where they are; the oldest first
     looks  number -> (until when to wait, who gets the reply) for each Look of this node
+    _scanned  how many bytes of the logs all readers have looked through since the last tick
     """
 
     number = 26
@@ -180,7 +182,7 @@ class Feed(Service):
         self.reads: dict[_Read, None] = {}
         self.kept: dict[_Key, tuple[int, FeedReader]] = {}
         self.looks: dict[int, tuple[int, Callable[[bytes], None]]] = {}
-        self._kept_bytes = 0
+        self._kept_bytes = self._scanned = 0
         self._last_number = links.guard.own.life
         self.commands.submit_feed = self.submit
         self.commands.follow = self.attempt
@@ -191,7 +193,7 @@ class Feed(Service):
         self, session: Session, ticket: int, args: list[bytes], seconds: float | None
     ) -> bool:
         """Accept an XREAD that waits for `seconds`, if it names a stream of changes."""
-        names = [key for key in keys_of(_XREAD, args) if _NAME.fullmatch(key)]
+        names = [key for key in keys_of(_XREAD, args) if FEED_NAME.fullmatch(key)]
         if not names:
             return False
         deadline_us = self.clock.now_us() + max(1, int(seconds * 1_000_000)) if seconds else 0
@@ -241,7 +243,7 @@ class Feed(Service):
     def _open(self, item: Item) -> _Read:
         request: _Request = item.args
         name, text = request.words[-2:]
-        found = _NAME.fullmatch(name)
+        found = FEED_NAME.fullmatch(name)
         if found is None or not reads_changes(request.words):
             raise CommandError(_NOT_ALONE)
         if not self.history.is_kept:
@@ -283,7 +285,7 @@ class Feed(Service):
         if read.work is None:
             return
         try:
-            questions = next(read.work) if replies is None else read.work.send(replies)
+            questions = self._step(read.reader, read.work, replies)
         except StopIteration as end:
             read.stalled_us = 0
             self._looked(read, end.value)
@@ -299,10 +301,25 @@ class Feed(Service):
             for number, question in enumerate(questions):
                 self._ask(question, partial(self._heard, read, number))
 
+    def _step(
+        self, reader: FeedReader, work: Asking[list[Change]], replies: list[bytes] | None
+    ) -> list[Question]:
+        before = reader.scanned
+        try:
+            return next(work) if replies is None else work.send(replies)
+        finally:
+            self._scanned += reader.scanned - before
+
     def _heard(self, read: _Read, number: int, reply: bytes) -> None:
         read.replies[number] = reply
-        if None not in read.replies:
-            self._go_on(read, [one for one in read.replies if one is not None])
+        self._resume(read)
+
+    def _resume(self, read: _Read) -> None:
+        """Let the reader go on if it has all replies, unless other clients must come first."""
+        if read.work is None or self._scanned >= TICK_BYTES or None in read.replies:
+            return
+        self.reads[read] = self.reads.pop(read)
+        self._go_on(read, [one for one in read.replies if one is not None])
 
     def _looked(self, read: _Read, changes: list[Change]) -> None:
         item, now_us = read.attempt, self.clock.now_us()
@@ -386,6 +403,7 @@ class Feed(Service):
 
     def tick(self, now_us: int) -> None:
         """End the attempts whose wait is over, and let the others look again if something may be new."""
+        self._scanned = 0
         while self.kept and next(iter(self.kept.values()))[0] <= now_us:
             self._unkeep(next(iter(self.kept)))
         for number, (until_us, done) in list(self.looks.items()):
@@ -399,8 +417,7 @@ class Feed(Service):
             if _session(item).closed or (item.args.blocks and (is_over or _has_ended(read))):
                 self._end(read, resp.null_array(item.proto))
             elif read.work is not None:
-                if not read.replies:
-                    self._go_on(read, [])
+                self._resume(read)
             elif now_us >= read.again_us or (applied != read.applied and not read.stalled_us):
                 self._look(read)
 
