@@ -27,7 +27,29 @@ _LOST_LOCK = (
     "::test_a_transaction_does_not_use_what_it_read_before_its_lock_was_lost"
 )
 
+_DEPOSED = "tests/unit/node/test_deposed_homes.py::test_a_deposed_home_"
+
 TRANSACTION_MUTANTS = [
+    Mutant(
+        id="xT40",
+        what="a home that has just stepped down gives a transaction an id of its successor",
+        module=_COORDINATOR,
+        function="Coordinator.begin",
+        old=" or not replica.core.is_leader",
+        new="",
+        checks="test",
+        test=_DEPOSED + "begins_no_transaction_with_an_id_of_its_successor",
+    ),
+    Mutant(
+        id="xT41",
+        what="a home that has just stepped down says that a transaction of its successor was aborted",
+        module=_COORDINATOR,
+        function="Coordinator._asked",
+        old=" or not home.core.is_leader",
+        new="",
+        checks="test",
+        test=_DEPOSED + "does_not_call_a_transaction_of_its_successor_aborted",
+    ),
     Mutant(
         id="xT1",
         what="the client is answered when the decision is proposed, not when it is applied",

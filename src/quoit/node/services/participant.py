@@ -210,7 +210,7 @@ class Participant(Service):
         """Handle a coordinator's message."""
         message = _read(payload)
         replica = self.shards.serving.get(message.shard)
-        if replica is None or replica.orphans:
+        if replica is None or replica.orphans or not replica.core.is_leader:
             if not isinstance(message, End):
                 self.links.send(peer, COORDINATOR, Refused(message.shard, message.id))
         elif isinstance(message, Lock):
@@ -247,7 +247,7 @@ class Participant(Service):
 
     def _lent(self, replica: Replica, peer: int, transaction: Id, reply: bytes) -> None:
         grant = replica.locks.grants.get(transaction)
-        if grant is not None:
+        if grant is not None and replica.core.is_leader:
             place = (replica.core.term, grant.number)
             granted = Granted(replica.id, transaction, place, reply, _GRANT_US)
             self.links.send(peer, COORDINATOR, granted)
