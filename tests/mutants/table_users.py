@@ -61,4 +61,9 @@ USER_MUTANTS = [
         "if not self._entrance.allows_plain():", "if False:",
         "tests/unit/runtime/test_tls.py::test_one_port_serves_both_kinds_until_plain_is_turned_off",
     ),
+    _mutant(
+        10, "the cursor of SCAN is the hash of another user's key", "node.fanout:fan_out",
+        "if rights is None or rights.reads_all:", "if True:",
+        "tests/users/test_secrecy.py::test_pages_and_cursors_of_scan_are_the_same_with_and_without_other_keys",
+    ),
 ]  # fmt: skip

@@ -4,7 +4,9 @@ import random
 
 import pytest
 
+from quoit.data.keys import physical_key, position_of
 from quoit.data.table import COMMANDS
+from quoit.node import fanout
 from tests.unit.gateways.harness import encode
 
 SHOP = "+@all -acl -flushall -flushdb ~shop:* &*"
@@ -71,6 +73,54 @@ def test_listings_have_only_the_users_keys(cluster):
     shop.send("MULTI", "PING", "KEYS *", "EXEC")
     assert sorted([shop.take() for _ in range(4)][3][1]) == own
     assert shop("DBSIZE") == 13
+
+
+def pages(line, *options, in_multi=False):
+    """All replies of one iteration."""
+    found = []
+    while not found or found[-1][0] != b"0":
+        command = ["SCAN", found[-1][0] if found else 0, *options]
+        if in_multi:
+            line.send("MULTI", command, "EXEC")
+            found += [line.take() for _ in range(3)][2]
+        else:
+            found.append(line(*command))
+    return found
+
+
+@pytest.mark.parametrize("in_multi", [False, True])
+@pytest.mark.parametrize("db", [0, 3])
+def test_pages_and_cursors_of_scan_are_the_same_with_and_without_other_keys(cluster, db, in_multi):
+    cluster.add("shop", SHOP)
+    admin, shop = cluster.line(), cluster.line(2, "shop")
+    admin("SELECT", db)
+    shop("SELECT", db)
+    own = [b"shop:%d\r\n" % number for number in range(25)]
+    shop("MSET", *(word for key in own for word in (key, 1)))
+    forms = [("COUNT", 1), ("COUNT", 7), (), ("MATCH", "*1*", "COUNT", 2), ("TYPE", "list")]
+    alone = [pages(shop, *form, in_multi=in_multi) for form in forms]
+    admin("MSET", *(word for number in range(300) for word in (f"bank:{number}", 1)))
+    assert [pages(shop, *form, in_multi=in_multi) for form in forms] == alone
+    assert sorted(key for _, page in alone[1] for key in page) == sorted(own)
+    assert shop("SCAN x").startswith("ERR invalid cursor")
+    assert shop("SCAN 0 COUNT 0").startswith("ERR syntax")
+
+
+@pytest.mark.parametrize("db", [0, 3])
+def test_a_scan_among_many_other_keys_ends_early_and_points_at_none(cluster, db, monkeypatch):
+    monkeypatch.setattr(fanout, "_OWN_PAGE_KEYS", 10)
+    monkeypatch.setattr(fanout, "_OWN_PAGES", (4, 8))
+    cluster.add("shop", SHOP)
+    admin, shop = cluster.line(), cluster.line(2, "shop")
+    admin("SELECT", db)
+    shop("SELECT", db)
+    others = [b"bank:%d" % number for number in range(1000)]
+    admin("MSET", *(word for key in others + OWN for word in (key, 1)))
+    found = pages(shop)
+    assert len(found) > 5
+    assert sorted(key.decode() for _, page in found for key in page) == OWN
+    positions = {position_of(physical_key(db, key)) for key in others}
+    assert not positions & {int(cursor) for cursor, _ in found}
 
 
 def test_a_script_has_the_rights_of_its_user_in_every_shard(cluster):

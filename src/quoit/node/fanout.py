@@ -11,7 +11,9 @@ from quoit.base.seams import Clock, Rng
 from quoit.data.commands.functions import CHANGES_LIBRARIES, FUNCTION_ALL
 from quoit.data.commands.keyspace import scan_count, within
 from quoit.data.errors import SLOTS_MOVED
-from quoit.data.keys import cursor_slot
+from quoit.data.keys import cursor_slot, parse_cursor
+from quoit.data.own_keys import OwnPage
+from quoit.data.rights import Rights, decode_rights
 from quoit.data.table import Spec
 from quoit.node.config import NodeConfig
 from quoit.node.router import Router
@@ -29,6 +31,10 @@ MOVED = resp.error(SLOTS_MOVED)
 slots now must be asked."""
 _OLDER_RELEASE = b"-EXECABORT this node does not know one of the commands"
 MOVING = b"-TRYAGAIN shards are splitting or merging; nothing was changed, try again\r\n"
+_OWN_PAGE_KEYS = 1000
+_OWN_PAGES = (20, 40)
+"""A SCAN for a user's own keys ends early after this many pages. The number is drawn, so that the user cannot
+tell from the cursor whether one particular key was among them."""
 _PARTLY = b"-UNKNOWN maybe applied: some shards ran it and others did not answer; send it again\r\n"
 
 
@@ -359,6 +365,55 @@ class _Scan(_FanOut):
         self.dispatcher.reply(self.session, self.ticket, resp.array([resp.bulk(self.cursor), page]))
 
 
+class _OwnScan(_Scan):
+    """Runs SCAN until it has COUNT keys that the user may see.
+
+    step        the COUNT of the next page. It doubles, because most keys may belong to others
+    pages_left  how many pages of the largest size it may still ask for
+    """
+
+    __slots__ = ("page", "pages_left", "step")
+
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        session: Session,
+        ticket: int,
+        spec: Spec,
+        args: list[bytes],
+        rights: Rights,
+    ) -> None:
+        super().__init__(dispatcher, session, ticket, spec, args)
+        self.page = OwnPage(rights, self.db, parse_cursor(args[1]) or 0, self.count)
+        self.step = self.count
+        self.pages_left = dispatcher.rng.randrange(*_OWN_PAGES)
+
+    def ask(self) -> None:
+        """Send the command to the shard of the cursor. The first shard checks it as it was typed."""
+        args = self.args
+        if self.cursor != args[1]:
+            args = [args[0], self.cursor, *args[2:], b"COUNT", b"%d" % self.step]
+        self._send(self.shard, Item(self, 0, self.spec, args, self.db, self.session.proto))
+
+    def deliver(self, ticket: int, reply: bytes) -> None:
+        self._received(ticket)
+        if reply == MOVED and self._may_repeat():
+            self.shard = self._shard_at(self.cursor)
+            self.dispatcher.repeat(self.ask)
+            return
+        if reply[:1] == b"*":
+            _, _, self.cursor, _, keys = reply.split(b"\r\n", 4)
+            self.page.add(keys)
+            self.pages_left -= self.step >= _OWN_PAGE_KEYS
+            self.step = min(2 * self.step, _OWN_PAGE_KEYS)
+            if self.cursor != b"0" and self.pages_left and not self.page.is_full:
+                self.shard = self._shard_at(self.cursor)
+                self.ask()
+                return
+            reply = self.page.reply(int(self.cursor))
+        self.dispatcher.reply(self.session, self.ticket, reply)
+
+
 def fan_out(
     dispatcher: Dispatcher, session: Session, ticket: int, spec: Spec, args: list[bytes]
 ) -> bytes | None:
@@ -376,7 +431,11 @@ def fan_out(
         dispatcher.dispatch(router.database(db)[0], item, False)
         return None
     if kind == "cursor":
-        _Scan(dispatcher, session, ticket, spec, args).ask()
+        rights = decode_rights(session.rights) if session.rights else None
+        if rights is None or rights.reads_all:
+            _Scan(dispatcher, session, ticket, spec, args).ask()
+        else:
+            _OwnScan(dispatcher, session, ticket, spec, args, rights).ask()
         return None
     if kind == "any":
         _Any(dispatcher, session, ticket, spec, args).ask()

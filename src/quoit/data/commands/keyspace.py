@@ -130,7 +130,8 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
     """SCAN cursor [MATCH pattern] [COUNT n] [TYPE name].
 
     The cursor is the position `slot << 32 | hash` at which the next call starts. Keys with equal positions
-    always come in one reply, because a cursor cannot point between them.
+    always come in one reply, because a cursor cannot point between them. In a transaction, keys that the
+    user may not see do not count, so that no cursor points at one.
     """
     start = scan_start(args[1])
     glob, count, type_name = scan_options(args[2:], b"TYPE")
@@ -140,8 +141,11 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
     seen = 0
     last = b""
     following = -1
+    rights = context.rights
     pattern = b"*" if glob is None else glob.pattern
     for physical, raw in view.scan(db, start, pattern) if start < CURSOR_END else ():
+        if rights is not None and not rights.sees(physical[HEAD_BYTES:]):
+            continue
         head = physical[:HEAD_BYTES]
         if seen >= count and head != last:
             following = position_of(physical)
@@ -155,7 +159,7 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
             found.append(key)
     if following < 0:
         following = _next_shard(view, db, start)
-    return scan_reply(following, _visible(found, context))
+    return scan_reply(following, found)
 
 
 def _require_home(view: View, db: int) -> None:
