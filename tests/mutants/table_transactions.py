@@ -171,8 +171,9 @@ TRANSACTION_MUTANTS = [
         function="Coordinator._asked",
         old=" or home.core.term < message.id[1]",
         new="",
-        checks="SER",
-        scenario="asked-the-old-leader",
+        checks="test",
+        test="tests/unit/node/test_deposed_homes.py::"
+        "test_a_leader_that_has_not_heard_of_its_successor_answers_only_for_its_own_term",
     ),
     Mutant(
         id="xT9",

@@ -108,7 +108,7 @@ def test_no_secret_appears_where_others_can_look(tmp_path):
         for words in (
             ["AUTH", f"{WORD}!"], ["AUTH", "shop", f"{WORD}!"], ["HELLO", 3, "AUTH", "nobody", WORD],
             ["ACL", "SETUSER", "shop", f"<{WORD}!"], ["ACL", "SETUSER", "shop", f">{WORD}!", "+nothing"],
-            ["AUTH", "a", "b", WORD], ["CONFIG", "SET", "requirepass", WORD],
+            ["AUTH", "a", "b", WORD], ["CONFIG", "SET", "requirepass", WORD, "timeout", 0],
         ):  # fmt: skip
             with pytest.raises(redis.RedisError) as refused:
                 db.execute_command(*words)

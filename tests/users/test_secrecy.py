@@ -177,6 +177,7 @@ def test_monitor_shows_no_password(cluster):
     monitor = cluster.line()
     monitor("MONITOR")
     cluster.line().connection.data_received(encode("ACL", "SETUSER", "shop", ">sesame"))
+    cluster.line()("CONFIG SET timeout 0 RequirePass sesame")
     cluster.line()("GET a")
     assert b'"GET"' in monitor.take()
 

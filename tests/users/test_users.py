@@ -182,3 +182,31 @@ def test_a_selector_that_is_sent_again_is_added_once(cluster):
     for _ in range(2):
         cluster.add("shop", "(+get ~a)")
     assert cluster.line()("ACL LIST")[1].count(b"(") == 1
+
+
+def test_requirepass_is_the_password_of_the_default_user_on_all_nodes(cluster):
+    admin = cluster.line()
+    assert admin("CONFIG SET requirepass sesame") == b"OK"
+    other = cluster.line(2)
+    assert other("GET a").startswith("NOAUTH")
+    assert other("AUTH sesame") == b"OK"
+    assert other("CONFIG", "SET", *other("CONFIG GET requirepass")) == b"OK"
+    assert cluster.line(3)("AUTH sesame") == b"OK"
+    assert other("CONFIG", "SET", "requirepass", "") == b"OK"
+    assert cluster.line(3)("GET a") is None
+
+
+def test_the_right_to_config_is_not_enough_for_requirepass(cluster):
+    cluster.add("tuner", "+config")
+    assert cluster.line(2, "tuner")("CONFIG SET requirepass mine").startswith("NOPERM")
+    assert cluster.line(3)("GET a") is None
+
+
+def test_the_log_of_denials_has_the_length_that_is_set(cluster):
+    cluster.add("reader", "+get ~a")
+    admin, reader = cluster.line(), cluster.line(1, "reader")
+    for key in "bcd":
+        reader("GET", key)
+    assert admin("CONFIG SET acllog-max-len 2") == b"OK"
+    reader("GET e")
+    assert [entry[entry.index(b"object") + 1] for entry in admin("ACL LOG")] == [b"e", b"d"]

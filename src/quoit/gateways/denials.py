@@ -43,6 +43,10 @@ class Denials:
         self.counts: Counter[str] = Counter()
         self._next = 0
 
+    def keep(self, count: int) -> None:
+        """Keep only this many of the latest from now on."""
+        self.latest = deque(islice(self.latest, count), maxlen=count)
+
     def add(self, denial: Denial, context: str, user: str, client: str, now_ms: int) -> None:
         """Note a denial."""
         self.counts[denial.reason] += 1

@@ -52,3 +52,14 @@ def test_a_deposed_home_does_not_call_a_transaction_of_its_successor_aborted():
     question = msgspec.msgpack.encode(Ask(1, (0, node.replicas[0].core.term, 1)))
     node.on_frame(old % 3 + 1, encode_frame(Frame(services=[(COORDINATOR, question)])))
     assert letters_for_participants(node) == []
+
+
+def test_a_leader_that_has_not_heard_of_its_successor_answers_only_for_its_own_term():
+    cluster = Cluster(shards=4)
+    old = cluster.leader(0)
+    node = cluster.nodes[old]
+    term = node.replicas[0].core.term
+    questions = [msgspec.msgpack.encode(Ask(1, (0, one, 1))) for one in (term, term + 1)]
+    frame = Frame(services=[(COORDINATOR, question) for question in questions])
+    node.on_frame(old % 3 + 1, encode_frame(frame))
+    assert [letter[2] for letter in letters_for_participants(node)] == [[0, term, 1]]

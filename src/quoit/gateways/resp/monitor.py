@@ -30,6 +30,8 @@ class Monitors:
         """The client `source` has sent this command."""
         if spec.name in _HIDDEN or (spec.name == "CLIENT" and args[1].upper() == b"ONCE"):
             return
+        if spec.name == "CONFIG" and b"requirepass" in (word.lower() for word in args[2:]):
+            return
         now_ms = source.host.commands.wall_ms
         words = " ".join(_quoted(args))
         line = (

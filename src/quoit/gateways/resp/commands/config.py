@@ -7,6 +7,8 @@ from quoit.base import limits
 from quoit.base.slots import DATABASES
 from quoit.data.commands.parse import integer_or_none
 from quoit.data.notices import parse_flags, shown_flags
+from quoit.data.table import COMMANDS
+from quoit.gateways.resp.commands.acl import acl
 from quoit.gateways.resp.own import own, plain
 from quoit.runtime import keepalive
 from quoit.wire import resp
@@ -21,9 +23,9 @@ _HELP = (
     "GET <pattern> [<pattern> ...]",
     "    The settings whose names match.",
     "SET <directive> <value> [...]",
-    "    Changes maxclients, maxmemory-clients, proto-max-bulk-len, slowlog-log-slower-than,",
-    "    slowlog-max-len or tcp-keepalive of this node until it is restarted, or notify-keyspace-events",
-    "    of all nodes.",
+    "    Changes acllog-max-len, maxclients, maxmemory-clients, proto-max-bulk-len,",
+    "    slowlog-log-slower-than, slowlog-max-len or tcp-keepalive of this node until it is restarted,",
+    "    or notify-keyspace-events or requirepass of all nodes.",
     "RESETSTAT",
     "    Sets the counters of INFO commandstats, errorstats and stats to zero.",
     "HELP",
@@ -33,9 +35,14 @@ _UNITS = {
     b"": 1, b"b": 1, b"k": 1000, b"kb": 1024, b"m": 1000**2, b"mb": 1024**2, b"g": 1000**3,
     b"gb": 1024**3,
 }  # fmt: skip
-_NUMBERS = {"slowlog-log-slower-than": (-1, 1 << 40), "slowlog-max-len": (0, 10_000)}
+_NUMBERS = {
+    "acllog-max-len": (0, 10_000),
+    "slowlog-log-slower-than": (-1, 1 << 40),
+    "slowlog-max-len": (0, 10_000),
+}
 """Name -> the smallest and the largest value."""
 _FIXED = {
+    "acl-pubsub-default": "resetchannels",
     "appendfsync": "always",
     "appendonly": "yes",
     "cluster-enabled": "no",
@@ -53,6 +60,7 @@ def _settings(connection: "RespConnection") -> dict[str, str]:
     gateway = connection.gateway
     settings, room, slow = gateway.settings, gateway.room, connection.host.commands.slow_log
     return _FIXED | {
+        "acllog-max-len": str(gateway.access.logins.denials.latest.maxlen),
         "slowlog-log-slower-than": str(slow.than_us),
         "slowlog-max-len": str(slow.kept.maxlen),
         "maxmemory-clients": f"{room.percent}%" if room.percent else str(room.limit),
@@ -75,13 +83,15 @@ def _settings(connection: "RespConnection") -> dict[str, str]:
     subcommands={"GET": -3, "HELP": 2, "RESETSTAT": 2, "REWRITE": 2, "SET": -4},
     summary="Shows and changes settings of this node.",
 )
-def config(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
+def config(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes | None:
     """CONFIG GET | SET | RESETSTAT | HELP."""
     name = args[1].upper()
     gateway = connection.gateway
     if name == b"GET":
         return _get(connection, args[2:])
     if name == b"SET":
+        if len(args) == 4 and args[2].lower() == b"requirepass":
+            return _set_password(connection, args[3], ticket)
         return _set(connection, args[2:]) if len(args) % 2 == 0 else b"-ERR syntax error\r\n"
     if name == b"RESETSTAT":
         gateway.reset_counters()
@@ -106,6 +116,21 @@ def _memory(value: bytes) -> int | None:
     if unit is None or not digits.isdigit() or len(digits) > 18:
         return None
     return int(digits) * unit
+
+
+def _set_password(connection: "RespConnection", password: bytes, ticket: int) -> bytes | None:
+    """Change the default user as ACL SETUSER does, and only for a client that may run that."""
+    if password == _settings(connection)["requirepass"].encode():
+        return resp.OK  # A tool writes back what it has read.
+    args = [
+        b"ACL",
+        b"SETUSER",
+        b"default",
+        b"resetpass",
+        b">" + password if password else b"nopass",
+    ]
+    refusal = connection.gateway.access.refusal(connection, COMMANDS[b"ACL"], args)
+    return refusal or acl(connection, args, ticket)
 
 
 def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
@@ -161,7 +186,7 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
                 return resp.error(failed + f"argument must be between {least} and {most} inclusive")
             changes[name] = number
         elif value.decode("utf-8", "replace").lower() != known[name]:
-            hint = "; use ACL SETUSER default resetpass >PASSWORD" if name == "requirepass" else ""
+            hint = "; set it in a command of its own" if name == "requirepass" else ""
             return resp.error(f"{failed}can't set immutable config{hint}")
     settings = gateway.settings
     if "maxclients" in changes:
@@ -180,6 +205,8 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
     slow.than_us = changes.get("slowlog-log-slower-than", slow.than_us)
     if "slowlog-max-len" in changes:
         slow.keep(changes["slowlog-max-len"])
+    if "acllog-max-len" in changes:
+        gateway.access.logins.denials.keep(changes["acllog-max-len"])
     if "tcp-keepalive" in changes:
         sockets = (client.socket() for client in gateway.clients.values())
         gateway.keepalive.change(changes["tcp-keepalive"], sockets)
