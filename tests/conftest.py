@@ -3,6 +3,7 @@ again; EXPLORE=1 draws new ones."""
 
 import os
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
@@ -36,3 +37,13 @@ else:
     # Hypothesis also draws constants that it finds in the modules loaded so far. Examples would depend on
     # every number in the source, and on which tests ran before.
     providers._get_local_constants = lambda: providers._local_constants
+
+
+@pytest.fixture(autouse=True)
+def _forget_settings():
+    """A command that runs in this process can leave a setting in the environment, as `--ca` does."""
+    before = set(os.environ)
+    yield
+    for name in set(os.environ) - before:
+        if name.startswith("QUOIT_"):
+            del os.environ[name]
