@@ -18,7 +18,7 @@ from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.credentials import known
 from quoit.cli.ports import choose
 from tests.real.test_command import Serving, quoit
-from tests.upgrade.releases import RELEASED, unpack
+from tests.upgrade.releases import unpack
 
 pytestmark = pytest.mark.real
 
@@ -172,7 +172,7 @@ def test_a_cluster_of_the_last_release_changes_to_tls_under_load(tmp_path, monke
 
     threads = [threading.Thread(target=count, args=(place,)) for place in (0, 1)]
     with processes() as nodes:
-        old = str(unpack(RELEASED[-1]) / "src")
+        old = str(unpack("f19666d") / "src")
         nodes += [start(number, "-m", "quoit", PYTHONPATH=old) for number in (1, 2, 3)]
         until(healthy)
         try:

@@ -68,6 +68,7 @@ def test_scripts_are_short_while_a_node_of_an_older_release_is_connected(old, ne
     assert scripts.run_us_max == long_us
 
 
+@pytest.mark.parametrize("old_commit", ["6bffdb3", "f19666d"], indirect=True)
 def test_scripts_over_several_shards_are_short_while_an_older_release_locks_their_keys(old, new):
     """It drops its locks after two seconds, and the script could never be committed."""
     cluster = cluster_of({1: new, 2: old, 3: new}, way_back_us=1 << 50, shards=2)
