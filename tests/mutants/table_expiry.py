@@ -84,4 +84,14 @@ EXPIRY_MUTANTS = [
         new="pass",
         checks="COLL",
     ),
+    Mutant(
+        id="xC8",
+        what="a transaction takes the keys of a shard that is ahead back to the time of another one",
+        module="quoit.shard.borrowed",
+        function="Borrowed.run",
+        old="if lent.now_ms > now_ms:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/shard/test_borrowed.py::test_each_key_expires_by_the_time_of_its_own_shard",
+    ),
 ]

@@ -89,6 +89,8 @@ class Context(msgspec.Struct):
     """Whether the command was not sent in a MULTI or by a script."""
     rights: "Rights | None" = None
     """What a script may call, and which keys a transaction may list; None if its user may do everything."""
+    before_command: "Callable[[int, Spec, list[bytes]], None] | None" = None
+    """Gets the database and each command of a transaction or a script before it runs (shard/borrowed.py)."""
 
     def nothing(
         self, view: "View", keys: list[bytes], null: bytes, args: list[bytes] | None = None
