@@ -7,6 +7,7 @@ import ast
 import inspect
 import random
 import re
+import textwrap
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -57,11 +58,19 @@ GROUPS = {
 }
 """Group of commands -> its title. The page has the groups in this order."""
 
+DESCRIBED_GROUPS = {"server", "cluster"}
+DESCRIBED = {
+    "CLIENT", "CONTRACTS", "DELEX", "DELIFEQ", "HGETDEL", "HGETEX", "HSETEX", "PUBLISH", "PUBSUB", "TOUCH",
+    "WAIT", "WAITAOF",
+}  # fmt: skip
+"""Commands that Redis 7.4 lacks, or that mean something special here. The page describes these and those of
+DESCRIBED_GROUPS. It only names the others, because they do what they do in Redis."""
+
 COMMANDS_HEAD = f"""# Commands
 {NOTE}
-quoit supports the commands of Redis 7.4 that are listed here. [Those that it refuses](#not-supported) are at
-the end. `COMMAND INFO NAME` shows how many arguments a command takes, whether it writes, and where its keys
-are.
+quoit supports the commands of Redis 7.4 that are listed here, and [refuses the others](#not-supported).
+`COMMAND DOCS NAME` says what a command does, and `COMMAND INFO NAME` how many arguments it takes, whether it
+writes, and where its keys are.
 
 A command on several keys reads and writes all of them at the same moment, even if they are in different
 shards. So do `FLUSHDB` and `FLUSHALL`, but not [the other commands on a whole
@@ -74,8 +83,7 @@ database](../explanation/what-acknowledged-means.md#never-back-in-time).
 
 SETTINGS_HEAD = f"""# Settings
 {NOTE}
-Each setting of `quoit serve` has a flag, a variable and a key, such as those of `data_dir` here. The first
-place that has the setting counts:
+A setting of `quoit serve`, such as `data_dir`, comes from the first of these places that has it:
 
 1. a flag: `--data-dir /var/lib/quoit`
 2. an environment variable: `QUOIT_DATA_DIR=/var/lib/quoit`
@@ -113,14 +121,14 @@ API_HEAD = f"""# Admin API
 {NOTE}
 Each node serves this API over HTTP on its admin port (7400). Requests and responses are JSON, and an error
 is `{{"error": {{"code", "message"}}}}`, with a `code` for programs and a `message` for people. The body of
-every POST must be JSON, at least `{{}}`. If `admin_host` is not a loopback address, every request except
-`/livez` and `/readyz` needs the password as a bearer token.
+every POST must be JSON, at least `{{}}`. [Users](../how-to/users.md#the-admin-port) says who has to log in,
+and how. `/livez` and `/readyz` never need a password.
 """
 
 
 EXPLAINED = {
     "Error": "",
-    "Settings": "[the settings of the cluster](settings.md#settings-of-the-cluster)",
+    "Settings": "[Settings](settings.md#settings-of-the-cluster)",
 }
 """Types that the page of the admin API explains elsewhere -> what it shows instead of their names."""
 
@@ -131,12 +139,20 @@ def _deviations() -> list[str]:
     return [line.removeprefix("  ") for line in listed.rstrip().splitlines()]
 
 
-def _command(spec: Spec) -> str:
-    """One row of the table of commands."""
-    summary = spec.summary.replace("|", " or ")
-    if spec.subcommands:
-        summary += f" ({', '.join(spec.subcommands)})"
-    return f"| `{spec.name}` | {summary} |"
+def _group(specs: list[Spec]) -> list[str]:
+    """The lines for a group of commands: the names of the ordinary ones, then a list of the others."""
+    named: list[str] = []
+    described: list[str] = []
+    for spec in specs:
+        name = f"`{spec.name}`"
+        if spec.subcommands:
+            name += f" ({', '.join(spec.subcommands)})"
+        if spec.group in DESCRIBED_GROUPS or spec.name in DESCRIBED:
+            described.append(f"- {name}: {spec.summary}")
+        else:
+            named.append(name)
+    blocks = (textwrap.fill(", ".join(named), 120, break_on_hyphens=False), "\n".join(described))
+    return [line for block in blocks if block for line in ("", block)]
 
 
 def commands() -> str:
@@ -151,9 +167,7 @@ def commands() -> str:
             groups[spec.group].append(spec)
         refused |= {f"{spec.name} {part}": spec.refused[part] for part in sorted(spec.refused)}
     for group, title in GROUPS.items():
-        lines += ["", f"## {title}", ""]
-        lines += ["| command | what it does |", "|---|---|"]
-        lines += [_command(spec) for spec in groups[group]]
+        lines += ["", f"## {title}", *_group(groups[group])]
     lines += ["", "## Not supported", "", "| command | why, or what to use |", "|---|---|"]
     same: dict[str, list[str]] = {}
     for command, error in refused.items():
@@ -247,29 +261,35 @@ def _routes() -> list[Route]:
     return all_routes(host)
 
 
+def _request(route: Route, shared: set[tuple[int, str]]) -> str:
+    """One row of the table of requests. The errors in `shared` appear only as numbers."""
+    does = [route.does, *(f"`?{name}`: {text}" for name, text in route.query.items())]
+    if route.body is not None and _shape(route.body) != "`{}`":
+        does.append(f"Body: {_shape(route.body)}")
+    errors = [
+        str(status) if (status, when) in shared else f"{status} ({when})"
+        for status, when in route.errors.items()
+    ]
+    cells = (
+        f"`{route.method} {route.path.replace(':[0-9]+', '')}`",
+        ". ".join(does) + ".",
+        "" if route.answer is None else _shape(route.answer),
+        ", ".join(errors),
+    )
+    return f"| {' | '.join(cells)} |\n"
+
+
 def api() -> str:
     """The page of the admin API, from the table of routes that the server uses."""
     lines = [API_HEAD]
     routes = _routes()
     answers = Counter(answer for route in routes for answer in route.errors.items())
     shared = {answer for answer, count in answers.items() if count > 2}
-    lines.append("\nSeveral requests share these errors, and name only their numbers:\n\n")
+    lines.append("\nSeveral requests share these errors. The table names only their numbers:\n\n")
     lines += [f"- {status}: {when}\n" for status, when in sorted(shared)]
-    for route in routes:
-        lines.append(
-            f"\n## `{route.method} {route.path.replace(':[0-9]+', '')}`\n\n{route.does}.\n"
-        )
-        for name, text in route.query.items():
-            lines.append(f"- `?{name}`: {text}\n")
-        for what, shape in (("Request body", route.body), ("Response", route.answer)):
-            if shape is not None:
-                lines.append(f"- {what}: {_shape(shape)}\n")
-        if common := [str(answer[0]) for answer in route.errors.items() if answer in shared]:
-            lines.append(f"- Errors: {', '.join(common)}\n")
-        for status, when in route.errors.items():
-            if (status, when) not in shared:
-                lines.append(f"- {status}: {when}\n")
-    lines.append("\n## Types\n")
+    lines.append("\n## Requests\n\n| request | what it does | response | errors |\n|---|---|---|---|\n")
+    lines += [_request(route, shared) for route in routes]
+    lines.append("\n## Types\n\nFields that need no explanation are in parentheses.\n")
     structs = _structs(msgspec.Struct)
     for name, schema in sorted(openapi(routes, "")["components"]["schemas"].items()):
         fields = schema.get("properties")
@@ -279,10 +299,11 @@ def api() -> str:
             one for one in structs if (one.__name__, {*one.__struct_fields__}) == (name, {*fields})
         )
         text, about = _explained(struct)
-        lines.append(f"\n### {name}\n\n{text}\n\n")
-        lines += [f"- `{field}`: {about[field]}\n" for field in fields if about.get(field)]
-        if plain := [f"`{field}`" for field in fields if not about.get(field)]:
-            lines.append(f"- {', '.join(plain)}\n")
+        plain = ", ".join(f"`{field}`" for field in fields if not about.get(field))
+        described = [f"- `{field}`: {about[field]}\n" for field in fields if about.get(field)]
+        lines.append(f"\n**{name}**{f' ({plain})' if plain else ''}: {text}\n")
+        if described:
+            lines += ["\n", *described]
     return "".join(lines)
 
 
