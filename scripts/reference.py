@@ -287,7 +287,9 @@ def api() -> str:
     shared = {answer for answer, count in answers.items() if count > 2}
     lines.append("\nSeveral requests share these errors. The table names only their numbers:\n\n")
     lines += [f"- {status}: {when}\n" for status, when in sorted(shared)]
-    lines.append("\n## Requests\n\n| request | what it does | response | errors |\n|---|---|---|---|\n")
+    lines.append(
+        "\n## Requests\n\n| request | what it does | response | errors |\n|---|---|---|---|\n"
+    )
     lines += [_request(route, shared) for route in routes]
     lines.append("\n## Types\n\nFields that need no explanation are in parentheses.\n")
     structs = _structs(msgspec.Struct)
