@@ -102,7 +102,7 @@ class _Connection(RespConnection):
 
     __slots__ = ()
 
-    def _give_up(self, error: Exception) -> None:
+    def give_up(self, error: Exception) -> None:
         self._crash(error)
 
 

@@ -2,6 +2,7 @@
 
 gateway.py      what all connections of a node share
 connection.py   one connection: running commands, ordering replies, backpressure
+gate.py         refuses, queues or runs the commands that cannot go straight to the node
 transaction.py  the queue of MULTI, and EXEC
 splice.py       splits an encoded array of replies
 slot_keys.py    finds the keys of one slot with SCAN

@@ -3,6 +3,7 @@
 The class has the methods of asyncio's Protocol and uses nothing else of asyncio, so a command needs no future
 or task. Each command reserves a slot for its reply in a list, and the slot's ticket is a number that only
 grows. Slots are filled in any order. All complete replies at the front of the list go out in one write.
+gate.py decides about the commands that cannot go straight to the node.
 
 Backpressure: The connection stops reading while the client leaves too many replies unread, while too many
 commands have no reply, or while too many reply bytes wait for earlier replies. Commands that were already
@@ -32,18 +33,17 @@ from time import CLOCK_BOOTTIME, clock_gettime_ns
 from typing import TYPE_CHECKING, Any
 
 from quoit.base import limits
-from quoit.base.errors import QuoitError
 from quoit.data.rights import Rights
-from quoit.data.table import COMMANDS, Spec, subcommand_error
+from quoit.data.table import COMMANDS, Spec
 from quoit.data.users import DEFAULT
 from quoit.gateways.resp.caching import Caching
 from quoit.gateways.resp.client import Client
+from quoit.gateways.resp.gate import answer_own, refuse, run_checked
 from quoit.gateways.resp.intake import PIPELINE_BYTES
-from quoit.gateways.resp.own import address, full_name, run_own, unknown_command, wrong_arity
+from quoit.gateways.resp.own import address, full_name, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
-from quoit.gateways.resp.subscriptions import Subscriptions, message
+from quoit.gateways.resp.subscriptions import Subscriptions
 from quoit.gateways.resp.transaction import Transaction
-from quoit.node.services.channels import CHANNEL, SHARDED
 from quoit.node.session import Session
 from quoit.wire import resp
 from quoit.wire.requests import RequestParser
@@ -61,22 +61,8 @@ runs."""
 _COMMAND_BYTES = 300
 """About what a command in the backlog takes besides its arguments."""
 _WATCHED_BYTES = 300
-_NOAUTH = b"-NOAUTH Authentication required.\r\n"
-_ENDING = b"-CLUSTERDOWN this server is about to end; nothing was changed, try again\r\n"
-_GUEST = frozenset(("AUTH", "HELLO", "QUIT", "RESET"))
-_UNQUEUED = frozenset(("MULTI", "EXEC", "DISCARD", "WATCH", "QUIT", "RESET"))
-_SUBSCRIBED = frozenset(
-    (
-        "PING", "PSUBSCRIBE", "PUNSUBSCRIBE", "QUIT", "RESET", "SSUBSCRIBE", "SUBSCRIBE", "SUNSUBSCRIBE",
-        "UNSUBSCRIBE",
-    )
-)  # fmt: skip
-"""What a client with subscriptions may send in RESP2, where it could mistake replies for messages."""
-_KINDS = {CHANNEL: b"message", SHARDED: b"smessage"}
 _SUBSCRIBER_BYTES_MAX = 32 * 1024 * 1024
 """A subscriber with more unread messages than this is disconnected, as by Redis."""
-_CHANGE_NODE = frozenset(("EXEC", "WATCH"))
-"""The commands among the gateway's own that change the node's state."""
 
 
 class _Followed:
@@ -114,7 +100,7 @@ class RespConnection:
     _eof      whether the client will send nothing more
     _linger_bytes  how many bytes may still arrive and be ignored, so that the client gets its last replies; 0
                    if the connection does not wait for that
-    _special  whether commands have to go through `_specially`
+    _special  whether commands have to go through `run_checked` (gate.py)
     _slots    replies in the order of their commands; None for those that are missing
     _base     the ticket of _slots[0]
     _waiting  the number of missing replies in _slots
@@ -232,7 +218,7 @@ class RespConnection:
         self.multi = None
         self.unsubscribe()
         self.cache(None)
-        self.monitor(False)
+        self.gateway.monitors.end(self)
         self._set_unread(0)
         self.gateway.room.forget(self)
         self.gateway.clients.pop(self.session.id, None)
@@ -278,7 +264,7 @@ class RespConnection:
             if self._reading_paused and not self._must_wait():
                 self._continue()
         except Exception as error:
-            self._give_up(error)
+            self.give_up(error)
 
     def _look_at_clock(self) -> None:
         """Notice that the event loop stood still, before any command runs that has waited here since."""
@@ -393,7 +379,7 @@ class RespConnection:
         try:
             self._continue()
         except Exception as error:
-            self._give_up(error)
+            self.give_up(error)
 
     # Running commands
 
@@ -423,21 +409,23 @@ class RespConnection:
                     self._backlog = commands
                     break
                 if spec is None:
-                    reply: bytes | None = self._refuse(unknown_command(args), ticket)
+                    reply: bytes | None = self._muted(refuse(self, unknown_command(args)), ticket)
                 else:
                     count = len(args)
                     arity = spec.arity
                     if count != arity and (arity > 0 or count < -arity):
-                        reply = self._refuse(wrong_arity(spec), ticket)
+                        reply = self._muted(refuse(self, wrong_arity(spec)), ticket)
                     else:
                         calls[spec.name] += 1
                         if special:
-                            reply = self._specially(spec, args, ticket)
+                            stops = self._phase == REFUSING
+                            reply = run_checked(self, spec, args, ticket, stops=stops)
+                            reply = self._muted(reply, ticket)
                             special = self._special
                             if self.completing:
                                 self._backlog, commands = commands, deque()  # This ends the loop.
                         elif spec.handler is None:
-                            reply = self._own(spec, args, ticket)
+                            reply = answer_own(self, spec, args, ticket)
                             special = self._special
                             reply = self._muted(reply, ticket) if special else reply
                             if self.completing:
@@ -521,7 +509,7 @@ class RespConnection:
         self.host.crash(error)
         self.abort()
 
-    def _give_up(self, error: Exception) -> None:
+    def give_up(self, error: Exception) -> None:
         """End this connection after a bug that concerns only it, because its replies may be out of order."""
         import structlog  # This is slow to import, and stores in memory seldom need it.
 
@@ -529,84 +517,6 @@ class RespConnection:
             "connection_failed", client=self.session.id, exc_info=error
         )
         self.abort()
-
-    def _specially(self, spec: Spec, args: list[bytes], ticket: int) -> bytes | None:
-        """Run a command while the client is logging in, has limited rights, is in a MULTI, or wants no
-        replies, or refuse it because the node stops."""
-        if self.gateway.monitors.clients and not self.guest:
-            self.gateway.monitors.show(self, spec, args)
-        if self._phase == REFUSING:
-            reply: bytes | None = self._count_error(_ENDING)
-        elif self.guest and spec.name not in _GUEST:
-            reply = self._count_error(_NOAUTH)
-        elif self.rights is not None and (refusal := self.gateway.access.refusal(self, spec, args)):
-            if self.multi is not None:
-                self.multi.dirty = True
-            reply = self._count_error(refusal)
-        elif self.subscriptions and self.session.proto == 2 and spec.name not in _SUBSCRIBED:
-            reply = self._count_error(
-                resp.error(
-                    f"ERR Can't execute '{spec.name.lower()}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING "
-                    "/ QUIT / RESET are allowed in this context"
-                )
-            )
-        elif self.multi is not None and spec.name not in _UNQUEUED:
-            reply = self.multi.queue(spec, args)
-        elif self.caching is not None:
-            reply = self._run_cached(self.caching, spec, args, ticket)
-        else:
-            reply = self._run_now(spec, args, ticket)
-        return self._muted(reply, ticket)
-
-    def _run_now(self, spec: Spec, args: list[bytes], ticket: int) -> bytes | None:
-        if spec.handler is None:
-            return self._own(spec, args, ticket)
-        if spec.waits is not None and spec.write:
-            self._blocking = ticket
-        if self.rights is not None:
-            return self.gateway.access.submit(self, self.rights, spec, args, ticket)
-        return self.host.commands.submit(self.session, ticket, spec, args)
-
-    def _run_cached(
-        self, caching: Caching, spec: Spec, args: list[bytes], ticket: int
-    ) -> bytes | None:
-        """Run a command, and note which keys the client's cache may contain then. A CLIENT CACHING before a
-        MULTI is meant for the whole transaction."""
-        if spec.name in ("CLIENT", "MULTI"):
-            return self._run_now(spec, args, ticket)
-        is_exec = spec.name == "EXEC" and self.multi is not None
-        keys = caching.note(self.multi.commands() if is_exec and self.multi else [(spec, args)])
-        reply = self._run_now(spec, args, ticket)
-        if keys and reply is None:
-            self.change_reply(ticket, lambda reply: caching.answered(keys, reply))
-        return reply
-
-    def _own(self, spec: Spec, args: list[bytes], ticket: int) -> bytes | None:
-        self.client.last = full_name(spec, args)
-        problem = subcommand_error(spec, args)
-        try:
-            reply = resp.error(problem) if problem else run_own(self, spec, args, ticket)
-        except Exception as error:
-            if isinstance(error, QuoitError) or spec.name in _CHANGE_NODE:
-                raise
-            self._give_up(error)
-            return b""
-        if reply is not None and reply[:1] == b"-":
-            self._count_error(reply)
-        return reply
-
-    def _refuse(self, reply: bytes, ticket: int) -> bytes | None:
-        """Refuse a command that does not exist or has the wrong number of arguments."""
-        if self.guest:
-            reply = _NOAUTH
-        elif self.multi is not None:
-            self.multi.dirty = True
-        return self._muted(self._count_error(reply), ticket)
-
-    def _count_error(self, reply: bytes) -> bytes:
-        code = reply[1:33].split(None, 1)[0]
-        self.gateway.errors[code.decode("ascii", "replace")] += 1
-        return reply
 
     def _muted(self, reply: bytes | None, ticket: int) -> bytes | None:
         """The reply, or b"" if CLIENT REPLY suppresses it."""
@@ -633,7 +543,7 @@ class RespConnection:
             try:
                 reply = change(reply)
             except Exception as error:
-                self._give_up(error)
+                self.give_up(error)
                 return
         self._slots[ticket - self._base] = reply
         self._waiting -= 1
@@ -654,7 +564,7 @@ class RespConnection:
             elif self._phase >= DRAINING or self._eof:
                 self._settle()
         except Exception as error:
-            self._give_up(error)
+            self.give_up(error)
         if self._counted or self._held >= COUNTED_BYTES_MIN or self.session.watched:
             self._report()
 
@@ -690,7 +600,7 @@ class RespConnection:
         if parser.error and self._phase < DRAINING and not self._backlog:
             self._phase = DRAINING
             if not parser.silent:
-                reply = self._count_error(resp.error(f"ERR Protocol error: {parser.error}"))
+                reply = self.gateway.count_error(resp.error(f"ERR Protocol error: {parser.error}"))
                 self._slots.append(reply)
                 self._held += len(reply)
         self._send()
@@ -789,7 +699,7 @@ class RespConnection:
             try:
                 self._continue()
             except Exception as error:
-                self._give_up(error)
+                self.give_up(error)
 
     def cut_off(self, reason: str) -> None:
         """Disconnect the client because the clients of the node hold too much memory."""
@@ -825,19 +735,6 @@ class RespConnection:
             or self._phase == REFUSING
         )
 
-    def receive(self, pattern: bytes | None, name: bytes, text: bytes) -> None:
-        """See channels.Subscriber."""
-        if self.rights is not None and self.rights.hides(name[1:], text):
-            return
-        words = [_KINDS[name[:1]], name[1:], text]
-        if pattern is not None:
-            words = [b"pmessage", pattern, name[1:], text]
-        self.push(message([resp.bulk(word) for word in words], self.session.proto))
-
-    def miss(self) -> None:
-        """See channels.Subscriber."""
-        self.kill()
-
     def run_in_order(self, ticket: int, run: Callable[[], bytes]) -> bytes | None:
         """Run a command of the gateway when all earlier commands of the client have their replies. Returns
         its reply, or None if that comes later."""
@@ -856,6 +753,10 @@ class RespConnection:
                 return
             self._ordered.popleft()
             self.fill(ticket, run())
+
+    def may_block(self, ticket: int) -> None:
+        """This command may wait for ever before it takes something, as BLPOP does. See `push`."""
+        self._blocking = ticket
 
     def push(self, data: bytes) -> None:
         """Send something that answers no command. It comes after the replies to all commands so far, but does
@@ -906,13 +807,9 @@ class RespConnection:
     def unsubscribe(self) -> None:
         """End all subscriptions."""
         found, self.subscriptions = self.subscriptions, None
-        if found is None:
-            return
-        if found:
-            self.host.member.channels.unsubscribe(self, list(found.names))
-            self.kick()
-        self.gateway.events.clients.pop(self.session.id, None)
-        self.refresh()
+        if found is not None:
+            found.end()
+            self.refresh()
 
     def cache(self, caching: Caching | None) -> None:
         """Begin or end CLIENT TRACKING."""
@@ -922,16 +819,6 @@ class RespConnection:
         if caching is not None:
             caching.begin()
         self.refresh()
-
-    def monitor(self, is_on: bool) -> None:
-        """Begin or end MONITOR."""
-        clients = self.gateway.monitors.clients
-        if is_on != (self.session.id in clients):
-            if is_on:
-                clients[self.session.id] = self
-            else:
-                del clients[self.session.id]
-            self.gateway.refresh()
 
     @property
     def is_paused(self) -> bool:

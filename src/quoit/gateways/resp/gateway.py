@@ -329,6 +329,12 @@ class RespGateway:
         run = f"{status.cluster_id}/{status.node_id}/{self.process_id}/{self.started_s}"
         return sha1(run.encode()).hexdigest()
 
+    def count_error(self, reply: bytes) -> bytes:
+        """Count an error reply of the gateway itself, and return it."""
+        code = reply[1:33].split(None, 1)[0]
+        self.errors[code.decode("ascii", "replace")] += 1
+        return reply
+
     def reset_counters(self) -> None:
         """Set the counters to zero, for CONFIG RESETSTAT."""
         self.calls.clear()

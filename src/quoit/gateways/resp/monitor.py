@@ -26,6 +26,17 @@ class Monitors:
     def __init__(self) -> None:
         self.clients: dict[int, RespConnection] = {}
 
+    def begin(self, client: "RespConnection") -> None:
+        """Show the commands to this client from now on."""
+        if client.session.id not in self.clients:
+            self.clients[client.session.id] = client
+            client.gateway.refresh()
+
+    def end(self, client: "RespConnection") -> None:
+        """Show no more commands to this client."""
+        if self.clients.pop(client.session.id, None) is not None:
+            client.gateway.refresh()
+
     def show(self, source: "RespConnection", spec: Spec, args: list[bytes]) -> None:
         """The client `source` has sent this command."""
         if spec.name in _HIDDEN or (spec.name == "CLIENT" and args[1].upper() == b"ONCE"):

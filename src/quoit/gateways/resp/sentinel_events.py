@@ -128,11 +128,14 @@ class SentinelEvents:
     @staticmethod
     def _send(client: "RespConnection", text: bytes) -> None:
         """The message on `+switch-master`, once for each subscription that includes this channel."""
-        for name in client.subscriptions.names if client.subscriptions is not None else ():
+        found = client.subscriptions
+        if found is None:
+            return
+        for name in found.names:
             if name == CHANNEL + _SWITCH:
-                client.receive(None, name, text)
+                found.receive(None, name, text)
             elif name[:1] == PATTERN and Glob(name[1:]).matches(_SWITCH):
-                client.receive(name[1:], CHANNEL + _SWITCH, text)
+                found.receive(name[1:], CHANNEL + _SWITCH, text)
 
 
 def _concerns(verb: bytes, word: bytes) -> bool:

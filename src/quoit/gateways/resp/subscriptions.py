@@ -1,11 +1,17 @@
-"""What one client has subscribed to, and how messages are encoded."""
+"""What one client has subscribed to, and how it gets the messages."""
+
+from typing import TYPE_CHECKING
 
 from quoit.node.services.channels import CHANNEL, PATTERN, SHARDED
 from quoit.wire import resp
 
+if TYPE_CHECKING:
+    from quoit.gateways.resp.connection import RespConnection
+
 __all__ = ["Subscriptions", "confirmation", "message"]
 
 _KINDS = {b"subscribe": CHANNEL, b"psubscribe": PATTERN, b"ssubscribe": SHARDED}
+_MESSAGES = {CHANNEL: b"message", SHARDED: b"smessage"}
 _CHANNELS_MAX = 100_000
 
 
@@ -22,13 +28,16 @@ def confirmation(kind: bytes, name: bytes | None, count: int, proto: int) -> byt
 
 
 class Subscriptions:
-    """names  channels and patterns, each with the letter of its kind (node/services/channels.py)
+    """One client as a subscriber of the node's channels.
+
+    names  channels and patterns, each with the letter of its kind (node/services/channels.py)
     _sharded  how many of them are sharded channels
     """
 
-    __slots__ = ("_sharded", "names")
+    __slots__ = ("_connection", "_sharded", "names")
 
-    def __init__(self) -> None:
+    def __init__(self, connection: "RespConnection") -> None:
+        self._connection = connection
         self.names: dict[bytes, None] = {}
         self._sharded = 0
 
@@ -66,6 +75,28 @@ class Subscriptions:
                 removed.append(name)
             replies.append(confirmation(verb, word, self._count(kind), proto))
         return removed, b"".join(replies) or confirmation(verb, None, self._count(kind), proto)
+
+    def end(self) -> None:
+        """End all subscriptions without a reply."""
+        connection = self._connection
+        if self.names:
+            connection.host.member.channels.unsubscribe(self, list(self.names))
+            connection.kick()
+        connection.gateway.events.clients.pop(connection.session.id, None)
+
+    def receive(self, pattern: bytes | None, name: bytes, text: bytes) -> None:
+        """See channels.Subscriber."""
+        connection = self._connection
+        if connection.rights is not None and connection.rights.hides(name[1:], text):
+            return
+        words = [_MESSAGES[name[:1]], name[1:], text]
+        if pattern is not None:
+            words = [b"pmessage", pattern, name[1:], text]
+        connection.push(message([resp.bulk(word) for word in words], connection.session.proto))
+
+    def miss(self) -> None:
+        """See channels.Subscriber."""
+        self._connection.kill()
 
     def _count(self, kind: bytes) -> int:
         """The number in a confirmation. Sharded channels have one of their own."""

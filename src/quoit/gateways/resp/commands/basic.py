@@ -141,7 +141,7 @@ def reset(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
     connection.multi = None
     connection.unsubscribe()
     connection.cache(None)
-    connection.monitor(False)
+    connection.gateway.monitors.end(connection)
     connection.skip = 0
     connection.client.name = b""
     connection.session.unwatch()

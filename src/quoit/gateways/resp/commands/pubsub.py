@@ -48,7 +48,7 @@ def publish(connection: "RespConnection", args: list[bytes], ticket: int) -> byt
 
 def subscribe(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes | None:
     """SUBSCRIBE channel [channel ...], and the same with patterns and sharded channels."""
-    found = connection.subscriptions or Subscriptions()
+    found = connection.subscriptions or Subscriptions(connection)
     if not found.has_room(len(args) - 1):
         return b"-ERR too many subscriptions\r\n"
     if max(map(len, args)) > limits.KEY_BYTES_MAX:
@@ -71,16 +71,16 @@ def subscribe(connection: "RespConnection", args: list[bytes], ticket: int) -> b
 
     connection.kick()
     channels = connection.host.member.channels
-    return reply if channels.subscribe(connection, names, confirmed) else None
+    return reply if channels.subscribe(found, names, confirmed) else None
 
 
 def unsubscribe(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
     """UNSUBSCRIBE [channel ...], and the same with patterns and sharded channels."""
-    found = connection.subscriptions or Subscriptions()
+    found = connection.subscriptions or Subscriptions(connection)
     names, reply = found.remove(args[0].lower(), args[1:], connection.session.proto)
     if names:
         connection.kick()
-        connection.host.member.channels.unsubscribe(connection, names)
+        connection.host.member.channels.unsubscribe(found, names)
     if not found:
         connection.unsubscribe()
     return reply

@@ -44,7 +44,7 @@ def time_(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
 )
 def monitor(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
     """MONITOR."""
-    connection.monitor(True)
+    connection.gateway.monitors.begin(connection)
     return resp.OK
 
 
