@@ -3,7 +3,7 @@
 import pytest
 from tests.unit.data.conftest import Shard
 
-from quoit.data.commands import streams
+from quoit.data.commands.streams import entries
 
 LIMIT = 10
 STEP = 1000
@@ -12,7 +12,7 @@ STEP = 1000
 def test_entries_can_be_added_while_the_old_ones_do_not_fit_into_a_batch(
     shard: Shard, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(streams, "_ADD_TRIMS_MAX", STEP, raising=False)
+    monkeypatch.setattr(entries, "_ADD_TRIMS_MAX", STEP)
     add = [b"XADD", b"s", b"*", b"field", b"x" * 600]
     shard.batch(*[add] * (3 * STEP))
     shard.view.bytes_max = 50_000
