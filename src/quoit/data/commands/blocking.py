@@ -8,7 +8,8 @@ changed (node/services/waiting.py).
 from quoit.data.collections import List, SortedSet
 from quoit.data.commands.lists import ENDS, is_left, move, take_values
 from quoit.data.commands.parse import double_or_none, pop_arguments
-from quoit.data.commands.sorted_sets import scored_pair, take_members
+from quoit.data.commands.sorted_sets.ranges import take_members
+from quoit.data.commands.sorted_sets.scored import scored_pair
 from quoit.data.errors import CommandError
 from quoit.data.table import Context, Handler, command, numbered_keys
 from quoit.data.view import View

@@ -8,7 +8,8 @@ import msgspec
 from quoit.data.collections import SortedSet
 from quoit.data.collections.sorted_set import pack_score
 from quoit.data.commands.parse import double, integer
-from quoit.data.commands.sorted_sets import add_members, store
+from quoit.data.commands.sorted_sets.members import add_members
+from quoit.data.commands.sorted_sets.scored import store
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.geohash import (
     LATITUDES,

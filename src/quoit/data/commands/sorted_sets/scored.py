@@ -1,0 +1,54 @@
+"""What the commands on sorted sets share: replies of members with scores, and storing a result."""
+
+from quoit.data.collections import SortedSet
+from quoit.data.view import View
+from quoit.wire import resp
+
+__all__ = [
+    "GROUP",
+    "MEMBERS_PER_READ",
+    "TO_MEMBER",
+    "Scored",
+    "members_reply",
+    "scored_array",
+    "scored_pair",
+    "store",
+]
+
+GROUP = "sorted-set"
+TO_MEMBER = "O(log N) with N the number of members"
+MEMBERS_PER_READ = 32
+"""Reading this many members in sequence takes about as long as finding one by its rank."""
+
+Scored = tuple[bytes, float]
+"""A member with its score."""
+
+
+def scored_array(found: list[Scored], proto: int) -> bytes:
+    """A reply of members with scores: an array of pairs in RESP3, a flat array in RESP2."""
+    if proto == 3:
+        return resp.array([scored_pair(member, score, proto) for member, score in found])
+    return resp.array(
+        [part for member, score in found for part in (resp.bulk(member), resp.double(score, proto))]
+    )
+
+
+def scored_pair(member: bytes, score: float, proto: int) -> bytes:
+    """One member with its score, as an array of two."""
+    return resp.array([resp.bulk(member), resp.double(score, proto)])
+
+
+def members_reply(found: list[Scored], with_scores: bool, proto: int) -> bytes:
+    """A reply of members, with or without their scores."""
+    if with_scores:
+        return scored_array(found, proto)
+    return resp.bulk_array([member for member, _ in found])
+
+
+def store(view: View, db: int, key: bytes, scores: dict[bytes, float]) -> bytes:
+    """Replace a key by a sorted set, or only delete it if there are no members. Replies with their number."""
+    view.delete(db, key)
+    members = SortedSet(view, db, key)
+    members.replace(scores)
+    members.save()
+    return resp.integer(len(members))
