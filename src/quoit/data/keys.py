@@ -25,6 +25,7 @@ from quoit.base.limits import SLOTS
 from quoit.base.slots import DATABASES, META_DB, hash_tag, home_slot, slot_for, slot_of
 
 __all__ = [
+    "GENERATION_BYTES",
     "HEAD_BYTES",
     "MAIN",
     "PAGE",
@@ -34,9 +35,11 @@ __all__ = [
     "generation_prefix",
     "home_slot",
     "index_key",
+    "is_library",
     "parse_cursor",
     "physical_key",
     "position_of",
+    "prefix_end",
     "scan_start",
     "shard_ranges",
     "slot_for",
@@ -51,9 +54,11 @@ PREFIXES = (MAIN, PAGE)
 """The prefixes of all replicated data of a shard."""
 HEAD_BYTES = 8
 """Length of the prefix, database, slot and hash in front of a user's key."""
+GENERATION_BYTES = 12
+"""Length of the prefix, database, slot and generation in the address of a page."""
 CURSOR_END = SLOTS << 32
 
-_MAIN_BYTE = MAIN[0]
+_MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]
 _INDEX = b"x"
 _MASK = SLOTS - 1
 _HOME = tuple(home_slot(db) for db in range(DATABASES + 1))
@@ -74,6 +79,16 @@ def physical_key(db: int, key: bytes) -> bytes:
 def generation_prefix(physical: bytes, generation: int) -> bytes:
     """The common prefix of the addresses of a value's pages. `physical` is the engine key of its record."""
     return PAGE + physical[1:4] + generation.to_bytes(8, "big")
+
+
+def is_library(physical: bytes) -> bool:
+    """Whether this is the address of a page of the function libraries, which have generation 0."""
+    return physical[0] == _PAGE_BYTE and not any(physical[4:GENERATION_BYTES])
+
+
+def prefix_end(prefix: bytes) -> bytes:
+    """The smallest engine key that is greater than every key with this prefix."""
+    return (int.from_bytes(prefix, "big") + 1).to_bytes(len(prefix), "big")
 
 
 def split_physical(physical: bytes) -> tuple[int, bytes]:

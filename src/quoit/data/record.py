@@ -23,6 +23,7 @@ __all__ = [
     "HASH",
     "INDEXED",
     "LIST",
+    "LOST_RECORD",
     "PAGED",
     "SET",
     "SORTED_SET",
@@ -37,6 +38,7 @@ __all__ = [
     "field_expiry_of",
     "generation_of",
     "head_of",
+    "is_lost",
     "version_of",
     "with_generation",
 ]
@@ -61,6 +63,10 @@ TYPE_NAMES: dict[int, bytes] = {
 
 _PLAIN_HEAD = 9
 _EXPIRING_HEAD = 17
+_NO_VERSION = bytes(8)
+
+LOST_RECORD = bytes(_PLAIN_HEAD)
+"""Stands for the old record of a key whose value was lost with a part of the disk."""
 
 _plain = struct.Struct(">BQ").pack
 _expiring = struct.Struct(">BQQ").pack
@@ -131,3 +137,9 @@ def with_generation(raw: bytes, generation: int) -> bytes:
 def version_of(raw: bytes) -> int:
     """The version of an encoded record."""
     return int.from_bytes(raw[1:9], "big")
+
+
+def is_lost(raw: bytes) -> bool:
+    """Whether the engine has only this record's key, because the rest was damaged (runtime/lost.py). The
+    counts leave such keys out. All other records have a version."""
+    return raw[1:9] == _NO_VERSION

@@ -8,7 +8,7 @@ A *read* has no overlay and must not write. When it meets an expired key, it set
 node then runs the command again in a batch, because replicas must agree on the deletion first.
 """
 
-from bisect import bisect_left, insort
+from bisect import insort
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import islice
@@ -22,21 +22,26 @@ from quoit.data.deletions import ABSENT, Deletions
 from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX, Effects
 from quoit.data.errors import KEY_TOO_LONG, WRONGTYPE, BatchFull, CommandError, KeyElsewhere
 from quoit.data.keys import (
+    GENERATION_BYTES,
     HEAD_BYTES,
     MAIN,
     PAGE,
     database_ranges,
     generation_prefix,
+    is_library,
     physical_key,
+    prefix_end,
     scan_start,
     slot_for,
     split_physical,
 )
+from quoit.data.overlay import apply_overlay, by_generation, covered
 from quoit.data.record import (
     CHUNK_BYTES,
     EXPIRES,
     FIELDS_EXPIRE,
     INDEXED,
+    LOST_RECORD,
     PAGED,
     STRING,
     TYPE,
@@ -45,6 +50,7 @@ from quoit.data.record import (
     encode_record,
     expiry_of,
     generation_of,
+    is_lost,
     version_of,
 )
 from quoit.data.tally import EXPIRING, EXPIRY_S, expiry_s
@@ -58,22 +64,12 @@ EngineScan = Callable[[bytes, bytes], Iterable[tuple[bytes, bytes]]]
 _ABSENT = b""
 """Marks a key that the overlay does not contain, where None marks a deleted key. No record is empty."""
 _NO_KEY = b""
-_LOST = bytes(9)
-"""Stands for the old record of a key whose value was lost with a part of the disk."""
-_NO_VERSION = bytes(8)
 _FEW = 16
 _MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]
-_GENERATION_BYTES = len(generation_prefix(bytes(HEAD_BYTES), 0))
 
 _Undo = tuple[bytes, bytes | None, int, int]
 """(engine key, previous overlay value or _ABSENT, database, change of its key count). A flush adds one
 with _NO_KEY for its change of the count."""
-
-
-def _is_lost(record: bytes) -> bool:
-    """Whether the engine has only this record's key, because the rest was damaged (runtime/lost.py). The
-    counts leave such keys out. All other records have a version."""
-    return record[1:9] == _NO_VERSION
 
 
 class Savable(Protocol):
@@ -366,7 +362,7 @@ class View:
         found: dict[bytes, bytes | None] = {}
         for physical in written:
             raw = None if physical[1] in flushed else self._raw_before(physical, firsts)
-            if raw and (_is_lost(raw) or (raw[0] & EXPIRES and self.now_ms > expiry_of(raw))):
+            if raw and (is_lost(raw) or (raw[0] & EXPIRES and self.now_ms > expiry_of(raw))):
                 raw = None
             found[physical] = raw
         return found
@@ -396,7 +392,7 @@ class View:
         raw = firsts[physical] if physical in firsts else self._overlay.get(physical, _ABSENT)
         if raw != _ABSENT:
             return raw
-        if self._ranges and _covered(self._ranges, physical):
+        if self._ranges and covered(self._ranges, physical):
             return None
         try:
             return self._raw_below(physical)
@@ -431,7 +427,7 @@ class View:
         """The overlay without pages that this batch wrote and later dropped. If their generation began
         in this batch, its deletion is left out too, because no replica has any of its pages."""
         overlay = self._overlay
-        ended = {key for key in overlay if len(key) == _GENERATION_BYTES and key[0] == _PAGE_BYTE}
+        ended = {key for key in overlay if len(key) == GENERATION_BYTES and key[0] == _PAGE_BYTE}
         return {
             key: raw
             for key, raw in overlay.items()
@@ -439,7 +435,7 @@ class View:
             or (
                 int.from_bytes(key[4:], "big") <= self._first_seq
                 if key in ended
-                else key[:_GENERATION_BYTES] not in ended
+                else key[:GENERATION_BYTES] not in ended
             )
         }
 
@@ -485,7 +481,7 @@ class View:
                 return raw
             if self._last == physical:
                 return self._last_raw
-            if self._ranges and _covered(self._ranges, physical):
+            if self._ranges and covered(self._ranges, physical):
                 raw = None
             elif self._below:
                 raw = self._raw_below(physical)
@@ -497,16 +493,16 @@ class View:
         return self._engine_get(physical)
 
     def _replaced(self, physical: bytes) -> bytes | None:
-        """The record that a write replaces, or _LOST. So such a key can be written and deleted."""
+        """The record that a write replaces, or LOST_RECORD. So such a key can be written and deleted."""
         try:
             return self._raw(physical)
         except KeyElsewhere:
             raise
         except CommandError:
-            return _LOST
+            return LOST_RECORD
 
     def _live_or_lost(self, physical: bytes) -> bytes | None:
-        """Like `_live_record`, but returns _LOST instead of raising CommandError."""
+        """Like `_live_record`, but returns LOST_RECORD instead of raising CommandError."""
         raw = self._replaced(physical)
         if raw is not None and raw[0] & EXPIRES and self.now_ms > expiry_of(raw):
             self._expired(physical)
@@ -523,7 +519,7 @@ class View:
             raw = effects.items.get(physical, _ABSENT)
             if raw != _ABSENT:
                 return raw
-            if effects.ranges and _covered(effects.ranges, physical):
+            if effects.ranges and covered(effects.ranges, physical):
                 return None
         return _ABSENT
 
@@ -653,7 +649,7 @@ class View:
                 if len(key) > limits.KEY_BYTES_MAX:
                     raise CommandError(KEY_TOO_LONG)
             else:
-                change = int(_is_lost(old))
+                change = int(is_lost(old))
                 if old[0] & INDEXED:
                     self._note_expiry(physical, old)
         else:
@@ -674,7 +670,7 @@ class View:
     def _note_expiry(self, physical: bytes, old: bytes) -> None:
         """This batch replaces or deletes a record that the expiry index refers to."""
         self._expiring = True
-        if old[0] & EXPIRES and not _is_lost(old):
+        if old[0] & EXPIRES and not is_lost(old):
             self._expiries[physical] = expiry_s(old)
 
     def _drop_pages(self, physical: bytes, old: bytes, kept: int) -> None:
@@ -703,7 +699,7 @@ class View:
             old = self._replaced(physical)
             if old and old[0] & INDEXED:
                 self._note_expiry(physical, old)
-        change = 0 if old and _is_lost(old) else -1
+        change = 0 if old and is_lost(old) else -1
         self._undo.append((physical, before, db, change))
         self._bytes = size
         self._overlay[physical] = None
@@ -725,7 +721,7 @@ class View:
             generation = self.generation()
             new = generation_prefix(physical_key(to_db, to_key), generation)
             for address, page in self.pages_of(db, key, record):
-                self.put_page(new + address[_GENERATION_BYTES:], page)
+                self.put_page(new + address[GENERATION_BYTES:], page)
             payload = generation.to_bytes(8, "big") + payload[8:]
         self.put(to_db, to_key, record.type, payload, record.expire_ms)
 
@@ -788,23 +784,23 @@ class View:
 
     def pages(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         """(address, page) of all pages of a generation that begin with `prefix`, in order."""
-        high = _prefix_end(prefix)
+        high = prefix_end(prefix)
         pairs = iter(self._engine_scan(prefix, high))
         if not self._batch:
             return pairs
         if not self._generations:
-            self._generations = [_by_generation({}, effects.items) for effects in self._below]
+            self._generations = [by_generation({}, effects.items) for effects in self._below]
             self._generations.append({})
-        _by_generation(self._generations[-1], self._new_pages)
+        by_generation(self._generations[-1], self._new_pages)
         self._new_pages = []
         changes = [(effects.items, effects.ranges) for effects in self._below]
         changes.append((self._overlay, self._ranges))
-        generation = prefix[:_GENERATION_BYTES]
+        generation = prefix[:GENERATION_BYTES]
         for (items, flushed), generations in zip(changes, self._generations, strict=True):
             changed = {one: items[one] for one in generations.get(generation, ()) if one in items}
-            ranges = [] if flushed and _is_library(prefix) else flushed
+            ranges = [] if flushed and is_library(prefix) else flushed
             if changed or ranges:
-                pairs = _apply_overlay(pairs, changed, ranges, prefix, high)
+                pairs = apply_overlay(pairs, changed, ranges, prefix, high)
         return pairs
 
     def pages_of(self, db: int, key: bytes, record: Record) -> Iterator[tuple[bytes, bytes]]:
@@ -867,7 +863,7 @@ class View:
         """Write a record or page that another view has computed from lent ones, or delete it. The record gets
         a new version. Pages are deleted only if the other view said so. Raises BatchFull as `put` does."""
         if physical[0] == _PAGE_BYTE:
-            self._drops = self._drops or len(physical) == _GENERATION_BYTES
+            self._drops = self._drops or len(physical) == GENERATION_BYTES
             self.put_page(physical, raw)
             return
         db, key = split_physical(physical)
@@ -894,7 +890,7 @@ class View:
         invariant(self._batch, "a read must not write")
         overlay = self._overlay
         dropped = [
-            physical for physical in overlay if physical[1] == db and not _is_library(physical)
+            physical for physical in overlay if physical[1] == db and not is_library(physical)
         ]
         total = (self.counts or {}).get(db, 0)
         if not total and not dropped and self.is_counted:
@@ -920,10 +916,10 @@ class View:
         """(engine key, record) in [low, high), in order, including batches in flight and the overlay."""
         pairs = iter(self._engine_scan(low, high))
         for effects in self._below:
-            pairs = _apply_overlay(pairs, effects.items, effects.ranges, low, high)
+            pairs = apply_overlay(pairs, effects.items, effects.ranges, low, high)
         if self._overlay or self._ranges:
             order = self._ordered()
-            pairs = _apply_overlay(pairs, self._overlay, self._ranges, low, high, order)
+            pairs = apply_overlay(pairs, self._overlay, self._ranges, low, high, order)
         return pairs
 
     def _ordered(self) -> list[bytes]:
@@ -988,61 +984,8 @@ def _joined(physical: bytes, payload: bytes, page: EngineGet) -> bytes:
     return b"".join([chunk.ljust(CHUNK_BYTES, b"\0") for chunk in chunks])[:length]
 
 
-def _is_library(physical: bytes) -> bool:
-    """Whether this is the address of a page of the function libraries, which have generation 0."""
-    return physical[0] == _PAGE_BYTE and not any(physical[4:_GENERATION_BYTES])
-
-
 def _item_bytes(physical: bytes, raw: bytes | None) -> int:
     """Upper bound of what an overlay item adds to the size of the effects; 0 for _ABSENT."""
     if raw is None:
         return len(physical) + ITEM_HEAD_BYTES_MAX
     return len(physical) + ITEM_HEAD_BYTES_MAX + len(raw) if raw else 0
-
-
-def _prefix_end(prefix: bytes) -> bytes:
-    """The smallest engine key that is greater than every key with this prefix."""
-    return (int.from_bytes(prefix, "big") + 1).to_bytes(len(prefix), "big")
-
-
-def _by_generation(
-    found: dict[bytes, dict[bytes, None]], addresses: Iterable[bytes]
-) -> dict[bytes, dict[bytes, None]]:
-    """Add the pages among `addresses` to `found`, under the prefixes of their generations."""
-    for address in addresses:
-        if address[0] == _PAGE_BYTE:
-            found.setdefault(address[:_GENERATION_BYTES], {})[address] = None
-    return found
-
-
-def _covered(ranges: list[tuple[bytes, bytes]], physical: bytes) -> bool:
-    return any(low <= physical < high for low, high in ranges)
-
-
-def _apply_overlay(
-    base: Iterator[tuple[bytes, bytes]],
-    overlay: dict[bytes, bytes | None],
-    ranges: list[tuple[bytes, bytes]],
-    low: bytes,
-    high: bytes,
-    order: list[bytes] | None = None,
-) -> Iterator[tuple[bytes, bytes]]:
-    """The pairs of `base` in order, without those in `ranges`, and with the changes of `overlay`. `order` has
-    its keys in order, if the caller knows them."""
-    if order is None:
-        order = sorted(physical for physical in overlay if low <= physical < high)
-    at, end = bisect_left(order, low), bisect_left(order, high)
-    for physical, raw in base:
-        while at < end and order[at] < physical:
-            value = overlay[order[at]]
-            if value is not None:
-                yield order[at], value
-            at += 1
-        if at < end and order[at] == physical:
-            continue
-        if not (ranges and _covered(ranges, physical)):
-            yield physical, raw
-    for place in range(at, end):
-        value = overlay[order[place]]
-        if value is not None:
-            yield order[place], value
