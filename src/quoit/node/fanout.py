@@ -334,11 +334,11 @@ class _Scan(_FanOut):
         return router.home[self.db] if self.db else router.slot_to_shard[cursor_slot(cursor)]
 
     def ask(self) -> None:
-        """Send the command to the shard of the cursor."""
+        """Send the command to the shard of the cursor. The first shard checks it as it was typed."""
         args = self.args
         if self.cursor != args[1]:
             # If a command has several COUNTs, the last one applies.
-            args = [args[0], self.cursor, *args[2:], b"COUNT", b"%d" % (self.count - self.keys)]
+            args = [args[0], self.cursor, *args[2:], b"COUNT", b"%d" % self._next_count()]
         self._send(self.shard, Item(self, 0, self.spec, args, self.db, self.session.proto))
 
     def deliver(self, ticket: int, reply: bytes) -> None:
@@ -346,23 +346,28 @@ class _Scan(_FanOut):
         if reply == MOVED and self._may_repeat():
             self.shard = self._shard_at(self.cursor)
             self.dispatcher.repeat(self.ask)
-            return
-        if reply[:1] != b"*":
-            if self.cursor == self.args[1]:
-                self.dispatcher.reply(self.session, self.ticket, reply)
-                return
-            # Return the keys found so far. The client's next SCAN begins at the shard that failed.
+        elif (answer := self._add(reply)) is None:
+            self.shard = self._shard_at(self.cursor)
+            self.ask()
         else:
+            self.dispatcher.reply(self.session, self.ticket, answer)
+
+    def _next_count(self) -> int:
+        return self.count - self.keys
+
+    def _add(self, reply: bytes) -> bytes | None:
+        """Take a shard's reply. Returns the reply to the client, or None to go on at the new cursor."""
+        if reply[:1] == b"*":
             _, _, self.cursor, head, keys = reply.split(b"\r\n", 4)
             self.found += keys
             self.keys += int(head[1:])
-            shard = self._shard_at(self.cursor)
-            if self.cursor != b"0" and shard != self.shard and self.keys < self.count:
-                self.shard = shard
-                self.ask()
-                return
-        page = b"*%d\r\n%b" % (self.keys, self.found)
-        self.dispatcher.reply(self.session, self.ticket, resp.array([resp.bulk(self.cursor), page]))
+            is_next = self.cursor != b"0" and self._shard_at(self.cursor) != self.shard
+            if is_next and self.keys < self.count:
+                return None
+        elif self.cursor == self.args[1]:
+            return reply
+        # After an error, return the keys found so far. The next SCAN begins at the shard that failed.
+        return resp.array([resp.bulk(self.cursor), b"*%d\r\n%b" % (self.keys, self.found)])
 
 
 class _OwnScan(_Scan):
@@ -388,30 +393,19 @@ class _OwnScan(_Scan):
         self.step = self.count
         self.pages_left = dispatcher.rng.randrange(*_OWN_PAGES)
 
-    def ask(self) -> None:
-        """Send the command to the shard of the cursor. The first shard checks it as it was typed."""
-        args = self.args
-        if self.cursor != args[1]:
-            args = [args[0], self.cursor, *args[2:], b"COUNT", b"%d" % self.step]
-        self._send(self.shard, Item(self, 0, self.spec, args, self.db, self.session.proto))
+    def _next_count(self) -> int:
+        return self.step
 
-    def deliver(self, ticket: int, reply: bytes) -> None:
-        self._received(ticket)
-        if reply == MOVED and self._may_repeat():
-            self.shard = self._shard_at(self.cursor)
-            self.dispatcher.repeat(self.ask)
-            return
-        if reply[:1] == b"*":
-            _, _, self.cursor, _, keys = reply.split(b"\r\n", 4)
-            self.page.add(keys)
-            self.pages_left -= self.step >= _OWN_PAGE_KEYS
-            self.step = min(2 * self.step, _OWN_PAGE_KEYS)
-            if self.cursor != b"0" and self.pages_left and not self.page.is_full:
-                self.shard = self._shard_at(self.cursor)
-                self.ask()
-                return
-            reply = self.page.reply(int(self.cursor))
-        self.dispatcher.reply(self.session, self.ticket, reply)
+    def _add(self, reply: bytes) -> bytes | None:
+        if reply[:1] != b"*":
+            return reply
+        _, _, self.cursor, _, keys = reply.split(b"\r\n", 4)
+        self.page.add(keys)
+        self.pages_left -= self.step >= _OWN_PAGE_KEYS
+        self.step = min(2 * self.step, _OWN_PAGE_KEYS)
+        if self.cursor != b"0" and self.pages_left and not self.page.is_full:
+            return None
+        return self.page.reply(int(self.cursor))
 
 
 def fan_out(
