@@ -6,10 +6,9 @@ changed (node/services/waiting.py).
 """
 
 from quoit.data.collections import List, SortedSet
-from quoit.data.commands.lists import ENDS, is_left, move, take_values
+from quoit.data.commands.lists import ENDS, is_left, move, pop_first_list, take_values
 from quoit.data.commands.parse import double_or_none, pop_arguments
-from quoit.data.commands.sorted_sets.ranges import take_members
-from quoit.data.commands.sorted_sets.scored import scored_pair
+from quoit.data.commands.sorted_sets.ranges import pop_first_set, take_members
 from quoit.data.errors import CommandError
 from quoit.data.table import Context, Handler, command, numbered_keys
 from quoit.data.view import View
@@ -155,13 +154,8 @@ def blmpop(view: View, args: list[bytes], context: Context) -> bytes:
     """BLMPOP timeout numkeys key [key ...] LEFT | RIGHT [COUNT count]: [key, values], or null."""
     _first(args)
     keys, left, count = pop_arguments(args[1:], ENDS)
-    for key in keys:
-        values = List(view, context.db, key)
-        if len(values):
-            taken = take_values(values, count, left)
-            values.save()
-            return resp.array([resp.bulk(key), resp.bulk_array(taken)])
-    return context.nothing(view, keys, resp.null_array(context.proto))
+    reply = pop_first_list(view, keys, left, count, context)
+    return reply or context.nothing(view, keys, resp.null_array(context.proto))
 
 
 @command(
@@ -181,9 +175,5 @@ def bzmpop(view: View, args: list[bytes], context: Context) -> bytes:
     """BZMPOP timeout numkeys key [key ...] MIN | MAX [COUNT count]: [key, pairs], or null."""
     _first(args)
     keys, least, count = pop_arguments(args[1:], (b"MIN", b"MAX"))
-    for key in keys:
-        taken = take_members(SortedSet(view, context.db, key), count, least)
-        if taken:
-            pairs = [scored_pair(member, score, context.proto) for member, score in taken]
-            return resp.array([resp.bulk(key), resp.array(pairs)])
-    return context.nothing(view, keys, resp.null_array(context.proto))
+    reply = pop_first_set(view, keys, least, count, context)
+    return reply or context.nothing(view, keys, resp.null_array(context.proto))

@@ -13,7 +13,7 @@ from quoit.data.table import Context, command, numbered_keys
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["ENDS", "is_left", "lpush", "move", "take_values"]
+__all__ = ["ENDS", "is_left", "lpush", "move", "pop_first_list", "take_values"]
 
 ENDS = (b"LEFT", b"RIGHT")
 _PER_VALUE = "O(N) with N the number of values"
@@ -172,13 +172,20 @@ def rpop(view: View, args: list[bytes], context: Context) -> bytes:
 def lmpop(view: View, args: list[bytes], context: Context) -> bytes:
     """LMPOP numkeys key [key ...] LEFT | RIGHT [COUNT count]: [key, values], or null if no list exists."""
     keys, left, count = pop_arguments(args, ENDS)
+    return pop_first_list(view, keys, left, count, context) or resp.null_array(context.proto)
+
+
+def pop_first_list(
+    view: View, keys: list[bytes], left: bool, count: int, context: Context
+) -> bytes | None:
+    """Run LMPOP with parsed arguments. Returns None if no list exists."""
     for key in keys:
         values = List(view, context.db, key)
         if len(values):
             taken = take_values(values, count, left)
             values.save()
             return resp.array([resp.bulk(key), resp.bulk_array(taken)])
-    return resp.null_array(context.proto)
+    return None
 
 
 def move(

@@ -24,7 +24,7 @@ from quoit.data.table import Context, Handler, command, numbered_keys
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["take_members"]
+__all__ = ["pop_first_set", "take_members"]
 
 _RANGE = "O(log N + M) with N the number of members and M the number in the range"
 Ranks = Callable[[SortedSet], tuple[int, int]]
@@ -328,9 +328,16 @@ def zpopmax(view: View, args: list[bytes], context: Context) -> bytes:
 def zmpop(view: View, args: list[bytes], context: Context) -> bytes:
     """ZMPOP numkeys key [key ...] MIN | MAX [COUNT count]: [key, pairs], or null if no set exists."""
     keys, least, count = pop_arguments(args, (b"MIN", b"MAX"))
+    return pop_first_set(view, keys, least, count, context) or resp.null_array(context.proto)
+
+
+def pop_first_set(
+    view: View, keys: list[bytes], least: bool, count: int, context: Context
+) -> bytes | None:
+    """Run ZMPOP with parsed arguments. Returns None if no set exists."""
     for key in keys:
         taken = take_members(SortedSet(view, context.db, key), count, least)
         if taken:
             pairs = [scored_pair(member, score, context.proto) for member, score in taken]
             return resp.array([resp.bulk(key), resp.array(pairs)])
-    return resp.null_array(context.proto)
+    return None
