@@ -31,7 +31,7 @@ import structlog
 from quoit.base.errors import Corruption, DiskFault
 from quoit.data.effects import WHOLE
 from quoit.data.errors import CommandError
-from quoit.data.keys import MAIN, PAGE, split_index_key
+from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, split_index_key
 from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.salvage import INDEX_RANGE, USER_RANGES, Gap, without
@@ -51,7 +51,6 @@ LOST = (
 _KEPT = "data.damaged-"
 _MOST = 255
 _MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]
-_GENERATION_END = 12
 _SHOWN = 5
 
 logger = structlog.get_logger("quoit")
@@ -120,7 +119,7 @@ class Loss:
     def _is_newer(self, page: bytes) -> bool:
         """Whether a page belongs to a collection that did not exist at the time of the loss."""
         slot = int.from_bytes(page[2:4], "big")
-        generation = int.from_bytes(page[4:_GENERATION_END], "big")
+        generation = int.from_bytes(page[4:GENERATION_BYTES], "big")
         return any(first <= slot <= last and generation > seq for first, last, seq in self.newest)
 
     def touches(self, low: bytes, high: bytes) -> bool:
@@ -129,7 +128,7 @@ class Loss:
             return False
         slot, generation = (
             int.from_bytes(low[2:4], "big"),
-            int.from_bytes(low[4:_GENERATION_END], "big"),
+            int.from_bytes(low[4:GENERATION_BYTES], "big"),
         )
         if any(first <= slot <= last and generation > seq for first, last, seq in self.newest):
             return False
@@ -203,7 +202,7 @@ class LossyEngine(BufferedEngine):
 
     def walk(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
         """See Engine. Skips lost keys and function libraries, but does not leave out a part of a value."""
-        is_value = low[0] == _PAGE_BYTE and any(low[4:_GENERATION_END])
+        is_value = low[0] == _PAGE_BYTE and any(low[4:GENERATION_BYTES])
         if is_value and any(loss.touches(low, high) for loss in self.losses):
             raise CommandError(LOST)
         return super().walk(low, high)

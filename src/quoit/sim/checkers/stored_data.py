@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 from quoit.data.collections import Hash, List, Map, SortedSet, Stream
 from quoit.data.keys import (
+    GENERATION_BYTES,
     MAIN,
     PAGE,
     generation_prefix,
@@ -42,7 +43,6 @@ from quoit.shard.state import ShardState
 
 __all__ = ["check_stored_data"]
 
-_GENERATION_BYTES = len(generation_prefix(bytes(8), 0))
 _FIRST_ID, _LAST_ID = bytes(16), b"\xff" * 16
 
 
@@ -111,8 +111,8 @@ def _find_leftover_pages(
     leftover: dict[tuple[str, int], int] = {}
     for address, _ in pairs:
         if address[:1] == PAGE and address not in seen and not low <= address < high:
-            owner = owners.get(address[:_GENERATION_BYTES], "")
-            place = owner, address[_GENERATION_BYTES]
+            owner = owners.get(address[:GENERATION_BYTES], "")
+            place = owner, address[GENERATION_BYTES]
             leftover[place] = leftover.get(place, 0) + 1
     return [
         f"{owner}: nothing refers to {count} pages of its part {part}"
