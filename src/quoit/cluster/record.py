@@ -66,6 +66,8 @@ class RecordMessage(msgspec.Struct, frozen=True, array_like=True, tag=2):
     """The encoded record (`ClusterState`)."""
 
     record: bytes
+    from_file: bool = False
+    """The sender has it from a file alone, on which nobody has agreed. Older releases do not read this."""
 
 
 _read = reader(VersionMessage | RecordMessage)
@@ -131,7 +133,7 @@ class ClusterRecord(Service):
     waiting  applied proposals that this node's copy does not show yet
     spread_us     when this node last sent all peers the record
     confirmed_us  when the meta shard's leader last announced the version of this copy
-    is_heard  whether the copy comes from the cluster in this life, and not from this node's file alone
+    is_heard  whether the copy comes from the cluster in this life, and not from some node's file alone
     users_changed  is called when the first copy arrives, and when a newer one has other users
     """
 
@@ -254,10 +256,10 @@ class ClusterRecord(Service):
         if data is not None:
             self._replace(decode_cluster(data), always=must_hear)
 
-    def _replace(self, state: ClusterState, *, always: bool = False) -> None:
+    def _replace(self, state: ClusterState, *, always: bool = False, is_heard: bool = True) -> None:
         if state.version <= self.state.version and not always:
             return
-        self.is_heard = True
+        self.is_heard = is_heard
         before, self.state = self.state, state
         self.changed = True
         self._follow(before, state)
@@ -284,7 +286,11 @@ class ClusterRecord(Service):
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """A node that is new or was away must know the users before it can forward a command to this one."""
         if connected and self.state.users:
-            self.links.send(peer, self.number, RecordMessage(encode_cluster(self.state)))
+            self._send_copy(peer)
+
+    def _send_copy(self, peer: int) -> None:
+        copy = RecordMessage(encode_cluster(self.state), from_file=not self.is_heard)
+        self.links.send(peer, self.number, copy)
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """A peer announced its version, or sent the record."""
@@ -293,7 +299,11 @@ class ClusterRecord(Service):
             state = decode_cluster(message.record)
             # Only the leader can tell that the file is ahead of the cluster. Another peer may have been away.
             leads = peer == self.commands.leader_of(META_SHARD)
-            if leads or state.version >= self.state.version:
+            if message.from_file:
+                # It may have newer users, so it counts until the leader has spoken.
+                if not self.leads:
+                    self._replace(state, is_heard=False)
+            elif leads or state.version >= self.state.version:
                 self._replace(state, always=not self.is_heard)
             return
         self.refresh()
@@ -301,7 +311,7 @@ class ClusterRecord(Service):
             # Ask for the whole record, because this copy may differ even if it has the same version.
             self.links.send(peer, self.number, VersionMessage(0))
         elif message.version < self.state.version:
-            self.links.send(peer, self.number, RecordMessage(encode_cluster(self.state)))
+            self._send_copy(peer)
         elif message.version > self.state.version:
             self.links.send(peer, self.number, VersionMessage(self.state.version))
         else:

@@ -54,13 +54,20 @@ def test_no_data_are_deleted_because_a_file_says_that_their_shard_has_ended(size
     assert cluster.members[1].cluster.state.shards == good.shards
 
 
-def test_a_version_that_is_too_high_does_not_spread():
+@pytest.mark.parametrize("has_users", [False, True])
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_version_that_is_too_high_does_not_spread(number, has_users):
     cluster = Remembering(3)
     cluster.pass_ms(2_000)
+    if has_users:
+        for change in Raise(SECURITY_LEVEL), ChangeUser("shop", ("on",), User()):
+            cluster.members[1].cluster.propose(change, lambda outcome: None)
+        cluster.pass_ms(100)
     good = cluster.members[1].cluster.state
-    cluster.records[1] = replace(good, version=good.version + 4)
-    cluster.stop(1)
-    cluster.start(1)
+    assert bool(good.users) == has_users
+    cluster.records[number] = replace(good, version=good.version + 4)
+    cluster.stop(number)
+    cluster.start(number)
     cluster.pass_ms(3_000)
     assert {one.cluster.state.version for one in cluster.members.values()} == {good.version}
 
