@@ -58,6 +58,7 @@ KINDS: dict[str, Callable[[Context, random.Random], None]] = {
     "rollback": damage.rollback,
     "wipe": damage.wipe,
     "end": operators.end,
+    "changeover": operators.changeover,
     "transfer": operators.transfer,
     "members": operators.members,
     "ring": operators.ring,

@@ -72,6 +72,7 @@ FAULTS: dict[str, str] = {
     "slow_flush": "flushes of the engines take up to seconds",
     "straggler": "single messages arrive after the next election",
     "wrong_clock": "a clock is minutes or hours ahead for a while",
+    "changeover": "a node is asked to end just after another one has come back",
     "join": "a new machine joins the cluster",
     "absence": "a machine is off for about as long as it takes to be declared dead",
     "die": "a machine dies for good",
@@ -92,7 +93,7 @@ _DAMAGING = ("flip", "flip_data", "misdirect", "stale", "rollback", "wipe")
 """The kinds that change or remove synced data."""
 _OWN_STREAM = (
     "leftover", "end", "split_shard", "merge_shard", "slow_flush", "straggler", "wrong_clock",
-    "compute",
+    "compute", "changeover",
 )  # fmt: skip
 """Kinds that were added later. Each has its own random stream, so that the other options of old seeds stay
 the same."""

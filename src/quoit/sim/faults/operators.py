@@ -11,10 +11,12 @@ from quoit.cluster.state import LIVE
 from quoit.sim.faults.context import Context
 
 __all__ = [
-    "change_members", "change_record", "end", "members", "merge_shard", "ring", "split_shard", "transfer",
+    "change_members", "change_record", "changeover", "end", "members", "merge_shard", "ring", "split_shard",
+    "transfer",
 ]  # fmt: skip
 
 _ASK_AGAIN_US = 300_000
+_CHANGEOVER_US = 200_000
 
 
 def end(context: Context, rng: random.Random) -> None:
@@ -22,6 +24,30 @@ def end(context: Context, rng: random.Random) -> None:
     machine = context.pick(rng)
     grace_us = rng.choice((200_000, 1_000_000, 5_000_000))
     machine.end(grace_us, lambda: context.restart(rng, machine))
+
+
+def changeover(context: Context, rng: random.Random) -> None:
+    """A hasty rolling restart: one node ends, and another one ends just after the first has come back, before
+    that one has caught up. Shards split meanwhile if the run has splits."""
+    if len(context.world.machines) < 2:
+        return
+    first, second = rng.sample(list(context.world.machines.values()), 2)
+
+    def go_on() -> None:
+        context.revive(rng, first)
+        context.world.after(1 + rng.randrange(_CHANGEOVER_US), end_second)
+
+    def end_second() -> None:
+        if not context.stopped and first.node is not None and second.node is not None:
+            context.world.hit("changeover")
+            second.end(_CHANGEOVER_US, lambda: context.restart_later(rng, second))
+
+    def away() -> None:
+        if "split_shard" in context.options.faults and not context.stopped:
+            split_shard(context, rng)
+        context.world.after(context.length_us(rng), go_on)
+
+    first.end(_CHANGEOVER_US, away)
 
 
 def transfer(context: Context, rng: random.Random) -> None:
