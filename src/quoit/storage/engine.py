@@ -168,6 +168,13 @@ class RocksEngine:
         self._crowded = False
         if not read_only:
             self._look_ahead()
+            # Otherwise the blocks of tables that compaction has replaced stay in the cache, and even a small
+            # store needs more and more memory for hours.
+            self._set_options(uncache_aggressiveness="300")
+
+    def _set_options(self, **options: str) -> None:
+        with contextlib.suppress(Exception):  # It cannot save the options on a full disk.
+            self._db.set_options(options)
 
     def get(self, key: bytes) -> bytes | None:
         """See Engine."""
@@ -323,8 +330,7 @@ class RocksEngine:
             self._look_ahead()
 
     def _limit_steps(self, tables: int) -> None:
-        with contextlib.suppress(Exception):  # It cannot save the options on a full disk.
-            self._db.set_options({"max_compaction_bytes": str(tables * self._table_size)})
+        self._set_options(max_compaction_bytes=str(tables * self._table_size))
 
     def _merge_new(self) -> None:
         """Merge the new tables with the next level. They can only be merged all at once."""
@@ -415,13 +421,10 @@ class RocksEngine:
         if holds == self._holds:
             return
         self._holds = holds
-        with contextlib.suppress(Exception):  # It cannot save the options on a full disk.
-            self._db.set_options(
-                {
-                    "write_buffer_size": str(_HELD_BYTES if holds else _MEMTABLE_BYTES),
-                    "disable_auto_compactions": "true" if holds else "false",
-                }
-            )
+        self._set_options(
+            write_buffer_size=str(_HELD_BYTES if holds else _MEMTABLE_BYTES),
+            disable_auto_compactions="true" if holds else "false",
+        )
 
     def checkpoint(self, path: str) -> None:
         """See Engine."""
