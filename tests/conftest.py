@@ -1,6 +1,7 @@
 """For all tests. Hypothesis draws the same examples in each run, so that a suite that passed once passes
 again; EXPLORE=1 draws new ones."""
 
+import gc
 import os
 
 import pytest
@@ -26,6 +27,8 @@ def _own_ports() -> None:
 
 
 _own_ports()
+# Tests make millions of objects that live for a moment. By default, Python looks for cycles after every 700.
+gc.set_threshold(10_000, 10, 20)
 # How long it takes to draw examples depends on how busy the machine is.
 _PATIENT = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("same", _PATIENT, derandomize=True)

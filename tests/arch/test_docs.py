@@ -89,7 +89,9 @@ def test_documents_that_the_source_names_exist() -> None:
     known = {page.name for page in PAGES} | {"page.md", "xxhash_spec.md"}  # of tests, of xxHash
     for folder in ("src", "tests", "benchmarks", "scripts"):
         for path in (ROOT / folder).rglob("*.py"):
-            assert set(re.findall(r"([\w-]+(?:\.[\w-]+)*\.md)\b", _text(path))) <= known, path
+            # The pattern is slow, and few lines can match.
+            text = "\n".join(line for line in _text(path).splitlines() if ".md" in line)
+            assert set(re.findall(r"([\w-]+(?:\.[\w-]+)*\.md)\b", text)) <= known, path
 
 
 def test_commands_that_are_named_exist() -> None:

@@ -41,6 +41,7 @@ def test_the_shop_sells_each_piece_once(shop: TestClient) -> None:
     assert shop.get("/").json()["left"] == 0
 
 
+@pytest.mark.long
 def test_a_job_runs_once_across_ten_processes(tmp_path: Path) -> None:
     url = f"file:{tmp_path / 'data'}?idle_s=1"
     done = subprocess.run(

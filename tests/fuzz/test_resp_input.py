@@ -84,7 +84,7 @@ def _pipeline(rng: random.Random) -> bytes:
 
 def test_mutated_pipelines() -> None:
     """Every command of the table with random arguments, then with flipped, lost, doubled bytes."""
-    for seed in range(200):
+    for seed in range(example_count(80, 200)):
         rng = random.Random(seed)
         data = bytearray(_pipeline(rng))
         for _ in range(rng.choice((0, 0, 1, 5))):

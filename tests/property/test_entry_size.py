@@ -1,7 +1,7 @@
 """No batch makes an entry beyond the limit, whatever its commands and however long their keys are."""
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quoit.base import limits
@@ -13,6 +13,7 @@ from quoit.data.view import View
 from quoit.shard.batch import EXEC, Runner, Transaction
 from quoit.shard.items import Item
 from quoit.storage.memory import MemoryEngine
+from tests.seeds import example_count
 
 _ = commands  # importing the package fills the table
 
@@ -77,6 +78,7 @@ def item(step):
     return Item(None, 0, COMMANDS[step[0]], list(step), 0, PROTO)
 
 
+@settings(max_examples=example_count(40, 100))
 @given(st.lists(st.lists(command | transaction, min_size=1, max_size=8), max_size=8))
 def test_an_entry_never_exceeds_its_limit_and_a_refused_command_changes_nothing(batches):
     unlimited = Shard()

@@ -5,6 +5,7 @@ Every session appends numbers to keys of its own and reads them without waiting 
 must see is known exactly, but for writes whose outcome is unknown.
 """
 
+import itertools
 import random
 
 import pytest
@@ -218,25 +219,21 @@ def step(cluster, rng):
             cluster.deliver(*frame)
 
 
-# The first six seeds run with one protocol each. `make test-long` runs all of them with both.
-RUNS = [
-    pytest.param(
-        seed,
-        consensus,
-        marks=[pytest.mark.long] if seed > 1 or seed % 2 != (consensus == "paxos") else [],
-    )
-    for seed in range(12)
-    for consensus in ("raft", "paxos")
-]
+def runs(usual):
+    """All pairs of a seed and a protocol for `make test-long`, and the usual one for `make test`."""
+    return [
+        pytest.param(*run, marks=[] if run == usual else [pytest.mark.long])
+        for run in itertools.product(range(12), ("raft", "paxos"))
+    ]
 
 
-@pytest.mark.parametrize(("seed", "consensus"), RUNS)
+@pytest.mark.parametrize(("seed", "consensus"), runs((1, "paxos")))
 def test_sessions_keep_their_order_in_a_storm(seed, consensus, monkeypatch):
     monkeypatch.setattr(harness, "CONSENSUS", consensus)
     storm(seed, consensus)
 
 
-@pytest.mark.parametrize(("seed", "consensus"), RUNS)
+@pytest.mark.parametrize(("seed", "consensus"), runs((0, "raft")))
 def test_sessions_keep_their_order_when_clients_are_slow(seed, consensus, monkeypatch):
     """A few bytes are too much for a client at once, so its commands come back all the time."""
     monkeypatch.setattr(harness, "CONSENSUS", consensus)

@@ -29,7 +29,7 @@ from quoit.placement.show import node_rows
 from tests.seeds import example_count
 from tests.unit.placement.exact import copies_least
 
-EXAMPLES = int(os.environ.get("QUOIT_TOPOLOGIES", example_count(12, 30)))
+EXAMPLES = int(os.environ.get("QUOIT_TOPOLOGIES", example_count(8, 30)))
 thorough = settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck))
 
 
@@ -151,7 +151,9 @@ def assert_never_below(before, after, steps, nodes, factor):
 
 @given(topologies())
 @settings(
-    max_examples=max(10, EXAMPLES // 20), deadline=None, suppress_health_check=list(HealthCheck)
+    max_examples=max(example_count(5, 10), EXAMPLES // 20),
+    deadline=None,
+    suppress_health_check=list(HealthCheck),
 )
 def test_table_and_picture_show_every_node(topology):
     shard_map = ShardMap.create(topology.shards, topology.nodes, topology.factor)

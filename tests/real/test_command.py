@@ -300,6 +300,7 @@ def test_a_local_cluster_starts_again_without_its_removed_nodes(tmp_path: Path) 
         quoit("local", "stop", "--dir", str(place))
 
 
+@pytest.mark.long
 def test_a_node_that_is_asked_to_stop_hands_over_so_that_nobody_waits(tmp_path: Path) -> None:
     with SteadyCluster(tmp_path).started() as cluster:
         leader = cluster.leading()

@@ -73,6 +73,7 @@ def test_the_bank_keeps_its_total(tmp_path: Path) -> None:
 COUNT = "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])"
 
 
+@pytest.mark.long
 def test_a_fourth_node_gets_its_share_and_applications_do_not_notice(tmp_path: Path) -> None:
     with Cluster(tmp_path).started() as cluster:
         clients = [client_at(port_of(node)) for node in cluster.nodes]

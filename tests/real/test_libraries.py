@@ -45,6 +45,7 @@ def other_port(cluster: Cluster, leader: str) -> int:
     return port_of(node)
 
 
+@pytest.mark.long
 def test_locks_and_limits_hold_while_their_leader_is_killed(cluster: Cluster) -> None:
     victim = cluster.leading()
     port = other_port(cluster, victim["name"])

@@ -23,7 +23,7 @@ from tests.real.nodes import (
 pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
-@pytest.fixture(params=["raft", pytest.param("paxos", marks=pytest.mark.long)])
+@pytest.fixture(params=["raft", "paxos"])
 def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
     with Cluster(tmp_path / "cluster").started(3, 2, request.param) as found:
         yield found
@@ -111,6 +111,7 @@ def test_an_older_copy_is_refused_and_a_new_node_takes_over(
     _read_all(cluster, 200)
 
 
+@pytest.mark.long
 def test_an_emptied_directory_is_refused(cluster: Cluster) -> None:
     third = cluster.nodes[2]
     data = Path(third["data"])

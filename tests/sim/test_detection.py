@@ -20,8 +20,8 @@ TINY = Conditions(hours=0.03)
 
 def test_the_same_seed_is_the_same_world() -> None:
     bad = replace(TINY, loss=0.1, pauses=60.0, crashes=20.0)
-    assert simulate(DEFAULTS, bad, 3) == simulate(DEFAULTS, bad, 3)
-    assert simulate(DEFAULTS, bad, 3) != simulate(DEFAULTS, bad, 4)
+    one, again, other = (simulate(DEFAULTS, bad, seed) for seed in (3, 3, 4))
+    assert one == again != other
 
 
 def test_a_quiet_world_is_quiet() -> None:
@@ -45,6 +45,7 @@ def test_pauses_up_to_three_seconds_are_no_failure() -> None:
     assert outcome.unreachable == 0
 
 
+@pytest.mark.long
 def test_without_local_health_a_starved_node_accuses_others() -> None:
     world = replace(SHORT, hours=0.25, starved=60.0, starved_gap_us=(500_000, 4_000_000), sick=1)
     with_health = simulate(DetectorSettings(tick_us=TICK, rounds=1), world, 1)

@@ -19,15 +19,14 @@ def run(name: str, **changes: object) -> scenario.Result:
     return scenario.run_scenario(story, options)
 
 
-@pytest.mark.parametrize(
-    ("name", "consensus"),
-    [
-        ("dead-and-returned", "raft"),
-        ("dead-and-readmitted", "paxos"),
-        pytest.param("dead-and-returned", "paxos", marks=pytest.mark.long),
-        pytest.param("dead-and-readmitted", "raft", marks=pytest.mark.long),
-    ],
-)
+def test_a_node_that_was_declared_dead_stays_so_when_it_returns() -> None:
+    result = run("dead-and-returned", think_us=240_000)
+    assert result.failure is None, result.failure
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+@pytest.mark.parametrize("name", ["dead-and-returned", "dead-and-readmitted"])
 def test_scenario(name: str, consensus: str) -> None:
     result = run(name, consensus=consensus)
     assert result.failure is None, result.failure

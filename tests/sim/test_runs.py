@@ -12,6 +12,8 @@ from quoit.sim.run import run
 
 SEEDS = (1, 126, 148, 288, 383, 475)
 """Few and short runs with every kind of fault."""
+REPEATED_SEED = 148
+"""`test_same_seed_same_run` checks that this one passes."""
 LATER_SEEDS = (118, 344, 430, 469)
 
 
@@ -22,7 +24,7 @@ def test_the_seeds_have_all_faults_and_sizes() -> None:
     assert {draw(seed).nodes for seed in LATER_SEEDS} >= {5, 6}
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", [seed for seed in SEEDS if seed != REPEATED_SEED])
 def test_seed_passes(seed: int) -> None:
     """`make seeds` runs 20 more, and `make test-long` hundreds."""
     result = run(draw(seed))
@@ -40,7 +42,9 @@ def test_later_seed_passes(seed: int) -> None:
 def test_same_seed_same_run() -> None:
     """Also in another process, whose string hashes differ, and which prints no trace."""
     lines: list[str] = []
-    first = run(draw(148), lines.append)
+    first = run(draw(REPEATED_SEED), lines.append)
+    assert first.failure is None, first.failure
+    assert first.ok > 50
     assert any(" leader " in line for line in lines)
     assert any(" fault " in line for line in lines)
     environment = {**os.environ}
@@ -49,7 +53,7 @@ def test_same_seed_same_run() -> None:
     code = (
         "from quoit.sim.options import draw\n"
         "from quoit.sim.run import run\n"
-        "print(run(draw(148)).trace_hash)"
+        f"print(run(draw({REPEATED_SEED})).trace_hash)"
     )
     done = subprocess.run(
         [sys.executable, "-c", code],

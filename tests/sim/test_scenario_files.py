@@ -17,6 +17,7 @@ GOOD = """
 about = "a story"
 [options]
 nodes = 3
+clients = 2
 safety_us = 5000000
 [[step]]
 at = 1

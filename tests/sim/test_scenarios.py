@@ -45,34 +45,55 @@ LONG = [
     "single-server-change",
     "slow-snapshot",
     "split-while-leaving",
+    "supporter-restarts",
     "swizzle",
     "two-splits-missed",
 ]
+LIGHTER = [
+    "away-while-another-is-dead",
+    "cut-off-with-a-busy-one",
+    "half-founded",
+    "leader-isolated",
+    "longer-time-out",
+    "lying-disk",
+    "older-leader-sends-copy",
+    "one-way-deaf",
+    "pause-and-return",
+    "slow-answers",
+    "sync-fails-once",
+    "taken-before-given",
+]
+"""`make test` runs these with a quarter of the commands, and `make test-long` as their files say. Before you
+add one, check that it still catches its mutants with so few commands."""
 ELSEWHERE = ["dead-and-returned", "dead-and-readmitted", "leader-deaf", "ten-times-too-much"]
 """Other tests run these: two in test_liveness.py, one in test_mutants.py, and one below."""
+
+
+def check(name: str, slower: int = 1, **changes: object) -> None:
+    """Run each variant of the scenario. Its clients think `slower` times as long between two commands."""
+    story = scenario.load(name)
+    for options in story.runs(seed=2):
+        changed = msgspec.structs.replace(options, think_us=options.think_us * slower, **changes)
+        result = scenario.run_scenario(story, changed)
+        assert result.failure is None, result.failure
 
 
 @pytest.mark.parametrize(
     "name", [name for name in scenario.names() if name not in [*LONG, *ELSEWHERE]]
 )
 def test_scenario(name: str) -> None:
-    story = scenario.load(name)
-    for options in story.runs(seed=2):
-        result = scenario.run_scenario(story, options)
-        assert result.failure is None, result.failure
+    check(name, slower=4 if name in LIGHTER else 1)
 
 
-def test_a_paxos_replica_is_added_again() -> None:
-    story = scenario.load("added-again")
-    options = msgspec.structs.replace(story.runs(seed=2)[0], consensus="paxos")
-    result = scenario.run_scenario(story, options)
-    assert result.failure is None, result.failure
+@pytest.mark.parametrize("slower", [4, pytest.param(1, marks=pytest.mark.long)])
+def test_a_paxos_replica_is_added_again(slower: int) -> None:
+    check("added-again", slower, consensus="paxos")
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", LONG)
+@pytest.mark.parametrize("name", [*LONG, *LIGHTER])
 def test_long_scenario(name: str) -> None:
-    test_scenario(name)
+    check(name)
 
 
 def test_every_scenario_can_be_read() -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from quoit.sim.command import main
-from quoit.sim.options import draw
+from quoit.sim.options import Options
 from quoit.sim.scenario import parse, run_scenario
 from quoit.sim.shrink import shrink
 from tests.mutants import __main__ as mutants
@@ -36,7 +36,10 @@ def test_a_mutants_run_shrinks_to_the_fault_that_it_takes(
 
 
 def test_what_does_not_fail_is_not_shrunk() -> None:
-    assert shrink(draw(3)) is None
+    assert (
+        shrink(Options(seed=3, clients=1, safety_us=1_000_000, faults=["kill"], weights=[1]))
+        is None
+    )
 
 
 def test_command_wants_a_seed(capsys: pytest.CaptureFixture[str]) -> None:

@@ -108,7 +108,8 @@ def test_a_replica_costs_its_live_data_and_not_the_log(cluster):
     client = Client(cluster, 1)
     for turn in range(100):
         for number in range(20):
-            client.ask("SET", f"key{number}", f"{turn:03}" * 100)
+            client.send("SET", f"key{number}", f"{turn:03}" * 100)
+        cluster.run()
     leader = cluster.members[cluster.leader(0)]
     assert leader.node.replicas[0].core.first_index == 1
     ask(cluster, "move", 4, others(cluster)[0])

@@ -10,6 +10,7 @@ from tests.unit.node import harness
 PROTOCOLS = ["raft", "paxos"]
 
 ON_ONE_PROTOCOL = {
+    "test_alone.py",
     "test_announcements.py",
     "test_batches.py",
     "test_channels.py",
@@ -17,13 +18,16 @@ ON_ONE_PROTOCOL = {
     "test_compaction.py",
     "test_digests.py",
     "test_expiry.py",
+    "test_feed.py",
     "test_flow.py",
     "test_forwarding.py",
     "test_freezes.py",
     "test_full_disk.py",
+    "test_history.py",
     "test_holdings.py",
     "test_kept_replies.py",
     "test_large_removals.py",
+    "test_later_writes.py",
     "test_leadership.py",
     "test_leftovers.py",
     "test_libraries.py",
@@ -36,6 +40,7 @@ ON_ONE_PROTOCOL = {
     "test_merging.py",
     "test_newer_entries.py",
     "test_notices.py",
+    "test_old_segments.py",
     "test_order.py",
     "test_parking.py",
     "test_repetitions.py",
@@ -55,6 +60,7 @@ ON_ONE_PROTOCOL = {
     "test_undeclared_keys.py",
     "test_waiting.py",
     "test_whole_databases.py",
+    "test_wrong_record.py",
 }
 """Files whose tests run on one protocol, and on the other one only in `make test-long`. The name of a test
 determines its protocol, so that each protocol still serves half of them."""

@@ -40,7 +40,7 @@ class Store:
     """A store with one node, whose engine is flushed only on demand."""
 
     def __init__(self, **settings):
-        self.cluster = Cluster(1, segment_bytes=1 << 22, **settings)
+        self.cluster = Cluster(1, segment_bytes=1 << 18, **settings)
         self.config = self.cluster.members[1].config
         self.client = Client(self.cluster, 1)
 

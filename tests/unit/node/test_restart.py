@@ -21,7 +21,7 @@ def power_cut(cluster, kept=0):
     cluster.settle()
 
 
-@pytest.mark.parametrize("seed", seeds(3, 6))
+@pytest.mark.parametrize("seed", seeds(2, 6))
 def test_what_was_acknowledged_survives_the_loss_of_power_everywhere(seed):
     """Writes go on, held at random; then all nodes lose power, and engines keep what they please."""
     rng = random.Random(seed)

@@ -181,7 +181,7 @@ def test_the_wait_before_a_chunk_is_sent_again_doubles(behind):
     seen = []
     for _ in range(30):
         seen.append(len(watch.lost))
-        cluster.pass_ms(1_000)
+        cluster.pass_s(1)
     assert [seen.index(count) for count in (1, 2, 3, 4)] == [0, 1, 7, 19]
 
 

@@ -89,7 +89,7 @@ def test_a_lost_leader_is_not_remembered_by_nodes_without_a_replica(cluster: Clu
 )
 def test_every_node_of_a_whole_cluster_is_ready(size: int, settings: dict[str, object]) -> None:
     cluster = Cluster(size, **{"meta_shard": True, **settings})
-    cluster.pass_ms(10_000)
+    cluster.pass_s(10)
     for number in cluster.nodes:
         assert [status for status, _ in probe(cluster, number, "/readyz", "/healthz/cluster")] == [
             200, 200,
