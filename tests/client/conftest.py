@@ -1,17 +1,22 @@
 """`connect` stands for quoit.connect and quoit.connect_async: each test runs with both."""
 
 import _imp
+import inspect
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
 import pytest
 
+from quoit.cli import testing
 from quoit.client import nodes
 from tests.client.plain import KINDS, opened
 from tests.real.nodes import PATIENCE_S, patience, unused_ports
 
 __all__ = ["patience", "unused_ports"]
+
+quoit_clusters = pytest.fixture(scope="package")(inspect.unwrap(testing.quoit_clusters))
+"""The plugin's fixture, but its nodes stop after this folder. Idle nodes use processor time, too."""
 
 
 @pytest.fixture(params=KINDS)

@@ -175,6 +175,7 @@ def test_a_node_that_joins_and_is_never_there_does_not_stay_in_the_record(cluste
     record.until(lambda: record.state.node(4).state == "removed", 30_000)
 
 
+@pytest.mark.long
 def test_a_dead_node_is_rebuilt_elsewhere(cluster):
     client = fill(cluster)
     record = Record(cluster, dead_after_s=30)

@@ -54,7 +54,12 @@ def test_a_dead_node_that_nobody_has_declared_dead_is_decommissioned():
 
 
 @pytest.mark.parametrize(
-    ("action", "new_node_first"), [("decommission", True), ("remove", True), ("remove", False)]
+    ("action", "new_node_first"),
+    [
+        ("decommission", True),
+        pytest.param("remove", True, marks=pytest.mark.long),
+        ("remove", False),
+    ],
 )
 def test_a_node_that_was_declared_dead_is_removed(action, new_node_first):
     site = Site()
@@ -115,7 +120,7 @@ def test_a_node_that_still_runs_is_replaced(at):
     assert states(site) == {"n1": "live", "n2": "removed", "n3": "live", "n4": "live"}
 
 
-@pytest.mark.parametrize("new_node", [True, False])
+@pytest.mark.parametrize("new_node", [pytest.param(True, marks=pytest.mark.long), False])
 def test_a_removed_node_is_taken_back(new_node):
     site = Site()
     site.settings(dead_after_s=SOON_S)
