@@ -126,8 +126,13 @@ class Rebalancer(Service):
 
     # On every node
 
+    @property
+    def may_rest(self) -> bool:
+        """Other nodes wait for the next step of a job, a split or a merge."""
+        state = self.cluster.state
+        return not (state.running() or state.splits or state.merges)
+
     def tick(self, now_us: int) -> None:
-        self.reports.tick(now_us)
         leads = self.cluster.leads
         if leads != self.leading:
             self.leading = leads

@@ -15,6 +15,7 @@ from quoit.cluster.messages import Load, NodeReport, OperationRequest, ShardRepo
 from quoit.data.tally import keys_of_databases
 from quoit.node.config import NodeConfig
 from quoit.node.disk import Disk
+from quoit.node.service import Service
 from quoit.node.services.snapshots import Snapshots
 from quoit.node.shards import Shards
 from quoit.shard.replica import Replica
@@ -40,7 +41,7 @@ class Sample(msgspec.Struct):
     keys: int
 
 
-class Reports:
+class Reports(Service):
     """What this node reports.
 
     samples  shard -> a sample of its records
@@ -69,6 +70,11 @@ class Reports:
         self.lag_us = 0
         self.load = Load()
         self.ticked_us = 0
+
+    @property
+    def may_rest(self) -> bool:
+        """A missing tick would count as a delay."""
+        return False
 
     def tick(self, now_us: int) -> None:
         """Measure how late the tick is, which shows how busy the event loop was."""

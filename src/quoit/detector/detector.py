@@ -169,7 +169,8 @@ class Detector:
         self.health.tick(now_us)
         passed = now_us - self._tick_us
         self._tick_us = now_us
-        isolated = self.isolated
+        # Only peers that are silent need this, and `_suspect` does not change it.
+        isolated: bool | None = None
         for relay in self._relays.overdue(now_us):
             self._ack(relay.origin, relay.probe, relay.target, 0)
         stretch = self.health.multiplier
@@ -184,6 +185,8 @@ class Detector:
                 elif now_us - peer.pinged_us >= interval_us:
                     self._ping(peer, now_us)
             elif peer.state in _SILENT:
+                if isolated is None:
+                    isolated = self.isolated
                 if isolated:
                     peer.unreachable_us += passed
                 if now_us >= peer.until_us:

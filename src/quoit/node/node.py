@@ -10,6 +10,7 @@ shards' replicas, and clients' commands. Everything else is a service (service.p
 """
 
 from collections.abc import Callable, Sequence
+from operator import attrgetter
 
 import msgspec
 
@@ -37,8 +38,14 @@ __all__ = ["Node", "Observer", "TurnEffects"]
 _ROUNDS_MAX = 64
 _SCAN_US = 1_000_000
 """How often to look for deadlines at least."""
+_REST_AFTER_US = 1_000_000
+"""A node rests if it has had nothing to do but heartbeats for so long."""
+_RESTING_TICKS = 9
+"""Most services of a resting node get only one tick in so many. Code that runs seldom is not in the
+processor's caches, so it is expensive even to find out that there is nothing to do."""
 _ENTRY_HEAD_BYTES = 64
 """What the log needs for an entry besides its data, at most."""
+_IN_A_HURRY = attrgetter("in_a_hurry")
 
 Observer = Callable[[Replica, Ready], None]
 """The simulator sees each Ready before the node carries it out."""
@@ -73,6 +80,10 @@ class Node:
     waiting    the replicas where something may have to end because time passes
     deadline_us  no core has a deadline before this time
     next_tick_us  when the node needs its next tick; each turn may change it
+    left_out   for how many ticks in a row the services that may rest were left out
+    _worked_us  when the node last did more than heartbeats
+    _wakeful   the services that get each tick of the present rest; None if the node does not rest
+    _hurrying  the services that can be in a hurry
     _batched_max  when `batch_commands` among the counters has reached this, the turn runs no more commands
     """
 
@@ -124,15 +135,22 @@ class Node:
         self.next_tick_us = self._ticked_us = clock.now_us()
         self._ticked = True
         self._hurries = False
+        self.left_out = 0
+        self._worked_us = self._ticked_us
+        self._wakeful: list[Service] | None = None
         self._batched_max = 0
         self._observer = observer
         self._services: list[Service] = []
+        self._hurrying: list[Service] = []
         self._addresses: dict[int, Service] = {}
 
     def plug_in(self, services: Sequence[Service]) -> None:
         """Give the node its services. They hear of everything in this order."""
         for service in services:
             self._services.append(service)
+            self._wakeful = None
+            if type(service).in_a_hurry is not Service.in_a_hurry:
+                self._hurrying.append(service)
             if service.number:
                 invariant(service.number not in self._addresses, "services have different numbers")
                 self._addresses[service.number] = service
@@ -148,7 +166,7 @@ class Node:
         """The connection on which this node sends to `peer` was made or lost. Raises DiskFault."""
         if connected:
             self.disk.log.heard()
-        now = self.clock.now_us()
+        now = self._worked_us = self.clock.now_us()
         self.links.connection(peer, connected, now)
         if not connected:
             self.commands.lost(peer)
@@ -176,7 +194,8 @@ class Node:
                 replica.core.step(peer, message, now)
         if frame.forwards or frame.replies or frame.refused:
             self.commands.received(peer, frame, now)
-        self._deliver(peer, frame.services, now)
+        if frame.services:
+            self._deliver(peer, frame.services, now)
 
     def _takes(self, message: CoreMessage) -> bool:
         """Whether a small or full disk has room for the entries in `message`."""
@@ -221,10 +240,25 @@ class Node:
                 replica.wake()
         self.commands.tick(now)
         self.links.tick(now)
-        for service in self._services:
-            service.tick(now)
-        self._hurries = any(service.in_a_hurry for service in self._services)
+        self._tick_services(now)
         self._plan_tick()
+
+    def _tick_services(self, now: int) -> None:
+        config = self.config
+        if self._hurries or self.due or self.commands.pending or self.disk.write is not None:
+            self._worked_us = now
+        rests = now - self._worked_us >= _REST_AFTER_US and config.idle_tick_us > config.tick_us
+        if rests and self._wakeful is not None and self.left_out < _RESTING_TICKS - 1:
+            self.left_out += 1
+            services = self._wakeful
+        else:
+            self.left_out = 0
+            services = self._services
+        for service in services:
+            service.tick(now)
+        self._hurries = any(map(_IN_A_HURRY, self._hurrying))
+        if not self.left_out:
+            self._wakeful = [one for one in services if not one.may_rest] if rests else None
 
     def _plan_tick(self) -> None:
         """Decide when the node needs its next tick."""
@@ -237,12 +271,16 @@ class Node:
             self.next_tick_us = max(self.next_tick_us, min(self.deadline_us, latest_us))
 
     def _tick_cores(self, now: int) -> None:
-        self.deadline_us = now + _SCAN_US
+        earliest_us = now + _SCAN_US
         for replica in self.replicas.values():
             core = replica.core
-            if now >= core.next_deadline_us():
+            deadline_us = core.next_deadline_us()
+            if now >= deadline_us:
                 core.tick(now)
-            self.deadline_us = min(self.deadline_us, core.next_deadline_us())
+                deadline_us = core.next_deadline_us()
+            if deadline_us < earliest_us:
+                earliest_us = deadline_us
+        self.deadline_us = earliest_us
 
     def begin_stop(self) -> None:
         """Hand over every leadership that can be handed over."""
@@ -264,10 +302,11 @@ class Node:
         now = self.clock.now_us()
         more = commands.forwarder.next_turn()
         more = (bool(commands.parked) and commands.release_parked(now)) or more
-        for _ in range(_ROUNDS_MAX):
-            self._round(now)
-            if not self._has_more():
-                break
+        if self.due or self.links.to_self or self.shards.have_changed or not self.left_out:
+            for _ in range(_ROUNDS_MAX):
+                self._round(now)
+                if not self._has_more():
+                    break
         self._send_beats()
         write = self.disk.next_write()
         frames, urgent = self.links.drain()
@@ -311,6 +350,8 @@ class Node:
             self._deliver(links.own, letters, now)
         worked = [replica for replica in self.due if self._is_here(replica)]
         self.due.clear()
+        if worked:
+            self._worked_us = now
         groups: list[Group] = []
         progressed: list[Replica] = []
         for replica in worked:

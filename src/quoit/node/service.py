@@ -29,13 +29,19 @@ class Service:
         """A message for this service arrived from `peer`. Raises PeerFault if it is invalid."""
 
     def tick(self, now_us: int) -> None:
-        """Time passed. See `in_a_hurry`."""
+        """Time passed. See `in_a_hurry` and `may_rest`."""
 
     @property
     def in_a_hurry(self) -> bool:
         """Whether this service has work for the next tick, which should come after `tick_us`. An idle node
         takes `idle_tick_us`."""
         return False
+
+    @property
+    def may_rest(self) -> bool:
+        """Whether this service can do with two ticks a second while its node rests, that is, while the node
+        does nothing but send and answer heartbeats."""
+        return True
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """The connection on which this node sends to `peer` was opened or lost."""

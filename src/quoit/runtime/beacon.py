@@ -13,6 +13,10 @@ __all__ = ["Beacon", "Line"]
 
 _SILENT_US = 100_000
 """The event loop does not run for so long before the first message. An idle one runs every 60 ms."""
+_LOOK_US = 130_000
+"""The first look comes when the event loop has not run for so long. This is a little more than two pauses of
+an idle loop, so that the thread wakes up only once for both."""
+_AGAIN_US = 50_000
 _PATIENCE_US = 10_000_000
 """If one command takes longer than this, other nodes may take over. Scripts end earlier."""
 
@@ -50,6 +54,11 @@ class Beacon:
     def loop_runs(self, now_us: int) -> None:
         """The event loop does something at this time."""
         self._awake_us = now_us
+
+    def pause_s(self) -> float:
+        """How long the thread may sleep before the next look."""
+        silent_us = self._now_us() - self._awake_us
+        return (_AGAIN_US if silent_us >= _SILENT_US else _LOOK_US - max(0, silent_us)) / 1e6
 
     def look(self) -> None:
         """Tell the peers, if the event loop has been computing for a while."""

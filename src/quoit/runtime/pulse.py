@@ -40,18 +40,27 @@ class Pulse:
         self._used_us = used_us()
         self._frozen_us = -1
         self._lock = threading.Lock()
-        self._stop = threading.Event()
+        self._stopped = False
 
-    def start(self, also: Callable[[], None] = lambda: None) -> None:
-        """Start the thread. It calls `also` at each beat."""
-        threading.Thread(target=self._run, args=(also,), name="quoit-pulse", daemon=True).start()
+    def start(
+        self,
+        also: Callable[[], None] = lambda: None,
+        pause_s: Callable[[], float] = lambda: _BEAT_S,
+    ) -> None:
+        """Start the thread. It calls `also` at each beat, and asks `pause_s` when the next one is due."""
+        args = (also, pause_s)
+        threading.Thread(target=self._run, args=args, name="quoit-pulse", daemon=True).start()
 
     def stop(self) -> None:
-        """Let the thread end."""
-        self._stop.set()
+        """Let the thread end after its present pause."""
+        self._stopped = True
 
-    def _run(self, also: Callable[[], None]) -> None:
-        while not self._stop.wait(_BEAT_S):
+    def _run(self, also: Callable[[], None], pause_s: Callable[[], float]) -> None:
+        while True:
+            # Waiting for a `threading.Event` would cost more than the beat itself.
+            time.sleep(pause_s())
+            if self._stopped:
+                return
             self.beat()
             also()
 

@@ -171,6 +171,21 @@ class Announcements(Service):
         if connected:
             self.next_us = 0
 
+    @property
+    def may_rest(self) -> bool:
+        """Only if there is nothing to repeat, and no voter is late. Peers count on the pace."""
+        connected = self.links.connected
+        for shard, pace in self.paces.items():
+            # Only voters have goals.
+            if pace.news or pace.behind or len(pace.goals) < len(connected):
+                return False
+            if any(looks for _, looks in pace.goals.values()):
+                return False
+            since_us = max([self.changed_us.get(shard, 0), *connected.values()])
+            if self.clock.now_us() - since_us < _SETTLED_US:
+                return False
+        return True
+
     def tick(self, now_us: int) -> None:
         """Repeat the announcements to the peers that may need them."""
         if now_us < self.next_us:

@@ -51,6 +51,8 @@ _ENTRIES_PER_SWEEP_MAX = 320
 _REST_US = 5_000_000
 """The pause of the sweep after the end of the index. A key whose expiry time changes all the time leaves many
 deleted entries in the engine. If the index is short, each part of the sweep passes over all of them."""
+_SOON_MS = 2_000
+"""This is much longer than the pause between two ticks of a service that rests."""
 _INDEX_LOW, _INDEX_HIGH = b"x", b"y"
 _EXISTS, _HLEN = COMMANDS[b"EXISTS"], COMMANDS[b"HLEN"]
 
@@ -96,6 +98,11 @@ class Expiry(Service):
     def has_due(self, before_ms: int) -> bool:
         """Whether the index has an entry from before this time."""
         return any(self.engine.scan(_INDEX_LOW, _INDEX_LOW + before_ms.to_bytes(8, "big")))
+
+    @property
+    def may_rest(self) -> bool:
+        """Only if no key expires soon, because clients may wait for the notice."""
+        return not self.has_due(self.clock.wall_ms() + _SOON_MS)
 
     def tick(self, now_us: int) -> None:
         """Begin the next step if it is time and the last one has ended."""

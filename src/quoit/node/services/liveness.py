@@ -87,6 +87,11 @@ class Liveness(Service):
         """Other peers may share a shard with this node now."""
         self._must_regroup = True
 
+    @property
+    def may_rest(self) -> bool:
+        """The detector would take a missing tick for a pause of this node."""
+        return False
+
     def tick(self, now_us: int) -> None:
         """Run the detector, and measure by how much this tick is late."""
         lag = max(0, now_us - self._due_us)

@@ -264,6 +264,11 @@ class Tracking(Service):
         """See Service."""
         return bool(self._again) or self._has_moved
 
+    @property
+    def may_rest(self) -> bool:
+        """Clients must forget their caches as soon as a peer is silent."""
+        return False
+
     def tick(self, now_us: int) -> None:
         """Let clients forget everything if leaders have changed, and peers that were too slow."""
         changes = self.commands.leaders.changes

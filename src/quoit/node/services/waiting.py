@@ -431,6 +431,11 @@ class Waiting(Service):
         """Whether a command's time is over soon."""
         return bool(self.due) and self.due[0][0] < self.clock.now_us() + _LOOK_US
 
+    @property
+    def may_rest(self) -> bool:
+        """Blocked commands must end on time."""
+        return not (self.of or self.lines)
+
     def tick(self, now_us: int) -> None:
         """End the waits whose time is over, and ask leaders again."""
         while self.due and self.due[0][0] <= now_us:
@@ -441,6 +446,17 @@ class Waiting(Service):
             return
         self._look_us = now_us + _LOOK_US
         self.returns.resume()
+        if self.lines:
+            self._look_at_lines(now_us)
+        if now_us >= self._forget_us:
+            self._forget_us = now_us + _REPEAT_US
+            for replica in self.shards.serving.values():
+                for physical, peers in list(replica.wanted.items()):
+                    if all(now_us - since_us > _FORGET_US for since_us in peers.values()):
+                        del replica.wanted[physical]
+
+    def _look_at_lines(self, now_us: int) -> None:
+        """Ask again about the keys whose leaders have changed, or were asked long ago."""
         again = []
         router, leader_of = self.commands.router, cache(self.commands.leader_of)
         for lines in self.lines.values():
@@ -463,12 +479,6 @@ class Waiting(Service):
         for line in again:
             if line.version == _UNKNOWN:
                 self._wake(line)
-        if now_us >= self._forget_us:
-            self._forget_us = now_us + _REPEAT_US
-            for replica in self.shards.serving.values():
-                for physical, peers in list(replica.wanted.items()):
-                    if all(now_us - since_us > _FORGET_US for since_us in peers.values()):
-                        del replica.wanted[physical]
 
 
 def _kind(spec: Spec, args: list[bytes]) -> bytes:
