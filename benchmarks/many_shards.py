@@ -6,8 +6,8 @@ For each number of shards, the program starts a cluster and prints
 
 - the share of a core that each idle node uses, and how often its threads wake up;
 - the `SET`s per second of one client that waits for each reply, and their median time;
-- the processor time of all three nodes for a `SET`, with one client and with 64. This is given twice: with all
-  that the nodes used, and without what they would have used anyway.
+- the processor time of all three nodes for a `SET`, with one client and with 64. This is given twice: with
+  all that the nodes used, and without what they would have used anyway.
 
 The keys are random, and the clients are spread over the nodes. Each client takes the nodes in turn, so that
 two thirds of its commands are forwarded with any number of shards. Processor time is fairly steady on a busy
@@ -53,7 +53,7 @@ def idle(cluster: Quoit, seconds: float) -> list[tuple[float, float]]:
 
 
 def write(cluster: Quoit, clients: int, seconds: float) -> list[float]:
-    """Let all clients send a SET and wait for the replies, again and again. Returns the time of each round."""
+    """Let all clients send a SET and wait for the replies, in rounds. Returns the time of each round."""
     rng = random.Random(1)
     count = len(cluster.nodes)
     with contextlib.ExitStack() as stack:

@@ -179,7 +179,9 @@ class Leadership(Service):
         if self.wanted[replica.id][1] > self.shards.since.get(replica.id, 0):
             return core.keeps_up(preferred)  # the record changed since this node began to lead
         wait_us = self.config.give_back_after_us
-        if connected_since < self.shards.since.get(replica.id, 0):
+        # A node whose replica moves away passes the leadership to the new replica, which then removes it.
+        has_moved = core.term_at(replica.state.config_index) == core.term
+        if connected_since < self.shards.since.get(replica.id, 0) and not has_moved:
             # The preferred node was connected when this node took over, so it may have had a reason to give
             # the leadership away. Wait much longer.
             wait_us *= _LOST_FACTOR

@@ -323,17 +323,17 @@ class Node:
         """Send the heartbeats and the answers to heartbeats of replicas that have nothing else to do."""
         if not self.beating:
             return
-        outgoing = self.links.outgoing
+        outgoing, frames, replicas = self.links.outgoing, self.links.frames, self.replicas
         for replica in self.beating:
-            core = replica.core
+            core, shard = replica.core, replica.id
             # A replica that got other work has sent them already.
-            if core.only_beats and self._is_here(replica):
+            if core.only_beats and replicas.get(shard) is replica:
                 messages = core.take_beats()
                 if self._observer is not None:
                     ready = Ready(None, [], None, messages, [], [], [], [], [])
                     self._observer(replica, ready)
                 for peer, message in messages:
-                    outgoing(peer).core.append((replica.id, message))
+                    (frames.get(peer) or outgoing(peer)).core.append((shard, message))
         self.beating.clear()
 
     def _must_end(self) -> bool:

@@ -89,7 +89,8 @@ def on_heartbeat(core: Core, sender: NodeId, message: Heartbeat, now_us: int) ->
         # The leader may believe that this log is complete, and so send no appends.
         _ask_for_snapshot(core, sender, message.round)
     elif current and not core.damaged:
-        core.commit_to(min(message.commit, core.log.last_index))
+        if message.commit > core.commit_index:
+            core.commit_to(min(message.commit, core.log.last_index))
     # See on_append for the round.
     reply = HeartbeatReply(core.term, message.round if current else 0, not core.damaged)
     if core.term == core.durable_term:

@@ -279,3 +279,20 @@ def test_a_node_without_a_replica_says_so():
         cluster.leader(),
         False,
     )
+
+
+def test_a_leader_that_took_over_for_a_move_soon_gives_way_to_the_preferred_one():
+    """The preferred node was connected all the time, but it has not given the leadership away."""
+    cluster = Cluster(4, founders=(1, 2, 3), give_back_after_us=500_000)
+    source = cluster.leader()
+    request = Request(kind="move", shard=0, node=4, source=source)
+    cluster.members[source].membership.begin(request)
+    while 0 not in cluster.nodes[4].serving:
+        cluster.pass_ms(10)
+    member, replica = cluster.members[4], cluster.nodes[4].replicas[0]
+    preferred = min(ALL - {source})
+    member.leadership.preferred = lambda replica: preferred
+    member.membership.begin(request)
+    cluster.pass_ms(2_500)
+    assert source not in replica.core.members.voters
+    assert cluster.leader() == preferred

@@ -85,3 +85,78 @@ def test_an_idle_shard_costs_its_nodes_no_round_of_work(monkeypatch):
     assert cluster.nodes[leader].replicas[0].core.lease_valid(cluster.clock.us)
     assert Client(cluster, leader).ask("SET", "k", "v") == b"+OK\r\n"
     assert set(worked) == {1, 2, 3}
+
+
+class Counting(Service):
+    may_rest = True
+    in_a_hurry = False
+    ticks = 0
+
+    def tick(self, now_us):
+        self.ticks += 1
+
+
+@pytest.fixture
+def resting():
+    """A cluster whose leader rests, and a service of that node."""
+    cluster = Cluster(3, idle_tick_us=IDLE_US)
+    service = Counting()
+    node = cluster.nodes[cluster.leader()]
+    node.plug_in([service])
+    cluster.pass_ms(1_200)
+    while node.left_out != 1:
+        cluster.pass_ms(10)
+    service.ticks = 0
+    return cluster, service
+
+
+def test_a_resting_node_ticks_only_the_services_that_need_it_and_keeps_its_lease(resting):
+    cluster, service = resting
+    node = cluster.nodes[cluster.leader()]
+    wakeful = Counting()
+    wakeful.may_rest = False
+    node.plug_in([wakeful])
+    for _ in range(18):
+        cluster.pass_ms(60)
+        assert node.replicas[0].core.lease_valid(cluster.clock.us)
+    assert (service.ticks, wakeful.ticks) == (2, 18)
+    assert all(member.liveness.lag_us == 0 for member in cluster.members.values())
+
+
+def test_a_write_ends_the_rest(resting):
+    cluster, service = resting
+    assert Client(cluster, cluster.leader()).ask("SET", "k", "v") == b"+OK\r\n"
+    cluster.pass_ms(180)
+    assert service.ticks == 3
+
+
+def test_a_lost_connection_ends_the_rest(resting):
+    cluster, service = resting
+    cluster.disconnect(cluster.leader(), cluster.follower())
+    cluster.pass_ms(180)
+    assert service.ticks == 3
+
+
+def test_a_resting_service_that_gets_into_a_hurry_is_noticed_at_the_next_tick(resting):
+    cluster, service = resting
+    service.in_a_hurry = True
+    cluster.pass_ms(100)
+    assert service.ticks == 4
+
+
+@pytest.mark.parametrize("life_ms", range(2_000, 2_540, 180))
+def test_a_key_expires_on_time_in_a_resting_cluster(resting, life_ms):
+    cluster, _ = resting
+    leader = cluster.leader()
+    assert Client(cluster, leader).ask("SET", "k", "v", "PX", str(life_ms)) == b"+OK\r\n"
+    cluster.pass_ms(life_ms + 180)
+    assert not cluster.members[leader].expiry.has_due(cluster.clock.wall_ms())
+
+
+def test_a_resting_leader_goes_on_announcing_itself_to_nodes_without_a_replica():
+    cluster = Cluster(4, idle_tick_us=IDLE_US)
+    (outside,) = [one for one in cluster.members.values() if not one.shards.replicas]
+    cluster.pass_ms(6_000, tick_ms=60)
+    for _ in range(50):
+        cluster.pass_ms(60, tick_ms=60)
+        assert not outside.announcements.is_silent(0)

@@ -32,6 +32,17 @@ def test_a_long_command_is_reported_in_time():
     assert len(process.said) == 19
 
 
+def test_the_thread_sleeps_longer_beside_an_idle_event_loop_but_is_not_late():
+    process = Process()
+    process.now_us = 10 * MS
+    assert process.beacon.pause_s() > 0.1
+    while process.now_us < 300 * MS:
+        process.now_us += round(process.beacon.pause_s() * 1e6)
+        process.used += 1
+        process.beacon.look()
+    assert process.said == [130 * MS, 180 * MS, 230 * MS, 280 * MS, 330 * MS]
+
+
 def test_an_event_loop_that_runs_needs_no_report():
     process = Process()
     for _ in range(100):

@@ -223,7 +223,8 @@ class Splitting(Service):
         if now_us >= self.offer_us:
             self._offer(now_us)
         for served in self.shards.serving.values():
-            served.recount(_RECORDS_PER_TICK)
+            if not served.is_counted:
+                served.recount(_RECORDS_PER_TICK)
         for shard, split in list(self.splits.items()):
             replica = self.shards.serving.get(shard)
             if (
