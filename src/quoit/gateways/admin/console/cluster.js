@@ -1,0 +1,215 @@
+// The views of the cluster. Each begins with a sentence that answers the question that people open it with.
+import { html } from './render.js';
+import { ask, call, change, edit, expire, isNow, link, may, recent, ui } from './state.js';
+import { bytes, clock, count, ms, noAnswer, promises, quoted, remedy, short, span, sum, verb, whole } from './model.js';
+import {
+  Act, Chart, Choice, Command, Copy, Events, Facts, Field, Glyph, Head, Lane, Moves, Node, Paged, Problem, Progress,
+  Shard, State, Table, Ticks, lasting, moment, stretches,
+} from './parts.js';
+import { Ring, SECTORS_MAX, TRACKS_MAX, tracksOf } from './ring.js';
+
+const until = (events) => events.filter((e) => e.text && e.t <= moment()).reverse();
+const Filter = (hint, text) => Field('Filter', text, (filter) => edit({ filter, page: 0 }), hint);
+const urgent = (nodes) => nodes.toSorted((a, b) => a.up - b.up || (a.state === 'live') - (b.state === 'live') || a.may_stop - b.may_stop);
+const mayStop = (n) => (n.may_stop ? 'yes' : html`<strong>no</strong>${n.stops > 0 && `, ${count(n.stops, 'shard')} would stop`}`);
+
+/** Links to the consoles of other nodes. */
+export const Others = (f) => f.nodes.filter((n) => n.id !== f.asked && n.admin_port && n.state !== 'dead').sort((a, b) => b.up - a.up).slice(0, 5)
+  .map((n) => html` <a class="id" href="${location.protocol}//${n.host.includes(':') ? `[${n.host}]` : n.host}:${n.admin_port}/#/${ui.view}">${n.name}</a>`);
+
+function Strip(f, n) {
+  if (f.shards.length > SECTORS_MAX) return `leads ${n.leads ?? 0} of ${n.shards.length}`;
+  const look = (s) => (s.copy?.node === n.id ? 'copy' : !n.shards.includes(s) ? 'none' : !n.up ? 'lost' : s.stuck ? 'stuck' : s.leader === n.id ? 'leads' : 'follows');
+  return html`<span class="strip" role="img" aria-label="leads ${n.leads ?? 0} of ${n.shards.length}">${f.shards.map((s) => html`<i class=${look(s)} title="shard ${s.id}" />`)}</span>`;
+}
+
+const NodeTable = (f, nodes, full) => Table('Nodes',
+  ['node', 'state', 'its shards|wide', 'commands/s|num roomy', ...full ? ['zone|wide', 'data|num wide', 'free|num wide', 'log sync|num wide'] : [], isNow() ? 'may it stop now?' : 'could it stop?'],
+  nodes.map((n) => ({ key: n.id, marks: !full && { node: n.id }, cells: [Node(n.id), State(n), Strip(f, n), whole(n.up ? n.ops : null),
+    ...full ? [n.zone || '–', bytes(n.bytes), bytes(n.free), ms(n.up ? n.fsync : null)] : [],
+    n.up ? mayStop(n) : html`<span class="soft">${n.since ? `silent for ${span(f.t - n.since)}` : 'silent'}</span>`] })), 'nodes');
+
+function Zones(f) {
+  const { kind, tracks } = tracksOf(f), odd = urgent(f.nodes).filter((n) => n.word !== 'live').slice(0, 5);
+  return html`${odd.length > 0 && NodeTable(f, odd)}${Table('Zones', [kind, 'live|num', 'nodes|wide', 'commands/s|num'], tracks.map(({ name, nodes }) => ({
+    key: name, marks: { node: nodes[0].id }, cells: [html`<a class="id" href=${link('nodes', kind === 'zone' ? nodes[0].zone : '')}>${name}</a>`, `${sum(nodes, (n) => n.up)} of ${nodes.length}`,
+      html`<span class="dots">${nodes.map((n) => html`<i class=${n.up ? null : 'lost'} title=${n.name} />`)}</span>`, whole(sum(nodes, (n) => n.up * n.ops))] })))}`;
+}
+
+const FAULTS = { running: { kill: 'Kill', pause: 'Pause', cut: 'Cut off' }, killed: { start: 'Start' }, paused: { resume: 'Resume' }, cut: { heal: 'Reconnect' } };
+function Demo() {
+  if (!ui.session.demo || !may('operate')) return null;
+  const cause = (name, fault) => call(`/v1/demo/${name}/${fault}`, 'POST', {}).then(() => '', (error) => error.message)
+    .then((error) => { expire('demo'); edit({ error }); });
+  return html`<section class="demo"><h2>This is a demo: break it</h2><ul>${ask('demo', '/v1/demo', 2).data?.nodes.map(({ name, state }) => html`<li key=${name}><b>${name}</b>
+    ${Object.entries(FAULTS[state]).map(([fault, text]) => html`<button class="plain" aria-label="${text} ${name}" onclick=${() => cause(name, fault)}>${text}</button>`)}</li>`)}</ul>${Problem(ui.form.error)}</section>`;
+}
+
+const jobTitle = (j) => ({ rebuild: `Rebuilding what ${j.node} held`, decommission: `Emptying ${j.node}`, revert: 'Moving replicas back', rebalance: 'Evening out the data' }[j.kind] ?? j.kind);
+const jobShare = (j) => (j.state === 'done' ? 1 : (j.done + sum(j.now_moves ?? [], (m) => m.over)) / j.steps || 0);
+
+export function Overview(f) {
+  const time = recent(), more = f.truth.alone && isNow() && html`Other consoles:${Others(f)}`;
+  return html`<div class="hero"><div>${Head({ ...f.truth, more })}
+      ${f.running.map((j) => html`<a class="job-line" href=${link('jobs')}><span><b>${jobTitle(j)}</b> ${j.done} of ${count(j.steps, 'step')}${j.eta_s > 0 && `, about ${span(j.eta_s)} left`}</span>${Progress(jobShare(j))}</a>`)}
+      ${f.nodes.length > TRACKS_MAX ? Zones(f) : NodeTable(f, f.nodes)}${Demo()}</div><div class="see">${Ring(f)}</div></div>
+    <div class="charts">${Chart(time, { title: 'Writes a second', note: `and ${whole(f.rates.reads)} reads`, of: 'writes', format: whole, axis: short })}
+      ${Chart(time, { title: 'Slowest 1 % of commands', note: `median ${ms(f.rates.p50)}; log scale`, of: 'p99', format: ms, log: true })}</div>
+    <div class="charts"><section><h2>What happened</h2>${Events(until(time.told).slice(0, 6))}<p class="more"><a href=${link('history')}>The whole history</a></p></section>
+      <section><h2>What quoit promises</h2><ul class="promises">${promises(f).map(([what, level, why]) => html`<li class=${level}>${Glyph(level)}
+        <span><b>${what}</b><small>${why}</small></span><em>${{ good: 'held', warn: 'at risk', bad: 'broken' }[level]}</em></li>`)}</ul></section></div>`;
+}
+
+function Hearing(f) {
+  const nodes = f.here, knows = (n) => n.up && n.hears;
+  if (nodes.length > TRACKS_MAX) {
+    const up = nodes.filter(knows);
+    f.deaf ??= up.flatMap((n) => { const heard = new Set(n.hears); return up.filter((m) => m !== n && !heard.has(m.id)).map((m) => [n, m]); });
+    return html`<p>${f.deaf.length ? `Broken links between live nodes: ${whole(f.deaf.length)}.` : 'No live node reports a broken link to another.'}</p>
+      <ul>${f.deaf.slice(0, 12).map(([n, m]) => html`<li>${Node(n.id)} does not hear ${Node(m.id)}</li>`)}</ul>`;
+  }
+  const cell = (n, m) => (n === m ? '' : !knows(n) ? html`<span class="soft">unknown</span>` : !n.hears.includes(m.id)
+    ? html`<span class="no">${Glyph('unreachable')} no</span>` : n.trips?.[m.id] == null ? 'yes' : ms(n.trips[m.id]));
+  return html`<p class="soft">With the time of a round trip. A row that differs from its column shows a link that works one way only.</p>
+    ${Table('Who hears whom', ['node', ...nodes.map((n) => n.name.replaceAll('|', ''))], nodes.map((n) => ({ cells: [`${n.name} hears`, ...nodes.map((m) => cell(n, m))] })), 'hears')}`;
+}
+
+export function NodesView(f) {
+  const many = f.nodes.length > TRACKS_MAX, filter = ui.form.filter ?? ui.id, total = f.here.length;
+  const nodes = many ? urgent(f.nodes).filter((n) => `${n.name} ${n.zone} ${n.word}`.includes(filter)) : f.nodes;
+  const say = f.silent.length ? noAnswer(f.silent) : total === 1 ? 'The only node answers.' : `${total === 2 ? 'Both' : `All ${total}`} nodes answer.`;
+  return html`${Head({ level: f.silent.length > 0 && 'warn', say, more: many && 'Those that need you come first.' })}${many && Filter('a name, zone or state', filter)}
+    ${Paged(nodes, (page) => NodeTable(f, page, true))}${Command('quoit node ls')}${total > 1 && html`<h2>Who hears whom</h2>${Hearing(f)}`}`;
+}
+
+function NodeLane(time, n, name = n.name) {
+  const changes = time.events('seen', '&kind=seen').filter((e) => e.node === n.id && e.seen).map((e) => ({ t: e.t, text: e.seen, look: e.seen }));
+  const born = time.told.find((e) => e.kind === 'join' && e.node === n.id)?.t ?? ui.live.oldest;
+  const first = changes.length ? changes[0].text !== 'live' && 'live' : ui.live.node(n.id).seen;
+  return Lane(time, name, lasting(time, [...first ? [{ t: born ?? time.from, text: first, look: first }] : [], ...changes]));
+}
+
+export function NodeView(f) {
+  const n = f.nodes.find((one) => one.name === ui.id), time = recent();
+  if (!n) return Head({ say: `The cluster has no node ${ui.id}.` });
+  const node = n.name, held = n.shards.length, cut = n.shards.filter((s) => s.state === 'cut').length;
+  const head = n.state === 'joining' ? { say: `${node} is joining.`, rest: 'It has not connected yet.' }
+    : n.state === 'dead' ? { say: `${node} is dead.`, rest: held ? `${count(held, 'replica')} of it ${verb(held, 'has', 'have')} not been rebuilt elsewhere.` : 'Other nodes have its data.' }
+      : !n.up ? { level: 'warn', say: n.since ? `${node} has been silent for ${span(f.t - n.since)}.` : noAnswer([n]),
+        rest: cut ? `${whole(cut)} of its ${count(held, 'shard')} ${verb(cut, 'has', 'have')} stopped.` : 'Its shards go on without it.' }
+        : n.may_stop ? { say: `${node} is ${n.word} and may be stopped.`, rest: n.observer ? 'As an observer, it has no vote.' : `It leads ${n.leads} of its ${count(held, 'shard')}.` }
+          : { level: 'warn', say: `${node} cannot be spared.`, rest: n.stops ? `${count(n.stops, 'shard')} would stop without it.` : 'The cluster has too few voters without it.' };
+  const offset = n.id === f.asked || n.clock == null ? '–' : `${ms(Math.abs(n.clock))} ${n.clock < 0 ? 'behind' : 'ahead of'} ${f.node(f.asked).name}`;
+  const Task = (title, text, command, ...acts) => html`<h2>${title}</h2><p>${text}</p>${command && Command(`quoit node ${command} ${quoted(node)}`)}<p class="pager">${acts}</p>`;
+  return html`${Head(head)}<div class="two"><div>
+      ${Facts({ 'commands a second': whole(n.ops), writes: whole(n.writes), reads: whole(n.reads), 'slowest 1 %': ms(n.p99), clients: whole(n.clients) }, n.up ? 'line figures' : 'gone')}
+      ${NodeLane(time, n, 'state')}${Ticks(time)}<h2>Its shards</h2>
+      ${Paged(n.shards, (page) => html`<ul class="chips">${page.map((s) => html`<li class=${s.stuck ? 'bad' : s.leader === n.id ? 'leads' : null}><a href=${link('shard', s.id)}>${s.id}</a></li>`)}</ul>`, 120)}
+      <p class="soft">${held ? 'Filled: it leads the shard. Dashed: the shard has stopped.' : 'None.'}</p>
+      <h2>What happened to it</h2>${Events(until(time.events('own', `&node=${n.id}`)).filter((e) => e.node === n.id).slice(0, 20))}</div>
+    <div>${Facts({ state: State(n), address: `${n.host}:${n.resp_port}`, zone: n.zone || '–', version: n.version, data: `${bytes(n.bytes)}, ${bytes(n.free)} free`,
+    memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
+      ${isNow() && [
+    !n.up && Task('To bring it back', 'Start it with the data directory that it had. It catches up by itself.'),
+    n.state === 'dead' && Task('To forget it', 'Do this only if it will not return.', 'remove'),
+    n.up && n.state === 'live' && f.here.length > 1 && Task('To take it out of service', 'Draining lets other nodes lead its shards. Decommissioning also moves its data away.', 'drain',
+      Act('Drain', { action: 'drain', node }, 'operate', `Drain ${node}`), Act('Decommission', { action: 'decommission', node }, 'operate', `Decommission ${node}`)),
+    ['draining', 'decommissioning'].includes(n.state) && Task('To use it again', 'It then keeps its replicas, and leads shards again.', 'recommission',
+      Act('Recommission', { action: 'undrain', node }, 'operate', `Recommission ${node}`)),
+  ]}</div></div>`;
+}
+
+const ORDER = ['cut', 'electing', 'thin', 'moving', 'whole'];
+const shardState = (s) => (s.state === 'whole' ? 'whole' : s.state === 'moving' ? `moving, ${Math.round(s.copy.over * 100)} %`
+  : !s.leader ? 'no leader' : s.stuck ? 'no writes' : `${s.standing} of ${s.voters.length} replicas`);
+
+export function ShardsView(f) {
+  const filter = ui.form.filter ?? ui.id, slots = filter.match(/^(\d+)-(\d+)$/);
+  const fits = (s) => (slots ? s.hi >= slots[1] && s.lo <= slots[2]
+    : !filter || String(s.id) === filter || (!+filter && shardState(s).includes(filter)) || s.members.some((m) => f.node(m.node).name === filter));
+  const shards = (f.sorted ??= f.shards.toSorted((a, b) => ORDER.indexOf(a.state) - ORDER.indexOf(b.state) || a.id - b.id)).filter(fits);
+  const row = (s) => ({ key: s.id, look: s.stuck ? 'bad' : null, cells: [Shard(s.id),
+    s.stuck || s.gone.length ? html`<span class="state ${s.stuck ? 'no' : 'warn'}">${Glyph(s.stuck ? 'bad' : 'warn')}${shardState(s)}</span>` : shardState(s),
+    s.leader ? Node(s.leader) : '–', s.voters.filter((m) => m.node !== s.leader).map((m) => Node(m.node)), `${s.lo}–${s.hi}`, whole(s.term), whole(s.keys), bytes(s.bytes), whole(s.ops)] });
+  return html`${Head({ level: f.truth.level, say: f.truth.say, more: f.shards.length > 1 && 'Those that need you come first.' })}
+    ${(f.shards.length > 25 || filter) && Filter('a number, node, state, or slots as 0-99', filter)}
+    ${Paged(shards, (page) => Table('Shards', ['shard', 'state', 'leader', 'followers', 'slots|num wide', 'term|num wide', 'keys|num wide', 'size|num wide', 'commands/s|num wide'], page.map(row)))}
+    ${Command('quoit shard ls')}`;
+}
+
+export function ShardView(f) {
+  const s = f.shards.find((one) => String(one.id) === ui.id), time = recent();
+  if (!s) return Head({ say: `The cluster has no shard ${ui.id}.` });
+  const lag = (m) => (m.index == null || s.commit == null ? null : Math.max(0, s.commit - m.index)), spread = Math.max(200, ...s.members.map(lag));
+  const away = s.gone.length ? `${noAnswer(s.gone)} ` : '', late = s.voters.filter((m) => m.behind).length;
+  const head = s.state === 'cut' ? { level: 'bad', say: `Shard ${s.id} ${s.leader ? 'accepts no writes' : 'has no leader'}.`,
+    rest: `${away}A write needs ${s.needs} of its ${count(s.voters.length, 'replica')}.`, advice: remedy([s]) }
+    : !s.leader ? { level: 'warn', say: `Shard ${s.id} is electing a leader.`, rest: `${away}Its commands wait.` }
+      : { level: !!away && 'warn', say: `${f.node(s.leader).name} leads shard ${s.id}.`,
+        rest: `${away}It has ${s.standing} of ${count(s.voters.length, 'replica')}, and a write needs ${s.needs}.${late && !away ? ` ${late} ${verb(late, 'is', 'are')} catching up.` : ''}` };
+  const leaders = time.events('own', `&kind=leader&shard=${s.id}`).filter((e) => e.shard === s.id && e.kind === 'leader')
+    .map((e) => ({ ...e, text: e.node ? f.node(e.node).name : 'no leader', look: e.node ? 'led' : 'cut' }));
+  const heir = !s.stuck && s.voters.find((m) => m.node !== s.leader && !m.behind && f.node(m.node).word === 'live');
+  const free = f.nodes.filter((n) => n.word === 'live' && !n.observer && !n.shards.includes(s));
+  const rows = s.members.map((m) => {
+    const n = f.node(m.node), copy = s.copy?.node === m.node, width = copy ? s.copy.over : m.index == null ? 0 : 1 - 0.72 * lag(m) / spread;
+    const request = { action: 'move', shard: s.id, from: n.name, to: free[0]?.name };
+    return { key: m.node, cells: [Node(m.node), n.up ? n.observer ? 'observer' : m.role : State(n),
+      html`<i class=${copy ? 'copy' : !n.up ? 'lost' : m.node === s.leader ? 'leads' : null} style=${{ width: `${100 * width}%` }} />`,
+      whole(m.index), whole(lag(m)), ...may('operate') && free.length ? [m.role !== 'learner' && Act('Move', request, 'operate', `Move shard ${s.id} from ${n.name}`)] : []] };
+  });
+  return html`${Head(head)}<div class="two"><div><h2>How far each replica is</h2>
+      ${Table('Replicas', ['replica', 'role', 'log|wide bar', 'last index|num', 'behind|num', ...may('operate') && free.length ? ['action|num'] : []], rows)}
+      <h2>Who led it</h2>${leaders.length > 0 && [Lane(time, 'leader', lasting(time, leaders)), Ticks(time)]}
+      ${leaders.length ? Events(until(leaders).slice(0, 20).map((e) => ({ ...e, text: `${e.text}${e.node && e.term ? `, term ${e.term}` : ''}${e.why ? `: ${e.why}` : ''}` })))
+    : html`<p class="soft">The leader has not changed in this time.</p>`}</div>
+    <div>${Facts({ slots: `${s.lo}–${s.hi}`, keys: whole(s.keys), size: bytes(s.bytes), 'commands a second': whole(s.ops), waiting: whole(s.pending),
+    term: whole(s.term), 'commit index': whole(s.commit), 'log begins at': whole(s.first) })}${Command(`quoit shard info ${s.id}`)}
+      ${isNow() && heir && html`<h2>To let another node lead</h2>${Command(`quoit shard leader ${s.id} --to ${quoted(f.node(heir.node).name)}`)}`}</div></div>`;
+}
+
+export function JobsView(f) {
+  const running = f.running.length;
+  return html`${Head({ say: running ? `${count(running, 'job')} ${verb(running, 'is', 'are')} running.` : 'No job is running.',
+    more: 'Jobs move replicas when nodes come, leave or die. If you cancel one, what has moved stays.' })}
+    ${f.jobs.toSorted((a, b) => b.id - a.id).map((j) => html`<article key=${j.id} class="job"><h2>${jobTitle(j)}<small>job ${j.id}, ${j.state}; began ${clock(j.begun_ms / 1000)}${
+    j.ended_ms ? `, took ${span((j.ended_ms - j.begun_ms) / 1000)}` : j.eta_s > 0 && `, about ${span(j.eta_s)} left`}</small></h2>${Progress(jobShare(j))}
+      <p><b>${j.done} of ${count(j.steps, 'step')}</b>, ${bytes(j.moved)} sent at ${bytes(j.rate)}/s. <span class="soft">${j.reason}</span></p>
+      ${j.limited_by.length > 0 && html`<p class="soft">Held back by: ${j.limited_by.join('; ')}</p>`}${Moves(j.now_moves ?? [])}
+      ${j.log.length > 0 && html`<details><summary>Log</summary><ol>${j.log.map(([t, text]) => html`<li><time>${clock(t / 1000)}</time> ${text}</li>`)}</ol></details>`}
+      ${j.state === 'running' && isNow() && html`${Command(`quoit job cancel ${j.id}`)}<p>${Act('Cancel', { action: 'cancel', job: j.id }, 'operate', `Cancel job ${j.id}`)}</p>`}</article>`)}
+    ${Command('quoit job ls')}`;
+}
+
+export function HistoryView(f) {
+  const time = recent(), { live } = ui, filter = ui.form.filter ?? '', troubled = new Set(time.events('seen', '&kind=seen').map((e) => e.node));
+  const events = time.told.filter((e) => e.t >= time.from - 1 && e.text.includes(filter));
+  const nodes = live.nodes.length > TRACKS_MAX ? urgent(live.nodes).filter((n) => !n.up || troubled.has(n.id)).slice(0, TRACKS_MAX) : live.nodes;
+  const jobs = live.jobs.map((j) => ({ from: j.begun_ms / 1000, to: j.ended_ms / 1000 || time.to, text: j.kind, look: 'led' }));
+  return html`${Head(ui.at === null ? { timeless: true, say: `What happened since ${clock(time.from).slice(0, 5)}.`, rest: 'Click a time, or drag the bar below: every view then shows that moment.' }
+    : { ...f.truth, more: html`<a href=${link('ring')}>See it on the ring</a>` })}
+    ${nodes.map((n) => NodeLane(time, n))}${Lane(time, 'no leader', stretches(time, 'lost', 'cut'))}${Lane(time, 'jobs', jobs)}${Ticks(time)}
+    <h2>Events</h2><div class="fields">${Filter('n2', filter)}
+      ${Choice('Look back', ui.range, [[300, '5 minutes'], [3600, '1 hour'], [604800, 'as far as kept']], (range) => change({ range: +range }))}
+      ${Copy(events.map((e) => `- ${clock(e.t)} ${e.text}`).join('\n'), 'Copy as notes for the post-mortem')}</div>
+    ${Paged(events.toReversed(), Events, 50)}`;
+}
+
+const plain = (value) => (typeof value === 'boolean' ? value ? 'on' : 'off' : String(value ?? ''));
+function Settings(label, settings, last, cell) {
+  const say = (name, value) => (/bytes/.test(name) && value >= 2 ** 20 ? `${+(value / 2 ** 20).toFixed(1)} MiB` : plain(value) || '–');
+  return Table(label, ['name|mono', 'value|value', 'default|wide soft value', 'what it does|text', ...last ? [last] : []], settings.map((s) => ({ key: s.name, cells: [s.name,
+    plain(s.value) === plain(s.default) ? say(s.name, s.value) : html`<b><span class="dot" role="img" aria-label="changed" />${say(s.name, s.value)}</b>`,
+    say(s.name, s.default), s.text.split('`').map((part, i) => (i % 2 ? html`<code>${part}</code>` : part)), ...last ? [cell(s)] : []] })), 'settings');
+}
+
+export function SettingsView() {
+  const f = ui.live, { data, error } = ask('settings', '/v1/settings/described', 5), me = f.node(f.asked).name;
+  const changed = data?.cluster.filter((s) => plain(s.value) !== plain(s.default)).length;
+  const Change = (s) => Act('Change', { action: 'set', name: s.name, value: plain(s.value) }, 'admin', `Change ${s.name}`);
+  return html`${Head({ timeless: true, level: !f.record && 'warn',
+    say: !data ? 'Settings of the cluster.' : changed ? `${count(changed, 'setting')} of the cluster ${verb(changed, 'differs', 'differ')} from the default.` : 'The cluster has its default settings.',
+    rest: ui.at !== null ? 'These are the settings of now.' : f.record ? 'They hold for all nodes.' : "They cannot be changed now, because the cluster's record has no leader." })}
+    ${Problem(error)}${data && html`${Settings('Settings of the cluster', data.cluster, f.record && may('admin') && 'action|num', Change)}${Command('quoit settings')}
+      <h2>Settings of ${me}</h2><p class="soft">The node reads them when it starts.</p>${Settings('Settings of the node', data.node, 'from|soft', (s) => s.source)}`}`;
+}

@@ -1,0 +1,153 @@
+// What a frame of /v1/overview means, and how to say it. Pure functions: no clock, network or DOM.
+
+export const SLOTS = 16384;
+export const sum = (items, of) => items.reduce((total, item) => total + (of(item) ?? 0), 0);
+const known = (format) => (n) => (n == null ? '–' : format(n));
+export const whole = known((n) => String(Math.round(n)).replace(/\B(?=(\d{3})+$)/g, '\u202f'));
+export const short = known((n) => (n < 1000 ? String(+n.toFixed(n < 10 ? 1 : 0)) : `${+(n / 1000).toFixed(1)}k`));
+export const ms = known((n) => (n < 1000 ? `${+n.toFixed(n < 10 ? 1 : 0)} ms` : `${+(n / 1000).toFixed(1)} s`));
+export const bytes = known((n) => {
+  const i = n < 1000 ? 0 : Math.min(4, Math.floor(Math.log10(n) / 3)), part = n / 1000 ** i;
+  return `${part.toFixed(i && part < 10 ? 1 : 0)} ${['B', 'kB', 'MB', 'GB', 'TB'][i]}`;
+});
+export const span = known((s) => (s < 120 ? `${Math.max(0, Math.round(s))} s` : s < 7200 ? `${Math.round(s / 60)} min`
+  : s < 172800 ? `${Math.round(s / 3600)} h` : `${Math.round(s / 86400)} days`));
+export const clock = (t) => new Date(t * 1000).toISOString().slice(11, 19);
+export const count = (n, word) => `${whole(n)} ${word}${n === 1 ? '' : 's'}`;
+export const verb = (n, one, many) => (n === 1 ? one : many);
+export function list(items, last = 'and') {
+  const words = items.length > 5 ? [...items.slice(0, 3), `${items.length - 3} others`] : items;
+  return words.length < 2 ? words.join('') : `${words.slice(0, -1).join(', ')} ${last} ${words.at(-1)}`;
+}
+export const names = (nodes, last) => list(nodes.map((n) => n.name), last);
+export const noAnswer = (nodes) => `${names(nodes)} ${verb(nodes.length, 'does', 'do')} not answer.`;
+/** A word as a shell needs it. */
+export const quoted = (word) => (/^[\w.:@/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+const PAST = {
+  have: 'had', has: 'had', are: 'were', is: 'was', do: 'did', does: 'did', cannot: 'could not', can: 'could',
+  may: 'could', holds: 'held', lack: 'lacked', lacks: 'lacked', leads: 'led', wait: 'waited', works: 'worked',
+  answer: 'answered', answers: 'answered', accept: 'accepted', accepts: 'accepted', needs: 'needed', go: 'went',
+};
+/** A sentence about now as one about then, so that nobody takes the past for the present. */
+export const then = (text) => text.replace(/(?<![\w-])(?:(?:do|does) not (\w+)|[a-z]+)(?![\w-])/g,
+  (word, negated) => (negated ? `did not ${negated}` : Object.hasOwn(PAST, word) ? PAST[word] : word));
+
+/** Add to a frame what the views ask again and again. The state of a shard is one of: cut (too few
+ * voters answer), electing, thin (a voter does not answer), moving, whole. */
+export function prepare(f) {
+  const byId = new Map(f.nodes.map((n) => [n.id, n]));
+  f.node = (id) => byId.get(id) ?? { id, name: `node ${id}`, shards: [], word: 'unknown' };
+  f.all = f.consensus.endsWith('all');
+  for (const n of f.nodes) {
+    n.up = n.seen === 'live' && n.state !== 'dead';
+    n.word = n.state === 'dead' || n.state === 'joining' || n.up ? n.state : n.seen;
+    n.shards = [];
+    n.stops = 0;
+  }
+  for (const s of f.shards) {
+    s.voters = s.members.filter((m) => m.role !== 'learner');
+    s.gone = s.voters.map((m) => f.node(m.node)).filter((n) => !n.up);
+    s.standing = s.voters.length - s.gone.length;
+    s.state = s.standing < s.needs && (f.all || !s.leader) ? 'cut' : !s.leader ? 'electing'
+      : s.gone.length ? 'thin' : s.copy ? 'moving' : 'whole';
+    s.stuck = s.state === 'cut' || !s.leader;
+    for (const m of s.members) f.node(m.node).shards.push(s);
+    const fit = s.voters.filter((m) => !m.behind && f.node(m.node).up);
+    s.tight = fit.length <= s.needs;
+    if (s.tight && !s.stuck) for (const m of fit) f.node(m.node).stops++;
+  }
+  f.here = f.nodes.filter((n) => n.state !== 'joining' && (n.state !== 'dead' || n.shards.length));
+  f.silent = f.here.filter((n) => !n.up);
+  f.having = (state) => f.shards.filter((s) => s.state === state);
+  f.running = f.jobs.filter((j) => j.state === 'running');
+  f.truth = truth(f);
+  return f;
+}
+
+/** "All 3 shards have", "2 of 3 shards have", "The only shard has". */
+export function some(n, f, one, many) {
+  const total = f.shards.length;
+  if (total === 1) return `The only shard ${one}`;
+  return `${n === total ? total === 2 ? 'Both' : `All ${whole(n)}` : `${whole(n)} of ${whole(total)}`} shards ${verb(n, one, many)}`;
+}
+
+/** Who has to come back so that these shards work again. */
+export function remedy(shards) {
+  const gone = [...new Set(shards.flatMap((s) => s.gone))];
+  const enough = gone.filter((n) => shards.every((s) => s.gone.includes(n) && s.standing + 1 >= s.needs));
+  return enough.length > 1 ? `Start ${names(enough, 'or')} again with its data: one of them is enough.`
+    : `Start ${names(enough.length ? enough : gone)} again with ${verb(enough.length || gone.length, 'its', 'their')} data.`;
+}
+
+/** What the overview begins with: `say` and `rest` are true, and `advice` is what to do about it. */
+function truth(f) {
+  const cut = f.having('cut'), electing = f.having('electing'), me = f.node(f.asked).name;
+  const up = f.here.filter((n) => n.up), away = f.silent.length ? `${noAnswer(f.silent)} ` : '';
+  const record = f.record ? '' : ' Settings and members cannot be changed.';
+  if (cut.length) {
+    const share = Math.round(100 * sum(cut, (s) => s.hi - s.lo + 1) / SLOTS);
+    const keys = cut.length === f.shards.length ? 'No key can' : `${share || 'Under 1'} % of the keys cannot`;
+    const alone = !f.all && up.length <= f.silent.length;
+    return {
+      level: 'bad', alone,
+      say: `${f.all ? some(cut.length, f, 'accepts', 'accept') : some(cut.length, f, 'has', 'have')} no ${f.all ? 'writes' : 'leader'}.`,
+      rest: f.all ? `${away}With write-all, a write needs every replica. Most reads go on.`
+        : `${away}${keys} be read or written through ${me}.${record}`,
+      advice: remedy(cut) + (alone ? ` If they are running, check the network: ${me} may be cut off.` : ''),
+    };
+  }
+  if (electing.length) {
+    return { level: 'warn', say: `${some(electing.length, f, 'is', 'are')} electing a leader.`,
+      rest: `${away}Commands for ${verb(electing.length, 'its', 'their')} keys wait.`, advice: 'This usually takes a second or two.' };
+  }
+  const say = `${some(f.shards.length, f, 'has', 'have')} a leader.`;
+  if (f.differed) {
+    return { level: 'bad', say: 'Replicas of a shard have differed.', advice: 'Read the logs of the nodes.',
+      rest: `${whole(f.differed)} of ${count(f.digests, 'comparison')} found a difference. ${away}${say}` };
+  }
+  const voters = up.filter((n) => !n.observer), safe = voters.filter((n) => n.may_stop);
+  const live = away || (up.length === 1 ? `${me} is the only node. ` : `${up.length} of ${up.length} nodes are live. `);
+  const single = f.shards.every((s) => s.needs === s.voters.length);
+  const may = safe.length === voters.length ? `You can lose any ${away ? 'one other' : 'one of them'}.`
+    : safe.length ? `You can still lose ${names(safe, 'or')}.`
+      : f.all ? 'With write-all, writes would stop without any one replica.'
+        : single ? 'No replica can be spared.' : 'No node can be spared.';
+  const usual = f.shards.map((s) => s.ops).sort((a, b) => a - b)[f.shards.length >> 1];
+  f.hot = f.shards.find((s) => s.ops > Math.max(500, 3.5 * usual));
+  const risk = safe.length < voters.length && !single;
+  return {
+    level: away || risk || !f.record ? 'warn' : 'ok', say,
+    brief: away.trim() || record.trim() || 'A replica is catching up.',
+    rest: live + may + record + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
+    advice: away && risk ? `Start ${names(f.silent)} again before you stop another node.`
+      : risk ? 'Wait until all replicas have caught up.'
+        : single && voters.length < 3 && !f.all ? 'With three nodes, the cluster goes on when one fails.' : '',
+  };
+}
+
+/** What quoit promises: [promise, level, why]. */
+export function promises(f) {
+  const stuck = f.shards.filter((s) => s.stuck).length, tight = f.shards.filter((s) => s.tight).length;
+  const one = f.shards.every((s) => s.voters.length === 1);
+  return [
+    ['No acknowledged write is lost', 'good', stuck ? 'shards stop rather than guess'
+      : `each is on ${one ? 'the one disk' : `the disks of ${f.all ? 'all replicas' : 'a majority'}`} before the reply`],
+    ['Reads see the newest write', 'good', 'where that cannot be proved, they are refused, unless the client allows old data'],
+    !one && ['Replicas are equal', f.differed ? 'bad' : 'good',
+      f.digests ? `${count(f.digests, 'comparison')}, ${f.differed || 'none'} differed` : 'not compared yet'],
+    ['Every key can be read and written', stuck ? 'bad' : tight ? 'warn' : 'good', stuck ? `not those of ${count(stuck, 'shard')}`
+      : tight ? `${count(tight, 'shard')} would stop with the next loss` : 'each shard can lose a replica'],
+  ].filter(Boolean);
+}
+
+/** The slot of a key: CRC16 of the part in {}, or of the whole key. */
+export function slotOf(key) {
+  let crc = 0;
+  for (const byte of new TextEncoder().encode(key.match(/^[^{]*\{([^}]+)\}/)?.[1] ?? key)) {
+    crc ^= byte << 8;
+    for (let bit = 0; bit < 8; bit++) crc = ((crc << 1) ^ (crc & 0x8000 ? 0x1021 : 0)) & 0xffff;
+  }
+  return crc % SLOTS;
+}
+export const shardOf = (f, slot) => f.shards.find((s) => s.lo <= slot && slot <= s.hi);

@@ -1,0 +1,169 @@
+// What the page knows, and how it learns it: the session, the stream of frames, the address and the time.
+import { prepare } from './model.js';
+
+export const ui = {
+  session: undefined, // null: a log-in is needed
+  live: null, // the newest frame
+  past: null, // the frame of `at`
+  at: null, // the moment that is shown; null: now
+  silent: false, // the node that served the page does not answer
+  range: 3600, // the most seconds that the time bar covers
+  view: '', id: '',
+  form: {}, // what was typed or chosen in this view
+  dialog: null,
+  marked: null, // {node} or {sector} under the pointer
+};
+
+let due = false;
+export function change(changes) {
+  Object.assign(ui, changes);
+  if (due) return;
+  due = true;
+  requestAnimationFrame(() => { due = false; ui.draw(); });
+}
+export const edit = (changes) => change({ form: { ...ui.form, ...changes } });
+export const frame = () => (ui.at !== null && ui.past) || ui.live;
+export const isNow = () => ui.at === null && !ui.silent;
+export const may = (right) => isNow() && ui.session.may[right];
+
+/** The answer of the admin API. Throws an error with a `message` for people. */
+export async function call(path, method = 'GET', body = undefined) {
+  const headers = { 'Quoit-Console': '1', 'Content-Type': 'application/json' };
+  const signal = AbortSignal.timeout(method === 'GET' ? 10000 : 30000);
+  const response = await fetch(path, { method, headers, signal, body: body && JSON.stringify(body) }).catch(() => {
+    throw new Error(`The node did not answer.${method === 'GET' ? '' : ' It may have acted all the same.'}`);
+  });
+  const answer = await response.json().catch(() => ({}));
+  if (response.ok) return answer;
+  if (response.status === 401) leave();
+  const text = answer.error?.message ?? `the node answered ${response.status}`;
+  throw Object.assign(new Error(`${text[0].toUpperCase()}${text.slice(1)}.`), { status: response.status });
+}
+
+const answers = new Map();
+/** The last {data, error, path} under `name`. It is fetched again when it is `seconds` old, or has another
+ * path, but never twice at once. */
+export function ask(name, path, seconds = Infinity) {
+  if (!answers.has(name)) answers.set(name, {});
+  const known = answers.get(name), age = (performance.now() - known.when) / 1000;
+  if (!known.busy && !ui.silent && (known.path !== path || age > (known.error ? 2 : seconds))) {
+    known.busy = true;
+    call(path).then((data) => ({ data, error: '' }), (error) => ({ data: null, error: error.message })).then((result) => {
+      Object.assign(known, result, { path, busy: false, when: performance.now() });
+      change();
+    });
+  }
+  return known;
+}
+export const expire = (...names) => { for (const name of names) if (answers.has(name)) answers.get(name).when = -Infinity; };
+
+let stream, timer, heard = 0, patience = 5000;
+function hangUp() {
+  stream?.close();
+  clearTimeout(timer);
+}
+function leave() {
+  hangUp();
+  answers.clear();
+  change({ session: null, live: null, past: null, dialog: null, silent: false });
+}
+function lost() {
+  hangUp();
+  heard = 0;
+  change({ silent: true });
+  timer = setTimeout(connect, 1000);
+}
+
+/** Follow the node. A hidden tab does not, because a browser has only six connections to it. */
+export async function connect() {
+  hangUp();
+  if (document.hidden && ui.live) return;
+  try {
+    change({ session: await call('/v1/session') });
+  } catch (error) {
+    if (error.status !== 401) lost();
+    return;
+  }
+  hangUp();
+  if (!ui.session.may.read) return;
+  stream = new EventSource('/v1/stream');
+  stream.onerror = lost;
+  timer = setTimeout(lost, patience);
+  stream.addEventListener('event', () => expire('events', 'seen', 'own'));
+  stream.addEventListener('frame', ({ data }) => {
+    // A frozen node leaves the stream open. Large clusters send frames less often.
+    if (heard) patience = Math.min(30000, Math.max(5000, 3 * (performance.now() - heard)));
+    heard = performance.now();
+    clearTimeout(timer);
+    timer = setTimeout(lost, patience);
+    change({ live: prepare(JSON.parse(data)), silent: false });
+  });
+}
+document.addEventListener('visibilitychange', () => { heard = 0; if (ui.session) connect(); });
+
+export async function logIn(proof) {
+  try {
+    await call('/v1/session', 'POST', proof);
+    change({ form: {} });
+  } catch (error) {
+    edit({ error: error.message });
+  }
+  await connect();
+}
+export const logOut = () => call('/v1/session', 'DELETE').then(leave, lost);
+
+/** The stretch of time that the bar and the charts cover, with its samples and events. */
+export function recent() {
+  const to = ui.live.t, oldest = ui.live.oldest ?? to;
+  const from = Math.min(to - 60, Math.max(oldest, Math.min(to - ui.range, (ui.at ?? to) - 60)));
+  const step = Math.ceil((to - from) / 400), since = `from=${Math.floor(from / 60) * 60}`;
+  const rows = ask('history', `/v1/history?${since}&step=${step}`, Math.min(10, Math.max(2, step))).data ?? { t: [] };
+  const events = (name, filter = '') => ask(name, `/v1/events?${since}${filter}`, 30).data?.events ?? [];
+  const told = events('events').filter((e) => e.text);
+  return { from, to, rows, events, told, x: (t) => 100 * Math.max(0, Math.min(1, (t - from) / (to - from))) };
+}
+
+// The address holds the view and the moment, so a link shows a colleague the same thing.
+export const link = (view, id = '') => `#/${view}${id === '' ? '' : `/${encodeURIComponent(id)}`}${
+  ui.at === null ? '' : `?at=${new Date(ui.at * 1000).toISOString().slice(0, 19)}Z`}`;
+export const go = (view, id) => { location.hash = link(view, id); };
+
+let loading = false, writing;
+async function loadPast() {
+  if (loading || ui.at === null) return;
+  const { at } = ui;
+  loading = true;
+  try {
+    change({ past: prepare(await call(`/v1/overview?at=${at}`)), note: '' });
+  } catch (error) {
+    if (ui.at === at && error.status !== 401) change({ at: null, playing: false, note: error.message });
+  }
+  loading = false;
+  if (ui.at !== at) loadPast();
+}
+
+/** Show a moment in every view; null is now. */
+export function show(t, playing = false) {
+  const { live } = ui, at = t === null || t > live?.t ? null : Math.max(Math.ceil(live?.oldest ?? 0), Math.round(t));
+  change({ at, playing: playing && at !== null, note: '', past: at === null ? null : frame() });
+  loadPast();
+  clearTimeout(writing); // Browsers limit how often a page may change its address.
+  writing = setTimeout(() => history.replaceState(null, '', link(ui.view, ui.id)), 200);
+}
+/** The first moment whose frame shows what an event tells. */
+export const after = (event) => Math.ceil(event.t) + 1;
+export function step(way) {
+  const moments = recent().told.map(after).filter((t) => t <= ui.live.t), now = ui.at ?? Infinity;
+  show(way < 0 ? moments.findLast((t) => t < now) ?? ui.at : moments.find((t) => t > now) ?? null);
+}
+export const play = () => show(ui.at ?? recent().from, !ui.playing);
+setInterval(() => {
+  if (ui.playing && ui.live && !loading) show(ui.at + Math.min(5, Math.ceil((ui.live.t - recent().from) / 120)), true);
+}, 250);
+
+export function readAddress() {
+  const [, view = 'overview', id = '', at] = location.hash.match(/^#\/(\w+)(?:\/([^?]*))?(?:\?at=(.*))?/) ?? [];
+  const form = view === ui.view && view === 'data' ? { search: ui.form.search } : {};
+  change({ view, id: new URLSearchParams(`id=${id}`).get('id'), form, marked: null });
+  show(Date.parse(at) / 1000 || null);
+}
