@@ -105,8 +105,10 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     admin_host: Annotated[str, Option(help="Address for the admin API. [default: 127.0.0.1]")] = (
         "127.0.0.1"
     )
-    """The address of the admin port. If it is not a loopback address, requests need the password as a bearer
-    token, except `/livez` and `/readyz`. On a node that has secured itself, it is `listen` by default."""
+    """The address of the admin port. If it is not a loopback address, or once the user `default` has been
+    changed, requests need a [log-in](../how-to/users.md#the-admin-port): a user and its password, or the
+    password of `default` as a bearer token. `/livez` and `/readyz` need none. On a node that has secured
+    itself, it is `listen` by default."""
     resp_port: Annotated[int, Option(help="Port for clients. [default: 7379]")] = 7379
     """The port for Redis clients."""
     admin_port: Annotated[int, Option(help="Port for HTTP. [default: 7400]")] = 7400

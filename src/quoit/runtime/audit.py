@@ -218,7 +218,7 @@ class Audit:
                 reason = getattr(cause, "strerror", None) or str(error)
                 raise NotAudited(
                     f"AUDIT cannot be written on node {self._node} ({reason}), so nothing was changed; make "
-                    "room on its disk or repair it, and try again"
+                    "room on its disk, or send the change to another node"
                 ) from error
 
     def _write(self, events: list[Event]) -> None:

@@ -1,11 +1,7 @@
 """Writes the changes that come through the admin port into the audit log, and has the routes that read it.
 
 A request gets a line before it runs, and is refused if that cannot be written. A second line has its status.
-There are two exceptions:
-
-- Operations on nodes, shards and jobs go on without their line, because they are the way off a full or broken
-  disk, and some run only on a leader. The node's messages name them, and the log gets them when it can.
-- Anybody may ask for the secrets. If each refusal got a line, a stranger could flush the log.
+Refused requests for the secrets are only counted: anybody may send them, and could otherwise flush the log.
 """
 
 import asyncio
@@ -15,7 +11,6 @@ import json
 from typing import Protocol
 
 import msgspec
-import structlog
 from aiohttp import web
 
 from quoit.cluster.state import Settings
@@ -35,10 +30,7 @@ _SHOWN = frozenset(
     )
 )  # fmt: skip
 """The fields of a request's body that go into the log. Others may be secret."""
-_NEVER_REFUSED = ("/v1/jobs/", "/v1/nodes/", "/v1/ring/", "/v1/shards/")
 _SECRETS = "/v1/secrets"
-
-logger = structlog.get_logger("quoit")
 
 
 class Host(Protocol):
@@ -132,11 +124,7 @@ def _audited(handler: Handler, audit: Audit) -> Handler:
                 audit.record, what, by, address=request.remote, path=path, **facts
             )
         except NotAudited as reason:
-            if not path.startswith(_NEVER_REFUSED):
-                return error(507, "AUDIT", str(reason))
-            logger.warning("not_audited", by=by, path=path, reason=str(reason.__cause__))
-            audit.count(what, by, address=request.remote, path=path, **facts)
-            return await handler(request)
+            return error(507, "AUDIT", str(reason))
         response = await handler(request)
         with contextlib.suppress(NotAudited):  # The change cannot be taken back.
             await asyncio.to_thread(

@@ -134,14 +134,17 @@ def test_requests_without_a_login_are_only_counted(tmp_path, monkeypatch):
     assert [(one["what"], one.get("times")) for one in events(tmp_path)] == [("login.failed", 5)]
 
 
-def test_a_node_can_be_operated_while_its_audit_log_cannot_be_written(tmp_path):
+def test_nothing_is_operated_while_the_audit_log_cannot_be_written(tmp_path):
     async def main():
         async with one_node(tmp_path) as (audit, post):
             place, audit.place = audit.place, tmp_path / "n1/node.json/audit"
-            assert await post("/v1/tokens") == 507
-            assert await post("/v1/nodes/n1/set", weight=2) != 507
+            for path in (
+                "tokens", "nodes/n1/set", "nodes/n1/drain", "ring/apply", "jobs/1/cancel",
+                "shards/0/operations", "shards/0/split",
+            ):  # fmt: skip
+                assert await post(f"/v1/{path}") == 507
             audit.place = place
+            assert await post("/v1/nodes/n1/set", weight=2) != 507
 
     asyncio.run(main())
-    (late,) = events(tmp_path)
-    assert (late["path"], late["weight"], late["times"]) == ("/v1/nodes/n1/set", 2, 1)
+    assert [one["path"] for one in events(tmp_path)] == ["/v1/nodes/n1/set"] * 2
