@@ -117,7 +117,9 @@ class Cluster:
     def settle(self) -> None:
         """Run the turns that a driver would run, until no node has anything left to do."""
         while self.kicked:
-            number = self.kicked.pop()
+            # The order of `pop` depends on the set's past, and another order can take one more turn.
+            number = min(self.kicked)
+            self.kicked.remove(number)
             node = self.nodes[number]
             effects = self.turn(number)
             if effects.more:
