@@ -30,6 +30,7 @@ __all__ = [
     "MAIN",
     "PAGE",
     "PREFIXES",
+    "blurred",
     "cursor_slot",
     "database_ranges",
     "generation_prefix",
@@ -146,6 +147,13 @@ def parse_cursor(text: bytes) -> int | None:
         return None
     value = int(text)
     return None if value >= 1 << 64 else min(value, CURSOR_END)
+
+
+def blurred(start: int, reached: int) -> int:
+    """A position after `start` and shortly before `reached`, which tells no more than how dense the keys in
+    between are. It is one of 16 to 32 round numbers, so it does not point at a key."""
+    hidden = max(0, ((reached - start) // 16).bit_length() - 1)
+    return reached >> hidden << hidden
 
 
 def cursor_slot(text: bytes) -> Slot:

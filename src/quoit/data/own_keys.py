@@ -5,13 +5,10 @@ Either would confirm a guessed name. So this page, with its cursor, depends on t
 """
 
 from quoit.data.commands.keyspace import scan_reply
-from quoit.data.keys import physical_key, position_of
+from quoit.data.keys import blurred, physical_key, position_of
 from quoit.data.rights import Rights
 
 __all__ = ["OwnPage"]
-
-_STEPS = 16
-"""A page that ends early has one of this many cursors, up to a factor of two."""
 
 
 class OwnPage:
@@ -53,6 +50,5 @@ class OwnPage:
         if self.is_full:
             reached = self.found[self.count - 1][0] + 1
         elif reached:
-            hidden = max(0, ((reached - self.start) // _STEPS).bit_length() - 1)
-            reached = reached >> hidden << hidden
+            reached = blurred(self.start, reached)
         return scan_reply(reached, [key for at, key in self.found if at < reached or not reached])

@@ -33,8 +33,8 @@ _OLDER_RELEASE = b"-EXECABORT this node does not know one of the commands"
 MOVING = b"-TRYAGAIN shards are splitting or merging; nothing was changed, try again\r\n"
 _OWN_PAGE_KEYS = 1000
 _OWN_PAGES = (20, 40)
-"""A SCAN for a user's own keys ends early after this many pages. The number is drawn, so that the user cannot
-tell from the cursor whether one particular key was among them."""
+"""A SCAN for a user's own keys ends early after the keys of this many full pages. The number of keys and the
+size of each page are drawn, so that the user cannot tell whether one particular key was among them."""
 _PARTLY = b"-UNKNOWN maybe applied: some shards ran it and others did not answer; send it again\r\n"
 
 
@@ -338,7 +338,7 @@ class _Scan(_FanOut):
         args = self.args
         if self.cursor != args[1]:
             # If a command has several COUNTs, the last one applies.
-            args = [args[0], self.cursor, *args[2:], b"COUNT", b"%d" % self._next_count()]
+            args = [args[0], self.cursor, *args[2:], b"COUNT", b"%d" % (self.count - self.keys)]
         self._send(self.shard, Item(self, 0, self.spec, args, self.db, self.session.proto))
 
     def deliver(self, ticket: int, reply: bytes) -> None:
@@ -351,9 +351,6 @@ class _Scan(_FanOut):
             self.ask()
         else:
             self.dispatcher.reply(self.session, self.ticket, answer)
-
-    def _next_count(self) -> int:
-        return self.count - self.keys
 
     def _add(self, reply: bytes) -> bytes | None:
         """Take a shard's reply. Returns the reply to the client, or None to go on at the new cursor."""
@@ -373,11 +370,11 @@ class _Scan(_FanOut):
 class _OwnScan(_Scan):
     """Runs SCAN until it has COUNT keys that the user may see.
 
-    step        the COUNT of the next page. It doubles, because most keys may belong to others
-    pages_left  how many pages of the largest size it may still ask for
+    step       the largest COUNT of the next page. It doubles, because most keys may belong to others
+    keys_left  how many keys it may still ask for
     """
 
-    __slots__ = ("page", "pages_left", "step")
+    __slots__ = ("keys_left", "page", "step")
 
     def __init__(
         self,
@@ -390,20 +387,26 @@ class _OwnScan(_Scan):
     ) -> None:
         super().__init__(dispatcher, session, ticket, spec, args)
         self.page = OwnPage(rights, self.db, parse_cursor(args[1]) or 0, self.count)
-        self.step = self.count
-        self.pages_left = dispatcher.rng.randrange(*_OWN_PAGES)
+        self.step = max(1, min(2 * self.count, _OWN_PAGE_KEYS))
+        self.keys_left = dispatcher.rng.randrange(*(pages * _OWN_PAGE_KEYS for pages in _OWN_PAGES))
 
-    def _next_count(self) -> int:
-        return self.step
+    def ask(self) -> None:
+        """Send the command to the shard of the cursor, which also checks it."""
+        args = self.args
+        count = self.step - self.dispatcher.rng.randrange(self.step // 2 + 1)
+        count = max(1, min(count, self.keys_left))
+        self.keys_left -= count
+        if len(args) % 2 == 0:  # Otherwise an option lacks its value, and would take the COUNT.
+            args = [args[0], self.cursor, *args[2:], b"COUNT", b"%d" % count]
+        self._send(self.shard, Item(self, 0, self.spec, args, self.db, self.session.proto))
 
     def _add(self, reply: bytes) -> bytes | None:
         if reply[:1] != b"*":
             return reply
         _, _, self.cursor, _, keys = reply.split(b"\r\n", 4)
         self.page.add(keys)
-        self.pages_left -= self.step >= _OWN_PAGE_KEYS
         self.step = min(2 * self.step, _OWN_PAGE_KEYS)
-        if self.cursor != b"0" and self.pages_left and not self.page.is_full:
+        if self.cursor != b"0" and self.keys_left > 0 and not self.page.is_full:
             return None
         return self.page.reply(int(self.cursor))
 

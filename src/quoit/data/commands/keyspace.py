@@ -9,7 +9,7 @@ from quoit.base.slots import DATABASES, home_slot
 from quoit.data.commands.parse import integer, integer_or_none
 from quoit.data.errors import INVALID_CURSOR, SLOTS_MOVED, SYNTAX, CommandError
 from quoit.data.glob import Glob
-from quoit.data.keys import CURSOR_END, HEAD_BYTES, parse_cursor, position_of
+from quoit.data.keys import CURSOR_END, HEAD_BYTES, blurred, parse_cursor, physical_key, position_of
 from quoit.data.record import TYPE, TYPE_NAMES
 from quoit.data.scripts.library import libraries_prefix
 from quoit.data.table import COMMANDS, INTERNAL, Context, Spec, command
@@ -30,6 +30,9 @@ __all__ = [
 _SCAN_COUNT_DEFAULT = 10
 _SCAN_COUNT_MAX = 10_000
 """SCAN never examines more keys than this, whatever COUNT says, so that one call stays short."""
+_PASSED_KEYS = 5_000
+"""A SCAN in a transaction ends early after at least this many keys of other users, and at most twice as
+many. The number is drawn, so that the user cannot tell whether one particular key was among them."""
 
 _RANDOM_CHOICES = 16
 
@@ -142,9 +145,15 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
     last = b""
     following = -1
     rights = context.rights
+    may_pass = _PASSED_KEYS + view.draw(_PASSED_KEYS) if rights is not None else 0
     pattern = b"*" if glob is None else glob.pattern
     for physical, raw in view.scan(db, start, pattern) if start < CURSOR_END else ():
         if rights is not None and not rights.sees(physical[HEAD_BYTES:]):
+            may_pass -= 1
+            if may_pass < 0 and position_of(physical) > start:
+                following = blurred(start, position_of(physical))
+                found = [key for key in found if position_of(physical_key(db, key)) < following]
+                break
             continue
         head = physical[:HEAD_BYTES]
         if seen >= count and head != last:
