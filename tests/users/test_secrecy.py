@@ -4,6 +4,7 @@ import random
 
 import pytest
 
+from quoit.data.commands import keyspace
 from quoit.data.keys import physical_key, position_of
 from quoit.data.table import COMMANDS
 from quoit.node import fanout
@@ -123,6 +124,38 @@ def test_a_scan_among_many_other_keys_ends_early_and_points_at_none(cluster, db,
     assert not positions & {int(cursor) for cursor, _ in found}
 
 
+def among_others(cluster, count):
+    """A client of `shop` in a database with this many keys of others, and their positions in order."""
+    cluster.add("shop", SHOP)
+    admin, shop = cluster.line(), cluster.line(2, "shop")
+    admin("SELECT 3")
+    shop("SELECT 3")
+    others = [b"bank:%d" % number for number in range(count)]
+    admin("MSET", *(word for key in others for word in (key, 1)))
+    return shop, sorted(position_of(physical_key(3, key)) for key in others)
+
+
+def test_one_more_key_of_others_hardly_changes_how_often_a_scan_ends_early(cluster, monkeypatch):
+    monkeypatch.setattr(fanout, "_OWN_PAGE_KEYS", 50)
+    monkeypatch.setattr(fanout, "_OWN_PAGES", (1, 3))
+    shop, positions = among_others(cluster, 51)
+    early = [
+        sum(shop("SCAN", cursor, "COUNT", 50)[0] != b"0" for _ in range(60))
+        for cursor in positions[:2]
+    ]
+    assert early[0] - early[1] < 10
+
+
+def test_a_scan_in_a_transaction_passes_over_a_limited_number_of_keys(cluster, monkeypatch):
+    monkeypatch.setattr(keyspace, "_PASSED_KEYS", 100)
+    shop, positions = among_others(cluster, 1000)
+    shop("MSET", *(word for key in OWN for word in (key, 1)))
+    found = pages(shop, "COUNT", 100, in_multi=True)
+    assert len(found) > 5
+    assert sorted(key.decode() for _, page in found for key in page) == OWN
+    assert not set(positions) & {int(cursor) for cursor, _ in found}
+
+
 def test_a_script_has_the_rights_of_its_user_in_every_shard(cluster):
     fill(cluster)
     library = "#!lua name=l\nredis.register_function('f', function(k, a) return redis.call('get', a[1]) end)"
@@ -146,8 +179,9 @@ def test_a_script_has_the_rights_of_its_user_in_every_shard(cluster):
 def test_sort_does_not_reach_other_keys(cluster, sort):
     fill(cluster)
     shop = cluster.line(1, "shop")
-    assert shop(f"{sort} shop:1 GET bank:*").startswith("NOPERM")
-    assert shop(f"{sort} shop:1 BY bank:*").startswith("NOPERM")
+    assert shop(f"{sort} shop:1 GET bank:*").startswith("ERR GET option of SORT denied")
+    assert shop(f"{sort} shop:1 BY bank:*").startswith("ERR BY option of SORT denied")
+    assert shop(f"{sort} bank:1 BY bank:*").startswith("NOPERM")
     assert shop(f"{sort} shop:1 BY nosort GET #") == [b"0"]
 
 

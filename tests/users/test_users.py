@@ -2,10 +2,11 @@
 
 import hashlib
 
+import msgspec
 import pytest
 
 import quoit
-from quoit.cluster.changes import ChangeUser, NotYet, change_cluster
+from quoit.cluster.changes import ChangeUser, NotYet, SetAllChannels, change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, encode_cluster
 from quoit.data.users import User
 from quoit.gateways.passwords import RIGHT, TOO_MANY, WRONG, Passwords, at_once, hashed_modifiers
@@ -208,5 +209,77 @@ def test_the_log_of_denials_has_the_length_that_is_set(cluster):
     for key in "bcd":
         reader("GET", key)
     assert admin("CONFIG SET acllog-max-len 2") == b"OK"
+    assert len(admin("ACL LOG")) == 3, "the right to CONFIG does not erase the log"
     reader("GET e")
     assert [entry[entry.index(b"object") + 1] for entry in admin("ACL LOG")] == [b"e", b"d"]
+
+
+def test_the_stars_that_hide_a_password_do_not_become_one(cluster):
+    assert "nothing was changed" in cluster.line()("CONFIG SET requirepass ********")
+    assert cluster.line(2)("GET a") is None
+
+
+def test_new_users_begin_with_all_channels_on_all_nodes_if_that_is_the_default(cluster):
+    def publishes(user):
+        return cluster.line(3, user)("PUBLISH news 1") == 0
+
+    cluster.add("before", "+publish")
+    assert cluster.line()("CONFIG SET acl-pubsub-default allchannels") == b"OK"
+    assert cluster.line(2)("CONFIG GET acl-pubsub-default")[1] == b"allchannels"
+    cluster.add("before", "+get", node=2)
+    assert not publishes("before")
+    for rules, expected in (
+        ("+publish", True),
+        ("resetchannels", False),
+        ("reset on nopass +publish", True),
+        ("-publish (resetchannels &other +publish)", False),
+        ("(+publish)", True),
+    ):
+        cluster.add("after", rules, node=2)
+        assert publishes("after") == expected, rules
+    assert cluster.line(2)("CONFIG SET acl-pubsub-default resetchannels") == b"OK"
+    cluster.add("last", "+publish")
+    assert publishes("after") and not publishes("last")
+
+
+def test_the_default_for_channels_needs_a_valid_value_the_right_to_users_and_its_level(cluster):
+    cluster.add("tuner", "+config")
+    tuner = cluster.line(2, "tuner")
+    assert tuner("CONFIG SET acl-pubsub-default allchannels").startswith("NOPERM")
+    assert "must be one of" in tuner("CONFIG SET acl-pubsub-default some")
+    assert tuner("CONFIG SET acl-pubsub-default resetchannels") == b"OK"
+    older = msgspec.structs.replace(cluster.member(1).cluster.state, level=8)
+    with pytest.raises(NotYet, match="finish the upgrade"):
+        change_cluster(older, SetAllChannels(True), 0)
+
+
+def test_a_denied_command_is_named_in_the_log_and_counted_as_rejected(cluster):
+    cluster.add("reader", "+get +blpop ~a")
+    admin, reader = cluster.line(), cluster.line(1, "reader")
+    reader("GET a")
+    reader("GET b")
+    (entry,) = admin("ACL LOG")
+    assert b" cmd=get " in entry[entry.index(b"client-info") + 1]
+    reader.send("BLPOP a 0")
+    assert reader.take(0.5) is ...
+    admin("ACL SETUSER reader resetkeys")
+    rows = dict(row.split(":") for row in admin("INFO commandstats").decode().split()[2:])
+    assert rows["cmdstat_get"].startswith("calls=1,") and "rejected_calls=1," in rows["cmdstat_get"]
+    assert rows["cmdstat_blpop"].startswith("calls=0,")
+    assert "rejected_calls=1," in rows["cmdstat_blpop"]
+
+
+def test_a_subscriber_that_gives_up_its_channel_gets_the_reply_and_is_disconnected(cluster):
+    cluster.add("listener", "+@all &news")
+    line = cluster.line(2, "listener")
+    line("HELLO 3")
+    line("SUBSCRIBE news")
+    assert line("ACL SETUSER listener resetchannels") == b"OK"
+    assert line.take() is ... and line.pipe.closed
+
+
+def test_a_rule_for_keys_without_a_pattern_has_the_empty_one(cluster):
+    cluster.add("odd", "%R +get")
+    listed = b"user odd on nopass sanitize-payload %R~ resetchannels -@all +get"
+    assert cluster.line()("ACL LIST")[1] == listed
+    assert cluster.line()("ACL SETUSER odd %").endswith("Syntax error")

@@ -51,7 +51,7 @@ def _users(server: Server) -> dict[str, str]:
     for line in server.call("ACL", "LIST"):
         _, name, *rules = line.decode("utf-8", "backslashreplace").split(" ")
         count = sum(rule.startswith("#") for rule in rules)
-        shown = [rule for rule in rules if not rule.startswith("#")]
+        shown = [rule for rule in rules if rule[:1] != "#" and rule != "sanitize-payload"]
         shown[1:1] = [f"({count} password{'s' * (count > 1)})"] if count else []
         users[name] = " ".join(shown)
     return users
@@ -100,7 +100,7 @@ def add(
     rules += ["+@all"] if admin else _FOR_PROGRAMS
     rules += ["-@write"] * read_only
     password = secrets.token_hex(16)
-    server.call("ACL", "SETUSER", name, "on", f">{password}", *rules)
+    server.call("ACL", "SETUSER", name, "on", f">{password}", "resetchannels", *rules)
     if json:
         print_json("User", {"name": name, "password": password, "rules": rules})
         return

@@ -13,13 +13,15 @@ from functools import partial
 import msgspec
 
 from quoit.base.seams import Clock
-from quoit.cluster.changes import ChangeUser, DeleteUsers
+from quoit.cluster.changes import ChangeUser, DeleteUsers, SetAllChannels
 from quoit.cluster.record import UNKNOWN, ClusterRecord, Proposal
 from quoit.data.users import User
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
 
-__all__ = ["UserChange", "Users"]
+__all__ = ["AclChange", "UserChange", "Users"]
+
+AclChange = ChangeUser | DeleteUsers | SetAllChannels
 
 _PATIENCE_US = 5_000_000
 _AGAIN_US = 50_000
@@ -48,9 +50,7 @@ class UserChange:
     missing   the nodes that have not confirmed the change; None until it is in the record
     """
 
-    def __init__(
-        self, change: ChangeUser | DeleteUsers, done: Callable[[str], None], until_us: int
-    ) -> None:
+    def __init__(self, change: AclChange, done: Callable[[str], None], until_us: int) -> None:
         self.change = change
         self.done = done
         self.until_us = until_us
@@ -95,7 +95,7 @@ class Users(Service):
         self.cluster.users_changed = changed
         self.is_drained = is_drained
 
-    def change(self, change: ChangeUser | DeleteUsers, done: Callable[[str], None]) -> None:
+    def change(self, change: AclChange, done: Callable[[str], None]) -> None:
         """Make the change. `done` is called in a later turn."""
         self.changes.append(UserChange(change, done, self.clock.now_us() + _PATIENCE_US))
         self._next_us = 0

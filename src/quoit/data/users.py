@@ -23,8 +23,10 @@ __all__ = [
     "User",
     "changed",
     "described",
+    "flags_of",
     "modifier_error",
     "modifiers_of",
+    "with_all_channels",
 ]
 
 DEFAULT = "default"
@@ -91,6 +93,14 @@ def modifiers_of(words: Iterable[str]) -> Iterator[str]:
             selector = []
     if selector:
         raise RuleError(f"Unmatched parenthesis in acl selector starting at '{selector[0][:128]}'.")
+
+
+def with_all_channels(modifiers: Iterable[str]) -> Iterator[str]:
+    """The same modifiers, except that `reset` and new selectors begin with all channels."""
+    for modifier in modifiers:
+        yield f"(&* {modifier[1:]}" if modifier[:1] == "(" else modifier
+        if modifier.lower() == "reset":
+            yield "&*"
 
 
 def modifier_error(modifier: str, problem: object) -> RuleError:
@@ -170,7 +180,8 @@ def _with_keys(have: tuple[str, ...], rule: str) -> tuple[str, ...]:
         return (rule,)
     if "~*" in have:
         raise RuleError(_AFTER_ALL.format("keys", "patterns"))
-    found = _KEY_RULE.fullmatch(rule)
+    # Redis takes `%R` for `%R~`, which matches only the empty key.
+    found = _KEY_RULE.fullmatch(rule if "~" in rule else f"{rule}~")
     if found is None:
         raise RuleError(_SYNTAX)
     access, pattern = (found[1] or "RW").upper(), found[2]
@@ -220,11 +231,15 @@ def _check_first_argument(rule: str) -> None:
         raise RuleError(_SYNTAX)
 
 
+def flags_of(user: User) -> list[str]:
+    """The flags in ACL LIST and ACL GETUSER."""
+    return ["on" if user.on else "off", *["nopass"] * user.nopass, "sanitize-payload"]
+
+
 def described(user: User) -> str:
     """The rules as ACL LIST shows them, which ACL SETUSER accepts again."""
     first, *others = map(_selector_text, user.selectors)
-    words = ["on" if user.on else "off", *["nopass"] * user.nopass]
-    words += [f"#{password}" for password in user.passwords]
+    words = [*flags_of(user), *(f"#{password}" for password in user.passwords)]
     return " ".join([*words, first, *(f"({text})" for text in others)])
 
 

@@ -35,17 +35,15 @@ class Denied(msgspec.Struct):
 
 class Denials:
     """latest  the newest first
+    kept    how many of them remain when another one is added
     counts  reason -> number of denials since the start
     """
 
     def __init__(self) -> None:
-        self.latest: deque[Denied] = deque(maxlen=_KEPT)
+        self.latest: deque[Denied] = deque()
+        self.kept = _KEPT
         self.counts: Counter[str] = Counter()
         self._next = 0
-
-    def keep(self, count: int) -> None:
-        """Keep only this many of the latest from now on."""
-        self.latest = deque(islice(self.latest, count), maxlen=count)
 
     def add(self, denial: Denial, context: str, user: str, client: str, now_ms: int) -> None:
         """Note a denial."""
@@ -61,3 +59,5 @@ class Denials:
                 return
         self.latest.appendleft(Denied(self._next, denial, context, user, client, now_ms, now_ms))
         self._next += 1
+        while len(self.latest) > self.kept:
+            self.latest.pop()

@@ -7,11 +7,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from quoit.data.rights import LISTS_KEYS, Denial, Rights, rights_of
-from quoit.data.table import COMMANDS, Spec, subcommand_error
+from quoit.data.table import COMMANDS, Spec, keys_of, subcommand_error
 from quoit.data.users import DEFAULT, User
 from quoit.gateways.logins import Logins
 from quoit.gateways.passwords import RIGHT, TOO_MANY
 from quoit.gateways.resp.commands.client import describe
+from quoit.gateways.resp.own import full_name
 from quoit.gateways.resp.splice import elements
 from quoit.node.services.channels import PATTERN
 from quoit.node.services.feed import reads_changes
@@ -122,6 +123,7 @@ class Access:
             return None  # The feed checks each key. In a transaction, the name is an ordinary key.
         if problem := subcommand_error(spec, args):
             return resp.error(problem)  # Clients probe for subcommands, which is no denial.
+        connection.client.last = full_name(spec, args)
         self.note(connection, denial, "toplevel" if connection.multi is None else "multi")
         if spec.name == "EXEC":
             connection.multi = None
@@ -129,6 +131,11 @@ class Access:
             return resp.error(f"{_EXEC_DENIED}NOPERM {denial.text(connection.user)}")
         if denial.reason == "command":
             return resp.error(f"NOPERM {denial.text(connection.user)}")
+        if spec.name in ("SORT", "SORT_RO") and denial.name not in (b"", *keys_of(spec, args)):
+            option = args[args.index(denial.name, 2) - 1].upper()
+            return b"-ERR %b option of SORT denied due to insufficient ACL permissions.\r\n" % (
+                b"BY" if option == b"BY" else b"GET"
+            )
         return resp.error(f"NOPERM No permissions to access a {denial.reason}")
 
     def note(
@@ -219,8 +226,13 @@ class Access:
     def _restrict(self, client: "RespConnection") -> None:
         """End what the client may no longer do, and wait for its earlier commands."""
         if not _may_listen(client):
-            _drop(client)
-            return
+            if client not in self.changing:
+                _drop(client)
+                return
+            # It still gets the reply to its own change, but no more messages.
+            client.unsubscribe()
+            client.gateway.monitors.end(client)
+            client.finish()
         until_ms = client.host.commands.wall_ms + _DRAIN_MS
         self._draining[client] = (client.next_ticket - (client in self.changing), until_ms)
 
@@ -241,6 +253,8 @@ class Access:
         if wait is not None:
             refusal = self.refusal(client, wait.spec, wait.args)
             if refusal is not None:
+                if not wait.over:
+                    client.gateway.count_rejected(wait.spec.name)
                 waiting.end(client.session, refusal)
             elif unanswered == [wait.item.ticket]:
                 return False

@@ -50,6 +50,7 @@ def run_checked(
     ):
         if connection.multi is not None:
             connection.multi.dirty = True
+        gateway.count_rejected(spec.name)
         reply = gateway.count_error(refusal)
     elif (
         connection.subscriptions and connection.session.proto == 2 and spec.name not in _SUBSCRIBED

@@ -227,6 +227,7 @@ class RespGateway:
     keepalive     finds clients that have vanished
     room          limits the memory that the clients hold
     calls    command name -> number of calls
+    rejected  command name -> number of calls that the user's rights forbade, which are not in `calls`
     errors   error code -> number of error replies from the gateway itself
     late_ns       if a connection receives data after this time (CLOCK_BOOTTIME), it calls `on_late` first,
                   because the node has read nothing for seconds
@@ -246,6 +247,7 @@ class RespGateway:
         self.keepalive = Keepalive()
         self.room = Room(settings.all_bytes_max)
         self.calls: defaultdict[str, int] = defaultdict(int)
+        self.rejected: defaultdict[str, int] = defaultdict(int)
         self.errors: defaultdict[str, int] = defaultdict(int)
         self.connections_received = 0
         self.connections_rejected = 0
@@ -335,9 +337,15 @@ class RespGateway:
         self.errors[code.decode("ascii", "replace")] += 1
         return reply
 
+    def count_rejected(self, name: str) -> None:
+        """Count the latest call of this command as one that the user's rights forbade."""
+        self.calls[name] = max(0, self.calls[name] - 1)
+        self.rejected[name] += 1
+
     def reset_counters(self) -> None:
         """Set the counters to zero, for CONFIG RESETSTAT."""
         self.calls.clear()
+        self.rejected.clear()
         self.errors.clear()
         self.connections_received = self.connections_rejected = 0
         self.output_limit_disconnections = self.input_bytes = self.output_bytes = 0

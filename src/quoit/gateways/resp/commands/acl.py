@@ -6,14 +6,26 @@ from typing import TYPE_CHECKING
 
 from quoit.base import limits
 from quoit.base.errors import QuoitError
-from quoit.cluster.changes import ChangeUser, DeleteUsers
+from quoit.cluster.changes import ChangeUser, DeleteUsers, SetAllChannels
 from quoit.cluster.record import UNKNOWN
+from quoit.cluster.state import ALL_CHANNELS_LEVEL
+from quoit.cluster.users import AclChange
 from quoit.data.categories import ADMIN_PORT, CATEGORIES, categories, parts
 from quoit.data.commands.parse import integer
 from quoit.data.errors import CommandError
 from quoit.data.rights import rights_of
 from quoit.data.table import COMMANDS, subcommand_error
-from quoit.data.users import DEFAULT, RuleError, Selector, User, changed, described, modifiers_of
+from quoit.data.users import (
+    DEFAULT,
+    RuleError,
+    Selector,
+    User,
+    changed,
+    described,
+    flags_of,
+    modifiers_of,
+    with_all_channels,
+)
 from quoit.gateways.passwords import hashed_modifiers
 from quoit.gateways.resp.own import own, plain, wrong_arity
 from quoit.wire import resp
@@ -21,7 +33,7 @@ from quoit.wire import resp
 if TYPE_CHECKING:
     from quoit.gateways.resp.connection import RespConnection
 
-__all__: list[str] = []
+__all__ = ["acl", "set_all_channels"]
 
 _HELP = (
     "ACL <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -114,16 +126,20 @@ def _set_user(connection: "RespConnection", args: list[bytes], ticket: int) -> N
         raise CommandError("ERR Usernames can't contain spaces or null characters")
     if not 0 < len(name) <= limits.USER_NAME_BYTES_MAX:
         raise CommandError(f"ERR the name of a user has 1 to {limits.USER_NAME_BYTES_MAX} bytes")
-    known = logins.user(name) or User()
+    all_channels = connection.host.member.cluster.state.settings.all_channels
+    new = changed(User(), ["&*"] * all_channels)
+    known = logins.user(name) or new
 
     def prepare() -> ChangeUser:
         """No password leaves this node, only its hash."""
-        user, first = known, User()
+        user, first = known, new
         if known is logins.first:
             own_password = f">{_text(logins.password)}" if logins.password else "nopass"
             rules = hashed_modifiers(["on", own_password, "~*", "&*", "+@all"], ())
-            user = first = changed(first, rules)
-        modifiers = hashed_modifiers(list(modifiers_of(map(_text, args[3:]))), user.passwords)
+            user = first = changed(User(), rules)
+        given = modifiers_of(map(_text, args[3:]))
+        given = with_all_channels(given) if all_channels else given
+        modifiers = hashed_modifiers(list(given), user.passwords)
         changed(user, modifiers)
         return ChangeUser(name, tuple(modifiers), first)
 
@@ -138,10 +154,19 @@ def _delete_users(connection: "RespConnection", args: list[bytes], ticket: int) 
     _change(connection, ticket, lambda: DeleteUsers(names), resp.integer(count))
 
 
+def set_all_channels(connection: "RespConnection", ticket: int, *, on: bool) -> None:
+    """Decide for all nodes whether new users begin with all channels, and answer later."""
+    if connection.host.commands.level < ALL_CHANNELS_LEVEL:
+        raise CommandError(
+            "TRYAGAIN nodes may still run an older release; finish the upgrade first"
+        )
+    _change(connection, ticket, lambda: SetAllChannels(on), resp.OK)
+
+
 def _change(
     connection: "RespConnection",
     ticket: int,
-    prepare: Callable[[], ChangeUser | DeleteUsers],
+    prepare: Callable[[], AclChange],
     success: bytes,
 ) -> None:
     """Make the change that `prepare` returns, and answer later. The client's next commands wait for that.
@@ -154,12 +179,14 @@ def _change(
     if ticket < 0:
         raise CommandError("ERR users cannot be changed inside a transaction")
 
-    def audited() -> ChangeUser | DeleteUsers | bytes:
+    def audited() -> AclChange | bytes:
         try:
             change = prepare()
             if isinstance(change, ChangeUser):
                 rules = " ".join(one[:1] if one[:1] in "#!" else one for one in change.modifiers)
                 audit.record("acl.setuser", by, address=address, user=change.name, rules=rules)
+            elif isinstance(change, SetAllChannels):
+                audit.record("acl.default", by, address=address, all_channels=change.on)
             else:
                 audit.record("acl.deluser", by, address=address, users=" ".join(change.names))
         except RuleError as error:
@@ -168,7 +195,7 @@ def _change(
             return resp.error(str(error))
         return change
 
-    def propose(change: ChangeUser | DeleteUsers | bytes) -> None:
+    def propose(change: AclChange | bytes) -> None:
         if isinstance(change, bytes):
             answer(change)
         else:
@@ -205,10 +232,9 @@ def _get_user(connection: "RespConnection", args: list[bytes]) -> bytes:
     proto = connection.session.proto
     if user is None:
         return resp.null(proto)
-    flags = ["on" if user.on else "off", *["nopass"] * user.nopass]
     first, *others = map(_selector_facts, user.selectors)
     facts = [
-        (_bulk("flags"), resp.set_([_bulk(flag) for flag in flags], proto)),
+        (_bulk("flags"), resp.set_([_bulk(flag) for flag in flags_of(user)], proto)),
         (_bulk("passwords"), resp.array([_bulk(one) for one in user.passwords])),
         *first,
         (_bulk("selectors"), resp.array([resp.mapping(one, proto) for one in others])),

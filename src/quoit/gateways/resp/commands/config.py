@@ -8,7 +8,7 @@ from quoit.base.slots import DATABASES
 from quoit.data.commands.parse import integer_or_none
 from quoit.data.notices import parse_flags, shown_flags
 from quoit.data.table import COMMANDS
-from quoit.gateways.resp.commands.acl import acl
+from quoit.gateways.resp.commands.acl import acl, set_all_channels
 from quoit.gateways.resp.own import own, plain
 from quoit.runtime import keepalive
 from quoit.wire import resp
@@ -25,7 +25,7 @@ _HELP = (
     "SET <directive> <value> [...]",
     "    Changes acllog-max-len, maxclients, maxmemory-clients, proto-max-bulk-len,",
     "    slowlog-log-slower-than, slowlog-max-len or tcp-keepalive of this node until it is restarted,",
-    "    or notify-keyspace-events or requirepass of all nodes.",
+    "    or acl-pubsub-default, notify-keyspace-events or requirepass of all nodes.",
     "RESETSTAT",
     "    Sets the counters of INFO commandstats, errorstats and stats to zero.",
     "HELP",
@@ -41,8 +41,9 @@ _NUMBERS = {
     "slowlog-max-len": (0, 10_000),
 }
 """Name -> the smallest and the largest value."""
+_HIDDEN = "********"
+"""What CONFIG GET shows in place of the password."""
 _FIXED = {
-    "acl-pubsub-default": "resetchannels",
     "appendfsync": "always",
     "appendonly": "yes",
     "cluster-enabled": "no",
@@ -59,8 +60,10 @@ _FIXED = {
 def _settings(connection: "RespConnection") -> dict[str, str]:
     gateway = connection.gateway
     settings, room, slow = gateway.settings, gateway.room, connection.host.commands.slow_log
+    all_channels = connection.host.member.cluster.state.settings.all_channels
     return _FIXED | {
-        "acllog-max-len": str(gateway.access.logins.denials.latest.maxlen),
+        "acl-pubsub-default": "allchannels" if all_channels else "resetchannels",
+        "acllog-max-len": str(gateway.access.logins.denials.kept),
         "slowlog-log-slower-than": str(slow.than_us),
         "slowlog-max-len": str(slow.kept.maxlen),
         "maxmemory-clients": f"{room.percent}%" if room.percent else str(room.limit),
@@ -68,8 +71,7 @@ def _settings(connection: "RespConnection") -> dict[str, str]:
         "notify-keyspace-events": shown_flags(connection.host.member.notices.chosen.flags),
         "port": str(settings.port),
         "proto-max-bulk-len": str(settings.bulk_bytes_max),
-        # The password itself is never shown.
-        "requirepass": "" if connection.gateway.access.logins.is_open else "********",
+        "requirepass": "" if connection.gateway.access.logins.is_open else _HIDDEN,
         "tcp-keepalive": str(gateway.keepalive.seconds),
     }
 
@@ -92,6 +94,8 @@ def config(connection: "RespConnection", args: list[bytes], ticket: int) -> byte
     if name == b"SET":
         if len(args) == 4 and args[2].lower() == b"requirepass":
             return _set_password(connection, args[3], ticket)
+        if len(args) == 4 and args[2].lower() == b"acl-pubsub-default":
+            return _set_channels(connection, plain(args[3]).lower(), ticket)
         return _set(connection, args[2:]) if len(args) % 2 == 0 else b"-ERR syntax error\r\n"
     if name == b"RESETSTAT":
         gateway.reset_counters()
@@ -122,6 +126,11 @@ def _set_password(connection: "RespConnection", password: bytes, ticket: int) ->
     """Change the default user as ACL SETUSER does, and only for a client that may run that."""
     if password == _settings(connection)["requirepass"].encode():
         return resp.OK  # A tool writes back what it has read.
+    if password == _HIDDEN.encode():
+        # A tool copies the settings of another cluster. Everybody could guess this password.
+        return resp.error(
+            f"ERR {_HIDDEN} only hides the password in CONFIG GET; nothing was changed"
+        )
     args = [
         b"ACL",
         b"SETUSER",
@@ -131,6 +140,22 @@ def _set_password(connection: "RespConnection", password: bytes, ticket: int) ->
     ]
     refusal = connection.gateway.access.refusal(connection, COMMANDS[b"ACL"], args)
     return refusal or acl(connection, args, ticket)
+
+
+def _set_channels(connection: "RespConnection", value: str, ticket: int) -> bytes | None:
+    """Change `acl-pubsub-default`. It gives rights to users, so the client needs the right to ACL SETUSER."""
+    if value not in ("allchannels", "resetchannels"):
+        return resp.error(
+            "ERR CONFIG SET failed (possibly related to argument 'acl-pubsub-default') - argument(s) must be "
+            "one of the following: allchannels, resetchannels"
+        )
+    if value == _settings(connection)["acl-pubsub-default"]:
+        return resp.OK
+    args = [b"ACL", b"SETUSER", b"default"]
+    refusal = connection.gateway.access.refusal(connection, COMMANDS[b"ACL"], args)
+    if refusal is None:
+        set_all_channels(connection, ticket, on=value == "allchannels")
+    return refusal
 
 
 def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
@@ -186,7 +211,8 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
                 return resp.error(failed + f"argument must be between {least} and {most} inclusive")
             changes[name] = number
         elif value.decode("utf-8", "replace").lower() != known[name]:
-            hint = "; set it in a command of its own" if name == "requirepass" else ""
+            is_alone = name in ("acl-pubsub-default", "requirepass")
+            hint = "; set it in a command of its own" if is_alone else ""
             return resp.error(f"{failed}can't set immutable config{hint}")
     settings = gateway.settings
     if "maxclients" in changes:
@@ -206,7 +232,7 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
     if "slowlog-max-len" in changes:
         slow.keep(changes["slowlog-max-len"])
     if "acllog-max-len" in changes:
-        gateway.access.logins.denials.keep(changes["acllog-max-len"])
+        gateway.access.logins.denials.kept = changes["acllog-max-len"]
     if "tcp-keepalive" in changes:
         sockets = (client.socket() for client in gateway.clients.values())
         gateway.keepalive.change(changes["tcp-keepalive"], sockets)

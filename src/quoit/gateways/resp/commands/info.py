@@ -199,9 +199,9 @@ def _keyspace(counts: dict[int, int], now_ms: int) -> Facts:
 
 
 def _commandstats(gateway: "RespGateway", status: NodeStatus) -> Facts:
-    row = "calls={},usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=0"
+    row = "calls={},usec=0,usec_per_call=0.00,rejected_calls={},failed_calls=0"
     return {
-        f"cmdstat_{name.lower()}": row.format(count)
+        f"cmdstat_{name.lower()}": row.format(count, gateway.rejected.get(name, 0))
         for name, count in sorted(gateway.calls.items())
     }
 
