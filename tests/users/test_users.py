@@ -283,3 +283,9 @@ def test_a_rule_for_keys_without_a_pattern_has_the_empty_one(cluster):
     listed = b"user odd on nopass sanitize-payload %R~ resetchannels -@all +get"
     assert cluster.line()("ACL LIST")[1] == listed
     assert cluster.line()("ACL SETUSER odd %").endswith("Syntax error")
+
+
+def test_the_default_for_channels_is_not_sent_to_a_leader_that_may_be_older(cluster, monkeypatch):
+    monkeypatch.setattr("quoit.cluster.users.ALL_CHANNELS_LEVEL", 1000)
+    assert cluster.line()("CONFIG SET acl-pubsub-default allchannels").startswith("TRYAGAIN")
+    assert not cluster.member(1).cluster.state.settings.all_channels

@@ -15,6 +15,7 @@ import msgspec
 from quoit.base.seams import Clock
 from quoit.cluster.changes import ChangeUser, DeleteUsers, SetAllChannels
 from quoit.cluster.record import UNKNOWN, ClusterRecord, Proposal
+from quoit.cluster.state import ALL_CHANNELS_LEVEL
 from quoit.data.users import User
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
@@ -25,6 +26,7 @@ AclChange = ChangeUser | DeleteUsers | SetAllChannels
 
 _PATIENCE_US = 5_000_000
 _AGAIN_US = 50_000
+_NO_LEVEL = "TRYAGAIN nodes may still run an older release; finish the upgrade first"
 
 
 class Confirm(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -113,6 +115,13 @@ class Users(Service):
         for one in list(self.changes):
             if one.missing is not None:
                 self._ask(one, now_us)
+            elif (
+                isinstance(one.change, SetAllChannels)
+                and self.cluster.state.level < ALL_CHANNELS_LEVEL
+            ):
+                # An older leader could not read the change. A new cluster has its level in a moment.
+                if now_us >= one.until_us:
+                    self._end(one, _NO_LEVEL)
             elif one.proposal is None:
                 one.proposal = self.cluster.propose(one.change, partial(self._proposed, one))
 

@@ -8,7 +8,6 @@ from quoit.base import limits
 from quoit.base.errors import QuoitError
 from quoit.cluster.changes import ChangeUser, DeleteUsers, SetAllChannels
 from quoit.cluster.record import UNKNOWN
-from quoit.cluster.state import ALL_CHANNELS_LEVEL
 from quoit.cluster.users import AclChange
 from quoit.data.categories import ADMIN_PORT, CATEGORIES, categories, parts
 from quoit.data.commands.parse import integer
@@ -156,10 +155,6 @@ def _delete_users(connection: "RespConnection", args: list[bytes], ticket: int) 
 
 def set_all_channels(connection: "RespConnection", ticket: int, *, on: bool) -> None:
     """Decide for all nodes whether new users begin with all channels, and answer later."""
-    if connection.host.commands.level < ALL_CHANNELS_LEVEL:
-        raise CommandError(
-            "TRYAGAIN nodes may still run an older release; finish the upgrade first"
-        )
     _change(connection, ticket, lambda: SetAllChannels(on), resp.OK)
 
 
