@@ -83,6 +83,11 @@ class Users(Service):
         return self.cluster.state.users
 
     @property
+    def all_channels(self) -> bool:
+        """Whether new users begin with the right to all channels."""
+        return self.cluster.state.settings.all_channels
+
+    @property
     def has_record(self) -> bool:
         """Whether this node has a copy of the record, and so knows the users."""
         return bool(self.cluster.state.nodes)

@@ -388,12 +388,13 @@ class _OwnScan(_Scan):
         super().__init__(dispatcher, session, ticket, spec, args)
         self.page = OwnPage(rights, self.db, parse_cursor(args[1]) or 0, self.count)
         self.step = max(1, min(2 * self.count, _OWN_PAGE_KEYS))
-        self.keys_left = dispatcher.rng.randrange(*(pages * _OWN_PAGE_KEYS for pages in _OWN_PAGES))
+        least, most = (pages * _OWN_PAGE_KEYS for pages in _OWN_PAGES)
+        self.keys_left = dispatcher.rng.randrange(least, most)
 
     def ask(self) -> None:
         """Send the command to the shard of the cursor, which also checks it."""
         args = self.args
-        count = self.step - self.dispatcher.rng.randrange(self.step // 2 + 1)
+        count = self.step - self.dispatcher.rng.randrange(0, self.step // 2 + 1)
         count = max(1, min(count, self.keys_left))
         self.keys_left -= count
         if len(args) % 2 == 0:  # Otherwise an option lacks its value, and would take the COUNT.

@@ -125,7 +125,7 @@ def _set_user(connection: "RespConnection", args: list[bytes], ticket: int) -> N
         raise CommandError("ERR Usernames can't contain spaces or null characters")
     if not 0 < len(name) <= limits.USER_NAME_BYTES_MAX:
         raise CommandError(f"ERR the name of a user has 1 to {limits.USER_NAME_BYTES_MAX} bytes")
-    all_channels = connection.host.member.cluster.state.settings.all_channels
+    all_channels = connection.host.member.users.all_channels
     new = changed(User(), ["&*"] * all_channels)
     known = logins.user(name) or new
 

@@ -60,7 +60,7 @@ _FIXED = {
 def _settings(connection: "RespConnection") -> dict[str, str]:
     gateway = connection.gateway
     settings, room, slow = gateway.settings, gateway.room, connection.host.commands.slow_log
-    all_channels = connection.host.member.cluster.state.settings.all_channels
+    all_channels = connection.host.member.users.all_channels
     return _FIXED | {
         "acl-pubsub-default": "allchannels" if all_channels else "resetchannels",
         "acllog-max-len": str(gateway.access.logins.denials.kept),
