@@ -25,7 +25,7 @@ ONCE_MUTANTS = [
         id="xI1",
         what="leaders ignore the receipts in their data",
         module=_RECEIPTS,
-        function="Receipts.answer",
+        function="Receipts._latest",
         old="receipt, place = self._applied.get(key), -1",
         new="receipt, place = None, -1",
         checks="DUR, LIN",

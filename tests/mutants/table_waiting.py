@@ -25,7 +25,7 @@ _RETURNING = "quoit.node.services.returning"
 _CACHES: dict[str, Any] = {
     "cachers": 4, "clients": 1, "pipeliners": 0, "readers": 0, "collectors": 0, "transactors": 0,
     "commanders": 0, "repeaters": 0, "bulk": False, "think_us": 20_000, "large_values": 0.0,
-    "limits_divisor": 1, "key_bytes": 0, "safety_us": 6_000_000, "faults": ["jitter"], "weights": [],
+    "limits_divisor": 1, "key_bytes": 0, "safety_us": 6_000_000, "faults": [], "weights": [],
 }  # fmt: skip
 """Quiet runs: most faults empty all caches."""
 
@@ -215,8 +215,8 @@ WAITING_MUTANTS = [
         id="xW8",
         what="an element goes back although its client got it through another node",
         module=_RETURNING,
-        function="Return.put_back_counted",
-        old="Once(once.place, once.number, gives_back=True)",
+        function="Return.put_back",
+        old="Once(once.place, once.number, gives_back=True, attempt=once.attempt)",
         new="None",
         checks="test",
         test=_TEST_WAITING + "test_a_client_that_lost_only_its_connection_gets_an_element_once",

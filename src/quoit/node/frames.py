@@ -103,6 +103,7 @@ class Frame(msgspec.Struct, array_like=True):
 
 
 _once = struct.Struct(">10sQ???")
+_once_with_attempt = struct.Struct(">10sQ???Q")
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(Frame).decode
 _decode_transaction = msgspec.msgpack.Decoder(TransactionForward).decode
@@ -114,14 +115,16 @@ def encode_frame(frame: Frame) -> bytes:
 
 
 def encode_once(once: Once) -> bytes:
-    """The last argument of a forward with the flag ONCE: place, number and flags."""
-    return _once.pack(once.place, once.number, once.is_kept, once.is_again, once.gives_back)
+    """The last argument of a forward with the flag ONCE: place, number and flags, and from level 9 on the
+    attempt, if there is one."""
+    fields = once.place, once.number, once.is_kept, once.is_again, once.gives_back
+    return _once_with_attempt.pack(*fields, once.attempt) if once.attempt else _once.pack(*fields)
 
 
 def decode_once(raw: bytes) -> Once:
     """What `encode_once` has returned. Raises PeerFault if it is invalid."""
     try:
-        return Once(*_once.unpack(raw))
+        return Once(*(_once if len(raw) == _once.size else _once_with_attempt).unpack(raw))
     except struct.error as error:
         raise PeerFault(f"a peer sent a command that cannot be read: {error}") from None
 

@@ -13,7 +13,7 @@ __all__ = ["PLACES_MAX", "Claim", "Counted", "Forwards", "Numbering"]
 
 PLACES_MAX = 0xFFFF
 _BLOCKING_COUNT = 8
-"""How many places a client has for its blocking commands."""
+"""How many places a client has for its blocking commands. Clients rely on this (client/numbers.py)."""
 
 
 class Numbering:

@@ -16,18 +16,19 @@ session has a receipt: then it ran before that one, changed nothing, and its rep
 
 If a client has gone before it got what a blocking command took for it, its node gives the element back. But
 the client may also have sent the command again through another node. So the element goes back only if no
-other node got it from the receipt, and then the receipt is void: the command can run again. A client that has
-given up a blocking command sends the next one at once, so these commands have some places of their own, in
-which their receipts live a little longer.
+other node got it from the receipt, and then the receipt is void: the command can run again. The receipt says
+who has got it (holders.py). Below level 9, only the memory of the leader does. A client that has given up a
+blocking command sends the next one at once, so these commands have places of their own (node/numbering.py).
 """
 
 import struct
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import islice
 
 import msgspec
 
+from quoit.shard.holders import UNNAMED, Holders
 from quoit.storage.api import Engine
 
 __all__ = [
@@ -55,6 +56,8 @@ _UNCHANGED = (
     b"-TRYAGAIN this command changed nothing, and its reply is lost; later commands of its pipeline have "
     b"run\r\n"
 )
+_NOT_YET = b"-BUSY this node does not know what that command has taken; try again\r\n"
+"""The reply to a push that gives an element back, from a leader that may have been replaced."""
 _NAME_END = 13
 """Length of the prefix, the shard's number and the session's name in an engine key."""
 
@@ -78,6 +81,7 @@ class Once(msgspec.Struct, eq=False):
               what it has seen
     is_again  whether it was sent before, so that the original may have run, or be on its way
     gives_back  whether the command puts back what the one with this number has taken
+    attempt   which of the client's attempts to run a blocking pop this is (holders.py), or 0
     since_us  since when it waits on this node to be sent again; 0 if it never did
     """
 
@@ -86,6 +90,7 @@ class Once(msgspec.Struct, eq=False):
     is_kept: bool = False
     is_again: bool = False
     gives_back: bool = False
+    attempt: int = 0
     since_us: int = 0
 
 
@@ -103,7 +108,8 @@ class Receipts:
     _newest    engine key without the place -> the greatest number of the session
     _got       engine key -> (number of the receipt, accounts of the pipelines that got its reply). None
                stands for one that got it from an earlier leader, or from a transaction. Only known if this
-               node has run a blocking command, or has sent the reply once more
+               node has run a blocking command, or has sent the reply once more. Receipts that list their
+               holders do not need it
     _next_ms   when to look for old receipts again
     _marks     (the node's monotonic clock, the shard's time) at some moments when this node led. Receipts up
                to that time are at least as old. The shard's time can jump, for instance when another node
@@ -153,13 +159,26 @@ class Receipts:
     def answer(self, once: Once, below: list[Kept], owner: object) -> tuple[bytes, int] | None:
         """The reply to a command that must not run, and the place in `below` of the batch on which that
         depends, or -1 if everything is applied. `below` are the receipts of the batches in flight, and
-        `owner` is the account of the command's pipeline. None if the command has to run."""
+        `owner` is the account of the command's pipeline. None if the command has to run. The reply may leave
+        only after what `amended` returns has been committed."""
         key = self._prefix + once.place
-        receipt, place = self._applied.get(key), -1
-        for later, kept in enumerate(below):
-            newer = kept.get(key)
-            if newer is not None:
-                receipt, place = newer, later
+        receipt, place = self._latest(key, below)
+        if receipt is not None and _number(receipt) == once.number:
+            holders, reply = Holders.split(receipt[_head.size :])
+            if holders.holds:
+                if once.gives_back:
+                    return None if holders.is_last(once.attempt) else (OVERTAKEN, place)
+                if not holders.admits(_attempt(once)):
+                    return OVERTAKEN, place
+                if not holders.is_void:
+                    return (reply if once.is_again else OVERTAKEN), place
+                receipt = None
+        if once.gives_back and once.attempt:
+            if receipt is None or _number(receipt) < once.number:
+                return _NOT_YET, -1
+            if once.is_again:
+                # It has no holders, and may be about an element that was taken after this one went back.
+                return OVERTAKEN, place
         if once.gives_back:
             has_it = receipt is not None and _number(receipt) == once.number
             return None if has_it and self._is_last(key, once, owner) else (OVERTAKEN, -1)
@@ -187,6 +206,38 @@ class Receipts:
                 return OVERTAKEN, -1
         return None
 
+    def amended(self, once: Once, reply: bytes, below: list[Kept], now_ms: int) -> Kept:
+        """The receipt with its new holders, if they change because `answer` has given this reply."""
+        key = self._prefix + once.place
+        holders, kept = self._holders(once, below)
+        attempt = _attempt(once)
+        if not holders.holds:
+            return {}
+        if once.gives_back:
+            if not holders.holds.get(once.attempt) or holders.is_last(once.attempt):
+                return {}
+            holders.release(once.attempt)
+        elif reply[:1] == b"-" or attempt in holders.holds:
+            return {}
+        else:
+            holders.add(attempt)
+        return {key: _head.pack(once.number, now_ms) + holders.before(kept)}
+
+    def _latest(self, key: bytes, below: Sequence[Kept]) -> tuple[bytes | None, int]:
+        """The newest receipt with this key, and the place of its batch in `below`, or -1."""
+        receipt, place = self._applied.get(key), -1
+        for later, kept in enumerate(below):
+            newer = kept.get(key)
+            if newer is not None:
+                receipt, place = newer, later
+        return receipt, place
+
+    def _holders(self, once: Once, below: Sequence[Kept]) -> tuple[Holders, bytes]:
+        """The holders and the reply in the receipt of this command. Both are empty if it has none."""
+        receipt, _ = self._latest(self._prefix + once.place, below)
+        is_own = receipt is not None and _number(receipt) == once.number
+        return Holders.split(receipt[_head.size :] if receipt and is_own else b"")
+
     def _is_last(self, key: bytes, once: Once, owner: object) -> bool:
         """The pipeline gives back what it has got. Returns whether no other one has got it, too."""
         _, owners = self._got.get(key, (0, []))
@@ -206,17 +257,28 @@ class Receipts:
             for key, receipt in kept.items()
         )
 
-    def note(self, ran: list[tuple[Once, bytes, object]], now_ms: int) -> Kept:
+    def note(
+        self, ran: list[tuple[Once, bytes, object]], now_ms: int, below: Sequence[Kept] = ()
+    ) -> Kept:
         """The receipts for commands that have run, with their replies and the accounts of their pipelines.
         An account may be None if it is not known."""
-        for once, _, owner in ran:
-            if once.place[-2] == BLOCKING_PLACES >> 8 and owner is not None:
-                self._got[self._prefix + once.place] = once.number - once.gives_back, [owner]
-        return {
-            self._prefix + once.place: _head.pack(once.number - once.gives_back, now_ms)
-            + (reply if len(reply) <= REPLY_BYTES_MAX else _TOO_LARGE)
-            for once, reply, _ in ran
-        }
+        noted: Kept = {}
+        for once, whole, owner in ran:
+            key = self._prefix + once.place
+            reply = whole if len(whole) <= REPLY_BYTES_MAX else _TOO_LARGE
+            number = once.number - once.gives_back
+            if once.attempt:
+                holders, _ = self._holders(once, below)
+                if not once.gives_back:
+                    holders.add(once.attempt)
+                elif holders.holds:
+                    holders.release(once.attempt)
+                    number, reply = once.number, b""
+                reply = holders.before(reply)
+            elif once.place[-2] == BLOCKING_PLACES >> 8 and owner is not None:
+                self._got[key] = number, [owner]
+            noted[key] = _head.pack(number, now_ms) + reply
+        return noted
 
     def outdated(self, now_ms: int, now_us: int, below: list[Kept]) -> Kept:
         """The deletions of receipts that nobody needs any more, and of large replies if there are too many.
@@ -246,8 +308,8 @@ class Receipts:
         for key, receipt in self._applied.items():
             if _head.unpack_from(receipt)[1] >= before_ms or len(old) == _FORGOTTEN_MAX:
                 break
-            if receipt[_head.size :] not in (_TOO_OLD, b"+OK\r\n"):
-                old[key] = receipt[: _head.size] + _TOO_OLD
+            if Holders.split(receipt[_head.size :])[1] not in (_TOO_OLD, b"+OK\r\n"):
+                old[key] = _with_reply(receipt, _TOO_OLD)
         return old
 
     def _drop_large(self, old: Kept) -> None:
@@ -256,7 +318,7 @@ class Receipts:
             if left <= LARGE_BYTES_MAX:
                 return
             left -= size
-            old[key] = self._applied[key][: _head.size] + _TOO_LARGE
+            old[key] = _with_reply(self._applied[key], _TOO_LARGE)
 
     def _forget_before(self, now_ms: int, now_us: int) -> int:
         """Receipts up to this stamp have been here for FORGET_MS, whatever the clocks of the nodes say."""
@@ -286,7 +348,7 @@ class Receipts:
         for other, receipt in others:
             key = self._prefix + other[len(self._prefix) :]
             own = self._applied.get(key)
-            if own is None or _number(own) < _number(receipt):
+            if own is None or _age(own) < _age(receipt):
                 added[key] = receipt
         return added
 
@@ -297,6 +359,21 @@ def renewed(records: Iterable[tuple[bytes, bytes]], now_ms: int) -> list[tuple[b
         (key, _head.pack(_number(receipt), now_ms) + receipt[_head.size :])
         for key, receipt in records
     ]
+
+
+def _attempt(once: Once) -> int:
+    """The command's number among the holders of a receipt."""
+    return once.attempt or (UNNAMED if once.is_again else 0)
+
+
+def _with_reply(receipt: bytes, reply: bytes) -> bytes:
+    """The same receipt with another reply."""
+    return receipt[: _head.size] + Holders.split(receipt[_head.size :])[0].before(reply)
+
+
+def _age(receipt: bytes) -> tuple[int, int]:
+    """Of two receipts for one place, the newer one has the greater value."""
+    return _number(receipt), Holders.split(receipt[_head.size :])[0].age
 
 
 def _number(receipt: bytes) -> int:

@@ -7,7 +7,7 @@ from quoit.node.services.participant import Vote
 from quoit.node.services.waiting import Ready, Waiting
 from quoit.shard.batch import find
 from quoit.shard.items import Item
-from quoit.shard.receipts import LEVEL
+from quoit.shard.receipts import LEVEL, receipts_range
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 from tests.unit.node.test_receipts import count, lose_replies
@@ -684,3 +684,163 @@ def test_an_element_goes_back_when_the_disk_has_room_again(cluster, monkeypatch)
         assert other.ask("LLEN", "q") == b":1\r\n"
     cluster.pass_ms(500)
     assert other.ask("LRANGE", "q", "0", "-1") == BOTH
+
+
+def left_in(cluster, key="q"):
+    return Client(cluster, cluster.leader()).ask("LRANGE", key, "0", "-1")
+
+
+def abandon(client, *, sees_only_the_end_of_input=False):
+    if sees_only_the_end_of_input:
+        client.session.ended = True
+        client.cluster.members[client.number].waiting.end(client.session)
+    else:
+        client.node.commands.close_session(client.session)
+
+
+def take_unnoticed(cluster, node, *words, **claim):
+    """A client that counts sends a pop to this node, which does not hear of the outcome."""
+    client = Client(cluster, node)
+    count(client, 8, **claim)
+    lose_replies(cluster, node)
+    client.send(*(words or ("BLPOP", "q", "0")))
+    cluster.run()
+    assert not client.replies
+    return client
+
+
+def replace_leader(cluster, without_leader_ms=0):
+    cluster.stop(cluster.leader())
+    cluster.edit = None
+    one, other = cluster.nodes
+    cluster.disconnect(one, other)
+    cluster.pass_ms(without_leader_ms, tick_ms=50)
+    cluster.connect(one, other)
+    cluster.pass_ms(2_500, tick_ms=50)
+
+
+@pytest.mark.parametrize("half_closed", [False, True])
+@pytest.mark.parametrize("without_leader_ms", [0, 8_000])
+def test_an_element_goes_back_if_a_client_that_counts_leaves_while_the_leader_changes(
+    cluster, without_leader_ms, half_closed
+):
+    Client(cluster, cluster.leader()).ask("RPUSH", "q", "a", "b")
+    client = take_unnoticed(cluster, cluster.follower())
+    abandon(client, sees_only_the_end_of_input=half_closed)
+    replace_leader(cluster, without_leader_ms)
+    assert left_in(cluster) == BOTH
+    assert cluster.idle()
+
+
+def test_an_element_goes_back_if_the_leader_dies_before_it_gets_the_push(cluster):
+    client = Client(cluster, cluster.follower())
+    Client(cluster, cluster.leader()).ask("RPUSH", "q", "a", "b")
+    count(client, 8)
+
+    def lose_pushes(source, target, frame):
+        frame.forwards = [one for one in frame.forwards if one[4][0] == b"BLPOP"]
+        return frame
+
+    cluster.edit = lose_pushes
+    client.send("BLPOP", "q", "0")
+    abandon(client)
+    cluster.run()
+    assert left_in(cluster) == b"*1\r\n$1\r\nb\r\n"
+    replace_leader(cluster)
+    assert left_in(cluster) == BOTH
+
+
+@pytest.mark.parametrize("earlier_attempts", [0, 1])
+@pytest.mark.parametrize("second_gets_it", [False, True])
+def test_a_new_leader_knows_whether_the_client_got_its_element_through_another_node(
+    cluster, second_gets_it, earlier_attempts
+):
+    one, other = cluster.followers()
+    Client(cluster, one).ask("RPUSH", "q", "a", "b")
+    abandon(take_unnoticed(cluster, one, again=earlier_attempts))
+    if second_gets_it:
+        second = Client(cluster, other)
+        count(second, 8, again=1)
+        assert second.ask("BLPOP", "q", "0") == pair("q", "a")
+    else:
+        abandon(take_unnoticed(cluster, other, again=1))
+    replace_leader(cluster)
+    assert left_in(cluster) == (b"*1\r\n$1\r\nb\r\n" if second_gets_it else BOTH)
+    assert cluster.idle()
+
+
+def test_an_element_goes_back_if_its_first_node_has_died_and_the_client_leaves_the_second(cluster):
+    first = Client(cluster, cluster.leader())
+    first.ask("RPUSH", "q", "a", "b")
+    count(first, 8)
+    assert first.ask("BLPOP", "q", "0") == pair("q", "a")  # This never reaches the client.
+    replace_leader(cluster)
+    second = Client(cluster, cluster.follower())
+    count(second, 8, again=1)
+    second.send("BLPOP", "q", "0")
+    abandon(second)
+    cluster.run()
+    assert left_in(cluster) == BOTH
+
+
+def test_an_element_goes_back_once_although_the_reply_to_the_push_is_lost(cluster):
+    """Meanwhile the client has come again, and has taken the element under the same number."""
+    one, other = cluster.followers()
+    first, second = Client(cluster, one), Client(cluster, other)
+    second.ask("RPUSH", "q", "a", "b")
+
+    def keep_only_the_pop(source, target, frame):
+        if target == one:
+            frame.replies = [reply for reply in frame.replies if reply[1] == pair("q", "a")]
+        return frame
+
+    cluster.edit = keep_only_the_pop
+    count(first, 8)
+    first.send("BLPOP", "q", "0")
+    abandon(first)
+    cluster.run()
+    assert left_in(cluster) == BOTH
+    count(second, 8, again=1)
+    assert second.ask("BLPOP", "q", "0") == pair("q", "a")
+    replace_leader(cluster)
+    assert left_in(cluster) == b"*1\r\n$1\r\nb\r\n"
+
+
+@pytest.mark.parametrize("comes_again", [False, True])
+def test_an_element_goes_back_to_another_shard_while_the_leader_changes(comes_again):
+    cluster = Cluster(shards=4)
+    keys = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    one, other = cluster.followers()
+    Client(cluster, one).ask("RPUSH", keys[1], "a", "b")
+    abandon(take_unnoticed(cluster, one, "BLPOP", *keys, "0"))
+    if comes_again:
+        second = Client(cluster, other)
+        count(second, 8, again=1)
+        assert second.ask("BLPOP", *keys, "0") == pair(keys[1], "a")
+    replace_leader(cluster)
+    assert left_in(cluster, keys[1]) == (b"*1\r\n$1\r\nb\r\n" if comes_again else BOTH)
+
+
+@pytest.mark.parametrize("comes_again", [False, True])
+def test_receipts_name_no_attempts_while_older_releases_may_read_them(cluster, comes_again):
+    """The element still goes back if the leader stays."""
+    for node in cluster.nodes.values():
+        node.commands.level = LEVEL
+    (one, other), leader = cluster.followers(), cluster.leader()
+    Client(cluster, one).ask("RPUSH", "q", "a", "b")
+    abandon(take_unnoticed(cluster, one))
+    (kept,) = (
+        receipt
+        for key, receipt in cluster.engines[leader].scan(*receipts_range(0))
+        if b"a-client" in key
+    )
+    assert kept[16:] == pair("q", "a")
+    if comes_again:
+        second = Client(cluster, other)
+        count(second, 8, again=1)
+        assert second.ask("BLPOP", "q", "0") == pair("q", "a")
+    cluster.edit = None
+    cluster.disconnect(one, leader)
+    cluster.connect(one, leader)
+    cluster.pass_ms(100)
+    assert left_in(cluster) == (b"*1\r\n$1\r\nb\r\n" if comes_again else BOTH)

@@ -4,14 +4,17 @@ Nobody waits for the reply to these commands, so nobody else would repeat them. 
 unknown, the node first sends it again, until the leader answers from its receipt or runs it. Then it pushes
 what the pop has taken, and repeats that in the same way. The receipts make each of them count once.
 
-Nothing is repeated for a client that counts its commands. It may have got the element through another node,
-and only the leader of that time knows (shard/receipts.py).
+A client that counts its commands may have got the element through another node. So the push has the number of
+the pop, whose receipt says who else has the element (shard/holders.py). Below level 9, only the leader of
+that time knows this, so nothing is repeated for such a client.
 """
+
+from msgspec.structs import replace
 
 from quoit.data.table import COMMANDS
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.session import Pipeline
-from quoit.shard.batch import SPANNING, Transaction
+from quoit.shard.batch import EXEC, SPANNING, Transaction
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import FORGET_MS, Once
 
@@ -60,19 +63,29 @@ class Returns:
 class Return(Origin):
     """One element, or those of one command, on the way back. It keeps the pipeline of the blocking command.
 
-    db, args  the command under way: first the pop, then the push
-    once      its number, or None
-    sent_us   when it was sent first
+    db, args   the command under way: first the pop, then the push
+    once       its number, or None
+    first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
+    sent_us    when the command was sent first
     """
 
-    __slots__ = ("_owner", "args", "db", "once", "returns", "sent_us")
+    __slots__ = ("_owner", "args", "db", "first_key", "once", "returns", "sent_us")
 
-    def __init__(self, returns: Returns, owner: Pipeline, db: int, pop: list[bytes]) -> None:
+    def __init__(
+        self,
+        returns: Returns,
+        owner: Pipeline,
+        db: int,
+        pop: list[bytes],
+        once: Once | None,
+        first_key: bytes | None,
+    ) -> None:
         self.returns = returns
         self._owner = owner
         self.db = db
         self.args = pop
-        self.once: Once | None = None
+        self.once = once
+        self.first_key = first_key
         self.sent_us = 0
 
     @property
@@ -80,52 +93,59 @@ class Return(Origin):
         """See Origin."""
         return self._owner
 
-    def find_out(self, once: Once, sent_us: int) -> None:
-        """Learn what the pop with this number has taken, and put that back."""
-        self.once, self.sent_us = once, sent_us
+    @property
+    def can_repeat(self) -> bool:
+        """Whether every leader would recognize the command."""
+        return self.once is not None and (self.first_key is None or self.once.attempt != 0)
+
+    def find_out(self, sent_us: int) -> None:
+        """Learn what the pop that was sent at this time has taken, and put that back."""
+        self.sent_us = sent_us
         self.returns.paused.append(self)
 
     def put_back(self, reply: bytes) -> None:
-        """Put back what the pop has taken according to its reply."""
+        """Put back what the pop has taken according to its reply. If the client has numbered the pop, the
+        leader refuses this while somebody else has the element, too."""
         self.args = _push(self.args, reply)
-        self.once = self.returns.number(self._owner)
+        once = self.once
+        if once is None or self.first_key is None:
+            self.once = self.returns.number(self._owner)
+        else:
+            self.once = Once(once.place, once.number, gives_back=True, attempt=once.attempt)
         self.sent_us = self.returns.commands.clock.now_us()
         self._send()
-
-    def put_back_counted(self, reply: bytes, once: Once, first_key: bytes) -> None:
-        """The same if the client has numbered the pop. The leader knows by the pipeline who has got the
-        element, and refuses the push if somebody else has it, too."""
-        db, commands = self.db, self.returns.commands
-        self.args = push = _push(self.args, reply)
-        item = Item(self, 0, COMMANDS[push[0]], push, db, 2)
-        item.once = Once(once.place, once.number, gives_back=True)
-        # The receipt is in the shard of the first key.
-        home = commands.router.shard(db, first_key)
-        if home != commands.router.shard(db, push[1]):
-            first = (db, COMMANDS[b"EXISTS"], [b"EXISTS", first_key])
-            item = item.becomes(SPANNING, Transaction({}, [first, (db, item.spec, push)]))
-        commands.dispatch(home, item, False)
 
     def repeat(self) -> None:
         """Send the command again, unless it is too old for that."""
         if self.returns.commands.clock.now_us() < self.sent_us + _PATIENCE_US:
             if self.once is not None:
-                self.once = Once(self.once.place, self.once.number, is_again=True)
+                self.once = replace(self.once, is_kept=False, is_again=True, since_us=0)
             self._send()
 
     def _send(self) -> None:
-        spec = COMMANDS[self.args[0].upper()]
-        self.returns.send(Item(self, 0, spec, self.args, self.db, 2, self.once))
+        db, args, first_key = self.db, self.args, self.first_key
+        item = Item(self, 0, COMMANDS[args[0].upper()], args, db, 2, self.once)
+        if first_key is None or self._pops or first_key == args[1]:
+            self.returns.send(item)
+            return
+        # The transaction goes to the shard with the receipt, even if the keys are separated meanwhile.
+        commands = self.returns.commands
+        both = [(db, COMMANDS[b"EXISTS"], [b"EXISTS", first_key]), (db, item.spec, args)]
+        shards = commands.router.transaction({}, both)
+        item = item.becomes(SPANNING if len(shards) > 1 else EXEC, Transaction({}, both))
+        commands.dispatch(shards[0], item, False)
+
+    @property
+    def _pops(self) -> bool:
+        return self.args[0].upper().decode() in RETURNABLE
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         """See Origin."""
-        if not self.sent_us:
-            return  # The client counts its commands.
-        if reply.startswith(_REFUSALS) or (reply == UNKNOWN and self.once is not None):
+        if self.first_key is not None and not self.can_repeat:
+            return
+        if reply.startswith(_REFUSALS) or (reply == UNKNOWN and self.can_repeat):
             self.returns.paused.append(self)
-        elif (
-            self.args[0].upper().decode() in RETURNABLE and reply[:1] == b"*" and reply[1:2] != b"-"
-        ):
+        elif self._pops and reply[:1] == b"*" and reply[1:2] != b"-":
             self.put_back(reply)
 
 

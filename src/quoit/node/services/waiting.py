@@ -33,6 +33,7 @@ from quoit.node.service import Service, reader
 from quoit.node.services.returning import RETURNABLE, Return, Returns
 from quoit.node.session import FIRST_WAITING, Pipeline, Session
 from quoit.node.shards import Shards
+from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import LEVEL, Once
 from quoit.wire import resp
@@ -192,10 +193,17 @@ class Waiting(Service):
         if wait.deadline_us:
             self._count += 1
             heapq.heappush(self.due, (wait.deadline_us, self._count, wait))
+        once = item.once
+        if (
+            once is not None
+            and wait.spec.name in RETURNABLE
+            and self.commands.level >= HOLDERS_LEVEL
+        ):
+            random = self.commands.rng.randrange(0, 1 << 62)
+            once.attempt = attempt_number(random, is_again=once.is_again)
         # Those that came earlier must get something first. But nobody may know whether another key has
         # something, and a consumer has to exist before it waits. If the client has sent the command before,
         # that may have taken something.
-        once = item.once
         if (
             wait.spec.group != "stream"
             and not (once is not None and once.is_again)
@@ -289,12 +297,16 @@ class Waiting(Service):
                         del self.lines[line.key]
         wait.owner.given_up = wait.owner.gives_back = False
         can_return = wait.spec.name in RETURNABLE
-        if can_return and took and (session.closed or (session.ended and wait.attempts > 1)):
+        # A script may send its commands, end its input, and read the replies. Clients that count never do.
+        has_gone = session.closed or (
+            session.ended and (wait.attempts > 1 or wait.item.once is not None)
+        )
+        if can_return and took and has_gone:
             self._give_back(wait, reply)
             reply = wait.null
-        elif can_return and reply == UNKNOWN and wait.item.once is None and wait.once is not None:
-            # The client cannot ask again what this has taken.
-            self._return_of(wait).find_out(wait.once, wait.tried_us)
+        elif can_return and reply == UNKNOWN and (way_back := self._return_of(wait)).can_repeat:
+            # The client cannot ask again what this has taken, or may never do so.
+            way_back.find_out(wait.tried_us)
         else:
             self._idle.append(wait.owner)
         self.commands.take_back(wait.item)
@@ -330,15 +342,13 @@ class Waiting(Service):
         return True
 
     def _return_of(self, wait: _Wait) -> Return:
-        return Return(self.returns, wait.owner, wait.item.db, wait.args)
+        counted = wait.item.once is not None
+        first_key = wait.keys[0][1] if counted else None
+        return Return(self.returns, wait.owner, wait.item.db, wait.args, wait.once, first_key)
 
     def _give_back(self, wait: _Wait, reply: bytes) -> None:
         """Put back what was taken for a client that has gone."""
-        once = wait.item.once
-        if once is None:
-            self._return_of(wait).put_back(reply)
-        else:
-            self._return_of(wait).put_back_counted(reply, once, wait.keys[0][1])
+        self._return_of(wait).put_back(reply)
 
     def _wake(self, line: _Line) -> None:
         """Something may be there: let the first command look, or all if they take nothing away."""
