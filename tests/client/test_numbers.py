@@ -17,6 +17,8 @@ from quoit.client.numbers import BATCH_MAX, Numbers
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from quoit.gateways.resp.commands.client import _UPGRADE
+from quoit.node.services.waiting import Waiting
+from quoit.shard.receipts import Once
 from tests.client import disturbed
 from tests.client.disturbed import SoftTimeLimit, interrupt, moments
 from tests.client.fake import HANG_UP, FakeNode
@@ -299,3 +301,43 @@ def test_a_command_that_waits_for_long_survives_the_restart_of_one_node_after_th
     ages_ms = [int(words[-1]) for words in node.greetings if b"AGAIN" in words]
     assert len(ages_ms) == 3
     assert max(ages_ms) < 1_000_000
+
+
+def test_later_commands_leave_the_receipt_of_an_abandoned_pop_alone(
+    db: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Its node may need it for a while to put the element back."""
+    seen: list[Once] = []
+    begin = Waiting._try
+
+    def noting(waiting: Waiting, wait: Any) -> None:
+        seen.append(wait.item.once)
+        begin(waiting, wait)
+
+    def stop(channel: _Channel, seconds: float | None) -> bytes:
+        wait(channel, seconds)
+        raise SoftTimeLimit
+
+    monkeypatch.setattr(Waiting, "_try", noting)
+    db.rpush("jobs", *range(21))
+    with monkeypatch.context() as patch, pytest.raises(SoftTimeLimit):
+        wait = _Channel.wait
+        patch.setattr(_Channel, "wait", stop)
+        db.blpop("jobs")
+    assert len({db.blpop("jobs") for _ in range(20)}) == 20
+    abandoned, *later = seen
+    assert len({one.place for one in later}) == 7
+    assert {one.place[:8] for one in later} == {abandoned.place[:8]}
+    assert abandoned.place not in {one.place for one in later}
+
+
+def test_a_connection_that_abandons_every_pop_still_finds_a_number() -> None:
+    counting = Numbers()
+    counting.heard(1)
+    rests = []
+    for _ in range(20):
+        counting.begin(1, 1, watched=False)
+        counting.waits = True
+        counting.leave()
+        rests.append(counting.claim()[3] % 8)
+    assert all(len(set(rests[at : at + 8])) == 8 for at in range(12))

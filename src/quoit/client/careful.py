@@ -221,7 +221,7 @@ class _Rule:
         self.numbers.begin(replies, depth, watched=watched)
 
     def _with_batch(self, command: Any) -> Any:
-        """The packed pipeline `command`, and before it what lets the node recognize its commands."""
+        """The packed `command` or pipeline, and before it what lets the node recognize its commands."""
         batch = None if self._logs_in else self.numbers.batch()
         return command if batch is None else [*self.pack_command(*batch), *command]  # type: ignore[attr-defined]
 
@@ -320,6 +320,7 @@ class _Rule:
         """Forget what was sent on a connection that is being closed."""
         self._unread = 0
         self._answered = self.numbers.owed = False
+        self.numbers.leave()
         if self._usual_s:
             self._wait_as_usual()
         if self._born != _forks:
@@ -481,7 +482,7 @@ class Careful(_Rule, ConnectionBase):
         # the two sides could count differently.
         self._unread += replies
         self._begin(sending, replies)
-        if sending is Sent.PIPELINE:
+        if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)
         self._is_sending = True
         try:
@@ -650,7 +651,7 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
         writer: Any = self._writer
         self._unread += replies
         self._begin(sending, replies)
-        if sending is Sent.PIPELINE:
+        if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)
         self._is_sending = True
         try:

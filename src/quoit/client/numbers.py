@@ -4,6 +4,10 @@ After each login, the connection tells the node its name and the number of its n
 both sides count. The shard's leader keeps the replies to its newest writes for some minutes. So when a
 connection breaks before the reply, the client sends the same commands again through another node, and each of
 them takes effect once.
+
+If the program abandons a blocking command, the node needs its receipt to put back what it has taken. A later
+blocking command would replace this receipt if its number had the same remainder (node/numbering.py), so the
+connection skips such numbers for a while.
 """
 
 import math
@@ -19,6 +23,10 @@ _ASK_AGAIN_S = 1.0
 """A new cluster recognizes commands within its first second."""
 _ASK_AGAIN_MAX_S = 300.0
 """An upgraded one may do so only after a day."""
+_BLOCKING_COUNT = 8
+"""How many receipts the nodes keep for the blocking commands of a connection."""
+_RETURN_S = 70.0
+"""A node tries for 30 seconds to learn what a command has taken, and as long to put it back."""
 
 
 class Numbers:
@@ -39,13 +47,16 @@ class Numbers:
     _watched   whether they contain an EXEC that depends on a WATCH
     _began_s   when they were sent first; _age_ms: how long ago that was at the latest `claim`
     waits      whether that is a blocking command; waited_s: how long it had waited when its connection broke
+    _left      remainder of a number -> until when it is skipped, the earliest first
+    skips      whether the node must be told that numbers were skipped before the command that is being sent
     wait_ms    how long nodes may let a command wait for a leader; 0: as long as they like
     _due_s     when to ask again whether the node can count; _pause_s: how long to wait after the next refusal
     """
 
     __slots__ = (
-        "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_name", "_next", "_pause_s",
-        "_watched", "busy", "doubt", "known", "owed", "sends", "wait_ms", "waited_s", "waits",
+        "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_left", "_name", "_next",
+        "_pause_s", "_watched", "busy", "doubt", "known", "owed", "sends", "skips", "wait_ms", "waited_s",
+        "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -60,7 +71,8 @@ class Numbers:
         self._name = os.urandom(8)
         self._next = self._first = 1
         self._count = self._depth = 1
-        self._watched = self.waits = False
+        self._left: dict[int, float] = {}
+        self._watched = self.waits = self.skips = False
         self._began_s = self.waited_s = 0.0
         self._age_ms = 0
         self._due_s = math.inf
@@ -71,10 +83,12 @@ class Numbers:
         their numbers."""
         self.owed = False
         self.sends += 1
-        self.waits = False
+        self.waits = self.skips = False
         if self.sends > 1:
             self.doubt = None
         if self.doubt is None:
+            if self._left and self.known and count == depth == 1:
+                self._skip()
             self._first = self._next
             self._next += count
             self._count = count
@@ -82,9 +96,27 @@ class Numbers:
             self._watched = watched
             self._began_s = time.monotonic()
 
+    def _skip(self) -> None:
+        now_s = time.monotonic()
+        self._left = {rest: until_s for rest, until_s in self._left.items() if now_s < until_s}
+        while self._next % _BLOCKING_COUNT in self._left:
+            self.skips = True
+            self._next += 1
+
+    def leave(self) -> None:
+        """The last command may never get its reply. Keep its receipt if it is a blocking one."""
+        if self.waits:
+            rest = self._first % _BLOCKING_COUNT
+            others = [pair for pair in self._left.items() if pair[0] != rest]
+            # One remainder has to stay free.
+            self._left = dict(
+                [*others[2 - _BLOCKING_COUNT :], (rest, time.monotonic() + _RETURN_S)]
+            )
+
     def stop_waiting(self) -> None:
         """The connection broke, or the node gave up. If a blocking command has taken something, it did so
         just now, because its reply would have come at once."""
+        self.leave()
         if self.waits:
             now_s = time.monotonic()
             self.waited_s, self._began_s = now_s - self._began_s, now_s
@@ -116,8 +148,11 @@ class Numbers:
         return not self.known and time.monotonic() > self._due_s
 
     def batch(self) -> tuple[Any, ...] | None:
-        """The command to send before a pipeline, if the node has to recognize several of its commands. It
-        gets no reply, so it must not contain anything that the node could refuse after `claim`."""
+        """The command to send before a pipeline, if the node has to recognize several of its commands, or
+        after numbers were skipped. It gets no reply, so it must not contain anything that the node could
+        refuse after `claim`."""
+        if self.skips:
+            return ("CLIENT", "ONCE", self._name, self._first, "QUIET")
         if not self.known or not 1 < self._depth <= BATCH_MAX:
             return None
         name = ("CLIENT", "ONCE", self._name, self._first)
