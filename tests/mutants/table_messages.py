@@ -79,9 +79,8 @@ MESSAGE_MUTANTS = [
         function="StateMachine._copies",
         old="self.receipts.copy_for(split.child)",
         new="{}",
-        checks="test",
-        test="tests/unit/node/test_receipts.py::"
-        "test_a_write_is_recognized_after_its_shard_has_split_and_merged",
+        checks="WAIT",
+        scenario="split-before-the-reply",
     ),
     Mutant(
         id="xW16",
@@ -90,6 +89,26 @@ MESSAGE_MUTANTS = [
         function="Return.find_out",
         old="self.returns.paused.append(self)",
         new="pass",
+        checks="WAIT",
+        options=_BUSY_WAITERS,
+    ),
+    Mutant(
+        id="xW35",
+        what="only the leader's memory knows who has got an element for a client that counts",
+        module=_WAITING,
+        function="Waiting.begin",
+        old="self.commands.level >= HOLDERS_LEVEL",
+        new="False",
+        checks="WAIT",
+        options={**_BUSY_WAITERS, "faults": ["chase"]},
+    ),
+    Mutant(
+        id="xW36",
+        what="a receipt does not note that a repetition has got its element",
+        module="quoit.shard.receipts",
+        function="Receipts.amended",
+        old="holders.add(attempt)",
+        new="return {}",
         checks="WAIT",
         options=_BUSY_WAITERS,
     ),
@@ -176,9 +195,8 @@ MESSAGE_MUTANTS = [
         function="Channels.publish",
         old=" or peer.names is None",
         new="",
-        checks="test",
-        test="tests/unit/node/test_channels.py::"
-        "test_a_node_that_has_just_started_publishes_before_it_knows_the_subscribers",
+        checks="MSG",
+        scenario="publishes-right-after-its-start",
     ),
     Mutant(
         id="xW25",
@@ -250,7 +268,7 @@ MESSAGE_MUTANTS = [
         checks="MSG",
         options=_SUBSCRIBERS,
     ),
-    # Caches hear of changes. The simulator has no connections of RESP, and its clients empty no database.
+    # Caches hear of changes. xW31 is in the connections of RESP, which the simulator does not have.
     Mutant(
         id="xW30",
         what="caches are not emptied when the leader changes",
@@ -258,8 +276,8 @@ MESSAGE_MUTANTS = [
         function="Tracking.tick",
         old="has_moved, self._has_moved = self._has_moved, False",
         new="has_moved = self._has_moved = False; self._leaders = changes",
-        checks="test",
-        test="tests/unit/node/test_tracking.py::test_a_cache_is_emptied_when_the_same_node_leads_again",
+        checks="node",
+        scenario="committed-by-the-next-leader",
     ),
     Mutant(
         id="xW31",
@@ -278,7 +296,7 @@ MESSAGE_MUTANTS = [
         function="_keys",
         old="return None",
         new="return []",
-        checks="test",
-        test="tests/unit/gateways/test_caching.py::test_an_emptied_database_is_a_change_of_everything",
+        checks="node",
+        options={**_ALONE, "cachers": 4, "safety_us": 8_000_000, "faults": []},
     ),
 ]

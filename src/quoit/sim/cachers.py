@@ -2,10 +2,14 @@
 
 The node tells a cacher when its value has changed (node/services/tracking.py). An old value may stay in the
 cache for a moment, and for a little longer while nodes do not hear each other.
+
+Each write lets the caches forget its key, and so it hides an earlier change of which they were not told. A
+writer therefore often rests after a write that met a fault, and some end with a FLUSHDB.
 """
 
 from collections.abc import Sequence
 
+from quoit.base.slots import DATABASES
 from quoit.data.table import COMMANDS
 from quoit.node.node import Node
 from quoit.node.services.tracking import Tracking
@@ -20,13 +24,18 @@ _FIRST_NUMBER = 2000
 _STALE_US = 2_000_000
 """A cache may be behind for so long, and for as long again until its node has noticed that others are
 silent."""
+_SLOW_US = 200_000
+"""A write that takes so long has probably met a fault."""
+_REST_US = 2 * _STALE_US + 500_000
 
 
 def cachers(workload: Workload, members: Members) -> list[Client]:
     """Make the cachers of a run and their writers; its options say how many."""
     made: list[Client] = []
     for number in range(workload.options.cachers):
-        writer = Writer(workload, _FIRST_NUMBER + 2 * number)
+        # Each of the first few has a database of its own, which it may empty.
+        db = DATABASES - 1 - number if number < DATABASES // 4 else 0
+        writer = Writer(workload, _FIRST_NUMBER + 2 * number, db)
         made += [writer, Cacher(workload, _FIRST_NUMBER + 2 * number + 1, writer, members)]
     return made
 
@@ -35,15 +44,21 @@ class Writer(Client):
     """Counts up.
 
     acknowledged  (time, number) of each answered INCR
-    asked         whether an INCR has no reply yet
+    doubtful      how many others it has sent. They may take effect at any time
+    asked         whether a command has no reply yet; asked_us: since when
+    last_us       when it empties its database, and ends. Often that is after the run
+    has_ended     whether it has sent that command; emptied_us: when it got the reply, or 0
     """
 
-    def __init__(self, workload: Workload, number: int) -> None:
+    def __init__(self, workload: Workload, number: int, db: int) -> None:
         super().__init__(workload, number)
         self.rng = stream(workload.options.seed, f"cached/{number}")
         self.key = b"cached%d" % number
         self.acknowledged: list[tuple[int, int]] = []
-        self.asked = False
+        self.db = db
+        self.doubtful = self.asked_us = self.emptied_us = 0
+        self.asked = self.has_ended = False
+        self.last_us = self.rng.randrange(3 * workload.options.safety_us) if db else 1 << 62
 
     @property
     def busy(self) -> bool:
@@ -52,16 +67,19 @@ class Writer(Client):
 
     def act(self) -> None:
         """Count once more."""
-        if not self.workload.stopped and self._connect():
+        if not (self.workload.stopped or self.has_ended) and self._connect():
             self._send()
 
     def arrive(self, node: Node, life: int) -> None:
         """Give the node the command."""
         self.taken = self.ticket
-        self.asked = True
-        reply = node.commands.submit(
-            self._session(life), self.ticket, COMMANDS[b"INCR"], [b"INCR", self.key]
-        )
+        self.asked, self.asked_us = True, self.place.now_us
+        self.has_ended = self.asked_us >= self.last_us
+        self.doubtful += not self.has_ended
+        words = [b"FLUSHDB"] if self.has_ended else [b"INCR", self.key]
+        session = self._session(life)
+        session.db = self.db
+        reply = node.commands.submit(session, self.ticket, COMMANDS[words[0]], words)
         if reply is not None:
             self.fill(self.ticket, reply)
 
@@ -70,10 +88,18 @@ class Writer(Client):
         if ticket == self.ticket:
             self.ticket += 1
             self.asked = False
+            now_us = self.place.now_us
             if reply[:1] == b":":
-                self.acknowledged.append((self.place.now_us, int(reply[1:])))
+                self.acknowledged.append((now_us, int(reply[1:])))
+                self.doubtful -= 1
+            elif reply[:1] == b"+":
+                self.emptied_us = now_us
+                self.place.saw("cached_flushed")
             self.unlucky = reply[:1] != b":"
-            self.place.after(self.workload.pause_us(), self.act)
+            # The first write is slow because there is no leader yet.
+            met_fault = len(self.acknowledged) > 1 and now_us - self.asked_us > _SLOW_US
+            rests = met_fault and self.rng.random() < 0.5
+            self.place.after(_REST_US if rests else self.workload.pause_us(), self.act)
 
     def lost(self) -> None:
         """Handle a broken connection."""
@@ -83,9 +109,12 @@ class Writer(Client):
         self.asked = False
         self.place.after(self.workload.pause_us(), self.act)
 
-    def newest(self, before_us: int) -> int:
-        """The newest number that was acknowledged by then."""
-        return max((number for when, number in self.acknowledged if when <= before_us), default=0)
+    def later_change(self, cached: int, before_us: int) -> str:
+        """A change that was acknowledged by then, and after which the key cannot have this value, or ""."""
+        if self.has_ended:
+            return "FLUSHDB" if 0 < self.emptied_us <= before_us and cached > self.doubtful else ""
+        newest = max((number for when, number in self.acknowledged if when <= before_us), default=0)
+        return str(newest) if newest > cached else ""
 
 
 class Cacher(Client):
@@ -134,6 +163,7 @@ class Cacher(Client):
             self.tracking = tracking = member.tracking
             tracking.begin(self, None)
         session = self._session(life)
+        session.db = self.writer.db
         if self.cached is not None:
             self._judge(self.cached)
             self.fill(self.ticket, b"")
@@ -147,14 +177,15 @@ class Cacher(Client):
     def _judge(self, cached: int) -> None:
         """Raise Unexpected if the cache has been behind for too long."""
         now_us = self.place.now_us
-        if cached >= self.writer.newest(now_us - _STALE_US):
+        change = self.writer.later_change(cached, now_us - _STALE_US)
+        if not change:
             self.stale_us = 0
         elif not self.stale_us:
             self.stale_us = now_us
         elif now_us - self.stale_us > _STALE_US:
             raise Unexpected(
                 f"a cache at node {self.node} still has {cached} for {self.key!r}, and "
-                f"{self.writer.newest(now_us - 2 * _STALE_US)} was acknowledged long ago"
+                f"{change} was acknowledged long ago"
             )
         self.place.saw("cached")
 

@@ -43,7 +43,7 @@ LOAD = (
     "elements_taken", "elements_awaited", "large_collection_emptied", "snapshots_with_pages",
     "transactions_spanning", "transactions_scripted", "commands_spanning", "replies_repeated",
     "replies_forked", "pipelines_repeated", "cached", "caches_emptied", "waiters_served", "waiters_left",
-    "messages_received", "notices_received", "subscribers_disconnected",
+    "waits_repeated", "cached_flushed", "messages_received", "notices_received", "subscribers_disconnected",
     *(f"commands_{family}" for family in FAMILIES),
 )  # fmt: skip
 """Events that depend on the clients.
@@ -62,6 +62,8 @@ replies_repeated          A single store gave the same reply to a random command
 pipelines_repeated        A client sent a pipeline again, and got all replies.
 replies_forked            A series of such replies had several explanations at some moment.
 waiters_left              A client closed its connection while it waited for an element.
+waits_repeated            Such a client, or one that got no outcome, decided to send its command again.
+cached_flushed            A client emptied the database of a key that another one had in its cache.
 notices_received          A subscriber got a keyspace notification.
 subscribers_disconnected  A node disconnected a subscriber because it had missed messages.
 """

@@ -2,7 +2,8 @@
 
 * An element is handed to one client, or is in its list at the end. This includes elements that were taken
   for a client that had left or got an error, unless the client's node died before it could put them back, or
-  the cluster's level was too low for receipts.
+  the cluster's level was too low for receipts. Every second client counts its commands, as those of quoit
+  do. When it gets no reply, it either sends the command again through any node, or abandons it.
 * A client is not served before one that was in line for the same list at the same node when it came.
 * No client sleeps beside an element. Time alone does not prove that, because faults can delay anything. So a
   witness looks at the list through the same node and leader, and counts how often in a row it is not empty
@@ -13,7 +14,9 @@ from collections.abc import Callable
 
 from quoit.cluster.member import Member
 from quoit.node.node import Node
+from quoit.node.numbering import Claim, Counted
 from quoit.node.session import Session
+from quoit.shard.holders import HOLDERS_LEVEL
 from quoit.shard.receipts import LEVEL
 from quoit.sim.callers import Caller, Members
 from quoit.sim.history import FAIL, OK, UNKNOWN, classify_error
@@ -27,6 +30,7 @@ _LISTS = (b"jobs0", b"jobs2")
 """They are in different shards if there are two or more of equal size."""
 _PUSH = b"return redis.call('RPUSH', KEYS[1], ARGV[1])"
 _WAITS_S = (b"0.05", b"0.5", b"4", b"4")
+_REPEATS_MAX = 3
 _LOOK_US = 300_000
 """The pause between two looks of a witness."""
 _LOOKS_MAX = 7
@@ -50,7 +54,7 @@ class Jobs:
         self.waits: list[Wait] = []
         self.reader = Reader(workload, _FIRST_NUMBER, self)
         self.waiters = [
-            Waiter(workload, _FIRST_NUMBER + 10 + 2 * number, self)
+            Waiter(workload, _FIRST_NUMBER + 10 + 2 * number, self, counts=number % 2 == 1)
             for number in range(workload.options.waiters)
         ]
         self.clients: list[Client] = [*self.waiters, *(one.witness for one in self.waiters)]
@@ -130,12 +134,14 @@ class Feeder(_Worker):
 
 
 class Wait:
-    """One BLPOP on a connection of its own. It gets a reply that was on its way even if its client has left.
+    """One BLPOP on a connection of its own. It gets a reply that was on its way even if its client has left,
+    unless the client sends the command again.
 
     member    the process that runs it
     behind    the waits that were in line for its only list at that process when it came
     is_safe   whether its node uses receipts
     is_known  whether it has a reply that says what it has taken
+    is_repeated  whether the client has sent the command again, and ignores this reply
     """
 
     def __init__(self, waiter: "Waiter", member: Member, keys: list[bytes]) -> None:
@@ -151,9 +157,10 @@ class Wait:
             and other.member is member
             and other.is_in_line()
             and keys in ([key] for key in other.keys)
+            and not waiter.repeats
         ]
         self.is_safe = member.waiting.commands.level >= LEVEL
-        self.is_known = False
+        self.is_known = self.is_repeated = False
 
     def is_in_line(self) -> bool:
         """Whether the command is waiting at its node."""
@@ -183,7 +190,10 @@ class Wait:
         """See node.session.ReplySink."""
         self.is_known = classify_error(reply) != UNKNOWN
         value = parse(reply, 0)[0]
-        if isinstance(value, list):
+        if isinstance(value, list) and self.is_repeated:
+            # The node cannot know that nobody reads this, and the repetition may never reach the leader.
+            self.is_known = self.is_safe = False
+        elif isinstance(value, list):
             self.waiter.jobs.handed(self, value[1])
             self.waiter.place.saw("waiters_served")
         self.waiter.fill(ticket, reply)
@@ -195,12 +205,20 @@ class Wait:
 class Waiter(_Worker):
     """Waits for one list or for both, and sometimes leaves before the reply.
 
-    wait  its command, from when that has reached a node
+    wait     its command, from when that has reached a node
+    counts   whether it counts its commands if the cluster's level allows that
+    secret   the name under which nodes know the present command, or b"". Each command has a new one, so that
+             no later command replaces its receipt
+    words    that command; repeats: how often it was sent before
     """
 
-    def __init__(self, workload: Workload, number: int, jobs: Jobs) -> None:
+    def __init__(self, workload: Workload, number: int, jobs: Jobs, *, counts: bool) -> None:
         super().__init__(workload, number, jobs)
         self.wait: Wait | None = None
+        self.counts = counts
+        self.secret = b""
+        self.words: list[bytes] = []
+        self.repeats = 0
         self.witness = Witness(workload, number + 1, self)
 
     def act(self) -> None:
@@ -208,8 +226,10 @@ class Waiter(_Worker):
         if self.workload.stopped or not self._connect():
             return
         rng = self.rng
-        keys = rng.sample(_LISTS, 2 if rng.random() < 0.15 else 1)
-        self.call([b"BLPOP", *keys, rng.choice(_WAITS_S)])
+        if not self.repeats:
+            keys = rng.sample(_LISTS, 2 if rng.random() < 0.15 else 1)
+            self.secret, self.words = b"", [b"BLPOP", *keys, rng.choice(_WAITS_S)]
+        self.call(self.words)
 
     def arrive(self, node: Node, life: int) -> None:
         """Give the node the command. The second time, close the connection."""
@@ -221,7 +241,14 @@ class Waiter(_Worker):
         member = self.members(self.node)
         if member is None:
             return
+        if node.commands.level < HOLDERS_LEVEL:
+            self.secret, self.repeats = b"", 0
+        elif self.counts and not self.repeats:
+            self.secret = self.rng.randbytes(8)
         self.wait = wait = Wait(self, member, self.commands[0][1:-1])
+        if self.secret:
+            claim = Claim(self.secret, 1, again=min(self.repeats, 1))
+            wait.session.numbering = Counted(claim, self.ticket)
         self.jobs.waits.append(wait)
         self.session, self.life = wait.session, life
         super().arrive(node, life)
@@ -239,7 +266,12 @@ class Waiter(_Worker):
             self.place.after(5_000, self._give_up, wait, latest_us)
 
     def ended(self, outcome: str, value: object) -> None:
-        """Work for a while."""
+        """Work for a while, and then send the next command or the same one."""
+        may_repeat = outcome == UNKNOWN and self.secret and self.repeats < _REPEATS_MAX
+        self.repeats = self.repeats + 1 if may_repeat and self.rng.random() < 0.5 else 0
+        if self.repeats and self.wait is not None:
+            self.wait.is_repeated = True
+            self.place.saw("waits_repeated")
         self.wait = self.session = None
         self.place.after(self.workload.pause_us(), self.act)
 
