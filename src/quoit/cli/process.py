@@ -168,6 +168,7 @@ class _Process:
             self.driver, settings.admin_host, settings.admin_port, settings.password,
             self.driver.sockets.get(settings.admin_port, ()), gateway.keepalive,
             self.driver.encryption, self.driver.audit, gateway.access.logins,
+            lambda: gateway.connect(self.driver),
         )  # fmt: skip
 
     def _on_signal(self) -> None:

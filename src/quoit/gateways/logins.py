@@ -56,6 +56,7 @@ class Logins:
     """stored  the users of the cluster's record
     first   the user `default` while the record has none
     audit   the node's audit log; its process sets this
+    on_change  functions that get the former users when `stored` has been replaced
     """
 
     def __init__(self, password: bytes, offload: Offload) -> None:
@@ -66,7 +67,15 @@ class Logins:
         self.first = User(True, not password, hashes, (EVERYTHING,))
         self.denials = Denials()
         self.audit: AuditLog = _NoAudit()
+        self.on_change: list[Callable[[dict[str, User]], None]] = []
         self._passwords = Passwords(offload)
+
+    def replace(self, users: dict[str, User]) -> dict[str, User]:
+        """Take the users of a new record. Returns the former ones."""
+        before, self.stored = self.stored, users
+        for tell in self.on_change:
+            tell(before)
+        return before
 
     def user(self, name: str) -> User | None:
         """The user with this name."""

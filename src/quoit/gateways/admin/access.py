@@ -2,7 +2,7 @@
 
 import ipaddress
 
-__all__ = ["host_is_local", "is_loopback"]
+__all__ = ["host_is_address", "host_is_local", "is_loopback"]
 
 
 def is_loopback(host: str) -> bool:
@@ -17,9 +17,19 @@ def is_loopback(host: str) -> bool:
 
 def host_is_local(header: str) -> bool:
     """Whether the Host header (`name[:port]`) means this machine."""
-    name = header
+    return is_loopback(_name(header))
+
+
+def host_is_address(header: str) -> bool:
+    """Whether the Host header has no name that a stranger could point to this machine."""
+    try:
+        ipaddress.ip_address(_name(header).strip("[]"))
+    except ValueError:
+        return host_is_local(header)
+    return True
+
+
+def _name(header: str) -> str:
     if header.startswith("["):
-        name = header.partition("]")[0] + "]"
-    else:
-        name = header.partition(":")[0]
-    return is_loopback(name.lower())
+        return header.partition("]")[0].lower() + "]"
+    return header.partition(":")[0].lower()

@@ -5,9 +5,10 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
+from quoit.gateways.admin.browsers import is_browser, is_console
 from quoit.node.config import PeerAddress
 
-__all__ = ["Wrong", "as_json", "asked", "error", "not_leader"]
+__all__ = ["Wrong", "as_json", "asked", "error", "not_from_a_page", "not_leader"]
 
 
 class Wrong(Exception):
@@ -30,6 +31,12 @@ def error(status: int, code: str, message: str, **more: object) -> web.Response:
     return as_json({"error": {"code": code, "message": message, **more}}, status)
 
 
+def not_from_a_page() -> web.Response:
+    """The error response to a change that another site may have sent through a browser."""
+    text = "send JSON (Content-Type: application/json), and not from a web page"
+    return error(415, "JSON_ONLY", text)
+
+
 def not_leader(shard: str, leader: PeerAddress | None) -> web.Response:
     """The error response of a node that does not lead the shard with this description. The client repeats the
     request at the address in the field `admin`, or here if there is no leader now."""
@@ -45,16 +52,11 @@ def not_leader(shard: str, leader: PeerAddress | None) -> web.Response:
 async def asked(request: web.Request, shape: Any) -> Any:
     """The body of a POST, converted to `shape`. Raises Wrong if it does not fit.
 
-    Requests from web pages are refused as well. A page can send a form to this machine without permission,
-    but not JSON, and browsers add the Origin header."""
-    if request.content_type != "application/json" or "Origin" in request.headers:
-        raise Wrong(
-            error(
-                415,
-                "JSON_ONLY",
-                "send JSON (Content-Type: application/json), and not from a web page",
-            )
-        )
+    Requests from web pages other than the console are refused as well (browsers.py)."""
+    if request.content_type != "application/json" or (
+        is_browser(request) and not is_console(request)
+    ):
+        raise Wrong(not_from_a_page())
     try:
         return msgspec.json.decode(await request.read(), type=shape)
     except msgspec.MsgspecError as reason:

@@ -37,6 +37,8 @@ _SHOWN = frozenset(
 """The fields of a request's body that go into the log. Others may be secret."""
 _NEVER_REFUSED = ("/v1/jobs/", "/v1/nodes/", "/v1/ring/", "/v1/shards/")
 _SECRETS = "/v1/secrets"
+_CHANGE_NOTHING = ("/v1/preview", "/v1/session")
+"""The guard notes log-ins."""
 
 logger = structlog.get_logger("quoit")
 
@@ -91,7 +93,7 @@ def audited(routes: list[Route], audit: Audit | None) -> list[Route]:
         return routes
     changed = []
     for route in routes:
-        if route.method != "GET":
+        if route.method != "GET" and route.path not in _CHANGE_NOTHING:
             wrap = _audited_if_granted if route.path == _SECRETS else _audited
             route = msgspec.structs.replace(route, handler=wrap(route.handler, audit))
         changed.append(route)

@@ -5,6 +5,9 @@ On a loopback address the port serves every process of this machine, until the c
 points its own host name to 127.0.0.1 would send that name. In all other cases a request has to name a user
 and a password (RFC 7617), or the password of `default` as a bearer token (RFC 6750 section 2.1).
 Those who have a join token or the cluster's secret need neither (trust.py).
+
+A browser shows the cookie of a session instead (sessions.py), and changes something only from the console
+(browsers.py). Data are as well protected as at the Redis port, even where this port is open.
 """
 
 import base64
@@ -14,24 +17,30 @@ from aiohttp import web
 
 from quoit.data.rights import Denial, rights_of
 from quoit.data.users import DEFAULT, User
-from quoit.gateways.admin.access import host_is_local
-from quoit.gateways.admin.answers import error
+from quoit.gateways.admin.access import host_is_address, host_is_local
+from quoit.gateways.admin.answers import Wrong, error, not_from_a_page
 from quoit.gateways.admin.audit import USER
+from quoit.gateways.admin.browsers import is_browser, is_console, is_foreign
 from quoit.gateways.admin.log_in import checked
+from quoit.gateways.admin.sessions import Sessions, token_of
 from quoit.gateways.admin.trust import Trust
 from quoit.gateways.logins import Logins
 from quoit.gateways.passwords import RIGHT, TOO_MANY
 
-__all__ = ["HEALTH", "Guard", "needed_right"]
+__all__ = ["HEALTH", "SESSION", "Guard", "needed_right"]
 
 HEALTH = ("/livez", "/readyz")
 """The paths that need no password, because probes send none. They reveal only whether the node is up."""
+SESSION = "/v1/session"
+_READS = ("GET", "HEAD")
+_DATA = ("/v1/keys", "/v1/queues")
+_WRONG = "the user or the password is wrong, or the user is switched off"
 _OPERATIONS = ("/v1/jobs/", "/v1/nodes/", "/v1/ring/", "/v1/shards/")
 
 
 def needed_right(method: str, path: str) -> str:
     """The right that a request needs, as rules name it."""
-    if method in ("GET", "HEAD"):
+    if method in _READS or path == "/v1/preview":
         return "quoit|admin" if path.startswith("/v1/audit") else "quoit|read"
     return "quoit|operate" if path.startswith(_OPERATIONS) else "quoit|admin"
 
@@ -40,6 +49,7 @@ class Guard:
     """`local` says whether the port is on a loopback address."""
 
     def __init__(self, logins: Logins, trust: Trust, *, local: bool) -> None:
+        self.sessions = Sessions(logins)
         self._logins = logins
         self._trust = trust
         self._local = local
@@ -50,33 +60,105 @@ class Guard:
             return error(
                 421, "WRONG_HOST", "only this machine can use this port; send Host: localhost"
             )
-        is_open = self._local and DEFAULT not in self._logins.stored
-        if is_open or request.path in HEALTH or self._trust.needs_no_password(request):
+        if _is_public(request) or self._trust.needs_no_password(request):
             return None
         if self._trust.is_owner(request):
             request[USER] = DEFAULT  # As on the socket in the data directory.
             return None
+        try:
+            name = await self._caller(request)
+        except Wrong as wrong:
+            return wrong.answer
+        if refused := self._forged(request, name):
+            return refused
+        right = needed_right(request.method, request.path)
+        if name is not None and request.path != SESSION and not self.may(name, right):
+            self._note(request, Denial("command", right.encode()), name)
+            return error(403, "FORBIDDEN", f"this needs a user with the rule +{right}")
+        if name is not None:
+            request[USER] = name
+        return None
+
+    def may(self, name: str | None, right: str) -> bool:
+        """Whether this user has the right now. None stands for a caller of an open port."""
+        rights = None if name is None else rights_of(name, self._logins.user(name) or User())
+        return rights is None or rights.may_run(right)
+
+    def reader(self, name: str | None) -> str | None:
+        """The user as whom this caller reads data. None if the Redis port would not let it in."""
+        return DEFAULT if name is None and self._logins.is_open else name
+
+    async def log_in(self, request: web.Request, name: str, password: bytes) -> str:
+        """The token of a new session, which replaces that of the request. Raises Wrong."""
+        if is_foreign(request) or (is_browser(request) and not is_console(request)):
+            raise Wrong(not_from_a_page())
+        # The user may change between the end of the check and this coroutine's next turn.
+        user = self._logins.user(name)
+        await self._check(request, name, password, error(401, "UNAUTHENTICATED", _WRONG))
+        if self._logins.user(name) != user:
+            raise Wrong(error(503, "NOT_YET", "this user has just been changed; try again"))
+        self._logins.audit.count("login", name, address=request.remote)
+        self.sessions.end(token_of(request))
+        return self.sessions.begin(name)
+
+    async def _caller(self, request: web.Request) -> str | None:
+        """The request's user, or None if it needs none. Raises Wrong."""
         credentials = _credentials(request.headers.get("Authorization", ""))
+        if credentials is None and (name := self.sessions.user(token_of(request))) is not None:
+            return name
+        is_open = self._local and DEFAULT not in self._logins.stored
+        if is_open and (credentials is None or not request.path.startswith((*_DATA, SESSION))):
+            return None
         if credentials is None and not self._logins.is_open:
-            return _unauthenticated()
+            raise Wrong(_unauthenticated())
         name, password = credentials or (DEFAULT, b"")
+        await self._check(request, name, password, _unauthenticated())
+        return name
+
+    async def _check(
+        self, request: web.Request, name: str, password: bytes, refusal: web.Response
+    ) -> None:
         result = await checked(self._logins, name, password, request.remote or "")
         if result != RIGHT:
             self._note(request, Denial("auth", b"AUTH"), name)
             text = "too many wrong passwords came from this address; try again in 3 seconds"
-            return error(429, "TOO_MANY_TRIES", text) if result == TOO_MANY else _unauthenticated()
-        right = needed_right(request.method, request.path)
-        rights = rights_of(name, self._logins.user(name) or User())
-        if rights is not None and not rights.may_run(right):
-            self._note(request, Denial("command", right.encode()), name)
-            return error(403, "FORBIDDEN", f"this needs a user with the rule +{right}")
-        request[USER] = name
+            raise Wrong(error(429, "TOO_MANY_TRIES", text) if result == TOO_MANY else refusal)
+
+    def _forged(self, request: web.Request, name: str | None) -> web.Response | None:
+        """The response if another site may have caused a change, or a read of data."""
+        if request.method in _READS:
+            if not request.path.startswith(_DATA):
+                return None
+            if is_foreign(request):  # It cannot see the answer, but could measure its time.
+                return error(403, "OTHER_SITE", "other sites cannot read data")
+        elif not is_browser(request) and not token_of(request):
+            return None
+        elif not is_console(request):
+            return not_from_a_page()
+        user = self._logins.user(name or DEFAULT)
+        if (
+            user is not None
+            and user.nopass
+            and not host_is_address(request.headers.get("Host", ""))
+        ):
+            text = (
+                "a user without a password can do this only at the node's IP address, not at a name"
+            )
+            return error(403, "WRONG_HOST", text)
         return None
 
     def _note(self, request: web.Request, denial: Denial, user: str) -> None:
         address = request.remote or ""
         now_ms = int(time.time() * 1000)
         self._logins.refused(denial, "admin", user, (address, f"addr={address}"), now_ms)
+
+
+def _is_public(request: web.Request) -> bool:
+    """Whether this is a health check, a file of the console, a log-in or a log-out."""
+    if request.path == SESSION:
+        return request.method not in _READS
+    is_file = request.path == "/" or request.path.startswith("/console/")
+    return request.path in HEALTH or (is_file and request.method in _READS)
 
 
 def _credentials(header: str) -> tuple[str, bytes] | None:

@@ -22,12 +22,15 @@ from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import as_json
 from quoit.gateways.admin.at_rest import at_rest_routes
 from quoit.gateways.admin.audit import audit_routes, audited
+from quoit.gateways.admin.data import data_routes
+from quoit.gateways.admin.data_client import Connect, DataClients
 from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.health import find_node, leaderless, losses, readiness
 from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.nodes import node_routes
 from quoit.gateways.admin.ring import ring_routes
 from quoit.gateways.admin.routes import Handler, Route, add_routes, openapi
+from quoit.gateways.admin.session_routes import session_routes
 from quoit.gateways.admin.shards import shard_routes
 from quoit.gateways.admin.trust import Trust
 from quoit.gateways.logins import Logins, on_a_thread
@@ -71,9 +74,11 @@ async def serve_admin(
     encryption: Encryption | None = None,
     audit: Audit | None = None,
     logins: Logins | None = None,
+    connect: Connect | None = None,
 ) -> web.AppRunner:
     """Listen on `address:port`, or on `sockets` if the port is open already. Unless the address is a loopback
     address, all requests but health checks need a user of `logins`, or without these `password`.
+    `connect` makes a connection to the node's Redis port, through which requests read data.
     The caller must call `cleanup()` on the result.
     Raises OSError if the port is in use."""
     servers: list[asyncio.Server] = []
@@ -85,11 +90,12 @@ async def serve_admin(
     local = is_loopback(address)
     logins = logins or Logins(password.encode("utf-8", "surrogateescape"), on_a_thread)
     trust = Trust(host, encryption, logins, protected=not local)
+    guard = Guard(logins, trust, local=local)
     app = web.Application(
-        middlewares=[_guard(Guard(logins, trust, local=local))],
+        middlewares=[_guard(guard)],
         client_max_size=_REQUEST_BYTES_MAX,
     )
-    add_routes(app, audited(all_routes(host, trust), audit))
+    add_routes(app, audited(all_routes(host, trust, guard, connect), audit))
     app.on_shutdown.append(close)
     runner = web.AppRunner(
         app, access_log=None, handle_signals=False, shutdown_timeout=1.0, keepalive_timeout=_IDLE_S
@@ -120,9 +126,16 @@ def _accept(server: web.Server, /) -> asyncio.BaseProtocol:
     return server() if len(server.connections) < others_possible() else Refused()
 
 
-def all_routes(host: Host, trust: Trust | None = None) -> list[Route]:
+def all_routes(
+    host: Host,
+    trust: Trust | None = None,
+    guard: Guard | None = None,
+    connect: Connect | None = None,
+) -> list[Route]:
     """All routes of the admin port. The server, its OpenAPI document and the reference use this list."""
     trust = trust or Trust(host)
+    guard = guard or Guard(Logins(b"", on_a_thread), trust, local=True)
+    clients = DataClients(guard, connect)
     routes = _Routes(host, trust.encryption)
     return [
         Route("GET", "/livez", routes.live, "Returns 200 while the process responds", answer="text/plain"),
@@ -139,6 +152,8 @@ def all_routes(host: Host, trust: Trust | None = None) -> list[Route]:
         Route("GET", "/v1/openapi.json", routes.openapi, "The OpenAPI document of this API"),
         *node_routes(host, trust),
         *trust.routes(),
+        *session_routes(guard),
+        *data_routes(clients),
         *ring_routes(host),
         *shard_routes(host),
         *audit_routes(host),

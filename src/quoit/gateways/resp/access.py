@@ -74,6 +74,10 @@ class Access:
         else:
             self._become(connection, DEFAULT, guest=not self.logins.is_open)
 
+    def vouch(self, connection: "RespConnection", name: str) -> None:
+        """Give a new client the user that has logged in at the admin port."""
+        self._become(connection, name)
+
     def _become(self, connection: "RespConnection", name: str, *, guest: bool = False) -> None:
         is_owner = connection.trusted and name == DEFAULT
         rights = None if is_owner else rights_of(name, self.logins.user(name) or User())
@@ -184,7 +188,7 @@ class Access:
         if self.users is None:
             return
         had_record, self._has_record = self._has_record, self.users.has_record
-        before, self.logins.stored = self.logins.stored, self.users.all
+        before = self.logins.replace(self.users.all)
         for client in list(self._clients.values()):
             if self._has_left_something(client, before):
                 _drop(client)

@@ -1,0 +1,216 @@
+"""Runs Redis commands for a request of the admin port, as its user.
+
+Each request gets an ordinary client connection without a socket. So rights, ACL LOG, the audit log and the way
+to a shard's leader are those of the Redis port, and the admin port has no access to data of its own.
+"""
+
+import asyncio
+import contextlib
+from collections.abc import Awaitable, Callable, Iterator
+from functools import wraps
+from typing import TYPE_CHECKING, Any
+
+import hiredis
+from aiohttp import web
+
+from quoit.base.slots import DATABASES
+from quoit.data.table import COMMANDS
+from quoit.gateways.admin.answers import Wrong, as_json, error
+from quoit.gateways.admin.audit import USER
+from quoit.gateways.admin.guard import Guard
+from quoit.gateways.admin.routes import Handler
+from quoit.wire import resp
+
+if TYPE_CHECKING:
+    from quoit.gateways.resp.connection import RespConnection
+
+__all__ = ["DATA_ERRORS", "Command", "Connect", "DataClient", "DataClients", "number"]
+
+Command = tuple[bytes | str | int, ...]
+Connect = Callable[[], "RespConnection"]
+
+DATA_ERRORS = {
+    401: "the Redis port needs a password, so this route needs a log-in even on a loopback address",
+    403: "the user may not run a command that this needs, or not with this key",
+    503: "a shard has no leader now, or too many such requests are running",
+}
+_AT_ONCE_MAX = 16
+_PATIENCE_S = 3.0
+_UNAVAILABLE = ("CLUSTERDOWN", "TRYAGAIN", "UNKNOWN", "BUSY", "GONE")
+
+
+def number(request: web.Request, name: str, default: int, most: int, least: int = 0) -> int:
+    """A query parameter that is a whole number. Raises Wrong."""
+    text = request.query.get(name) or str(default)
+    if text.isascii() and text.isdigit() and len(text) <= 20 and least <= int(text) <= most:
+        return int(text)
+    raise Wrong(error(400, "BAD_REQUEST", f"{name} must be a number from {least} to {most}"))
+
+
+class _Transport:
+    """Takes the place of a socket, and parses the replies.
+
+    news  set when replies have come, or the connection has closed
+    """
+
+    def __init__(self, address: str) -> None:
+        self.reader = hiredis.Reader(notEnoughData=...)
+        self.news = asyncio.Event()
+        self.closed = False
+        self.received = 0
+        self._address = address
+
+    def write(self, data: bytes) -> None:
+        self.received += len(data)
+        self.reader.feed(data)
+        self.news.set()
+
+    def close(self) -> None:
+        self.closed = True
+        self.news.set()
+
+    abort = close
+
+    def get_write_buffer_size(self) -> int:
+        return 0
+
+    def can_write_eof(self) -> bool:
+        return False
+
+    def pause_reading(self) -> None:
+        """Do nothing: the client waits for its replies before it sends more."""
+
+    resume_reading = pause_reading
+
+    def get_extra_info(self, name: str) -> object:
+        return (self._address, 0) if name == "peername" else None
+
+
+class DataClient:
+    """The connection of one request. The methods that run commands raise Wrong.
+
+    db  the database that it uses
+    """
+
+    def __init__(self, connection: "RespConnection", transport: _Transport, db: int) -> None:
+        self.db = db
+        self._connection = connection
+        self._transport = transport
+
+    @property
+    def received(self) -> int:
+        """The bytes of all replies so far."""
+        return self._transport.received
+
+    def shard(self, key: bytes) -> int:
+        """The shard that has this key."""
+        return self._connection.host.commands.router.shard(self.db, key)
+
+    def may(self, *command: bytes | str | int) -> bool:
+        """Whether the user may run the command. Asking leaves no denial in the logs."""
+        rights, args = self._connection.rights, _args(command)
+        return rights is None or rights.denial(COMMANDS[args[0]], args) is None
+
+    async def run(self, *command: bytes | str | int) -> Any:
+        """The reply to a command that the request cannot do without."""
+        (reply,) = await self._exchange([command])
+        if isinstance(reply, hiredis.ReplyError):
+            raise Wrong(_refusal(str(reply)))
+        return reply
+
+    async def each(self, commands: list[Command]) -> list[Any]:
+        """The replies to a pipeline, with None for commands that are forbidden or meet another type."""
+        allowed = [place for place, command in enumerate(commands) if self.may(*command)]
+        found: list[Any] = [None] * len(commands)
+        replies = await self._exchange([commands[place] for place in allowed])
+        for place, reply in zip(allowed, replies, strict=True):
+            if not isinstance(reply, hiredis.ReplyError):
+                found[place] = reply
+            elif not str(reply).startswith(("WRONGTYPE", "NOPERM")):
+                raise Wrong(_refusal(str(reply)))
+        return found
+
+    async def _exchange(self, commands: list[Command]) -> list[Any]:
+        # A node often answers at once. Its other clients must get their turn all the same.
+        await asyncio.sleep(0)
+        transport = self._transport
+        replies: list[Any] = []
+        if commands and not transport.closed:
+            self._connection.data_received(b"".join(map(_encoded, commands)))
+        while len(replies) < len(commands):
+            if (reply := transport.reader.gets()) is not ...:
+                replies.append(reply)
+                continue
+            if transport.closed:
+                raise Wrong(error(503, "NOT_YET", "the node has ended this read; try again"))
+            transport.news.clear()
+            try:
+                await asyncio.wait_for(transport.news.wait(), _PATIENCE_S)
+            except TimeoutError:
+                text = "a shard with these keys does not answer; it may have no leader now"
+                raise Wrong(error(503, "NO_LEADER", text)) from None
+        return replies
+
+
+def _args(command: Command) -> list[bytes]:
+    return [one if isinstance(one, bytes) else str(one).encode() for one in command]
+
+
+def _encoded(command: Command) -> bytes:
+    return resp.bulk_array(_args(command))
+
+
+def _refusal(text: str) -> web.Response:
+    code, _, message = text.partition(" ")
+    if code == "NOPERM":
+        return error(403, "FORBIDDEN", message)
+    if code == "WRONGTYPE":
+        return error(409, "CHANGED", "the key has got another type meanwhile; read it again")
+    if code in _UNAVAILABLE:
+        return error(503, "NO_LEADER", message)
+    return error(400, "BAD_REQUEST", message)
+
+
+class DataClients:
+    """Makes the clients of requests. `connect` is None if the admin port has no Redis port beside it."""
+
+    def __init__(self, guard: Guard, connect: Connect | None) -> None:
+        self._guard = guard
+        self._connect = connect
+        self._running = 0
+
+    def handler(self, read: Callable[[web.Request, DataClient], Awaitable[object]]) -> Handler:
+        """The handler that answers with the result of `read`, as JSON."""
+
+        @wraps(read)
+        async def handle(request: web.Request) -> web.Response:
+            try:
+                with self._client(request) as client:
+                    if client.db:
+                        await client.run("SELECT", client.db)
+                    return as_json(await read(request, client))
+            except Wrong as wrong:
+                return wrong.answer
+
+        return handle
+
+    @contextlib.contextmanager
+    def _client(self, request: web.Request) -> Iterator[DataClient]:
+        user = self._guard.reader(request.get(USER))
+        if user is None:
+            text = "the data are protected by a password; log in to read them"
+            raise Wrong(error(401, "UNAUTHENTICATED", text))
+        db = number(request, "db", 0, DATABASES - 1)
+        if self._connect is None or self._running >= _AT_ONCE_MAX:
+            raise Wrong(error(503, "BUSY", "the node cannot read more data now; try again"))
+        connection, transport = self._connect(), _Transport(request.remote or "")
+        self._running += 1
+        try:
+            connection.connection_made(transport)
+            connection.client.name = b"console"
+            connection.gateway.access.vouch(connection, user)
+            yield DataClient(connection, transport, db)
+        finally:
+            self._running -= 1
+            connection.drop()
+            connection.connection_lost(None)
