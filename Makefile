@@ -7,7 +7,7 @@ export PYTHONPATH := $(CURDIR)/src
 # Tests start hundreds of processes. They share compiled bytecode, which this variable would prevent.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo reference test seeds fuzz test-long test-repeat compat docs-test lint unit redis-py-test package-test sim sim-mutants chaos bench profile clean format
+.PHONY: demo reference test seeds fuzz test-long test-repeat compat console-test docs-test lint unit redis-py-test package-test sim sim-mutants chaos bench profile clean format
 
 define make-venv
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
@@ -98,6 +98,18 @@ compat:
 	NODE_MODULES="$(CURDIR)/$(COMPAT)/node/node_modules" \
 	  PYTHONPATH="$(CURDIR)/src:$(CURDIR)" $(COMPAT)/bin/python -m pytest -m long tests/compat
 	PYTHONPATH="$(CURDIR)/$(COMPAT)/arq:$(CURDIR)/src:$(CURDIR)" $(COMPAT)/bin/python -m pytest -m long -k arq tests/compat
+
+# Use the web console of real clusters in a headless browser. This needs `chromium` and npm. SCREENSHOTS=folder keeps
+# pictures of all views.
+CONSOLE := $(VENV)/console
+console-test: $(VENV)/.dev
+	@command -v chromium >/dev/null || { echo "The tests of the console need chromium on the PATH."; exit 1; }
+	@test -d $(CONSOLE)/playwright || $(BIN)/python -m pip install --quiet --disable-pip-version-check \
+	  --target $(CONSOLE) playwright==1.66.1
+	@test -d $(CONSOLE)/node_modules/axe-core \
+	  || npm install --prefix $(CONSOLE) --no-audit --no-fund --loglevel=error axe-core@4.14.1
+	AXE="$(CURDIR)/$(CONSOLE)/node_modules/axe-core/axe.min.js" SCREENSHOTS="$(SCREENSHOTS)" \
+	  PYTHONPATH="$(CURDIR)/$(CONSOLE):$(CURDIR)/src" $(BIN)/python -m pytest -m long tests/console
 
 # Build the wheel and the sdist, and use the wheel in an empty environment.
 package-test: $(VENV)/.dev

@@ -44,6 +44,10 @@ def main() -> None:
                 sys.exit(f"{wheel.name} does not name its licence")
         if "quoit/py.typed" not in names:
             sys.exit(f"{wheel.name} has no py.typed, so type checkers ignore its types")
+        console = ROOT / "src" / "quoit" / "gateways" / "admin" / "console"
+        for file in console.iterdir():
+            if f"quoit/gateways/admin/console/{file.name}" not in names:
+                sys.exit(f"{wheel.name} lacks {file.name} of the web console")
         venv.create(place / "venv", with_pip=True)
         programs = place / "venv" / "bin"
         run(place, programs / "python", "-m", "pip", "install", "--quiet", wheel)

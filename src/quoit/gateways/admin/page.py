@@ -10,7 +10,7 @@ from pathlib import PurePath
 
 from aiohttp import web
 
-__all__ = ["POLICY", "add_page", "compressed_files", "is_page"]
+__all__ = ["POLICY", "add_page", "compressed_files"]
 
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
@@ -20,7 +20,6 @@ POLICY = (
 """The Content-Security-Policy. The page loads only from its node, runs no inline script or style, cannot
 turn a string into markup, and cannot be shown inside another page."""
 
-_FOLDER = "/console/"
 _TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 
 
@@ -35,15 +34,10 @@ def compressed_files() -> dict[str, bytes]:
     }
 
 
-def is_page(path: str) -> bool:
-    """Whether a request for this path can only get a file of the console."""
-    return path == "/" or path.startswith(_FOLDER)
-
-
 def add_page(app: web.Application) -> None:
     """Serve the console at `/`."""
     app.router.add_get("/", _serve)
-    app.router.add_get(_FOLDER + "{name}", _serve)
+    app.router.add_get("/console/{name}", _serve)
 
 
 async def _serve(request: web.Request) -> web.Response:

@@ -28,6 +28,7 @@ from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.health import find_node, leaderless, losses, readiness
 from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.nodes import node_routes
+from quoit.gateways.admin.page import add_page
 from quoit.gateways.admin.ring import ring_routes
 from quoit.gateways.admin.routes import Handler, Route, add_routes, openapi
 from quoit.gateways.admin.session_routes import session_routes
@@ -96,6 +97,7 @@ async def serve_admin(
         client_max_size=_REQUEST_BYTES_MAX,
     )
     add_routes(app, audited(all_routes(host, trust, guard, connect), audit))
+    add_page(app)
     app.on_shutdown.append(close)
     runner = web.AppRunner(
         app, access_log=None, handle_signals=False, shutdown_timeout=1.0, keepalive_timeout=_IDLE_S

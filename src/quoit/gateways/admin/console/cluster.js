@@ -154,9 +154,9 @@ export function ShardView(f) {
   const rows = s.members.map((m) => {
     const n = f.node(m.node), copy = s.copy?.node === m.node, width = copy ? s.copy.over : m.index == null ? 0 : 1 - 0.72 * lag(m) / spread;
     const request = { action: 'move', shard: s.id, from: n.name, to: free[0]?.name };
-    return { key: m.node, cells: [Node(m.node), n.up ? n.observer ? 'observer' : m.role : State(n),
+    return { key: m.node, cells: [Node(m.node), n.up ? m.role : State(n),
       html`<i class=${copy ? 'copy' : !n.up ? 'lost' : m.node === s.leader ? 'leads' : null} style=${{ width: `${100 * width}%` }} />`,
-      whole(m.index), whole(lag(m)), ...may('operate') && free.length ? [m.role !== 'learner' && Act('Move', request, 'operate', `Move shard ${s.id} from ${n.name}`)] : []] };
+      whole(m.index), whole(lag(m)), ...may('operate') && free.length ? [s.voters.includes(m) && Act('Move', request, 'operate', `Move shard ${s.id} from ${n.name}`)] : []] };
   });
   return html`${Head(head)}<div class="two"><div><h2>How far each replica is</h2>
       ${Table('Replicas', ['replica', 'role', 'log|wide bar', 'last index|num', 'behind|num', ...may('operate') && free.length ? ['action|num'] : []], rows)}

@@ -37,8 +37,7 @@ function Value(db, id) {
   if (!k) return Problem(error);
   const columns = COLUMNS[k.type] ?? ['name', 'value'], typed = k.type === 'string' && !+db && idOf(k.key) === id.replaceAll('=', '');
   return html`<h2 class="key"><bdi>${k.key}</bdi></h2>${Facts({ type: k.type, size: k.type === 'string' ? bytes(k.size) : count(k.count, 'element'),
-    expires: k.ttl < 0 ? 'never' : `in ${span(k.ttl)}`, 'lives in': Shard(k.shard) }, 'line')}
-    ${k.stale && Problem('Its shard has no leader, so this copy may be old.')}
+    expires: k.ttl < 0 ? 'never' : k.ttl ? `in ${span(k.ttl)}` : '–', 'lives in': Shard(k.shard) }, 'line')}
     ${k.type === 'string' ? html`<pre tabindex="0" role="group" aria-label="Value" class=${k.hex ? null : 'text'}>${k.hex ? dump(k.hex, +parts.at(-1) || 0) : raw ? k.text : pretty(k.text ?? '')}</pre>`
     : Table('Elements', columns.map((title) => `${title}|mono text`), (k.rows ?? []).map((row) => ({ cells: columns.map((_, i) => html`<bdi>${row[i]}</bdi>`) })))}
     ${Pager(parts, k.next, (places) => edit({ parts: places }))}
@@ -62,8 +61,8 @@ export function DataView() {
   return html`${Head({ timeless: true, say: 'Look at a key.', rest: past() || 'Nothing here changes data. Large values are read in parts.' })}
     <div class="data ${id !== undefined && 'open'}"><div class="keys">
       <div class="fields">${Field('Keys like', match, (text) => look({ match: text }), 'user:*')}${Database(db, (text) => look({ db: text }))}</div>${Problem(error)}
-      <ul onkeydown=${move}>${data?.keys.map((k) => html`<li key=${k.id}><a class=${k.id === id ? 'on' : null} href=${link('data', `${+db}.${k.id}`)}>
-        <bdi>${k.key}</bdi><small>${k.type}${k.ttl >= 0 && `, ${span(k.ttl)}`}</small></a></li>`)}</ul>
+      <ul onkeydown=${move}>${data?.keys.map((k) => html`<li key=${k.id}><a class=${k.id === id ? 'on' : null} href=${k.id && link('data', `${+db}.${k.id}`)}>
+        <bdi>${k.key}</bdi><small>${k.type}${k.ttl > 0 && `, ${span(k.ttl)}`}</small></a></li>`)}</ul>
       ${data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : 'No such key that you may read.'}</p>`}
       ${Pager(cursors, data?.cursor, (places) => look({ cursors: places }))}</div>
     <div class="value">${id === undefined ? html`<p class="soft wide">Choose a key to see its value, type and time to live.</p>`

@@ -46,7 +46,7 @@ export function prepare(f) {
     n.stops = 0;
   }
   for (const s of f.shards) {
-    s.voters = s.members.filter((m) => m.role !== 'learner');
+    s.voters = s.members.filter((m) => m.role === 'leader' || m.role === 'follower');
     s.gone = s.voters.map((m) => f.node(m.node)).filter((n) => !n.up);
     s.standing = s.voters.length - s.gone.length;
     s.state = s.standing < s.needs && (f.all || !s.leader) ? 'cut' : !s.leader ? 'electing'

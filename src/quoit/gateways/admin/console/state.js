@@ -62,12 +62,13 @@ function hangUp() {
   stream?.close();
   clearTimeout(timer);
 }
-function leave() {
+export function leave() {
   hangUp();
   answers.clear();
   change({ session: null, live: null, past: null, dialog: null, silent: false });
 }
-function lost() {
+function lost(error) {
+  if (error?.status === 401) return;
   hangUp();
   heard = 0;
   change({ silent: true });
@@ -81,13 +82,20 @@ export async function connect() {
   try {
     change({ session: await call('/v1/session') });
   } catch (error) {
-    if (error.status !== 401) lost();
+    lost(error);
     return;
   }
   hangUp();
   if (!ui.session.may.read) return;
   stream = new EventSource('/v1/stream');
-  stream.onerror = lost;
+  // A node that has no stream to spare still answers single requests.
+  stream.onerror = () => {
+    hangUp();
+    call('/v1/overview').then((f) => {
+      change({ live: prepare(f), silent: false });
+      timer = setTimeout(connect, 1000);
+    }, lost);
+  };
   timer = setTimeout(lost, patience);
   stream.addEventListener('event', () => expire('events', 'seen', 'own'));
   stream.addEventListener('frame', ({ data }) => {
@@ -107,8 +115,9 @@ export async function logIn(proof) {
     change({ form: {} });
   } catch (error) {
     edit({ error: error.message });
+    if (!proof.link) return;
   }
-  await connect();
+  connect();
 }
 export const logOut = () => call('/v1/session', 'DELETE').then(leave, lost);
 
