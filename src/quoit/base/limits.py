@@ -170,6 +170,22 @@ COPY_PIECE_ELEMENTS = 1000
 COPY_CHANGED_KEYS_MAX = 1_000_000
 """If more changed keys wait to be copied, `quoit copy` forgets them and passes over all keys again."""
 
+STREAMS_MAX = 32
+"""Open streams of the admin port. Further ones are refused."""
+OVERVIEW_TRIPS_MAX = 16
+"""Of how many peers a node reports the round trip."""
+CHRONICLE_SAMPLES_MAX = 6 * 3600
+CHRONICLE_EVENTS_MAX = 5000
+CHRONICLE_LEADERS_MAX = 10_000
+CHRONICLE_SCENE_BYTES_MAX = 8 * 1024 * 1024
+"""What the chronicle keeps in memory. The oldest records go. Each file of scenes has that size, too."""
+CHRONICLE_FILE_BYTES_MAX = 2 * 1024 * 1024
+"""The size of the chronicle's other files."""
+CHRONICLE_WRITES_MAX = 64
+"""Writes of the chronicle that wait for the disk. Further records stay only in memory."""
+CHRONICLE_POINTS_MAX = 2000
+"""Points of one answer of /v1/history. The steps become longer."""
+
 invariant(BULK_BYTES_DEFAULT <= BULK_BYTES_MAX, "default value limit above the protocol's")
 # A replica proposes a batch while up to BATCH_BYTES_MAX are in flight. All of this must fit into one frame,
 # because a Paxos promise reports every entry that may not be chosen yet.

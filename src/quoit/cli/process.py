@@ -143,6 +143,8 @@ class _Process:
         host = settings.listen or settings.host
         with take_over(Path(settings.data_dir)) as lock:
             await self.driver.start(lock)
+            self.driver.member.meter.follow(gateway.traffic)
+            self.driver.chronicler.start(lock.place)
             gateway.access.follow(self.driver.member.users)
             gateway.access.logins.audit = self.driver.audit
             self.driver.member.commands.flushing = gateway.access.note_flush

@@ -124,7 +124,7 @@ class Reports(Service):
         """The current report, for a node whose copy of the record has this version. Load, rates and samples
         are those of the last second."""
         shards = {
-            shard: self._shard(replica)
+            shard: self.shard(replica)
             for shard, replica in self.shards.serving.items()
             if replica.core.members_durable and replica.core.is_leader
         }
@@ -133,7 +133,8 @@ class Reports(Service):
             self.load, shards, self.snapshots.job, self.snapshots.costs(), version, here
         )
 
-    def _shard(self, replica: Replica) -> ShardReport:
+    def shard(self, replica: Replica) -> ShardReport:
+        """The report about a shard that this node leads."""
         shard, term, keys = replica.id, replica.core.term, _keys(replica)
         under_way, waits_for, failure = None, "", (0, "")
         newest = self.membership.operations.get(shard)

@@ -2,6 +2,8 @@
 
 import msgspec
 
+from quoit.cluster.vitals import Vitals
+
 __all__ = ["NodeStatus", "PeerStatus", "ShardStatus", "TlsStatus", "UpgradeStatus"]
 
 
@@ -150,6 +152,8 @@ class NodeStatus(msgspec.Struct):
     users_checksum: int = 0
     """Equal on nodes that know the same users and rules; 0 if there are none. Only the admin port fills it
     in."""
+    vitals: Vitals = Vitals()
+    """Commands, latencies, disk and memory."""
 
     @property
     def every_shard(self) -> list[ShardStatus]:

@@ -6,11 +6,17 @@ is any node; `peer` is any node but this one.
 """
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    Metric,
+)
 from prometheus_client.registry import Collector
 
+from quoit.base.histogram import BOUNDS_US
 from quoit.cluster.state import DEAD, DECOMMISSIONING, DRAINING, JOINING, LIVE, REMOVED
 from quoit.cluster.status import NodeStatus, ShardStatus
 from quoit.detector.peer import PeerState
@@ -137,6 +143,7 @@ class StatusCollector(Collector):
         yield from _nodes(status)
         yield from _liveness(status)
         yield from _record(status)
+        yield from _vitals(status)
         yield from _encryption(status)
         for name, text, value in _SHARD_GAUGES:
             family = GaugeMetricFamily(name, text, labels=["shard"])
@@ -169,6 +176,45 @@ def _nodes(status: NodeStatus) -> Iterator[Metric]:
             silence.add_metric([peer.name], peer.heard_ms_ago / 1000)
     yield up
     yield silence
+
+
+def _vitals(status: NodeStatus) -> Iterator[Metric]:
+    vitals = status.vitals
+    traffic, machine = vitals.traffic, vitals.machine
+    commands = CounterMetricFamily(
+        "quoit_commands",
+        "Commands that clients sent to this node: write, read or other",
+        labels=["kind"],
+    )
+    commands.add_metric(["write"], traffic.writes)
+    commands.add_metric(["read"], traffic.reads)
+    commands.add_metric(["other"], traffic.commands - traffic.writes - traffic.reads)
+    yield commands
+    yield GaugeMetricFamily("quoit_clients", "Open connections of clients", traffic.clients)
+    yield _histogram(
+        "quoit_command_duration_seconds",
+        "Histogram of the time from a request to its reply; a sample, without blocking commands",
+        traffic.latency,
+        traffic.latency_us,
+    )
+    yield _histogram(
+        "quoit_log_sync_duration_seconds",
+        "Histogram of the time of a synced write of the log",
+        vitals.syncs,
+        vitals.syncs_us,
+    )
+    yield GaugeMetricFamily("quoit_disk_free_bytes", "Free space on the node's disk", machine.free)
+    yield GaugeMetricFamily("quoit_disk_size_bytes", "Size of the node's disk", machine.disk)
+    yield GaugeMetricFamily("quoit_disk_used_bytes", "Size of the data directory", machine.used)
+
+
+def _histogram(name: str, text: str, counts: Sequence[int], sum_us: int) -> Metric:
+    """Every second bucket is enough here. Their bounds begin with 1, 2.5 and 5."""
+    buckets = [
+        (str(BOUNDS_US[place] / 1e6), sum(counts[: place + 1]))
+        for place in range(0, len(BOUNDS_US), 2)
+    ]
+    return HistogramMetricFamily(name, text, [*buckets, ("+Inf", sum(counts))], sum_us / 1e6)
 
 
 def _record(status: NodeStatus) -> Iterator[Metric]:

@@ -26,12 +26,14 @@ from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.health import find_node, leaderless, losses, readiness
 from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.nodes import node_routes
+from quoit.gateways.admin.overview import AT, NOT_KEPT, REFUSAL, overview_routes, past_status
 from quoit.gateways.admin.ring import ring_routes
 from quoit.gateways.admin.routes import Handler, Route, add_routes, openapi
 from quoit.gateways.admin.shards import shard_routes
 from quoit.gateways.admin.trust import Trust
 from quoit.gateways.logins import Logins, on_a_thread
 from quoit.runtime.audit import Audit
+from quoit.runtime.chronicler import Chronicler
 from quoit.runtime.descriptors import others_possible
 from quoit.runtime.encryption import Encryption
 from quoit.runtime.erasure import Erasure
@@ -54,6 +56,7 @@ class Host(Protocol):
     options: NodeOptions
     audit: Audit
     erasure: Erasure
+    chronicler: Chronicler
 
     @property
     def member(self) -> Member:
@@ -135,10 +138,11 @@ def all_routes(host: Host, trust: Trust | None = None) -> list[Route]:
               answer="text/plain"),
         Route("GET", "/metrics", routes.metrics, "Metrics in Prometheus' text format", answer="text/plain"),
         Route("GET", "/v1/status", routes.status, "What this node knows about itself and the cluster",
-              answer=NodeStatus),
+              AT, answer=NodeStatus, errors=NOT_KEPT),
         Route("GET", "/v1/openapi.json", routes.openapi, "The OpenAPI document of this API"),
         *node_routes(host, trust),
         *trust.routes(),
+        *overview_routes(host),
         *ring_routes(host),
         *shard_routes(host),
         *audit_routes(host),
@@ -152,6 +156,7 @@ def _guard(guard: Guard) -> Any:
         if (refusal := await guard.refusal(request)) is not None:
             refusal.headers.update(_HEADERS)
             return refusal
+        request[REFUSAL] = guard.refusal
         try:
             response = await handler(request)
         except web.HTTPNotFound:
@@ -231,6 +236,8 @@ class _Routes:
         return as_json(openapi(all_routes(self.host), VERSION))
 
     async def status(self, request: web.Request) -> web.Response:
+        if request.query.get("at"):
+            return past_status(self.host, request)
         found = self._status()
         if found.record_version and (users := self.host.member.cluster.state.users):
             found.users_checksum = zlib.crc32(msgspec.msgpack.encode(users))

@@ -43,6 +43,7 @@ from quoit.gateways.resp.intake import PIPELINE_BYTES
 from quoit.gateways.resp.own import address, full_name, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
 from quoit.gateways.resp.subscriptions import Subscriptions
+from quoit.gateways.resp.traffic import SAMPLE_NS, is_timed
 from quoit.gateways.resp.transaction import Transaction
 from quoit.node.session import Session
 from quoit.wire import resp
@@ -118,15 +119,16 @@ class RespConnection:
     _counted  the bytes that this client holds, as far as the gateway knows
     _backlog_bytes  about how much memory the backlog takes
     _postponed  input that has to wait for the next pass of the event loop (intake.py), or for a log-in
+    _timed    when the request that is being timed arrived, and the ticket after its last command; or None
     """
 
     __slots__ = (
         "_after", "_backlog", "_backlog_bytes", "_base", "_blocking", "_congested", "_counted",
         "_crowded", "_eof", "_held", "_is_paused", "_later", "_linger_bytes", "_ordered", "_parser",
-        "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special", "_transport",
-        "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "former", "gateway",
-        "guest", "host", "multi", "no_evict", "rights", "session", "skip", "subscriptions", "trusted",
-        "user",
+        "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special", "_timed",
+        "_transport", "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "former",
+        "gateway", "guest", "host", "multi", "no_evict", "rights", "session", "skip", "subscriptions",
+        "trusted", "user",
     )  # fmt: skip
 
     def __init__(
@@ -156,6 +158,7 @@ class RespConnection:
         )
         self._transport: Any = None
         self._slots: list[bytes | None] = []
+        self._timed: tuple[int, int] | None = None
         self._base = 0
         self._waiting = 0
         self._held = 0
@@ -237,7 +240,8 @@ class RespConnection:
     def data_received(self, data: bytes) -> None:
         gateway = self.gateway
         gateway.input_bytes += len(data)
-        if clock_gettime_ns(CLOCK_BOOTTIME) > gateway.late_ns:
+        now_ns = clock_gettime_ns(CLOCK_BOOTTIME)
+        if now_ns > gateway.late_ns:
             gateway.on_late()
         if self._phase >= DRAINING:
             self._discard(len(data))
@@ -250,7 +254,25 @@ class RespConnection:
             self._postponed = data
             self._pause_reading()
             return
+        if now_ns > gateway.sample_ns and self._timed is None:
+            self._take_timed(data, now_ns)
+        else:
+            self._take(data)
+
+    def _take_timed(self, data: bytes, now_ns: int) -> None:
+        """Run the commands in `data`, and measure the time until those that begin now are answered."""
+        self.gateway.sample_ns = now_ns + SAMPLE_NS
+        first = self._base + len(self._slots)
         self._take(data)
+        end = self._base + len(self._slots)
+        if end > first and self.multi is None and is_timed(self.client.last):
+            self._timed = (now_ns, end)
+            self._end_timing(now_ns, end)
+
+    def _end_timing(self, began_ns: int, end: int) -> None:
+        if self._base >= end:
+            self._timed = None
+            self.gateway.meter.latency.add((clock_gettime_ns(CLOCK_BOOTTIME) - began_ns) // 1000)
 
     def go_on(self) -> None:
         """Read the input that had to wait for another pass of the event loop."""
@@ -585,6 +607,8 @@ class RespConnection:
             data = b"".join(slots)  # type: ignore[arg-type]
             self._base += len(slots)
             slots.clear()
+        if self._timed is not None:
+            self._end_timing(*self._timed)
         if data:
             self._held -= len(data)
             self.gateway.output_bytes += len(data)

@@ -13,6 +13,7 @@ import msgspec
 from quoit.base import limits
 from quoit.cluster.status import NodeStatus
 from quoit.cluster.users import Users
+from quoit.cluster.vitals import Traffic
 from quoit.data import commands as data_commands
 from quoit.data.slow_log import SlowLog
 from quoit.data.table import Spec
@@ -29,6 +30,7 @@ from quoit.gateways.resp.pause import Pause
 from quoit.gateways.resp.room import Room, default_limit
 from quoit.gateways.resp.sentinel_events import SentinelEvents
 from quoit.gateways.resp.slot_map import SlotMap
+from quoit.gateways.resp.traffic import TrafficMeter
 from quoit.node.router import Router
 from quoit.node.services.channels import Channels
 from quoit.node.services.history import History
@@ -249,6 +251,9 @@ class RespGateway:
         self.calls: defaultdict[str, int] = defaultdict(int)
         self.rejected: defaultdict[str, int] = defaultdict(int)
         self.errors: defaultdict[str, int] = defaultdict(int)
+        self.meter = TrafficMeter(self.calls)
+        self.sample_ns = 0
+        """The first request after this time is timed."""
         self.connections_received = 0
         self.connections_rejected = 0
         self.output_limit_disconnections = 0
@@ -299,6 +304,10 @@ class RespGateway:
         for client in list(self.clients.values()):
             client.leave()
 
+    def traffic(self) -> Traffic:
+        """What clients have sent since the start."""
+        return self.meter.traffic(len(self.clients))
+
     def abort(self) -> None:
         """Close all connections at once."""
         for client in list(self.clients.values()):
@@ -344,6 +353,7 @@ class RespGateway:
 
     def reset_counters(self) -> None:
         """Set the counters to zero, for CONFIG RESETSTAT."""
+        self.meter.carry()
         self.calls.clear()
         self.rejected.clear()
         self.errors.clear()

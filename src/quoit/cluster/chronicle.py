@@ -1,0 +1,210 @@
+"""What a node remembers of the cluster's past: samples of its load, events, and whole frames.
+
+It is for people, and nothing in the cluster depends on it. It has no keys, values or secrets. Each series has
+a limit, beyond which its oldest records go. Changes of leaders are a series of their own, because one failure
+in a large cluster causes thousands, which must not displace the other events.
+"""
+
+import math
+import zlib
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Iterable
+from heapq import merge
+from itertools import takewhile
+from operator import attrgetter
+
+import msgspec
+
+from quoit.base import limits
+from quoit.cluster.frame import Frame
+from quoit.cluster.narrator import Event
+from quoit.cluster.status import NodeStatus
+
+__all__ = ["SERIES", "Chronicle", "Curves", "Record", "Sample", "Scene", "series_of"]
+
+_TIME, _ID = attrgetter("t"), attrgetter("id")
+_WITHHELD = "the node's log has the details"
+
+
+class Sample(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The cluster during the `span` seconds before `t`. `lost` shards had no leader, and `down` nodes did not
+    answer."""
+
+    t: float
+    span: float
+    writes: float | None
+    reads: float | None
+    p50: float | None
+    p99: float | None
+    lost: int
+    down: int
+
+
+class Scene(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A frame and the node's status at the same moment, each as compressed JSON."""
+
+    t: float
+    frame: bytes
+    status: bytes
+
+    @classmethod
+    def of(cls, frame: Frame, status: NodeStatus) -> "Scene":
+        """The scene of these two."""
+        # A description of damage may quote the damaged data.
+        texts = {
+            name: _WITHHELD for name in ("rebuilding", "lost", "mended") if getattr(status, name)
+        }
+        status = msgspec.structs.replace(status, **texts)
+        return cls(
+            frame.t, *(zlib.compress(msgspec.json.encode(one), 1) for one in (frame, status))
+        )
+
+    @property
+    def size(self) -> int:
+        """Its bytes in memory, roughly."""
+        return len(self.frame) + len(self.status) + 200
+
+
+class Curves(msgspec.Struct):
+    """The cluster over time. Each list has a value for each step, or null where the node has no samples.
+
+    t       When each step begins.
+    writes  Mean per second.
+    reads   Mean per second.
+    p50     Mean of the median latencies, in milliseconds.
+    p99     The worst 99th percentile of the latency, in milliseconds.
+    lost    The most shards without a leader.
+    down    The most nodes that did not answer.
+    """
+
+    t: list[float]
+    writes: list[float | None]
+    reads: list[float | None]
+    p50: list[float | None]
+    p99: list[float | None]
+    lost: list[int | None]
+    down: list[int | None]
+
+
+Record = Sample | Scene | Event
+SERIES: dict[str, type[Record]] = {
+    "samples": Sample, "scenes": Scene, "events": Event, "leaders": Event,
+}  # fmt: skip
+
+
+def series_of(record: Record) -> str:
+    """The name of the series to which the record belongs."""
+    if isinstance(record, Event):
+        return "leaders" if record.kind == "leader" else "events"
+    return "samples" if isinstance(record, Sample) else "scenes"
+
+
+class Chronicle:
+    """Samples and scenes are in the order of their times, and events in that of their ids.
+
+    newest  the id of the newest event
+    """
+
+    def __init__(self) -> None:
+        self._samples: deque[Sample] = deque(maxlen=limits.CHRONICLE_SAMPLES_MAX)
+        self._scenes: deque[Scene] = deque()
+        self._scene_bytes = 0
+        self._events: deque[Event] = deque(maxlen=limits.CHRONICLE_EVENTS_MAX)
+        self._leaders: deque[Event] = deque(maxlen=limits.CHRONICLE_LEADERS_MAX)
+        self.newest = 0
+
+    def add(self, record: Record) -> None:
+        """Remember the record. An event without an id gets one. If the clock was set back, the samples and
+        scenes that now lie in the future are forgotten."""
+        if isinstance(record, Event):
+            # With the time in it, an id is new even if the files are lost.
+            record.id = record.id or max(self.newest + 1, int(record.t * 1e6))
+            self.newest = max(self.newest, record.id)
+            (self._leaders if record.kind == "leader" else self._events).append(record)
+        elif isinstance(record, Sample):
+            while self._samples and self._samples[-1].t > record.t:
+                self._samples.pop()
+            self._samples.append(record)
+        else:
+            self._add_scene(record)
+
+    def _add_scene(self, scene: Scene) -> None:
+        scenes = self._scenes
+        while scenes and scenes[-1].t > scene.t:
+            self._scene_bytes -= scenes.pop().size
+        scenes.append(scene)
+        self._scene_bytes += scene.size
+        while self._scene_bytes > limits.CHRONICLE_SCENE_BYTES_MAX:
+            self._scene_bytes -= scenes.popleft().size
+
+    def continue_with(self, later: "Chronicle") -> None:
+        """Add all records of a chronicle that began after this one."""
+        for record in (*later._samples, *later._scenes, *later._events, *later._leaders):
+            self.add(record)
+        for events in (self._events, self._leaders):
+            ordered = sorted(events, key=_ID)
+            events.clear()
+            events.extend(ordered)
+
+    # Questions
+
+    @property
+    def oldest(self) -> float | None:
+        """The time of the oldest scene."""
+        return self._scenes[0].t if self._scenes else None
+
+    def _scene(self, t: float) -> Scene | None:
+        place = bisect_right(self._scenes, t, key=_TIME)
+        return self._scenes[place - 1] if place else None
+
+    def frame_at(self, t: float) -> Frame | None:
+        """The last frame at or before `t`."""
+        scene = self._scene(t)
+        if scene is None:
+            return None
+        frame = msgspec.json.decode(zlib.decompress(scene.frame), type=Frame)
+        frame.oldest = self._scenes[0].t
+        return frame
+
+    def status_at(self, t: float) -> bytes | None:
+        """The node's last status at or before `t`, as JSON."""
+        scene = self._scene(t)
+        return zlib.decompress(scene.status) if scene is not None else None
+
+    def events(self) -> Iterable[Event]:
+        """All events, newest first."""
+        return merge(reversed(self._events), reversed(self._leaders), key=_ID, reverse=True)
+
+    def events_after(self, number: int) -> list[Event]:
+        """The events whose ids are above `number`, oldest first."""
+        return list(takewhile(lambda event: event.id > number, self.events()))[::-1]
+
+    def curves(self, begin: float, end: float, step: float) -> Curves:
+        """The samples from `begin` to `end` in steps of `step` seconds, or longer ones if there would be too
+        many. A sample counts in each step that its span touches."""
+        step = max(step, (end - begin) / limits.CHRONICLE_POINTS_MAX)
+        count = min(limits.CHRONICLE_POINTS_MAX, max(1, math.ceil((end - begin) / step)))
+        steps: list[list[Sample]] = [[] for _ in range(count)]
+        for sample in takewhile(lambda one: one.t > begin, reversed(self._samples)):
+            first = max(0, math.floor((sample.t - sample.span - begin) / step))
+            for place in range(first, min(count, math.ceil((sample.t - begin) / step))):
+                steps[place].append(sample)
+        return Curves(
+            [round(begin + place * step, 3) for place in range(count)],
+            [_mean(some, "writes") for some in steps],
+            [_mean(some, "reads") for some in steps],
+            [_mean(some, "p50") for some in steps],
+            [max((one.p99 for one in some if one.p99 is not None), default=None) for some in steps],
+            [max((one.lost for one in some), default=None) for some in steps],
+            [max((one.down for one in some), default=None) for some in steps],
+        )
+
+
+def _mean(samples: list[Sample], name: str) -> float | None:
+    total = seconds = 0.0
+    for sample in samples:
+        if (value := getattr(sample, name)) is not None:
+            total += value * sample.span
+            seconds += sample.span
+    return round(total / seconds, 3) if seconds else None

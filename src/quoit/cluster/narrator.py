@@ -1,0 +1,245 @@
+"""Says in plain sentences what has changed from one frame to the next.
+
+The events are what one node saw, to the second or so. The reason for a new leader is what this node knows of
+the previous one, because no message of the agreement cores carries a reason.
+"""
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+import msgspec
+
+from quoit.cluster.frame import Frame, FrameJob, FrameNode, FrameShard
+from quoit.cluster.state import DEAD, JOINING, LIVE, ClusterState, Settings
+
+__all__ = ["Event", "Narrator"]
+
+
+class Event(msgspec.Struct, gc=False):
+    """Something that happened.
+
+    kind   seen, dead, join, removed, leader, split, merge, job, setting, start, stop or note.
+    level  good, info, warn or bad.
+    text   A sentence; empty for a change of leader, which a note sums up.
+    node   The node that it is about. For `leader`, the new one, or 0 if there is none.
+    seen   For `seen`: live, suspect, unreachable or dead.
+    why    For `leader`: what preceded the change.
+    id     Higher for each later event of the same node.
+    """
+
+    t: float
+    kind: str
+    level: str
+    text: str
+    node: int | None = None
+    shard: int | None = None
+    term: int | None = None
+    seen: str | None = None
+    why: str | None = None
+    id: int = 0
+
+
+def _count(number: int, thing: str) -> str:
+    return f"{number} {thing}{'' if number == 1 else 's'}"
+
+
+def _shown(value: object) -> str:
+    return ("on" if value else "off") if isinstance(value, bool) else str(value) or "empty"
+
+
+_SEEN = {
+    "live": ("good", "{name} answers again"),
+    "suspect": ("warn", "{name} is silent"),
+    "unreachable": ("warn", "{asked} cannot reach {name}"),
+    "dead": ("warn", "{asked} has given up on {name}"),
+}
+
+
+class Narrator:
+    """_last      the previous frame, or None
+    _settings  the cluster's settings at that time; None until there is a record
+    _leaders   shard -> its last leader that was not 0
+    _lost      since when some shards have had no leader, and the most that had none; None if all have one
+    _names     node -> its name, also after it was removed
+    """
+
+    def __init__(self) -> None:
+        self._last: Frame | None = None
+        self._settings: Settings | None = None
+        self._leaders: dict[int, int] = {}
+        self._lost: tuple[float, int] | None = None
+        self._names: dict[int, str] = {}
+        self._t = 0.0
+
+    def tell(self, frame: Frame, state: ClusterState) -> list[Event]:
+        """The events since the last call. The first call tells who leads, and what is wrong already."""
+        last, self._t = self._last, frame.t
+        self._names.update((node.id, node.name) for node in frame.nodes)
+        events = list(self._nodes(last, frame))
+        if last is not None:
+            events += self._slots(last, frame)
+        events += self._leaderships(last, frame, state)
+        events += self._outage(last, frame)
+        if last is not None:
+            events += self._jobs(last, frame)
+            if frame.differed > last.differed:
+                events.append(self._event("note", "bad", "a replica differed from the others"))
+        events += self._changed_settings(state)
+        self._last = frame
+        return events
+
+    def _event(self, kind: str, level: str, text: str, **more: Any) -> Event:
+        return Event(self._t, kind, level, text, **more)
+
+    def _name(self, node: int) -> str:
+        return self._names.get(node, f"node {node}")
+
+    # Nodes
+
+    def _nodes(self, last: Frame | None, frame: Frame) -> Iterator[Event]:
+        before = {node.id: node for node in last.nodes} if last is not None else {}
+        for node in frame.nodes:
+            old = before.pop(node.id, None)
+            if old is None and last is not None:
+                yield self._event("join", "info", f"{node.name} joined the cluster", node=node.id)
+                continue
+            is_new = JOINING in (node.state, (old or node).state)
+            if node.seen != (old.seen if old else "live") and not is_new:
+                level, text = _SEEN[node.seen]
+                text = text.format(name=node.name, asked=self._name(frame.asked))
+                yield self._event("seen", level, text, node=node.id, seen=node.seen)
+            if old is not None:
+                yield from self._node(old, node)
+        for gone in before.values():
+            text = f"{gone.name} was removed from the cluster"
+            yield self._event("removed", "info", text, node=gone.id)
+
+    def _node(self, old: FrameNode, node: FrameNode) -> Iterator[Event]:
+        if node.state != old.state and (old.state, node.state) != (JOINING, LIVE):
+            if node.state == DEAD:
+                yield self._event("dead", "warn", f"{node.name} was declared dead", node=node.id)
+            else:
+                now = "in service again" if node.state == LIVE else node.state
+                yield self._event("note", "info", f"{node.name} is {now}", node=node.id)
+        if old.version and node.version and node.version != old.version:
+            text = f"{node.name} runs version {node.version} now, after {old.version}"
+            yield self._event("note", "info", text, node=node.id)
+
+    # Shards
+
+    def _slots(self, last: Frame, frame: Frame) -> Iterator[Event]:
+        before, now = {one.id for one in last.shards}, {one.id for one in frame.shards}
+        for new in frame.shards:
+            if new.id not in before and (parent := _owner(last, new.lo)) in now:
+                text = (
+                    f"shard {parent} was split; slots {new.lo} to {new.hi} are shard {new.id} now"
+                )
+                yield self._event("split", "info", text, shard=parent)
+        for old in last.shards:
+            if old.id not in now:
+                self._leaders.pop(old.id, None)
+                if (heir := _owner(frame, old.lo)) in before:
+                    text = f"shard {old.id} was merged into shard {heir}"
+                    yield self._event("merge", "info", text, shard=heir)
+
+    def _leaderships(
+        self, last: Frame | None, frame: Frame, state: ClusterState
+    ) -> Iterator[Event]:
+        before = {one.id: one for one in last.shards} if last is not None else {}
+        nodes = {node.id: node for node in frame.nodes}
+        taken: Counter[int] = Counter()
+        for shard in frame.shards:
+            old, previous = before.get(shard.id), self._leaders.get(shard.id, 0)
+            if old is not None and old.leader == shard.leader:
+                continue
+            if old is None:
+                why = (
+                    "the shard is new" if last else f"found when {self._name(frame.asked)} started"
+                )
+            else:
+                why = self._why(shard, old.leader, nodes, state)
+            yield self._event(
+                "leader", "info" if shard.leader else "warn", "", node=shard.leader, shard=shard.id,
+                term=shard.term, why=why,
+            )  # fmt: skip
+            if shard.leader:
+                self._leaders[shard.id] = shard.leader
+                if previous not in (0, shard.leader):
+                    taken[previous] += 1
+        for node, count in taken.items():
+            text = f"{_count(count, 'shard')} that {self._name(node)} led got a new leader"
+            yield self._event("note", "info", text, node=node)
+
+    def _why(
+        self, shard: FrameShard, old: int, nodes: dict[int, FrameNode], state: ClusterState
+    ) -> str:
+        voters = [one.node for one in shard.members if one.role in ("leader", "follower")]
+        answering = [one for one in voters if one in nodes and nodes[one].seen == "live"]
+        if not shard.leader and len(answering) < shard.needs:
+            return f"no quorum: {len(answering)} of {len(voters)} voters answer"
+        if not old:
+            return "election after a time without a leader"
+        name = self._name(old)
+        if old not in nodes or nodes[old].seen != "live":
+            return f"{name} stopped answering"
+        if not shard.leader:
+            return f"{name} no longer leads"
+        if nodes[old].state != LIVE:
+            return f"{name} is {nodes[old].state}"
+        wanted = state.shard(shard.id)
+        if old not in voters or (wanted is not None and old not in wanted.replicas):
+            return f"the replica of {name} moves away"
+        if wanted is not None and wanted.replicas[:1] == (shard.leader,):
+            return f"{self._name(shard.leader)} is the preferred leader"
+        return f"{name} handed over or was outvoted"
+
+    def _outage(self, last: Frame | None, frame: Frame) -> Iterator[Event]:
+        lost = sum(not shard.leader for shard in frame.shards)
+        since, most = self._lost or (frame.t, 0)
+        if lost > most:
+            have = "has" if lost == 1 else "have"
+            text = f"{lost} of {_count(len(frame.shards), 'shard')} {have} no leader"
+            yield self._event("note", "bad", text)
+        elif most and not lost:
+            took = f"{_count(most, 'shard')} had none for up to {max(1, round(frame.t - since))} s"
+            yield self._event("note", "good", f"all shards have a leader again; {took}")
+        self._lost = (since, max(most, lost)) if lost else None
+        if frame.record != (last is None or last.record):
+            level, has = ("good", "a leader again") if frame.record else ("warn", "no leader")
+            yield self._event("note", level, f"the cluster's record has {has}")
+
+    # The record
+
+    def _jobs(self, last: Frame, frame: Frame) -> Iterator[Event]:
+        before = {job.id: job.state for job in last.jobs}
+        for job in frame.jobs:
+            # A node that has just got the record sees jobs of long ago.
+            if job.id not in before and (job.ended_ms or frame.t * 1000) >= (last.t - 60) * 1000:
+                before[job.id] = "running"
+                text = f"{_title(job)} began: {_count(job.copies, 'replica')} to copy"
+                yield self._event("job", "info", text)
+            if before.get(job.id, job.state) != job.state:
+                level, end = {"done": ("good", "is done"), "failed": ("bad", "failed")}.get(
+                    job.state, ("info", f"was {job.state}")
+                )
+                reason = f": {job.reason}" if job.reason else ""
+                yield self._event("job", level, f"{_title(job)} {end}{reason}")
+
+    def _changed_settings(self, state: ClusterState) -> Iterator[Event]:
+        before, self._settings = self._settings, state.settings if state.nodes else None
+        if before is None or before == state.settings:
+            return
+        for name in Settings.__struct_fields__:
+            old, new = getattr(before, name), getattr(state.settings, name)
+            if old != new:
+                text = f"the setting {name} changed from {_shown(old)} to {_shown(new)}"
+                yield self._event("setting", "info", text)
+
+
+def _title(job: FrameJob) -> str:
+    return f"job {job.id} ({job.kind}{f' of {job.node}' if job.node else ''})"
+
+
+def _owner(frame: Frame, slot: int) -> int | None:
+    return next((shard.id for shard in frame.shards if shard.lo <= slot <= shard.hi), None)
