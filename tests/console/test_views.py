@@ -1,10 +1,9 @@
 """Each view of a healthy cluster, by pointer and by keyboard."""
 
 import pytest
-from typer.main import get_command
 
 from quoit.base.slots import slot_of
-from quoit.cli.main import app
+from quoit.cli.main import dispatch
 from tests.real.nodes import Cluster, client_at, port_of, sure
 
 pytestmark = [pytest.mark.long, pytest.mark.real]
@@ -26,14 +25,6 @@ def cluster(browser, tmp_path_factory):
         yield found
 
 
-def check_command(words):
-    """Raise unless the `quoit` command would accept these words."""
-    command, words = get_command(app), words[1:]
-    while words and hasattr(command, "get_command"):
-        command, words = command.get_command(command.make_context("", [], resilient_parsing=True), words[0]), words[1:]
-    command.make_context("quoit", words)
-
-
 VIEWS = {
     "overview": ("All 6 shards have a leader.*3 of 3 nodes are live. You can lose any one", ".head"),
     "ring": ("Each key is on 3 of 3 nodes", "h1"),
@@ -50,12 +41,16 @@ VIEWS = {
 
 
 @pytest.mark.parametrize("view", VIEWS)
-def test_a_view_tells_the_truth_is_accessible_and_shows_real_commands(window, cluster, view):
+def test_a_view_tells_the_truth_is_accessible_and_shows_commands_that_work(window, cluster, view, monkeypatch):
     window.open(cluster.nodes[0], view)
     window.says(*VIEWS[view])
     window.inspect(view.partition("/")[0])
-    for words in window.commands():
-        check_command(words)
+    monkeypatch.setenv("QUOIT_ADMIN", cluster.nodes[0]["admin"])
+    monkeypatch.setenv("QUOIT_URL", f"redis://{cluster.nodes[0]['resp']}")
+    for program, *words in window.commands():
+        changes = words[1:2] in (["drain"], ["leader"])
+        assert program == "quoit"
+        assert dispatch([*words, "--help"] if changes else words) == 0
 
 
 def test_names_and_values_from_users_stay_text(window, cluster):
