@@ -16,7 +16,9 @@ pytestmark = [pytest.mark.long, pytest.mark.real, pytest.mark.slow]
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = {
     "aiocache_values": "aiocache",
+    "arq_counts": "arq",
     "arq_jobs": "arq",
+    "celery_counts": "celery",
     "celery_jobs": "celery",
     "channels_messages": "channels_redis",
     "django_cache": "django_redis",
@@ -26,6 +28,7 @@ PROGRAMS = {
     "flask_sessions": "flask_session",
     "huey_jobs": "huey",
     "limits_counts": "limits",
+    "rq_counts": "rq",
     "rq_jobs": "rq",
     "taskiq_jobs": "taskiq_redis",
 }
@@ -54,7 +57,7 @@ def run(cluster: LocalCluster, name: str, url: str, **environment: str) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "tests.compat.programs", name, url],
         cwd=ROOT,
-        env={**os.environ, **environment},
+        env={**os.environ, "ADMIN": cluster.nodes[0]["admin"], **environment},
         capture_output=True,
         text=True,
         timeout=600,

@@ -365,9 +365,10 @@ def test_a_node_that_is_asked_to_stop_answers_what_it_was_sent(tmp_path: Path) -
 @pytest.mark.slow
 def test_the_demo_tells_its_story_allows_experiments_and_leaves_nothing(tmp_path: Path) -> None:
     command = [*demo_command(), "--seconds", "0.5"]
+    places = {"TMPDIR": str(tmp_path), "CI": "", "BROWSER": "true"}
     pid, terminal = pty.fork()
     if pid == 0:
-        os.execve(sys.executable, command, {**os.environ, "TMPDIR": str(tmp_path)})
+        os.execve(sys.executable, command, {**os.environ, **places})
     words = [b"kill 2\n", b"status\n", b"dance\n", b"bye\n"]
     seen = b""
     deadline = time.monotonic() + 5 * PATIENCE_S
@@ -387,6 +388,7 @@ def test_the_demo_tells_its_story_allows_experiments_and_leaves_nothing(tmp_path
     os.close(terminal)
     text = seen.decode()
     assert os.waitstatus_to_exitcode(state) == 0, text
+    assert "/#link=" in text
     assert "n2 killed" in text
     assert "n2  stopped" in text
     assert "kill N" in text.partition("dance")[2], "an unknown word shows the known ones"

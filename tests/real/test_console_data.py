@@ -56,7 +56,7 @@ def test_an_open_port_does_not_give_away_protected_data(node, db):
     browser = Browser(node["admin"])
     may = {"read": True, "operate": True, "admin": True, "keys": False}
     assert browser.get("/v1/session") == {"user": None, "may": may, "demo": False}
-    for path in ("/v1/keys", path_of(b"a")):
+    for path in ("/v1/keys", path_of(b"a"), "/v1/queues"):
         assert browser.status(path) == 401
         assert browser.status(path, Authorization="Bearer wrong") == 401
     assert browser.send("GET", path_of(b"a"), Authorization="Bearer root")[1]["text"] == "secret"

@@ -7,7 +7,8 @@
 
 Addresses are written as host:port. The pid is that of the node's latest process, or 0 if it never started.
 A node with a port for clients of Redis Cluster also has "cluster", with the address of that port. A node that
-`add` has created also has "joins": true. Each node writes its output to `DIR/nX/log.txt`.
+`add` has created also has "joins": true, and one that its peers reach at another address has that as "via".
+Each node writes its output to `DIR/nX/log.txt`.
 
 The system may have given a recorded pid to another process. Before this module signals a process, it checks
 in /proc that the command line is that of the node.
@@ -194,6 +195,12 @@ class LocalCluster:
         except OSError as error:
             raise BadRequest(f"cannot create a cluster in {self.directory}: {error}") from None
 
+    def divert(self, ports: dict[int, int]) -> None:
+        """Let the nodes with these numbers be reached through other ports. Call this before they start."""
+        for node in self.nodes:
+            node["via"] = f"127.0.0.1:{ports[node['id']]}"
+        self._save()
+
     def add(self) -> dict[str, Any]:
         """Describe one more node in cluster.json without starting it. It will join the cluster when it is
         started. If the first node has the default ports, the new one gets those of its number if they are
@@ -342,7 +349,7 @@ class LocalCluster:
 
     def peer_address(self, node: dict[str, Any]) -> str:
         """The address at which the other nodes reach this one."""
-        return str(node["peer"])
+        return str(node.get("via", node["peer"]))
 
     def command(self, node: dict[str, Any]) -> list[str]:
         """The command line of the node's process."""

@@ -13,8 +13,10 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
-from contextlib import ExitStack
+from collections.abc import Callable
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -23,6 +25,7 @@ import typer
 
 import quoit
 from quoit.base.errors import BadRequest
+from quoit.cli.cables import Cables
 from quoit.cli.clients import connect
 from quoit.cli.cluster import LocalCluster
 from quoit.cli.growing import grow as grow_cluster
@@ -43,7 +46,7 @@ _DELETE_TRIES = 100
 CATCH_UP_S = 30.0
 RECEIPTS_S = 8.0
 """How long to wait until the cluster recognizes repeated writes."""
-COMMANDS = "kill N · restart N · pause N · resume N · status · bye"
+COMMANDS = "kill N · restart N · pause N · resume N · status · console · bye"
 
 
 @app.command()
@@ -55,6 +58,9 @@ def demo(
     grow: Annotated[
         bool, typer.Option("--grow", help="Show how a cluster grows: nodes join, and shards split.")
     ] = False,
+    console: Annotated[
+        bool, typer.Option("--console", help="End with the console, even without a terminal.")
+    ] = False,
 ) -> int:
     """Watch a cluster lose a node without losing a write. Example: quoit demo --dir q
 
@@ -64,7 +70,8 @@ def demo(
     With --grow, one node becomes three, one shard becomes twelve, and a node dies, while clients write and
     move money between accounts.
 
-    On a terminal the cluster keeps running for you to try. The exit code is 0 only if nothing was lost."""
+    On a terminal the cluster keeps running for you to try, and the console opens in a browser. The exit code
+    is 0 only if nothing was lost."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     temporary = directory is None
     place = Path(tempfile.mkdtemp(prefix="quoit-demo-")) if directory is None else directory
@@ -82,16 +89,20 @@ def demo(
         finally:
             _delete(data)
         cluster = LocalCluster(place)
-        try:
-            return _Demo(cluster, temporary).story(seconds)
-        finally:
-            cluster.stop_all()
+        with _Demo(cluster, temporary, console or _has_a_person()) as last_part:
+            return last_part.story(seconds)
     except (BadRequest, redis.RedisError) as error:
         print(f"quoit: the demo failed: {error}", file=sys.stderr)
         return FAILED
     finally:
         if temporary:
             shutil.rmtree(place, ignore_errors=True)
+
+
+def _has_a_person() -> bool:
+    """Whether somebody can type. Some CI services provide a terminal, too."""
+    is_ci = os.environ.get("CI", "").lower() not in ("", "0", "false")
+    return sys.stdin.isatty() and sys.stdout.isatty() and not is_ci
 
 
 def _delete(directory: str) -> None:
@@ -148,12 +159,25 @@ class _Demo:
     """The part of the demo that uses a cluster.
 
     temporary  whether the cluster's directory is deleted at the end
+    stays      whether the cluster keeps running after the story, with the console
+    cables     carry what the nodes send to each other, if the console can cut them off
     ports      each node's port for Redis clients, in the order of the nodes
     """
 
-    def __init__(self, cluster: LocalCluster, temporary: bool) -> None:
+    def __init__(self, cluster: LocalCluster, temporary: bool, stays: bool) -> None:
         self.cluster = cluster
         self.temporary = temporary
+        self.stays = stays
+        self.cables: Cables | None = None
+
+    def __enter__(self) -> "_Demo":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.cluster.reload()
+        self.cluster.stop_all()
+        if self.cables is not None:
+            self.cables.close()
 
     def story(self, seconds: float) -> int:
         """Run this part and return the exit code of the demo."""
@@ -161,6 +185,11 @@ class _Demo:
         cluster = self.cluster
         if not cluster.nodes:
             cluster.create(NODES)
+        if self.stays and self.temporary:
+            # Nodes remember these ports, so a cluster that outlives the demo cannot have them.
+            peers = {node["id"]: int(node["peer"].rpartition(":")[2]) for node in cluster.nodes}
+            self.cables = Cables(peers)
+            cluster.divert(self.cables.ports)
         cluster.start()
         count = len(cluster.members)
         _say(
@@ -171,8 +200,8 @@ class _Demo:
         self.ports = [int(node["resp"].rpartition(":")[2]) for node in cluster.members]
         self._sample()
         summary, code = self._kill_and_check(seconds)
-        if sys.stdin.isatty() and sys.stdout.isatty():
-            self._prompt()
+        if self.stays:
+            self._stay()
         _say(summary)
         return code
 
@@ -268,7 +297,26 @@ class _Demo:
             time.sleep(0.05)
         raise BadRequest(f"{victim['name']} has not caught up in {CATCH_UP_S:.0f} s")
 
-    def _prompt(self) -> None:
+    def _stay(self) -> None:
+        """Serve the console until the prompt is left, or without a terminal until a signal comes."""
+        from quoit.cli.demo_console import DemoConsole, open_browser
+
+        with closing(DemoConsole(self.cluster, self.cables)) as console:
+
+            def show() -> None:
+                link = console.link()
+                _say(f"The console, with buttons that break nodes (the link works once): {link}")
+                if sys.stdout.isatty():
+                    open_browser(link)
+
+            with suppress(KeyboardInterrupt):
+                show()
+                if sys.stdin.isatty():
+                    self._prompt(show)
+                else:
+                    threading.Event().wait()
+
+    def _prompt(self, show_console: Callable[[], None]) -> None:
         from quoit.cli import local
 
         if self.temporary:
@@ -285,7 +333,8 @@ class _Demo:
                 return
             if words and words[0] in ("kill", "restart", "pause", "resume", "status"):
                 local.main([*words, "--dir", str(self.cluster.directory)])
-                self.cluster.reload()
+            elif words == ["console"]:
+                show_console()
             elif words:
                 print(COMMANDS)
 

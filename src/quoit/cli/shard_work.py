@@ -5,13 +5,13 @@ from collections.abc import Callable
 from typing import Any
 
 from quoit.cli.admin_client import AdminError, ask, fetch_status
+from quoit.cluster.membership import STEP_WORDS
 
 __all__ = ["Refused", "Unreachable", "ask_leader", "carry_out", "describe"]
 
 _POLL_S = 0.1
 _RETRY_S = 0.3
 _PATIENCE_S = 15.0
-_WORDS = {"learn": "gets the data", "vote": "votes", "lead": "leads", "leave": "leaves"}
 
 
 class Refused(Exception):
@@ -24,7 +24,7 @@ class Unreachable(Exception):
 
 def describe(step: list[Any], names: dict[int, str]) -> str:
     """A step in words, such as `n4 gets the data`."""
-    return f"{names.get(step[1], step[1])} {_WORDS[step[0]]}"
+    return f"{names.get(step[1], step[1])} {STEP_WORDS[step[0]]}"
 
 
 def ask_leader(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any]:

@@ -24,8 +24,10 @@ from quoit.node.shards import Shards
 from quoit.quorum.members import Members, quorums
 from quoit.shard.replica import Replica
 
-__all__ = ["KINDS", "Membership", "Operation", "Plan", "Request", "Step", "steps_of"]
+__all__ = ["KINDS", "STEP_WORDS", "Membership", "Operation", "Plan", "Request", "Step", "steps_of"]
 
+STEP_WORDS = {"learn": "gets the data", "vote": "votes", "lead": "leads", "leave": "leaves"}
+"""What a node does in each kind of step, for people."""
 KINDS = ("add-replica", "remove-replica", "move", "leader")
 _AWAY_US = 30_000_000
 """How long a step waits for a node that is not connected, can store nothing, or shall lead and does not keep

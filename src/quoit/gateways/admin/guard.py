@@ -22,6 +22,7 @@ from quoit.gateways.admin.answers import Wrong, error, not_from_a_page
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.browsers import is_browser, is_console, is_foreign
 from quoit.gateways.admin.log_in import checked
+from quoit.gateways.admin.relay import Relay
 from quoit.gateways.admin.sessions import Sessions, token_of
 from quoit.gateways.admin.trust import Trust
 from quoit.gateways.logins import Logins
@@ -48,10 +49,11 @@ def needed_right(method: str, path: str) -> str:
 class Guard:
     """`local` says whether the port is on a loopback address."""
 
-    def __init__(self, logins: Logins, trust: Trust, *, local: bool) -> None:
+    def __init__(self, logins: Logins, trust: Trust, relay: Relay, *, local: bool) -> None:
         self.sessions = Sessions(logins)
         self._logins = logins
         self._trust = trust
+        self._relay = relay
         self._local = local
 
     async def refusal(self, request: web.Request) -> web.Response | None:
@@ -103,6 +105,9 @@ class Guard:
 
     async def _caller(self, request: web.Request) -> str | None:
         """The request's user, or None if it needs none. Raises Wrong."""
+        name = await self._relay.vouched_for(request)
+        if name is not None and (self._logins.user(name) or User()).on:
+            return name
         credentials = _credentials(request.headers.get("Authorization", ""))
         if credentials is None and (name := self.sessions.user(token_of(request))) is not None:
             return name

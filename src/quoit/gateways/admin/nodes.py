@@ -40,7 +40,14 @@ from quoit.gateways.admin.trust import Trust
 from quoit.runtime.options import NodeOptions
 from quoit.wire.handshake import accepted_secrets, join_proof
 
-__all__ = ["NodeRoutes", "find_record", "node_routes"]
+__all__ = [
+    "NodeRoutes",
+    "NodeChange",
+    "change_for",
+    "find_record",
+    "node_routes",
+    "settings_change",
+]
 
 _TOKEN_MINUTES_MAX = 7 * 24 * 60
 _ACTIONS = ("drain", "recommission", "decommission", "remove", "set")
@@ -247,7 +254,7 @@ class NodeRoutes:
             number = find_record(member, member.cluster.state, name).id
 
             def judge(state: ClusterState) -> Plain:
-                return _change_for(
+                return change_for(
                     member, state, find_record(member, state, str(number)), action, body
                 )
 
@@ -284,30 +291,30 @@ class NodeRoutes:
         member = self.host.member
         try:
             given = await asked(request, dict[str, Any])
-            before = msgspec.to_builtins(member.cluster.state.settings)
-            unknown = [name for name in given if name not in before]
-            if unknown:
-                text = f"there is no setting {unknown[0]!r}; there are: {', '.join(before)}"
-                return error(404, "NO_SUCH_SETTING", text)
-            if given.get("plain") is False and before["plain"]:
-                if why := self.trust.why_plain_is_needed():
-                    text = f"plain cannot be turned off, because {why}; nothing was changed"
-                    return error(409, "PLAIN_NEEDED", text)
-            # The change writes all settings, so it needs the present values of those that are not named.
-            await agreed(
-                member,
-                lambda state: SetSettings(
-                    msgspec.convert({**msgspec.to_builtins(state.settings), **given}, Settings)
-                ),
-            )
+            await agreed(member, lambda state: settings_change(self.trust, state, given))
         except Wrong as wrong:
             return wrong.answer
-        except msgspec.ValidationError as reason:
-            return error(400, "BAD_REQUEST", f"a setting is invalid: {reason}")
         return as_json(member.cluster.state.settings)
 
 
-def _change_for(
+def settings_change(trust: Trust, state: ClusterState, given: dict[str, Any]) -> SetSettings:
+    """The change that gives some settings new values. Raises Wrong if that is not possible."""
+    before = msgspec.to_builtins(state.settings)
+    unknown = [name for name in given if name not in before]
+    if unknown:
+        text = f"there is no setting {unknown[0]!r}; there are: {', '.join(before)}"
+        raise Wrong(error(404, "NO_SUCH_SETTING", text))
+    if given.get("plain") is False and before["plain"] and (why := trust.why_plain_is_needed()):
+        text = f"plain cannot be turned off, because {why}; nothing was changed"
+        raise Wrong(error(409, "PLAIN_NEEDED", text))
+    try:
+        # The change writes all settings, so it needs the present values of those that are not named.
+        return SetSettings(msgspec.convert({**before, **given}, Settings))
+    except msgspec.ValidationError as reason:
+        raise Wrong(error(400, "BAD_REQUEST", f"a setting is invalid: {reason}")) from None
+
+
+def change_for(
     member: Member, state: ClusterState, record: NodeRecord, action: str, body: NodeChange
 ) -> Plain:
     """The change of the record that carries out `action`. Raises Wrong if it is not allowed now."""

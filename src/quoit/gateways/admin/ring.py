@@ -33,7 +33,7 @@ from quoit.placement.plan import Step
 from quoit.placement.shard_map import ShardMap, ShardRange
 from quoit.placement.show import NodeRow, node_rows
 
-__all__ = ["RingRoutes", "ring_routes"]
+__all__ = ["RingRoutes", "observed", "ring_routes"]
 
 
 class Host(Protocol):
@@ -138,6 +138,17 @@ def _no_such_job(state: ClusterState, request: web.Request) -> web.Response:
     return error(404, "NO_SUCH_JOB", text)
 
 
+def observed(member: Member) -> Observed:
+    """What the meta shard's leader observes. Raises Wrong on other nodes."""
+    if not member.cluster.leads:
+        leader = member.commands.leader_of(META_SHARD)
+        # This node may lead the shard and not serve yet.
+        known = member.peers.nodes.get(leader) if leader != member.config.node_id else None
+        raise Wrong(not_leader("the meta shard", known))
+    seen: Observed = member.rebalancer.observed(member.clock.now_us())
+    return seen
+
+
 class RingRoutes:
     """The handlers of the routes above."""
 
@@ -150,17 +161,6 @@ class RingRoutes:
             raise Wrong(error(503, "NO_RECORD", "the cluster has no record yet; try again soon"))
         return ShardMap.of(state.shards, state.epoch)
 
-    def _observed(self) -> Observed:
-        """What the meta shard's leader observes. Raises Wrong on other nodes."""
-        member = self.host.member
-        if not member.cluster.leads:
-            leader = member.commands.leader_of(META_SHARD)
-            # This node may lead the shard and not serve yet.
-            known = member.peers.nodes.get(leader) if leader != member.config.node_id else None
-            raise Wrong(not_leader("the meta shard", known))
-        seen: Observed = member.rebalancer.observed(member.clock.now_us())
-        return seen
-
     async def ring(self, request: web.Request) -> web.Response:
         state = self.host.member.cluster.state
         try:
@@ -169,7 +169,7 @@ class RingRoutes:
             return wrong.answer
         # Only the meta shard's leader knows the sizes of shards.
         leads = self.host.member.cluster.leads
-        sizes = self._observed().sizes if leads else {}
+        sizes = observed(self.host.member).sizes if leads else {}
         rows = node_rows(shards, holders(state), self._factor(), sizes)
         return as_json(RingView(state.epoch, rows, state.shards, state.merges))
 
@@ -187,7 +187,7 @@ class RingRoutes:
 
     async def plan(self, request: web.Request) -> web.Response:
         try:
-            state, seen = self.host.member.cluster.state, self._observed()
+            state, seen = self.host.member.cluster.state, observed(self.host.member)
             found = preview(state, seen)
         except Wrong as wrong:
             return wrong.answer
@@ -216,7 +216,7 @@ class RingRoutes:
         try:
             body = await asked(request, shape)
             before = {job.id for job in member.cluster.state.jobs}
-            await proposed(member, begin(member.cluster.state, self._observed(), body))
+            await proposed(member, begin(member.cluster.state, observed(self.host.member), body))
         except Wrong as wrong:
             return wrong.answer
         except Refused as reason:
@@ -235,7 +235,7 @@ class RingRoutes:
         member = self.host.member
         if not member.cluster.leads:
             return None, []
-        return self._observed(), list(member.rebalancer.why)
+        return observed(self.host.member), list(member.rebalancer.why)
 
     async def job(self, request: web.Request) -> web.Response:
         member = self.host.member
@@ -245,7 +245,7 @@ class RingRoutes:
             return _no_such_job(state, request)
         try:
             if "live" in request.query:
-                self._observed()
+                observed(self.host.member)
         except Wrong as wrong:
             return wrong.answer
         return as_json(job_view(state, job, member.clock.wall_ms(), *self._now()))
@@ -257,7 +257,7 @@ class RingRoutes:
             await asked(request, Nothing)
 
             def end(state: ClusterState) -> Plain:
-                return cancel_job(state, self._observed(), number, "cancelled by request")
+                return cancel_job(state, observed(self.host.member), number, "cancelled by request")
 
             await agreed(member, end)
         except Wrong as wrong:

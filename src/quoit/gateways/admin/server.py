@@ -28,6 +28,9 @@ from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.health import find_node, leaderless, losses, readiness
 from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.nodes import node_routes
+from quoit.gateways.admin.preview import preview_routes
+from quoit.gateways.admin.queues import queue_routes
+from quoit.gateways.admin.relay import Relay
 from quoit.gateways.admin.ring import ring_routes
 from quoit.gateways.admin.routes import Handler, Route, add_routes, openapi
 from quoit.gateways.admin.session_routes import session_routes
@@ -90,7 +93,7 @@ async def serve_admin(
     local = is_loopback(address)
     logins = logins or Logins(password.encode("utf-8", "surrogateescape"), on_a_thread)
     trust = Trust(host, encryption, logins, protected=not local)
-    guard = Guard(logins, trust, local=local)
+    guard = Guard(logins, trust, Relay(host, encryption), local=local)
     app = web.Application(
         middlewares=[_guard(guard)],
         client_max_size=_REQUEST_BYTES_MAX,
@@ -134,7 +137,8 @@ def all_routes(
 ) -> list[Route]:
     """All routes of the admin port. The server, its OpenAPI document and the reference use this list."""
     trust = trust or Trust(host)
-    guard = guard or Guard(Logins(b"", on_a_thread), trust, local=True)
+    relay = Relay(host, trust.encryption)
+    guard = guard or Guard(Logins(b"", on_a_thread), trust, relay, local=True)
     clients = DataClients(guard, connect)
     routes = _Routes(host, trust.encryption)
     return [
@@ -154,8 +158,10 @@ def all_routes(
         *trust.routes(),
         *session_routes(guard),
         *data_routes(clients),
-        *ring_routes(host),
-        *shard_routes(host),
+        *queue_routes(clients),
+        *preview_routes(host, trust, guard, relay),
+        *relay.following(ring_routes(host)),
+        *relay.following(shard_routes(host)),
         *audit_routes(host),
         *at_rest_routes(host),
     ]  # fmt: skip

@@ -1,0 +1,273 @@
+"""The route that says what an action would do, and changes nothing.
+
+It runs the checks of the action's own route, applies the change to a copy of the cluster's record, and asks
+the planners about the result.
+"""
+
+import json
+import shlex
+from collections.abc import Callable, Iterator
+from typing import Any, Literal, Protocol
+
+import msgspec
+from aiohttp import web
+
+from quoit.base.errors import NotLeader
+from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import Plain, Refused, change_cluster
+from quoit.cluster.decide import preferred_leader
+from quoit.cluster.member import Member
+from quoit.cluster.membership import STEP_WORDS, Request
+from quoit.cluster.observed import Observed, fingerprint
+from quoit.cluster.planning import cancel_job, kept
+from quoit.cluster.planning import preview as planned
+from quoit.cluster.state import DECOMMISSIONING, ClusterState, NodeRecord
+from quoit.gateways.admin.answers import Wrong, as_json, asked, error, not_leader
+from quoit.gateways.admin.audit import USER
+from quoit.gateways.admin.guard import Guard, needed_right
+from quoit.gateways.admin.health import leaderless
+from quoit.gateways.admin.nodes import NodeChange, change_for, find_record, settings_change
+from quoit.gateways.admin.relay import Relay
+from quoit.gateways.admin.ring import observed
+from quoit.gateways.admin.routes import Route
+from quoit.gateways.admin.trust import Trust
+
+__all__ = ["preview_routes"]
+
+_STEPS_SHOWN = 8
+_NEEDS = {"move": ("shard", "source", "to"), "cancel": ("job",), "set": ("name", "value")}
+
+
+class Host(Protocol):
+    """The node behind the gateway."""
+
+    @property
+    def member(self) -> Member:
+        """The node as a member of its cluster."""
+        ...
+
+
+class Action(msgspec.Struct, forbid_unknown_fields=True):
+    """An action. `move` needs `shard`, `from` and `to`; `cancel` needs `job`; `set` needs `name` and
+    `value`; the others need `node`. Nodes are given by name or number."""
+
+    action: Literal["drain", "undrain", "decommission", "move", "cancel", "set"]
+    node: int | str | None = None
+    shard: int | None = None
+    source: int | str | None = msgspec.field(default=None, name="from")
+    to: int | str | None = None
+    job: int | None = None
+    name: str | None = None
+    value: bool | int | str | None = None
+
+
+class Call(msgspec.Struct):
+    """The request that carries out an action."""
+
+    method: str
+    path: str
+    body: dict[str, Any]
+
+
+class Preview(msgspec.Struct):
+    """What an action would do.
+
+    command    The command line that does it.
+    sentences  What will happen.
+    refused    Why it cannot be done now; empty if it can.
+    """
+
+    command: str
+    request: Call
+    sentences: list[str] = []
+    refused: str = ""
+
+
+def preview_routes(host: Host, trust: Trust, guard: Guard, relay: Relay) -> list[Route]:
+    """The route `/v1/preview`."""
+
+    async def preview(request: web.Request) -> web.Response:
+        try:
+            action = await asked(request, Action)
+            found, tell = _Planner(host.member, trust).preview(action)
+        except Wrong as wrong:
+            return wrong.answer
+        try:
+            for sentence in tell():
+                found.sentences.append(sentence)
+        except Refused as reason:
+            found.refused = str(reason)
+        except Wrong as wrong:
+            if (answer := await relay.follow(request, wrong.answer)) is not None:
+                return answer
+            problem = json.loads(wrong.answer.text or "")["error"]
+            if wrong.answer.status != 421:
+                found.refused = problem["message"]
+            elif found.sentences:  # Any node can make this change, but only the leader has a plan.
+                found.sentences.append(
+                    f"Only the node at {problem['admin']} knows what would move."
+                )
+            else:
+                found.refused = (
+                    f"only the node at {problem['admin']} can do this, and this one cannot reach that port; "
+                    "use the console or the command there"
+                )
+        right = needed_right(found.request.method, found.request.path)
+        if not guard.may(request.get(USER), right):
+            found.refused = f"this needs a user with the rule +{right}"
+        return as_json(found)
+
+    return [
+        Route("POST", "/v1/preview", preview, "What an action would do; changes nothing", body=Action,
+              answer=Preview, errors={404: "there is no such node"}),
+    ]  # fmt: skip
+
+
+class _Planner:
+    """Describes one action. The generators raise Wrong or Refused if it cannot be done now."""
+
+    def __init__(self, member: Member, trust: Trust) -> None:
+        self._member = member
+        self._trust = trust
+        self._state: ClusterState = member.cluster.state
+
+    def preview(self, action: Action) -> tuple[Preview, Callable[[], Iterator[str]]]:
+        """The action's command and request, and what makes its sentences. Raises Wrong."""
+        for field in _NEEDS.get(action.action, ("node",)):
+            if getattr(action, field) is None:
+                text = f"{action.action} needs the field {field.replace('source', 'from')}"
+                raise Wrong(error(400, "BAD_REQUEST", text))
+        if action.action == "set":
+            name, value = action.name or "", _typed(action.value)
+            found = _preview(["settings", name, _text(value)], "/v1/settings", {name: value})
+            return found, lambda: self._set(name, value)
+        if action.action == "cancel":
+            job = action.job or 0
+            found = _preview(["job", "cancel", str(job)], f"/v1/jobs/{job}/cancel", {})
+            return found, lambda: self._cancel(job)
+        if action.action == "move":
+            shard, source, to = action.shard or 0, self._node(action.source), self._node(action.to)
+            words = ["shard", "move", str(shard), source.name, to.name]
+            body = {"kind": "move", "node": to.id, "source": source.id}
+            found = _preview(words, f"/v1/shards/{shard}/operations", body)
+            return found, lambda: self._move(Request("move", shard, to.id, source.id))
+        node, verb = self._node(action.node), action.action.replace("undrain", "recommission")
+        found = _preview(["node", verb, node.name], f"/v1/nodes/{node.id}/{verb}", {})
+        return found, lambda: self._change(node, verb)
+
+    def _node(self, name: int | str | None) -> NodeRecord:
+        return find_record(self._member, self._state, str(name))
+
+    def _name(self, number: int) -> str:
+        node = self._state.node(number)
+        return node.name if node is not None else f"node {number}"
+
+    def _after(self, change: Plain) -> ClusterState:
+        after = change_cluster(self._state, change, self._member.clock.wall_ms())
+        if META_SHARD in leaderless(self._member.status()):
+            raise Refused("the cluster's record has no leader now, so it cannot be changed")
+        return after
+
+    def _change(self, node: NodeRecord, verb: str) -> Iterator[str]:
+        after = self._after(change_for(self._member, self._state, node, verb, NodeChange()))
+        if after is self._state:
+            yield f"Nothing changes: {node.name} is {node.state} already."
+        elif verb == "drain":
+            yield f"{node.name} keeps its replicas and its clients, but leads no shard any more."
+            yield from _some(list(self._successors(after, node)), "shards get other leaders")
+        elif verb == "decommission":
+            yield f"The replicas of {node.name} move away. Then it is removed, and its process stops."
+            yield from self._moves(after)
+        else:
+            state = (after.node(node.id) or node).state
+            yield f"{node.name} is {state} again, and may keep replicas and lead shards while it runs."
+            yield from self._moves(after)
+
+    def _successors(self, after: ClusterState, node: NodeRecord) -> Iterator[str]:
+        member = self._member
+        up = {member.config.node_id, *member.links.connected}
+        for shard in member.status().shards:
+            if shard.leader == node.id:
+                members = member.announcements.members_of(shard.id)
+                if successor := preferred_leader(after, shard.id, members, up):
+                    yield f"{self._name(successor)} will lead shard {shard.id}."
+
+    def _moves(self, after: ClusterState) -> Iterator[str]:
+        """What the rebalancer would do about this record."""
+        if fingerprint(after) == fingerprint(self._state):
+            return
+        if not (after.settings.rebalance or any(n.state == DECOMMISSIONING for n in after.nodes)):
+            yield "No replica moves by itself, because the setting rebalance is off."
+            return
+        plan = planned(after, observed(self._member))
+        yield f"Replicas to copy: {plan.copies}, with about {plan.bytes / 1e6:,.1f} MB."
+        steps = []
+        for step in plan.steps:
+            add, remove = self._name(step.add), self._name(step.remove)
+            if step.add and step.remove:
+                steps.append(f"Shard {step.shard} moves from {remove} to {add}.")
+            elif step.add:
+                steps.append(f"Shard {step.shard} gets a replica on {add}.")
+            else:
+                steps.append(f"Shard {step.shard} loses its replica on {remove}.")
+        yield from _some(steps, "steps follow")
+        if stay := kept(after, plan.after):
+            yield _sentence(stay)
+
+    def _set(self, name: str, value: object) -> Iterator[str]:
+        after = self._after(settings_change(self._trust, self._state, {name: value}))
+        if after is self._state:
+            yield f"Nothing changes: {name} is {_text(value)} already."
+            return
+        before = getattr(self._state.settings, name)
+        yield f"{name} changes from {_text(before)} to {_text(value)} on all nodes."
+        if name == "plain" and not value:
+            yield "Connections without TLS are closed, and new ones are refused."
+        yield from self._moves(after)
+
+    def _cancel(self, number: int) -> Iterator[str]:
+        seen: Observed = observed(self._member)
+        self._after(cancel_job(self._state, seen, number, ""))
+        yield f"Job {number} begins no further step. The replicas that it has moved stay where they are."
+
+    def _move(self, request: Request) -> Iterator[str]:
+        member = self._member
+        if request.shard not in member.shards.router.all_shards:
+            raise Refused(f"there is no shard {request.shard}")
+        try:
+            plan = member.membership.plan(request)
+        except NotLeader as reason:
+            leader = member.peers.nodes.get(reason.leader)
+            raise Wrong(not_leader(f"shard {request.shard}", leader)) from None
+        if plan.against:
+            raise Refused("; ".join(plan.against))
+        source, to = self._name(request.source), self._name(request.node)
+        yield f"The replica of shard {request.shard} moves from {source} to {to}, while clients go on."
+        yield from (f"{self._name(node)} {STEP_WORDS[step]}." for step, node in plan.steps)
+        yield from map(_sentence, plan.notes)
+
+
+def _preview(words: list[str], path: str, body: dict[str, Any]) -> Preview:
+    return Preview(shlex.join(["quoit", *words]), Call("POST", path, body))
+
+
+def _typed(value: object) -> object:
+    """A form sends text, which means what it means on the command line."""
+    if isinstance(value, str) and value.isascii() and value.isdigit() and len(value) < 20:
+        return int(value)
+    words: dict[object, bool] = {"on": True, "true": True, "off": False, "false": False}
+    return words.get(value, value)
+
+
+def _text(value: object) -> str:
+    return "on" if value is True else "off" if value is False else str(value)
+
+
+def _sentence(text: str) -> str:
+    return f"Note: {text}."
+
+
+def _some(sentences: list[str], rest: str) -> Iterator[str]:
+    yield from sentences[:_STEPS_SHOWN]
+    if more := len(sentences[_STEPS_SHOWN:]):
+        yield f"{more} more {rest}."

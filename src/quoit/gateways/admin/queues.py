@@ -1,0 +1,303 @@
+"""The route that counts the jobs of Celery, RQ and arq, from the keys that these libraries write.
+
+The commands run as the request's user (data_client.py), so a figure from a forbidden key is null. All work is
+bounded; if a bound was reached, `complete` is false and the figures may be too small. Nothing is unpickled,
+which would run whatever the writer of a value likes: a few facts are found by their bytes instead.
+"""
+
+import re
+import time
+from collections import Counter
+from datetime import UTC, datetime
+from typing import Any
+
+import msgspec
+from aiohttp import web
+
+from quoit.gateways.admin.data import shown
+from quoit.gateways.admin.data_client import DATA_ERRORS, Command, DataClient, DataClients
+from quoit.gateways.admin.routes import Route
+
+__all__ = ["queue_routes"]
+
+_SCANS_MAX, _SCAN_KEYS = 20, 1000
+_QUEUES_MAX = 100
+"""For each library."""
+_JOBS_MAX = 500
+"""How many results, and how many running jobs, are looked at for each library."""
+_BATCH = 50
+_END_BYTES = 2048
+"""How much is read of a result, at its beginning or end."""
+_MESSAGE_BYTES_MAX = 64 * 1024
+_READ_BYTES_MAX = 16 * 1024 * 1024
+
+_BINDING, _CELERY_RESULT = b"_kombu.binding.", b"celery-task-meta-"
+_SEPARATOR = b"\x06\x16"
+_PRIORITIES = (b"", *(_SEPARATOR + b"%d" % step for step in (3, 6, 9)))
+_CELERY_FAILED = re.compile(rb'^\{"status": ?"FAILURE"|^\x80.{0,20}status\x94\x8c\x07FAILURE', re.S)
+_CELERY_QUEUE = re.compile(rb'"queue": ?"([^"\\]*)"')
+_ARQ_RUNNING, _ARQ_RESULT, _ARQ_HEALTH = b"arq:in-progress:", b"arq:result:", b":health-check"
+_ARQ_FAILED = b"\x8c\x01s\x94\x89"
+"""The key "s" with the value False, in a pickle of protocol 4 or 5."""
+_ARQ_QUEUE = re.compile(rb"\x8c\x01q\x94\x8c.(.*?)\x94\x8c\x02id\x94", re.S)
+
+
+class Queue(msgspec.Struct):
+    """A queue. What its library does not keep, or the user may not read, is null.
+
+    system     celery, rq or arq.
+    running    For Celery, the jobs that workers have fetched, including those that wait there.
+    scheduled  Jobs that wait for a time.
+    failed     For Celery and arq, the failures among the results that are still kept. Celery notes their
+               queue only with `result_extended`; the others count for the queue `celery`, or the only one.
+    workers    Only RQ lists the workers of a queue.
+    oldest_s   How long the next job has waited.
+    """
+
+    system: str
+    name: str
+    key: str
+    waiting: int | None = None
+    running: int | None = None
+    scheduled: int | None = None
+    failed: int | None = None
+    workers: int | None = None
+    oldest_s: float | None = None
+
+
+class Queues(msgspec.Struct):
+    """The queues of a database.
+
+    complete  False if there were too many keys, queues or jobs to look at all. Figures may be too small then.
+    """
+
+    queues: list[Queue]
+    complete: bool
+
+
+class _Headers(msgspec.Struct):
+    eta: str | None = None
+
+
+class _Message(msgspec.Struct):
+    headers: _Headers
+
+
+def queue_routes(clients: DataClients) -> list[Route]:
+    """The route `/v1/queues`."""
+    return [
+        Route("GET", "/v1/queues", clients.handler(queues),
+              "What waits, runs and has failed in Celery, RQ and arq", {"db": "the database; 0 by default"},
+              answer=Queues, errors=DATA_ERRORS),
+    ]  # fmt: skip
+
+
+async def queues(request: web.Request, client: DataClient) -> Queues:
+    survey = _Survey(client)
+    await survey.scan()
+    found = [*await survey.celery(), *await survey.rq(), *await survey.arq()]
+    return Queues(found, survey.complete)
+
+
+class _Survey:
+    """One look at a database.
+
+    _keys  the keys that a bounded scan has found. The libraries' usual keys are read even if it missed them
+    """
+
+    def __init__(self, client: DataClient) -> None:
+        self.complete = True
+        self._client = client
+        self._keys: set[bytes] = set()
+        self._now_s = time.time()
+
+    async def scan(self) -> None:
+        cursor = b"0"
+        for _ in range(_SCANS_MAX if self._client.may("SCAN", 0) else 0):
+            cursor, page = await self._client.run("SCAN", cursor, "COUNT", _SCAN_KEYS)
+            self._keys.update(page)
+            if cursor == b"0":
+                return
+            if self._client.received > _READ_BYTES_MAX // 4:
+                break
+        self.complete = False
+
+    def _first(self, found: list[bytes], most: int) -> list[bytes]:
+        self.complete &= len(found) <= most
+        return found[:most]
+
+    def _after(self, prefix: bytes, most: int) -> list[bytes]:
+        """The rest of the keys that begin like this."""
+        found = sorted(key[len(prefix) :] for key in self._keys if key.startswith(prefix))
+        return self._first(found, most)
+
+    async def _each(self, commands: list[Command]) -> list[Any]:
+        """Like `DataClient.each`, in batches, and with None for all commands after too many bytes."""
+        found: list[Any] = []
+        while len(found) < len(commands) and self._client.received < _READ_BYTES_MAX:
+            found += await self._client.each(commands[len(found) : len(found) + _BATCH])
+        self.complete &= len(found) == len(commands)
+        return found + [None] * (len(commands) - len(found))
+
+    async def _members(self, key: bytes, *, of_hash: bool = False) -> list[bytes]:
+        """The first members of a set, or fields of a hash."""
+        command: Command = ("SSCAN", key, 0, "COUNT", _QUEUES_MAX)
+        if of_hash:
+            command = ("HSCAN", key, 0, "COUNT", _JOBS_MAX, "NOVALUES")
+        (reply,) = await self._each([command])
+        cursor, members = reply or (b"0", [])
+        self.complete &= cursor == b"0"
+        return list(members)
+
+    async def _ends(self, keys: list[bytes], *, first: bool) -> list[bytes]:
+        """The first or last bytes of these strings."""
+        part = (0, _END_BYTES - 1) if first else (-_END_BYTES, -1)
+        found = await self._each([("GETRANGE", key, *part) for key in keys])
+        self.complete &= None not in found
+        return [one or b"" for one in found]
+
+    # Celery
+
+    async def celery(self) -> list[Queue]:
+        routes: dict[tuple[bytes, bytes], bytes] = {}
+        for exchange in sorted({b"celery", *self._after(_BINDING, _QUEUES_MAX)}):
+            if exchange.endswith(b".pidbox") or exchange == b"celeryev":
+                continue  # These carry the workers' commands and events.
+            for binding in await self._members(_BINDING + exchange):
+                routing_key, name = (
+                    binding.partition(_SEPARATOR)[0],
+                    binding.rpartition(_SEPARATOR)[2],
+                )
+                routes[exchange, routing_key] = routes[b"", name] = name
+        found = {}
+        for name in self._first(sorted(set(routes.values())), _QUEUES_MAX):
+            lengths = await self._each([("LLEN", name + step) for step in _PRIORITIES])
+            waiting = None if lengths[0] is None else sum(filter(None, lengths))
+            found[name] = Queue("celery", shown(name), shown(name), waiting)
+        if found:
+            await self._celery_fetched(found, routes)
+            await self._celery_failed(found)
+        return list(found.values())
+
+    async def _celery_fetched(
+        self, found: dict[bytes, Queue], routes: dict[tuple[bytes, bytes], bytes]
+    ) -> None:
+        """The hash `unacked` has the messages that workers have fetched and not acknowledged. They do that
+        just before a job runs, or with `task_acks_late` after it."""
+        if not self._client.may("HSCAN", "unacked", 0):
+            return
+        tags = self._first(await self._members(b"unacked", of_hash=True), _JOBS_MAX)
+        sizes = await self._each([("HSTRLEN", "unacked", tag) for tag in tags])
+        small = [
+            t for t, size in zip(tags, sizes, strict=True) if 0 < (size or 0) <= _MESSAGE_BYTES_MAX
+        ]
+        self.complete &= len(small) + sizes.count(0) == len(tags)
+        counts: Counter[tuple[bytes | None, bool]] = Counter()
+        for raw in filter(None, await self._each([("HGET", "unacked", tag) for tag in small])):
+            try:
+                message, exchange, key = msgspec.json.decode(raw, type=tuple[_Message, str, str])
+            except (msgspec.MsgspecError, ValueError, RecursionError):
+                continue
+            is_later = (_time_s(message.headers.eta or "") or 0) > self._now_s
+            counts[routes.get((exchange.encode(), key.encode())), is_later] += 1
+        for name, queue in found.items():
+            queue.running, queue.scheduled = counts[name, False], counts[name, True]
+
+    async def _celery_failed(self, found: dict[bytes, Queue]) -> None:
+        keys = [_CELERY_RESULT + rest for rest in self._after(_CELERY_RESULT, _JOBS_MAX)]
+        if not keys:
+            return  # The results may be kept elsewhere, or not at all.
+        heads = await self._ends(keys, first=True)
+        failed = [key for key, head in zip(keys, heads, strict=True) if _CELERY_FAILED.match(head)]
+        usual = next(iter(found)) if len(found) == 1 else b"celery"
+        counts = Counter(
+            (_CELERY_QUEUE.findall(tail) or [usual])[-1]
+            for tail in await self._ends(failed, first=False)
+        )
+        self.complete &= counts.keys() <= found.keys()
+        for name, queue in found.items():
+            queue.failed = counts[name]
+
+    # RQ
+
+    async def rq(self) -> list[Queue]:
+        keys = [one for one in await self._members(b"rq:queues") if one.startswith(b"rq:queue:")]
+        found = []
+        for key in self._first(sorted(keys), _QUEUES_MAX):
+            name = key.removeprefix(b"rq:queue:")
+            registries = (b"rq:wip:", b"rq:scheduled:", b"rq:failed:")
+            *counts, job = await self._each(
+                [
+                    ("LLEN", key), *(("ZCARD", prefix + name) for prefix in registries),
+                    ("SCARD", b"rq:workers:" + name), ("LINDEX", key, 0),
+                ]
+            )  # fmt: skip
+            queue = Queue("rq", shown(name), shown(key), *counts)
+            if job:
+                (since,) = await self._each([("HGET", b"rq:job:" + job[:1024], "enqueued_at")])
+                queue.oldest_s = self._age_s(_time_s(shown(since or b"")))
+            found.append(queue)
+        return found
+
+    def _age_s(self, since_s: float | None) -> float | None:
+        return None if since_s is None else max(0.0, round(self._now_s - since_s, 3))
+
+    # arq
+
+    async def arq(self) -> list[Queue]:
+        """A queue is a sorted set of jobs by the time when they are due. A job stays in it while it runs."""
+        results = [_ARQ_RESULT + rest for rest in self._after(_ARQ_RESULT, _JOBS_MAX)]
+        heads, tails = await self._ends(results, first=True), await self._ends(results, first=False)
+        named = [(_ARQ_QUEUE.findall(tail) or [None])[-1] for tail in tails]
+        failed = Counter(
+            name
+            for name, head, tail in zip(named, heads, tails, strict=True)
+            if _ARQ_FAILED in head or _ARQ_FAILED in tail
+        )
+        self.complete &= None not in named
+        checks = self._first(sorted(k for k in self._keys if k.endswith(_ARQ_HEALTH)), _QUEUES_MAX)
+        known = set(filter(None, named)) | {
+            key.removesuffix(_ARQ_HEALTH)
+            for key, text in zip(checks, await self._ends(checks, first=True), strict=True)
+            if b" j_ongoing=" in text
+        }
+        likely = {b"arq:queue" + rest for rest in (b"", *self._after(b"arq:queue", _QUEUES_MAX))}
+        running = self._after(_ARQ_RUNNING, _JOBS_MAX)
+        found = []
+        for name in self._first(sorted(known | likely), _QUEUES_MAX):
+            queue, running = await self._arq_queue(name, running)
+            if name in known or queue.waiting or queue.running or queue.scheduled:
+                queue.failed = failed[name]
+                found.append(queue)
+        return found
+
+    async def _arq_queue(self, name: bytes, running: list[bytes]) -> tuple[Queue, list[bytes]]:
+        """The queue, and those of the `running` jobs that belong to others."""
+        queue, now_ms = Queue("arq", shown(name), shown(name)), int(self._now_s * 1000)
+        due, queue.scheduled = await self._each(
+            [("ZCOUNT", name, "-inf", now_ms), ("ZCOUNT", name, f"({now_ms}", "+inf")]
+        )
+        if not due:
+            queue.waiting = queue.running = due
+            return queue, running
+        scores, first = await self._each(
+            [
+                ("ZMSCORE", name, b"", *running),
+                ("ZRANGE", name, "-inf", now_ms, "BYSCORE", "LIMIT", 0, len(running) + 1, "WITHSCORES"),
+            ]
+        )  # fmt: skip
+        own = {job for job, score in zip(running, (scores or [])[1:], strict=False) if score}
+        queue.waiting, queue.running = max(0, due - len(own)), scores and len(own)
+        jobs = zip((first or [])[::2], (first or [])[1::2], strict=True)
+        since_s = next((max(0.0, float(ms)) / 1000 for job, ms in jobs if job not in own), None)
+        queue.oldest_s = self._age_s(since_s)
+        return queue, [job for job in running if job not in own]
+
+
+def _time_s(text: str) -> float | None:
+    """An ISO 8601 time as Unix time. Without a zone, it is in UTC."""
+    try:
+        found = datetime.fromisoformat(text)
+        return found.replace(tzinfo=found.tzinfo or UTC).timestamp()
+    except (ValueError, OverflowError):
+        return None
