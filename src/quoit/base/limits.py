@@ -3,6 +3,7 @@
 from quoit.base.check import invariant
 
 __all__ = [
+    "AGE_MS_MAX",
     "APPEND_BYTES_MAX",
     "BATCH_BYTES_MAX",
     "BATCH_COMMANDS_MAX",
@@ -177,6 +178,9 @@ invariant(
     BATCH_BYTES_MAX + ENTRY_BYTES_MAX + FRAME_HEAD_BYTES_MAX <= FRAME_BYTES_MAX,
     "the batches in flight must fit into a frame",
 )
+AGE_MS_MAX = 30 * 24 * 3600 * 1000
+"""The greatest age of data that a client can accept (READONLY)."""
+
 # A request has up to 32 MiB in a million arguments, and each argument adds up to 18 bytes to the entry. So
 # the effects of a single command fit, but a transaction can be too large, for instance if it copies a large
 # value many times.

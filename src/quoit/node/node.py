@@ -101,7 +101,7 @@ class Node:
                 "snapshot_chunks", "snapshot_bytes", "snapshots_damaged",
                 "frames_received", "busy", "digests_compared", "digests_differ", "transactions",
                 "transactions_retried", "transactions_asked", "clients_evicted",
-                "writes_repeated", "writes_recognized",
+                "writes_repeated", "writes_recognized", "reads_old",
             ),
             0,
         )  # fmt: skip

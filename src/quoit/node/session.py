@@ -15,8 +15,10 @@ from quoit.shard.batch import SPANNING
 from quoit.shard.items import Item, Watched
 from quoit.shard.receipts import Once
 
-__all__ = ["FIRST_WAITING", "Pipeline", "ReplySink", "Session"]
+__all__ = ["BY_SETTING", "FIRST_WAITING", "Pipeline", "ReplySink", "Session"]
 
+BY_SETTING = -1
+"""The age that a plain READONLY accepts: the cluster's `readonly_max_age_ms`."""
 FIRST_WAITING = 1 << 39
 """The pipelines of blocking commands have ids from here on (services/waiting.py), and others smaller ones."""
 
@@ -116,6 +118,10 @@ class Session(Pipeline):
     proto     the RESP version, 2 or 3
     rights    what the client's scripts may call (`Rights.encoded`); empty if they may do everything
     readonly  whether the client sent READONLY. CLIENT LIST and the port for Redis Cluster use this
+    max_age_ms  how old the data of its reads may be, or BY_SETTING (services/old_reads.py)
+    seen_us   they must be newer than this time, at which the client got an answer from another node
+    answered_us  when it last got a leader's answer, if any client here accepted old data then
+    caches    whether it keeps what it reads until it hears of a change, so that old data would stay for ever
     led_only  whether reads of all keys, such as DBSIZE, answer only for the shards that this node leads. The
               clients of Redis Cluster ask every node and combine the replies
     unanswered  shard -> how many of this session's writes have no reply so far. Reads from such a shard join
@@ -128,7 +134,8 @@ class Session(Pipeline):
     """
 
     __slots__ = (
-        "db", "ended", "joined", "led_only", "proto", "readonly", "rights", "sink", "unanswered", "watched",
+        "answered_us", "caches", "db", "ended", "joined", "led_only", "max_age_ms", "proto", "readonly",
+        "rights", "seen_us", "sink", "unanswered", "watched",
     )  # fmt: skip
     direct = True
 
@@ -138,7 +145,9 @@ class Session(Pipeline):
         self.db = 0
         self.proto = 2
         self.rights = b""
-        self.readonly = False
+        self.readonly = self.caches = False
+        self.max_age_ms = 0
+        self.seen_us = self.answered_us = -1 << 62
         self.led_only = False
         self.ended = False
         self.unanswered: dict[int, int] = {}

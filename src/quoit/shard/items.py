@@ -7,7 +7,7 @@ import msgspec
 from quoit.data.table import Spec
 from quoit.shard.receipts import Once
 
-__all__ = ["Commands", "Item", "Origin", "Watched"]
+__all__ = ["Commands", "Item", "OldRead", "Origin", "Watched"]
 
 
 class Item(msgspec.Struct, eq=False):
@@ -29,6 +29,19 @@ class Item(msgspec.Struct, eq=False):
     def becomes(self, spec: Spec, args: Any) -> "Item":
         """The same command in another form."""
         return Item(self.origin, self.ticket, spec, args, self.db, self.proto, self.once)
+
+
+class OldRead(Item, eq=False):
+    """A read that accepts old data, but could not be answered at once (node/services/old_reads.py).
+
+    oldest_us   the data must be newer than this time
+    arrived_us  when the client sent it
+    is_local    whether this node has answered it from its own replica
+    """
+
+    oldest_us: int = 0
+    arrived_us: int = 0
+    is_local: bool = False
 
 
 Watched = dict[tuple[int, bytes], int]

@@ -816,6 +816,7 @@ class RespConnection:
         if self.caching is not None:
             self.caching.end()
         self.caching = caching
+        self.session.caches = caching is not None
         if caching is not None:
             caching.begin()
         self.refresh()

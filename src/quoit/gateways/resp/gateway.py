@@ -33,6 +33,7 @@ from quoit.node.router import Router
 from quoit.node.services.channels import Channels
 from quoit.node.services.history import History
 from quoit.node.services.notices import Notices
+from quoit.node.services.old_reads import OldReads
 from quoit.node.services.tracking import Tracking
 from quoit.node.services.waiting import Waiting
 from quoit.node.session import Session
@@ -128,6 +129,11 @@ class Teller(Protocol):
     @property
     def tracking(self) -> Tracking:
         """What clients have in their caches."""
+        ...
+
+    @property
+    def old_reads(self) -> OldReads:
+        """Answers reads that accept old data."""
         ...
 
     @property

@@ -3,10 +3,12 @@
 from functools import partial
 from typing import TYPE_CHECKING
 
+from quoit.base.limits import AGE_MS_MAX
 from quoit.base.slots import DATABASES
 from quoit.data.commands.parse import integer_or_none
 from quoit.data.table import REDIS_VERSION
 from quoit.gateways.resp.own import own, plain
+from quoit.node.session import BY_SETTING
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -148,6 +150,7 @@ def reset(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
     session.db = 0
     session.proto = 2
     session.readonly = False
+    session.max_age_ms = 0
     connection.gateway.access.greet(connection)
     return b"+RESET\r\n"
 
@@ -161,15 +164,24 @@ def quit_(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
 
 @own(
     "READONLY",
-    1,
+    -1,
     flags=("fast",),
     group="cluster",
     since="3.0.0",
-    summary="Accepted, and changes nothing: the shard's leader answers every read, so none is stale.",
+    summary="Lets this node answer reads from its own data, if they are at most `max-age-ms` old.",
 )
 def readonly(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
-    """READONLY."""
+    """READONLY [max-age-ms [last-answer-ms]]."""
+    if len(args) > 3:
+        return b"-ERR wrong number of arguments for 'readonly' command\r\n"
+    times = []
+    for word in args[1:]:
+        number = integer_or_none(word)
+        if number is None or number < 0:
+            return b"-ERR the times of READONLY must be whole milliseconds, 0 or more\r\n"
+        times.append(min(number, AGE_MS_MAX))
     connection.session.readonly = True
+    connection.host.member.old_reads.accept(connection.session, *(times or [BY_SETTING]))
     return resp.OK
 
 
@@ -179,9 +191,10 @@ def readonly(connection: "RespConnection", args: list[bytes], ticket: int) -> by
     flags=("fast",),
     group="cluster",
     since="3.0.0",
-    summary="Accepted, and changes nothing: see READONLY.",
+    summary="Ends READONLY, so that all reads are current again.",
 )
 def readwrite(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
     """READWRITE."""
     connection.session.readonly = False
+    connection.session.max_age_ms = 0
     return resp.OK
