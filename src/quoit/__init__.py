@@ -37,7 +37,8 @@ def connect(url: str, **options: Any) -> "redis.Redis":
     `redis://HOST[:PORT][,HOST...]`. It connects when it runs its first command.
 
     If a node dies, the client goes on with another one, and each write takes effect exactly once. With
-    `?wait=SECONDS` at the end of `url`, every command has ended after this time.
+    `?wait=SECONDS` at the end of `url`, every command has ended after this time. With `?max_age=SECONDS`,
+    the first node answers reads from its own data, which may be so old.
 
     `options` are those of `redis.Redis`, such as `decode_responses=True`. Raises ValueError if `url` has none
     of these forms."""

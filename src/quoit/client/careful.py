@@ -139,6 +139,7 @@ class _Rule:
     _answered  whether the next reply is OK, although nothing was sent
     _deadline  the clock of its commands, if their time is limited
     _born      the value of `_forks` when the connection was last opened or created
+    _age_ms    how old the data of its reads may be (max_age.py)
     """
 
     _next = Sent.PIPELINE
@@ -158,6 +159,7 @@ class _Rule:
     _answered = False
     _deadline: Deadline | None = None
     _born = 0
+    _age_ms = 0
     db: Any
     socket_timeout: float | None
 
@@ -192,6 +194,13 @@ class _Rule:
     def avoid(self, *, is_lost: bool = True) -> None:
         """Prefer other nodes, if there are several, because this connection's node failed. `is_lost` tells
         whether the connection broke."""
+
+    def preferences(self) -> tuple[Any, ...]:
+        """A command to send after each login, or (). The connection is of use even if it is refused."""
+        return ()
+
+    def note_answer(self) -> None:
+        """The node has answered a connection that accepts old data."""
 
     def pack_commands(self, commands: Any) -> Any:
         """redis-py calls this just before it sends a pipeline, and only then."""
@@ -247,6 +256,8 @@ class _Rule:
     def _refused(self, error: redis.ResponseError) -> Exception:
         """The exception to raise for an error reply."""
         text, numbers = str(error), self.numbers
+        if self._age_ms and not isinstance(error, redis.exceptions.ClusterDownError):
+            self.note_answer()
         if self._sent not in HARMLESS and numbers.can_repeat():
             if text.startswith("UNKNOWN maybe applied"):
                 numbers.stop_waiting()
@@ -438,6 +449,10 @@ class Careful(_Rule, ConnectionBase):
             # redis-py has already subscribed to the channels of a PubSub again.
             self.numbers.known = False
             return
+        if words := self.preferences():
+            self.send_command(*words, check_health=False)
+            with contextlib.suppress(redis.ResponseError):
+                self.read_response()
         self.send_command(*self.numbers.claim(), check_health=False)
         try:
             self.numbers.heard(self.read_response())
@@ -512,6 +527,8 @@ class Careful(_Rule, ConnectionBase):
             reply = super().read_response(*args, **kwargs)
             # redis-py's cache also asks for messages that answer no command.
             self._unread -= not kwargs.get("push_request")
+            if self._age_ms:
+                self.note_answer()
             return reply
         except redis.ResponseError as error:
             self._unread -= 1
@@ -621,6 +638,10 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             # redis-py has already subscribed to the channels of a PubSub again.
             self.numbers.known = False
             return
+        if words := self.preferences():
+            await self.send_command(*words, check_health=False)
+            with contextlib.suppress(redis.ResponseError):
+                await self.read_response()
         await self.send_command(*self.numbers.claim(), check_health=False)
         try:
             self.numbers.heard(await self.read_response())
@@ -678,6 +699,8 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
         try:
             reply = await super().read_response(*args, **kwargs)
             self._unread -= 1
+            if self._age_ms:
+                self.note_answer()
             return reply
         except redis.ResponseError as error:
             self._unread -= 1

@@ -5,6 +5,7 @@ the nodes, so when one of them finds that a node has failed, the others avoid th
 """
 
 import logging
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -14,6 +15,7 @@ from redis.asyncio.connection import SSLConnection as AsyncSSLConnection
 from redis.connection import Connection, SSLConnection
 
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
+from quoit.client.max_age import Answers, milliseconds
 from quoit.client.place import Place
 
 __all__ = ["Hosts", "arguments", "async_arguments"]
@@ -22,17 +24,23 @@ _logger = logging.getLogger("quoit")
 _TIMEOUT_S = 10.0
 """Longer than a node waits to learn the outcome of a write."""
 _CONNECT_S = 1.0
+_RETURN_S = 30.0
+"""After this time, a client that accepts old data tries its first address again, which is the nearest one."""
 
 
 class Hosts:
     """The addresses of the nodes, the preferred one first.
 
     failures  the number of failed connections to each address
+    answers   when each node answered last, if the pool accepts old data
+    _moved_s  when the preferred address changed last
     _lost     the addresses whose failure was logged, and to which no connection was made since
     """
 
     def __init__(self, hosts: tuple[tuple[str, int], ...]) -> None:
-        self._order = hosts
+        self._given = self._order = hosts
+        self._moved_s = 0.0
+        self.answers = Answers(hosts)
         self.failures = dict.fromkeys(hosts, 0)
         self._lost: dict[tuple[str, int], None] = {}
 
@@ -49,6 +57,13 @@ class Hosts:
         order = self._order
         if order[0] == host:
             self._order = (*order[1:], host)
+            self._moved_s = time.monotonic()
+
+    def nearest(self) -> tuple[str, int]:
+        """The preferred address. Some time after a failure, that is again the first one that was given."""
+        if self._order[0] != self._given[0] and time.monotonic() >= self._moved_s + _RETURN_S:
+            self._order = self._given
+        return self._order[0]
 
     def reached(self, host: tuple[str, int]) -> None:
         """A connection to `host` was made."""
@@ -63,12 +78,35 @@ class _Node:
     hosts       the list of nodes that the pool's connections share
     host, port  the node of the present or the latest connection
     _failures   the number of that node's failures when the connection was opened
+    _told_s     when it told the node about the pool's answers from other nodes (max_age.py)
     """
 
     hosts: Hosts
     host: str
     port: int
     _failures = 0
+    _told_s = 0.0
+    _age_ms: int
+    _bound: bool
+    _logs_in: bool
+
+    def preferences(self) -> tuple[Any, ...]:
+        if not self._age_ms:
+            return ()
+        self._told_s = time.monotonic()
+        return self.hosts.answers.readonly((self.host, self.port), self._age_ms)
+
+    def note_answer(self) -> None:
+        if not self._logs_in:
+            self.hosts.answers.note((self.host, self.port))
+
+    def _must_move(self) -> bool:
+        """Whether a connection that accepts old data has to be opened again: the pool prefers another node,
+        or it has had an answer that this connection's node may not know."""
+        if not self._age_ms or self._bound:
+            return False
+        host, hosts = (self.host, self.port), self.hosts
+        return hosts.nearest() != host or hosts.answers.elsewhere_s(host) >= self._told_s
 
     def avoid(self, *, is_lost: bool = True) -> None:
         self.hosts.avoid((self.host, self.port), is_lost=is_lost)
@@ -89,14 +127,15 @@ def _all_failed(errors: list[Exception]) -> Exception:
 class NodeConnection(_Node, Careful, Connection):
     """A connection for redis.Redis."""
 
-    def __init__(self, hosts: Hosts, **options: Any) -> None:
+    def __init__(self, hosts: Hosts, max_age: float | None = None, **options: Any) -> None:
         self.hosts = hosts
+        self._age_ms = milliseconds(max_age)
         host, port = next(iter(hosts))
         super().__init__(**{**options, "host": host, "port": port})
 
     def connect(self) -> None:
         # The pool calls this before it hands out the connection.
-        if self.is_connected and self._is_suspect():
+        if self.is_connected and (self._is_suspect() or self._must_move()):
             self.disconnect()
         super().connect()
 
@@ -141,13 +180,14 @@ class TlsNodeConnection(NodeConnection, SSLConnection):
 class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
     """A connection for redis.asyncio.Redis."""
 
-    def __init__(self, hosts: Hosts, **options: Any) -> None:
+    def __init__(self, hosts: Hosts, max_age: float | None = None, **options: Any) -> None:
         self.hosts = hosts
+        self._age_ms = milliseconds(max_age)
         host, port = next(iter(hosts))
         super().__init__(**{**options, "host": host, "port": port})
 
     async def connect(self) -> None:
-        if self.is_connected and self._is_suspect():
+        if self.is_connected and (self._is_suspect() or self._must_move()):
             await self.disconnect(nowait=True)
         await super().connect()
 

@@ -6,8 +6,9 @@
     redis://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]...][/DB][?OPTION=VALUE...]
                        one or more nodes of a cluster; rediss:// for TLS
 
-The options are those of redis-py's URLs, and `wait=SECONDS`: every command has ended after this time. A
-directory also accepts `idle_s` (see directory.py).
+The options are those of redis-py's URLs, `wait=SECONDS`: every command has ended after this time, and
+`max_age=SECONDS`: reads may return data of this age (max_age.py). A directory also accepts `idle_s` (see
+directory.py).
 """
 
 import re

@@ -9,6 +9,7 @@ import redis
 import redis.asyncio
 
 from quoit.client import place as places
+from quoit.client.max_age import milliseconds
 from quoit.client.place import Place
 from quoit.client.quick import QuickPool, forget_lost
 from quoit.client.versions import ASYNC_OPTIONS, NAMELESS, OPTIONS, AsyncPoolBase
@@ -78,7 +79,12 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
     """`place` and the options for its connections.
 
     Programs often have the same options for all their stores. redis.Redis ignores those for TLS without
-    ssl=True, and a store on this machine has no use for those of networks."""
+    ssl=True, and a store on this machine has no use for those of networks. Its data are never old."""
+    age_ms = milliseconds({**options, **place.options}.get("max_age"))
+    options = _without(options, "max_age")
+    place = msgspec.structs.replace(place, options=_without(place.options, "max_age"))
+    if age_ms and place.kind == places.NODES:
+        options["max_age"] = age_ms / 1000
     if place.kind != places.NODES:
         return place, {
             name: value
@@ -95,6 +101,10 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
         if name != "ssl" and (tls or not name.startswith("ssl_"))
     }
     return msgspec.structs.replace(place, tls=tls), rest
+
+
+def _without(options: dict[str, Any], name: str) -> dict[str, Any]:
+    return {other: value for other, value in options.items() if other != name}
 
 
 def _address(place: Place) -> dict[str, Any]:

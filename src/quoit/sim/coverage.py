@@ -43,7 +43,7 @@ LOAD = (
     "elements_taken", "elements_awaited", "large_collection_emptied", "snapshots_with_pages",
     "transactions_spanning", "transactions_scripted", "commands_spanning", "replies_repeated",
     "replies_forked", "pipelines_repeated", "cached", "caches_emptied", "waiters_served", "waiters_left",
-    "messages_received", "notices_received", "subscribers_disconnected",
+    "messages_received", "notices_received", "subscribers_disconnected", "old_reads",
     *(f"commands_{family}" for family in FAMILIES),
 )  # fmt: skip
 """Events that depend on the clients.

@@ -135,6 +135,8 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional clients that count their commands, and send them again (repeaters.py)."""
     cachers: int = 0
     """The number of additional clients that keep what they have read (cachers.py)."""
+    old_readers: int = 0
+    """The number of additional clients that accept old data (old_readers.py)."""
     waiters: int = 0
     """The number of additional clients that wait for the elements of lists (waiters.py)."""
     subscribers: int = 0
@@ -317,6 +319,7 @@ def draw(
         pipeliners=load.choice((1, 2, 4)),
         repeaters=stream(seed, "repeaters").choice((0, 0, 2)),
         cachers=stream(seed, "cachers").choice((0, 0, 2)),
+        old_readers=stream(seed, "old_readers").choice((0, 0, 4)),
         waiters=stream(seed, "waiters").choice((0, 0, 5)),
         subscribers=stream(seed, "subscribers").choice((0, 0, 3)),
         readers=stream(seed, "readers").choice((1, 2, 3)) if can_read and not bulk else 0,

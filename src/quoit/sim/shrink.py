@@ -30,6 +30,7 @@ _SMALLER: dict[str, tuple[int, ...]] = {
     "pipeliners": (0, 1, 2),
     "readers": (0, 1, 2),
     "cachers": (0, 1, 2),
+    "old_readers": (0, 1, 2),
     "waiters": (0, 1, 2),
     "subscribers": (0, 1, 2),
     "collectors": (0, 1, 2),

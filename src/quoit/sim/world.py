@@ -27,6 +27,7 @@ from quoit.sim.network import Network
 from quoit.sim.next_release import next_release
 from quoit.sim.node_settings import node_config
 from quoit.sim.observer import Observer
+from quoit.sim.old_readers import old_readers
 from quoit.sim.options import Options, stream
 from quoit.sim.pipelines import pipeliners
 from quoit.sim.readers import readers
@@ -104,6 +105,7 @@ class World:
             *transactors(self.workload, self.deeds), *self.commanders, *importers(self.workload),
             *repeaters(self.workload), *cachers(self.workload, self._member), *self.jobs.clients,
             *self.news.clients,
+            *old_readers(self.workload, self._member, partial(self.fail, CORRECTNESS, "OLD")),
         ]  # fmt: skip
 
     @property

@@ -38,11 +38,12 @@ _PROOFS_MAX = 64
 
 class Ask(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """How far are the logs of these shards committed? `life` names the sender's process, and `asked_us` is
-    the time on its clock."""
+    the time on its clock. If a read `waits`, the replicas must learn now what is committed."""
 
     life: int
     asked_us: int
     shards: list[int]
+    waits: bool
 
 
 class Reached(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -172,8 +173,8 @@ class Freshness(Service):
 
     # Asking
 
-    def ask(self, shards: list[int]) -> None:
-        """Ask the leaders of these shards."""
+    def ask(self, shards: list[int], *, waits: bool = False) -> None:
+        """Ask the leaders of these shards. See Ask."""
         ages = [age for shard in shards if (age := self.age_of(shard)) is not None]
         self._latest_us = asked_us = max(self._latest_us + 1, self.clock.now_us())
         by_leader: dict[int, list[int]] = {}
@@ -183,7 +184,7 @@ class Freshness(Service):
                 age.asked_us = asked_us
                 by_leader.setdefault(leader, []).append(age.replica.id)
         for leader, some in by_leader.items():
-            self.links.send(leader, self.number, Ask(self.life, asked_us, some))
+            self.links.send(leader, self.number, Ask(self.life, asked_us, some, waits))
 
     @property
     def in_a_hurry(self) -> bool:
@@ -212,7 +213,7 @@ class Freshness(Service):
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         message = _read(payload)
         if isinstance(message, Ask):
-            self._answer(peer, message)
+            self._answer(peer, message, now_us)
         elif message.life == self.life and self.until_us:
             self._note(message)
 
@@ -225,7 +226,7 @@ class Freshness(Service):
 
     # Answering
 
-    def _answer(self, peer: int, ask: Ask) -> None:
+    def _answer(self, peer: int, ask: Ask, now_us: int) -> None:
         for shard in ask.shards:
             replica = self.shards.serving.get(shard)
             if replica is not None:
@@ -234,3 +235,5 @@ class Freshness(Service):
                 # The reply to a read without keys proves the leadership.
                 item = Item(_Question(self.links, peer, answer), 0, VERSIONS, [b"WATCH"], 0, 2)
                 self.commands.run_here(replica, item, reads=True)
+                if ask.waits and peer != self.links.own:
+                    replica.send_heartbeats(now_us)

@@ -128,8 +128,6 @@ class OldReads:
             return _TOO_OLD % shard
         if age.current_us > needed_us or needed_us > freshness.stamp():
             return None
-        if age.asked_us <= needed_us:
-            freshness.ask([shard])
         may_wait = (
             shown_us > max(written_us, age.current_us - 1)
             and written_us <= begun_us
@@ -138,6 +136,12 @@ class OldReads:
             and not (age.proofs and now_us > age.proofs[0].asked_us + _WAIT_US)
             and not age.replica.locks.blocks_read(item)
         )
+        if age.asked_us == _NEVER or (may_wait and age.asked_us <= needed_us):
+            freshness.ask([shard], waits=may_wait)
+        core = age.replica.core
+        if may_wait and core.has_ready and age.proofs and age.proofs[0].index <= core.commit_index:
+            # The replica applies these entries later in this turn.
+            self.commands.wants_turn = True
         return b"" if may_wait else None
 
     def _read(self, age: Age, item: Item, slots: list[int], now_us: int) -> bytes | None:

@@ -152,6 +152,8 @@ class Tracking(Service):
     def _forget(self, keys: list[bytes] | None) -> None:
         """Let the clients of this node forget these keys, or everything."""
         if keys is None:
+            if self.caches:
+                self.commands.old_reads.changed(None)
             self.readers.clear()
             for cache in list(self.caches):
                 cache.forget(None)
@@ -167,6 +169,7 @@ class Tracking(Service):
                 if wanted:
                     found[cache] = wanted
         for cache, concerned in found.items():
+            self.commands.old_reads.changed(concerned)
             cache.forget(concerned)
 
     # Leaders

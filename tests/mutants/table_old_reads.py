@@ -1,0 +1,73 @@
+"""The mutants of reads that accept old data. `Mutant` in patch.py explains the fields."""
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["OLD_READ_MUTANTS"]
+
+_FRESHNESS = "quoit.node.services.freshness"
+_OLD_READS = "quoit.node.services.old_reads"
+_SCENARIO = "old-reads-cut-off"
+
+OLD_READ_MUTANTS = [
+    Mutant(
+        id="xOR1",
+        what="the age of data counts from the leader's answer instead of the question",
+        module=_FRESHNESS,
+        function="Freshness._note",
+        old="age.proofs.append(proof)",
+        new="age.proofs.append(msgspec.structs.replace(proof, asked_us=self.clock.now_us()))",
+        checks="OLD",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xOR2",
+        what="a leader says how far its log is committed without proving that it still leads",
+        module=_FRESHNESS,
+        function="Freshness._answer",
+        old="self.commands.run_here(replica, item, reads=True)",
+        new="self.links.send(peer, self.number, answer)",
+        checks="OLD",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xOR3",
+        what="a replica counts as current before it has applied what the leader named",
+        module=_FRESHNESS,
+        function="Age.catch_up",
+        old=" and proofs[0].index <= self.state.applied_index",
+        new="",
+        checks="OLD",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xOR4",
+        what="a leader's answer may be followed by an older one",
+        module=_OLD_READS,
+        function="OldReads._note_answer",
+        old="times[slot] = max(times.get(slot, _NEVER), at_us)",
+        new="pass",
+        checks="OLD",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xOR5",
+        what="a client that comes from another node reads older data than it has seen there",
+        module=_OLD_READS,
+        function="OldReads.accept",
+        old="if last_answer_ms is not None:",
+        new="if False:",
+        checks="OLD",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xOR6",
+        what="an old read ignores the intent of a transaction that may be committed",
+        module=_OLD_READS,
+        function="OldReads._read",
+        old="if replica.locks.blocks_read(item):",
+        new="if False:",
+        checks="OLD",
+        scenario=_SCENARIO,
+        options={"shards": 4},
+    ),
+]
