@@ -113,8 +113,8 @@ def _rates(before: Sample, now: Sample) -> dict[str, Any]:
 
     def rate(*names: str) -> float:
         new, old = now[1]["counters"], before[1]["counters"]
-        # The counters of a node that was restarted begin at 0 again.
-        more = sum(int(new[name]) - int(old[name]) for name in names)
+        # The counters of a node that was restarted begin at 0 again. Older releases lack some.
+        more = sum(int(new.get(name, 0)) - int(old.get(name, 0)) for name in names)
         return max(0.0, more / seconds)
 
     status = now[1]
@@ -123,7 +123,7 @@ def _rates(before: Sample, now: Sample) -> dict[str, Any]:
         "leads": sum(shard["role"] == "leader" for shard in kept),
         "replicas": len(kept),
         "writes": round(rate("batch_commands")),
-        "reads": round(rate("reads_local", "reads_indexed")),
+        "reads": round(rate("reads_local", "reads_indexed", "reads_old")),
         "forwards": round(rate("forwards")),
         "log_bytes": round(rate("log_bytes")),
         "syncs": round(rate("log_writes")),

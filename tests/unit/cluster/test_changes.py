@@ -280,11 +280,19 @@ def test_settings_have_bounds(state):
     for name in Settings.__struct_fields__:
         if isinstance(getattr(Settings(), name), bool):
             continue
-        wrong = msgspec.structs.replace(Settings(), **{name: 0})
+        wrong = msgspec.structs.replace(Settings(), **{name: -1 if name == "readonly_max_age_ms" else 0})
         refused(state, SetSettings(wrong), f"{name} must be")
     refused(state, SetSettings(Settings(replication_factor=16)), "between 1 and 15")
     after = change_cluster(state, SetSettings(Settings(dead_after_s=5)), 2000)
     assert after.settings.dead_after_s == 5
+
+
+def test_the_age_of_a_plain_readonly_waits_for_the_level_and_can_be_taken_back(state):
+    change = SetSettings(Settings(readonly_max_age_ms=1000))
+    refused(msgspec.structs.replace(state, level=8), change, "finish the upgrade first")
+    after = change_cluster(msgspec.structs.replace(state, level=9), change, 2000)
+    assert after.settings.readonly_max_age_ms == 1000
+    assert change_cluster(after, SetSettings(Settings()), 3000).settings.readonly_max_age_ms == 0
 
 
 def test_ended_tokens_make_room_for_new_ones(state):

@@ -20,6 +20,10 @@ __all__ = ["StatusCollector"]
 _COUNTERS = {
     "reads_local": ("quoit_reads_local", "Reads that this leader answered alone, under its lease"),
     "reads_indexed": ("quoit_reads_indexed", "Reads for which this leader asked a majority"),
+    "reads_old": (
+        "quoit_reads_old",
+        "Reads that this node answered from its own data after READONLY",
+    ),
     "batches": ("quoit_batches", "Batches of commands that this node ran as a leader"),
     "batch_commands": ("quoit_batch_commands", "Commands in all batches that this node ran"),
     "forwards": ("quoit_forwards", "Commands that this node sent on to a shard's leader"),

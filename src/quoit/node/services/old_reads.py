@@ -129,7 +129,7 @@ class OldReads:
         if age.current_us > needed_us or needed_us > freshness.stamp():
             return None
         may_wait = (
-            shown_us > max(written_us, age.current_us - 1)
+            shown_us >= max(written_us, age.current_us)
             and written_us <= begun_us
             and now_us < item.arrived_us + _WAIT_US
             and now_us < age.answered_us + 2 * _WAIT_US
@@ -196,8 +196,8 @@ class OldReads:
                 times[slot] = max(times.get(slot, _NEVER), at_us)
 
     def changed(self, keys: list[bytes] | None) -> None:
-        """Clients are told that these keys, or all, have changed. They may read them through any of their
-        connections, and keep the values until the next change."""
+        """A client that tracks prefixes is told that these keys, or all, have changed. It may read them through
+        another connection, and keep the values until the next change."""
         if self.freshness.until_us:
             slots = [_ALL] if keys is None else map(slot_of, keys)
             self.shown.update(dict.fromkeys(slots, self.freshness.stamp()))

@@ -152,7 +152,7 @@ class Tracking(Service):
     def _forget(self, keys: list[bytes] | None) -> None:
         """Let the clients of this node forget these keys, or everything."""
         if keys is None:
-            if self.caches:
+            if any(prefixes is not None for prefixes in self.caches.values()):
                 self.commands.old_reads.changed(None)
             self.readers.clear()
             for cache in list(self.caches):
@@ -168,8 +168,8 @@ class Tracking(Service):
                 wanted = [key for key in keys if not prefixes or key.startswith(tuple(prefixes))]
                 if wanted:
                     found[cache] = wanted
+                    self.commands.old_reads.changed(wanted)
         for cache, concerned in found.items():
-            self.commands.old_reads.changed(concerned)
             cache.forget(concerned)
 
     # Leaders

@@ -32,6 +32,7 @@ COUNTERS = (
     "snapshot_chunks", "snapshot_bytes", "snapshots_damaged", "digests_compared", "digests_differ",
     "cache_hits", "cache_misses", "pages_ahead", "pages_unused", "transactions", "transactions_retried",
     "transactions_asked", "clients_evicted", "writes_repeated", "writes_recognized",
+    "reads_old",
 )  # fmt: skip
 
 

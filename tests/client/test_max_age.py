@@ -1,0 +1,113 @@
+"""READONLY with an age, and the option `max_age`."""
+
+import asyncio
+
+import pytest
+import redis
+
+import quoit
+from quoit.client import nodes
+from quoit.client.simulated import SimulatedCluster
+
+
+@pytest.fixture
+def cluster():
+    return SimulatedCluster()
+
+
+def old_reads(cluster, node):
+    return cluster.served[node].member.counters["reads_old"]
+
+
+def is_old(cluster, node, db):
+    """Whether the node answers the client's steady reads itself."""
+    db.get("k")
+    cluster.run(0.5)
+    before = old_reads(cluster, node)
+    db.get("k")
+    return old_reads(cluster, node) > before
+
+
+@pytest.mark.parametrize(
+    "end", ["READWRITE", "RESET", "READONLY", "READONLY 0", "CLIENT TRACKING ON"]
+)
+def test_what_makes_reads_current_again(cluster, end):
+    db = cluster.client(1, single_connection_client=True)
+    db.execute_command("READONLY", 1000)
+    assert is_old(cluster, 1, db)
+    db.execute_command(*end.split())
+    assert not is_old(cluster, 1, db)
+
+
+@pytest.mark.parametrize("words", ["x", "-1", "1.5", "1 x", "1 -1", "1 2 3"])
+def test_readonly_refuses_what_is_no_time(words):
+    with pytest.raises(redis.ResponseError, match="(?i)readonly"):
+        quoit.connect("memory:").execute_command("READONLY", *words.split())
+
+
+@pytest.mark.parametrize("value", ["x", "-1", "nan", "inf"])
+def test_max_age_must_be_a_time(value):
+    with pytest.raises(ValueError, match="max_age"):
+        quoit.connect(f"redis://127.0.0.1?max_age={value}")
+
+
+def test_each_kind_of_store_accepts_max_age(tmp_path):
+    db = quoit.connect("memory:aged?max_age=5")
+    assert db.set("k", "1") and db.get("k") == b"1"
+    assert quoit.connect(f"file:{tmp_path}?max_age=5").connection_pool.make_connection()
+    connection = quoit.connect("redis://127.0.0.1?max_age=0.25").connection_pool.make_connection()
+    assert connection.preferences() == ("READONLY", 250)
+
+
+def test_a_client_that_moves_does_not_go_back_in_time(cluster):
+    cluster.client(2).set("k", "old")
+    assert is_old(cluster, 2, cluster.client(2, max_age=60))
+    cluster.partition(2)
+    db = cluster.client(max_age=60)
+    db.set("k", "new")
+    assert is_old(cluster, 1, db)
+    cluster.kill(1)
+    assert cluster.client(2, max_age=60).get("k") == b"old"
+    cluster.after(1, cluster.heal)
+    assert db.get("k") == b"new"
+
+
+def test_an_asyncio_client_that_moves_does_not_go_back_in_time(cluster):
+    cluster.client(2).set("k", "old")
+    assert is_old(cluster, 2, cluster.client(2, max_age=60))
+    cluster.partition(2)
+
+    async def main():
+        async with cluster.async_client(max_age=60) as db:
+            await db.set("k", "new")
+            await db.get("k")
+            cluster.run(0.5)
+            assert await db.get("k") == b"new"
+            assert old_reads(cluster, 1)
+            cluster.kill(1)
+            cluster.after(1, cluster.heal)
+            assert await db.get("k") == b"new"
+
+    asyncio.run(main())
+
+
+def test_a_new_connection_to_a_node_that_is_cut_off_still_reads(cluster):
+    db = cluster.client(2, max_age=3600)
+    db.set("k", "1")
+    assert is_old(cluster, 2, db)
+    cluster.partition(2)
+    cluster.run(2)
+    assert db.get("k") == b"1"
+    db.connection_pool.disconnect()
+    assert db.get("k") == b"1"
+
+
+def test_a_client_returns_to_its_first_address(cluster, monkeypatch):
+    db = cluster.client(max_age=5)
+    cluster.kill(1)
+    assert is_old(cluster, 2, db)
+    cluster.restart(1)
+    cluster.run(1)
+    assert is_old(cluster, 2, db)
+    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    assert is_old(cluster, 1, db)

@@ -1,0 +1,233 @@
+"""Reads that accept old data: when a node answers them itself, and when they go to the leader."""
+
+import msgspec
+import pytest
+
+from quoit.base.slots import slot_of
+from quoit.node.services.freshness import Freshness
+from quoit.node.session import BY_SETTING
+from quoit.quorum.members import Members
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_splitting import HALF, split
+
+NIL = b"$-1\r\n"
+ONE = b"$1\r\n1\r\n"
+TWO = b"$1\r\n2\r\n"
+
+
+@pytest.fixture
+def cluster():
+    cluster = Cluster()
+    Client(cluster, cluster.leader()).ask("MSET", "a", "1", "b", "1")
+    return cluster
+
+
+def reader(cluster, number=0, age_ms=1000):
+    """A client whose node knows how old its data are."""
+    client = Client(cluster, number or cluster.follower())
+    cluster.members[client.number].old_reads.accept(client.session, age_ms)
+    client.ask("GET", "first")
+    cluster.pass_ms(350)
+    return client
+
+
+def at_once(client, *words):
+    """The reply, or None if the node does not have it without a turn."""
+    ticket = client.send(*words)
+    reply = client.replies.get(ticket)
+    client.cluster.run()
+    return reply
+
+
+def isolate(cluster, number):
+    """Frames get lost, but the connections stay."""
+    for other in cluster.nodes.keys() - {number}:
+        cluster.cut |= {(number, other), (other, number)}
+
+
+def test_steady_reads_never_wait_for_a_leader_40_ms_away(cluster):
+    client, writer = reader(cluster), Client(cluster, cluster.leader())
+    far = {
+        (one, other)
+        for one in cluster.nodes
+        for other in cluster.nodes
+        if client.number in (one, other)
+    }
+    cluster.slow = set(far)
+    for _ in range(40):
+        writer.ask("INCR", "b")
+        assert at_once(client, "GET", "a") == ONE
+        assert at_once(client, "GET", "b") is not None
+        cluster.pass_ms(40, tick_ms=20)
+        frames, cluster.waiting = cluster.waiting, []
+        for source, target, payload in frames:
+            cluster.nodes[target].on_frame(source, payload)
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_a_node_that_is_cut_off_answers_up_to_the_limit_and_then_refuses_at_once(cluster, leads):
+    client = reader(cluster, cluster.leader() if leads else 0)
+    patient = reader(cluster, client.number, 3_600_000)
+    isolate(cluster, client.number)
+    cluster.pass_ms(700)
+    assert at_once(client, "GET", "a") == ONE
+    # A leader knows for as long as its lease lasts that its data are current.
+    cluster.pass_ms(600 if leads else 300)
+    assert client.ask("GET", "a").startswith(b"-CLUSTERDOWN this node has no data")
+    write = patient.send("SET", "a", "2")
+    cluster.pass_s(6)
+    assert patient.replies[write].startswith(b"-CLUSTERDOWN")
+    assert at_once(patient, "GET", "a") == ONE
+
+
+def test_a_client_reads_what_another_has_written_through_the_same_node(cluster):
+    client = reader(cluster)
+    Client(cluster, client.number).ask("SET", "a", "2")
+    assert at_once(client, "GET", "b") == ONE
+    assert client.ask("GET", "a") == TWO
+
+
+def test_a_key_that_is_read_all_the_time_does_not_stay_with_the_leader(cluster):
+    client = reader(cluster)
+    client.ask("SET", "a", "2")
+    before = client.node.counters["forwards"]
+    for _ in range(10):
+        tickets = [client.send("GET", "a") for _ in range(3)]
+        cluster.run()
+        cluster.pass_ms(10)
+        assert [client.replies[ticket] for ticket in tickets] == [TWO] * 3
+    assert client.node.counters["forwards"] == before + 3
+    assert at_once(client, "GET", "a") == TWO
+    assert cluster.idle()
+
+
+def test_a_pipeline_keeps_its_order(cluster):
+    client = reader(cluster)
+    lines = ["GET a", "SET a 2", "GET a", "DEL a", "GET a"]
+    tickets = [client.send(*line.split()) for line in lines]
+    cluster.run()
+    assert [client.replies[ticket] for ticket in tickets[::2]] == [ONE, TWO, NIL]
+
+
+def test_reads_go_to_a_leader_that_never_answers_questions(cluster):
+    def without_questions(source, target, frame):
+        frame.services = [one for one in frame.services if one[0] != Freshness.number]
+        return frame
+
+    cluster.edit = without_questions
+    client = reader(cluster)
+    assert [client.ask("GET", "a") for _ in range(3)] == [ONE] * 3
+    assert client.node.counters["reads_old"] == 0
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("EVAL_RO", "return redis.call('GET', KEYS[1])", "1", "a"),
+        ("XREAD", "STREAMS", "s", "0"),
+        ("SORT_RO", "list"),
+        ("DBSIZE",),
+    ],
+    ids=lambda words: words[0],
+)
+def test_commands_that_only_the_leader_answers(cluster, words):
+    client = reader(cluster)
+    assert client.ask(*words)[:1] != b"-"
+    assert client.node.counters["reads_old"] == 0
+
+
+def test_reads_after_watch_are_current(cluster):
+    client = reader(cluster)
+    Client(cluster, cluster.leader()).ask("SET", "b", "2")
+    client.watch(b"a")
+    assert client.ask("GET", "b") == TWO
+    assert client.node.counters["reads_old"] == 0
+
+
+def test_keys_expire_by_the_time_of_the_shard_and_not_by_that_of_the_node(cluster):
+    Client(cluster, cluster.leader()).ask("SET", "a", "1", "PX", "2000")
+    client = reader(cluster, age_ms=60_000)
+    isolate(cluster, client.number)
+    cluster.clock.wall_shift_ms = -3_600_000
+    assert at_once(client, "PTTL", "a") == b":1650\r\n"
+    cluster.pass_ms(1700, tick_ms=50)
+    assert client.ask("GET", "a").startswith(b"-CLUSTERDOWN")
+    assert at_once(client, "GET", "b") == ONE
+
+
+@pytest.mark.parametrize("flaw", ["damaged", "incomplete"])
+def test_a_replica_with_a_flaw_answers_nothing(cluster, flaw):
+    client = reader(cluster)
+    setattr(client.node.replicas[0].core, flaw, True)
+    assert client.send("GET", "a") not in client.replies
+
+
+def test_a_plain_readonly_follows_the_setting(cluster):
+    client = reader(cluster, age_ms=BY_SETTING)
+    assert at_once(client, "GET", "a") is None
+    record = cluster.members[client.number].cluster
+    settings = msgspec.structs.replace(record.state.settings, readonly_max_age_ms=1000)
+    record.state = msgspec.structs.replace(record.state, settings=settings)
+    client.ask("GET", "a")
+    cluster.pass_ms(300)
+    assert at_once(client, "GET", "a") == ONE
+
+
+def test_a_node_stops_asking_when_nobody_reads(cluster):
+    client = reader(cluster)
+    freshness = cluster.members[client.number].freshness
+    freshness.tick(freshness.until_us)
+    assert not freshness.ages
+    assert client.node.commands.note_answer is None
+    client.ask("SET", "a", "2")
+    assert client.ask("GET", "a") == TWO
+
+
+def test_a_learner_answers_too():
+    cluster = Cluster(4, founders=(1, 2, 3))
+    leader = cluster.leader()
+    Client(cluster, leader).ask("SET", "a", "1")
+    core = cluster.nodes[leader].replicas[0].core
+    core.change_members(Members(core.members.voters, (4,)), cluster.clock.us)
+    cluster.pass_ms(1000)
+    client = reader(cluster, 4)
+    assert client.node.replicas[0].core.members.learners == (4,)
+    assert at_once(client, "GET", "a") == ONE
+    isolate(cluster, 4)
+    cluster.pass_ms(600)
+    assert at_once(client, "GET", "a") == ONE
+    cluster.pass_ms(400)
+    assert client.ask("GET", "a").startswith(b"-CLUSTERDOWN this node has no data")
+
+
+def test_a_node_that_has_missed_a_split_does_not_take_the_parent_for_current(cluster):
+    assert slot_of(b"a") >= HALF > slot_of(b"b")
+    client, leader = reader(cluster, age_ms=500), cluster.leader()
+
+    def without_entries(source, target, frame):
+        if target == client.number:
+            frame.core = [one for one in frame.core if not getattr(one[1], "entries", ())]
+        return frame
+
+    cluster.edit = without_entries
+    split(cluster)
+    Client(cluster, leader).ask("SET", "a", "2")
+    cluster.pass_ms(500)
+    assert client.ask("GET", "a") == TWO
+    cluster.edit = None
+    cluster.pass_ms(1500)
+    assert [at_once(client, "GET", key) for key in "ab"] == [TWO, ONE]
+
+
+def test_a_client_that_tracks_prefixes_reads_the_change_of_which_it_was_told(cluster):
+    class Cache:
+        def forget(self, keys):
+            if keys:
+                tickets.append(client.send("GET", "a"))
+
+    client, tickets = reader(cluster), []
+    cluster.members[client.number].tracking.begin(Cache(), [b"a"])
+    cluster.pass_ms(400)
+    Client(cluster, cluster.leader()).ask("SET", "a", "2")
+    cluster.pass_ms(20)
+    assert [client.replies[ticket] for ticket in tickets] == [TWO]
