@@ -280,7 +280,9 @@ def test_settings_have_bounds(state):
     for name in Settings.__struct_fields__:
         if isinstance(getattr(Settings(), name), bool):
             continue
-        wrong = msgspec.structs.replace(Settings(), **{name: -1 if name == "readonly_max_age_ms" else 0})
+        wrong = msgspec.structs.replace(
+            Settings(), **{name: -1 if name == "readonly_max_age_ms" else 0}
+        )
         refused(state, SetSettings(wrong), f"{name} must be")
     refused(state, SetSettings(Settings(replication_factor=16)), "between 1 and 15")
     after = change_cluster(state, SetSettings(Settings(dead_after_s=5)), 2000)

@@ -188,7 +188,7 @@ def test_a_learner_answers_too():
     leader = cluster.leader()
     Client(cluster, leader).ask("SET", "a", "1")
     core = cluster.nodes[leader].replicas[0].core
-    core.change_members(Members(core.members.voters, (4,)), cluster.clock.us)
+    core.change(Members(core.members.voters, (4,)), cluster.clock.us)
     cluster.pass_ms(1000)
     client = reader(cluster, 4)
     assert client.node.replicas[0].core.members.learners == (4,)
