@@ -41,7 +41,7 @@ def test_what_makes_reads_current_again(cluster, end):
 
 @pytest.mark.parametrize("words", ["x", "-1", "1.5", "1 x", "1 -1", "1 2 3"])
 def test_readonly_refuses_what_is_no_time(words):
-    with pytest.raises(redis.ResponseError, match="(?i)readonly"):
+    with pytest.raises(redis.ResponseError, match=r"(?i)readonly"):
         quoit.connect("memory:").execute_command("READONLY", *words.split())
 
 

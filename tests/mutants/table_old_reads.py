@@ -24,7 +24,7 @@ OLD_READ_MUTANTS = [
         what="a leader says how far its log is committed without proving that it still leads",
         module=_FRESHNESS,
         function="Freshness._answer",
-        old="self.commands.run_here(replica, item, reads=True)",
+        old="_Question(self, peer, answer).begin(replica)",
         new="self.links.send(peer, self.number, answer)",
         checks="OLD",
         scenario=_SCENARIO,

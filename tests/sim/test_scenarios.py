@@ -32,6 +32,7 @@ LONG = [
     "merge-in-another-time",
     "merged-before-it-returns",
     "nats-minority-flip",
+    "old-reads-cut-off",
     "one-to-many-and-back",
     "power-cut-all",
     "record-out-for-long",

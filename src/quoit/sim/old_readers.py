@@ -27,7 +27,14 @@ _ALONE = b"old"
 _PAIR = (b"old-a", b"old-b")
 _KEYS = (_ALONE, *_PAIR)
 _AGES_MS = (800, 300, 60, 5000)
-_READS = ((_ALONE,), (_ALONE,), (_ALONE,), _PAIR[:1], _PAIR[1:], _PAIR)
+_READS: tuple[tuple[bytes, ...], ...] = (
+    (_ALONE,),
+    (_ALONE,),
+    (_ALONE,),
+    _PAIR[:1],
+    _PAIR[1:],
+    _PAIR,
+)
 
 
 def old_readers(workload: Workload, members: Members, fail: Callable[[str], None]) -> list[Client]:

@@ -70,6 +70,7 @@ class FakeNode:
         self.users = SimpleNamespace(
             all={}, has_record=True, can_change=False, follow=lambda *_: None
         )
+        self.old_reads = SimpleNamespace(accept=lambda *_: None, changed=lambda keys: None)
         self.notices = Notices(RealClock(), links, shards)
 
     def _scan(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -231,3 +231,16 @@ def test_a_client_that_tracks_prefixes_reads_the_change_of_which_it_was_told(clu
     Client(cluster, cluster.leader()).ask("SET", "a", "2")
     cluster.pass_ms(20)
     assert [client.replies[ticket] for ticket in tickets] == [TWO]
+
+
+def test_questions_take_no_room_of_commands():
+    cluster = Cluster(lease_enabled=False)
+    leader = cluster.nodes[cluster.leader()]
+    reader(cluster, cluster.leader(), 50)
+    isolate(cluster, cluster.leader())
+    cluster.pass_ms(100)
+    assert leader.replicas[0].unproven_reads
+    assert leader.pending == 0
+    cluster.pass_ms(700)
+    assert not leader.serving
+    assert (leader.pending, leader.commands.pending_bytes) == (0, 0)

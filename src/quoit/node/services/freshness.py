@@ -29,11 +29,12 @@ _EVERY_US = 250_000
 """The longest pause between two questions."""
 _QUESTIONS_PER_AGE = 5
 _LINGER_US = 60_000_000
-"""The node goes on asking for so long after the last read, or for the age that it accepted if that is more."""
+"""The node goes on asking for so long after the last read, or for the read's limit if that is more."""
 _SHORT_US = 2_000_000
 """A small age makes the node ask more often for so long."""
 _PROOFS_MAX = 64
 """A replica that is further behind ignores newer proofs until it has reached the first one."""
+_PROOF = Item(None, 0, VERSIONS, [b"WATCH"], 0, 2)
 
 
 class Ask(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -100,24 +101,33 @@ class Age:
 
 
 class _Question(Origin):
-    """Sends an answer to `peer` when it is proven that this node leads the shard."""
+    """Sends an answer to `peer` when it is proven that this node leads the shard. The reply to a read without
+    keys is that proof. The read takes no room of clients' commands, and ends with the leadership."""
 
-    __slots__ = ("_answer", "_links", "_owner", "_peer")
+    __slots__ = ("_answer", "_owner", "_peer", "_service")
 
-    def __init__(self, links: Links, peer: int, answer: Reached) -> None:
-        self._links, self._peer, self._answer = links, peer, answer
+    def __init__(self, service: "Freshness", peer: int, answer: Reached) -> None:
+        self._service, self._peer, self._answer = service, peer, answer
         self._owner = Pipeline()
 
     @property
     def owner(self) -> Pipeline:
         return self._owner
 
+    def begin(self, replica: Replica) -> None:
+        """Let the replica run the read."""
+        item = Item(self, 0, VERSIONS, _PROOF.args, 0, 2)
+        self._service.commands.run_here(replica, item, reads=True)
+        self._service.commands.set_aside(item)
+
     def deliver(self, ticket: int, reply: bytes) -> None:
+        self._service.commands.take_back(_PROOF)
         if reply[:1] != b"-":
-            self._links.send(self._peer, Freshness.number, self._answer)
+            self._service.links.send(self._peer, Freshness.number, self._answer)
 
     def refuse(self, ticket: int, leader: int) -> bool:
         """The peer asks again anyway."""
+        self._service.commands.take_back(_PROOF)
         return True
 
 
@@ -232,8 +242,6 @@ class Freshness(Service):
             if replica is not None:
                 index = replica.core.commit_index
                 answer = Reached(ask.life, ask.asked_us, shard, index, replica.now_ms())
-                # The reply to a read without keys proves the leadership.
-                item = Item(_Question(self.links, peer, answer), 0, VERSIONS, [b"WATCH"], 0, 2)
-                self.commands.run_here(replica, item, reads=True)
+                _Question(self, peer, answer).begin(replica)
                 if ask.waits and peer != self.links.own:
                     replica.send_heartbeats(now_us)

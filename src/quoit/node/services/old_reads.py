@@ -196,8 +196,8 @@ class OldReads:
                 times[slot] = max(times.get(slot, _NEVER), at_us)
 
     def changed(self, keys: list[bytes] | None) -> None:
-        """A client that tracks prefixes is told that these keys, or all, have changed. It may read them through
-        another connection, and keep the values until the next change."""
+        """A client that tracks prefixes is told that these keys, or all, have changed. It may read them
+        through another connection, and keep the values until the next change."""
         if self.freshness.until_us:
             slots = [_ALL] if keys is None else map(slot_of, keys)
             self.shown.update(dict.fromkeys(slots, self.freshness.stamp()))
