@@ -13,16 +13,20 @@ from functools import partial
 import msgspec
 
 from quoit.base.seams import Clock
-from quoit.cluster.changes import ChangeUser, DeleteUsers
+from quoit.cluster.changes import ChangeUser, DeleteUsers, SetAllChannels
 from quoit.cluster.record import UNKNOWN, ClusterRecord, Proposal
+from quoit.cluster.state import ALL_CHANNELS_LEVEL
 from quoit.data.users import User
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
 
-__all__ = ["UserChange", "Users"]
+__all__ = ["AclChange", "UserChange", "Users"]
+
+AclChange = ChangeUser | DeleteUsers | SetAllChannels
 
 _PATIENCE_US = 5_000_000
 _AGAIN_US = 50_000
+_NO_LEVEL = "TRYAGAIN nodes may still run an older release; finish the upgrade first"
 
 
 class Confirm(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -48,9 +52,7 @@ class UserChange:
     missing   the nodes that have not confirmed the change; None until it is in the record
     """
 
-    def __init__(
-        self, change: ChangeUser | DeleteUsers, done: Callable[[str], None], until_us: int
-    ) -> None:
+    def __init__(self, change: AclChange, done: Callable[[str], None], until_us: int) -> None:
         self.change = change
         self.done = done
         self.until_us = until_us
@@ -81,6 +83,11 @@ class Users(Service):
         return self.cluster.state.users
 
     @property
+    def all_channels(self) -> bool:
+        """Whether new users begin with the right to all channels."""
+        return self.cluster.state.settings.all_channels
+
+    @property
     def has_record(self) -> bool:
         """Whether this node has a copy of the record, and so knows the users."""
         return bool(self.cluster.state.nodes)
@@ -95,7 +102,7 @@ class Users(Service):
         self.cluster.users_changed = changed
         self.is_drained = is_drained
 
-    def change(self, change: ChangeUser | DeleteUsers, done: Callable[[str], None]) -> None:
+    def change(self, change: AclChange, done: Callable[[str], None]) -> None:
         """Make the change. `done` is called in a later turn."""
         self.changes.append(UserChange(change, done, self.clock.now_us() + _PATIENCE_US))
         self._next_us = 0
@@ -113,6 +120,13 @@ class Users(Service):
         for one in list(self.changes):
             if one.missing is not None:
                 self._ask(one, now_us)
+            elif (
+                isinstance(one.change, SetAllChannels)
+                and self.cluster.state.level < ALL_CHANNELS_LEVEL
+            ):
+                # An older leader could not read the change. A new cluster has its level in a moment.
+                if now_us >= one.until_us:
+                    self._end(one, _NO_LEVEL)
             elif one.proposal is None:
                 one.proposal = self.cluster.propose(one.change, partial(self._proposed, one))
 
