@@ -33,6 +33,7 @@ LONG = [
     "merge-in-another-time",
     "merged-before-it-returns",
     "nats-minority-flip",
+    "old-reads-cut-off",
     "one-to-many-and-back",
     "power-cut-all",
     "publishes-right-after-its-start",
