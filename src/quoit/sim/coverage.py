@@ -44,7 +44,7 @@ LOAD = (
     "transactions_spanning", "transactions_scripted", "commands_spanning", "replies_repeated",
     "replies_forked", "pipelines_repeated", "cached", "caches_emptied", "waiters_served", "waiters_left",
     "waits_repeated", "cached_flushed", "messages_received", "notices_received", "subscribers_disconnected",
-    "messages_received", "notices_received", "subscribers_disconnected", "old_reads",
+    "old_reads",
     *(f"commands_{family}" for family in FAMILIES),
 )  # fmt: skip
 """Events that depend on the clients.
