@@ -7,7 +7,7 @@ export PYTHONPATH := $(CURDIR)/src
 # Tests start hundreds of processes. They share compiled bytecode, which this variable would prevent.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo reference test seeds fuzz test-long test-repeat compat docs-test lint unit redis-py-test package-test sim sim-mutants chaos bench profile clean format
+.PHONY: demo reference test seeds fuzz test-long test-repeat compat docs-test lint unit redis-py-test package-test sim sim-mutants chaos kubernetes-test bench profile clean format
 
 define make-venv
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
@@ -135,6 +135,18 @@ chaos: $(VENV)/.dev
 	@PYTHONPATH=src:. $(BIN)/python -m tests.chaos \
 	  $(if $(CONSENSUS),--consensus $(CONSENSUS)) $(if $(SEED),--seed $(SEED)) \
 	  $(foreach name,$(ONLY),--only $(name))
+
+# Run deploy/kubernetes.yaml under the real API server and StatefulSet controller, with pods as processes. This needs
+# root. If the programs are not on the PATH, micromamba installs them. KEEP=DIRECTORY keeps the logs there.
+KUBERNETES := $(CURDIR)/$(VENV)/kubernetes
+kubernetes-test: $(VENV)/.run
+	@export PATH="$$PATH:$(KUBERNETES)/bin"; \
+	for program in kube-apiserver kube-controller-manager kubectl etcd; do \
+	  command -v $$program >/dev/null || micromamba create --yes --quiet --prefix "$(KUBERNETES)" \
+	    --channel conda-forge kubernetes-server=1.34 kubernetes-client=1.34 etcd \
+	    || { echo "Put $$program on the PATH, or micromamba, which installs it."; exit 1; }; \
+	done; \
+	PYTHONPATH=src:. $(BIN)/python -m tests.deploy $(if $(KEEP),--keep "$(KEEP)")
 
 # Compare quoit with other systems, or with an older commit: make bench AGAINST=COMMIT. Both accept ROUNDS=40 and
 # ROWS=set-64,get-64. ROWS=commands compares single commands with Redis, and ROWS=one-client compares `memory:` and

@@ -137,6 +137,12 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     ] = ""
     """A token from `quoit node token`. You need it only if the node that `join` names is on another
     machine."""
+    auto_join: Annotated[
+        bool, Option(help="Take the number of the host in --peers, or else join. [default: off]")
+    ] = False
+    """All nodes have [the same settings](../how-to/run-a-cluster.md#start-all-nodes-at-once), except `host`.
+    A node whose `host` is in `peers` has the number of that entry. Any other node joins with the secret alone,
+    and so does one that has lost its disk. A new cluster accepts only TLS, unless you set `plain`."""
     shards: Annotated[int, Option(help="Shards to create. [default: 1]")] = 1
     """At creation: the number of shards, up to 1024. Shards split by themselves, so there is seldom a reason
     to begin with more than one."""
@@ -221,6 +227,11 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         "auto"
     )
     """`text`, `json` or `auto`, which means text on a terminal and JSON elsewhere."""
+    stop_wait_s: Annotated[
+        int, Option(help="After SIGTERM, stay this long while others need the node. [default: 0]")
+    ] = 0
+    """After SIGTERM, the node [goes on](../how-to/run-a-cluster.md#restart-nodes) for at most this time while
+    a shard would accept no writes without it. With `workers`, nobody waits."""
     ready_file: Annotated[str, Option(help="Write this file once clients can connect.")] = ""
     """A file that the node writes when every shard has a leader, and removes when it stops."""
 
@@ -355,7 +366,7 @@ def _check(config: ServeConfig) -> None:
         "node_id": (0, 65_535), "workers": (1, 64), "shards": (1, 1024),
         "replication_factor": (1, REPLICAS_MAX), "drift_ppm": (0, 500_000),
         "digest_interval_s": (1, 1_000_000), "dead_after_s": (1, 1_000_000), "suspect_phi": (0.5, 100),
-        "cache_bytes": (0, 1 << 40), "resp_port": (1, 65_535),
+        "cache_bytes": (0, 1 << 40), "stop_wait_s": (0, 1_000_000), "resp_port": (1, 65_535),
         "admin_port": (1, 65_535), "peer_port": (1, 65_535), "cluster_port": (0, 65_535),
     }  # fmt: skip
     for name, (low, high) in bounds.items():

@@ -226,6 +226,8 @@ def _register(config: ServeConfig, cluster_id: str) -> dict[str, Any]:
         "admin_port": config.admin_port, "token": config.join_token, "zone": config.zone,
         "weight": config.weight, "nonce": _own_nonce(config.data_dir),
     }  # fmt: skip
+    if config.auto_join:
+        body["replaces"] = True
     body["proof"] = join_proof(secret_of(config, cluster_id), cluster_id, body)
     deadline = time.monotonic() + _PATIENCE_S
     while True:

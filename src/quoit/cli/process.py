@@ -15,6 +15,7 @@ from typing import Any
 import structlog
 
 from quoit.base.errors import QuoitError
+from quoit.cli.auto_join import replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.join import find_others, say_if_spare
@@ -22,6 +23,7 @@ from quoit.cli.logs import configure_logging
 from quoit.cli.ready import say_ready, say_stopping
 from quoit.cli.securing import Protection
 from quoit.cli.shared import FAILED, OK
+from quoit.cli.stop_wait import wait_while_needed
 from quoit.gateways.admin.health import RECORD_CHECK, readiness
 from quoit.gateways.admin.log_in import setting_is_ignored
 from quoit.gateways.admin.server import serve_admin
@@ -67,7 +69,8 @@ def run_node(
 class _Process:
     """The state of the process.
 
-    asked  the number of signals to stop; the second one ends the process at once
+    asked    the number of signals to stop; the second one ends the process at once
+    staying  waits after the first signal while other nodes need this one; a signal that ends it does not count
     """
 
     def __init__(
@@ -78,6 +81,7 @@ class _Process:
         self.driver = Driver(options, sockets)
         self.asked = 0
         self.stop = asyncio.Event()
+        self.staying: asyncio.Task[None] | None = None
 
     async def run(self, protection: Protection) -> int:
         """Start the node, serve clients until it should stop, and return the exit code."""
@@ -106,6 +110,12 @@ class _Process:
         asked = loop.create_task(self.stop.wait())
         ends: list[asyncio.Future[Any]] = [asked, self.driver.failed, self.driver.removed]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        if asked.done() and self.settings.stop_wait_s and WORKER not in os.environ:
+            self.staying = loop.create_task(
+                wait_while_needed(member.status, self.settings.stop_wait_s)
+            )
+            await asyncio.wait([self.staying, *ends[1:]], return_when=asyncio.FIRST_COMPLETED)
+            self.staying.cancel()
         ready.cancel()
         seeking.cancel()
         say_stopping(self.settings.ready_file)
@@ -127,7 +137,7 @@ class _Process:
         if self.driver.failed.done():
             reason = self.driver.failed.result()
             self._say_last(f"the node stopped itself: {reason}")
-            if self.driver.heals and not self.stop.is_set():
+            if (self.driver.heals or replaces_lost_disk(self.settings)) and not self.stop.is_set():
                 start_again()
             os._exit(FAILED)
 
@@ -171,6 +181,8 @@ class _Process:
         )  # fmt: skip
 
     def _on_signal(self) -> None:
+        if self.staying is not None and self.staying.cancel():
+            return
         self.asked += 1
         self.stop.set()
         if self.asked > 1:

@@ -5,7 +5,7 @@ fingerprint has shown that it is the right one. Both are kept in the data direct
 `password`; the workers of a machine share those of its directory. Such a node is *secured*: it listens on all
 addresses, its admin port is protected instead of hidden, and its cluster begins with `plain` off.
 
-Settings that have all they need stay as they are.
+Settings that have all they need stay as they are, but with `auto_join` the node counts as secured all the same.
 """
 
 import hmac
@@ -51,7 +51,7 @@ class Protection(msgspec.Struct, kw_only=True):
     home: Path
     """The directory of `secret`, `password` and `ca.pem`."""
     secured: bool = False
-    """Whether quoit has provided the secret or the password."""
+    """Whether quoit has provided the secret or the password, or other machines may join by themselves."""
     new: dict[str, str] = {}
     """The files that this start adds to `home`, by name."""
     on_command_line: bool = False
@@ -120,14 +120,15 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
         new = _from_cluster(config, missing, provided)
         if ignored := new.get("password") == "":
             new["password"] = secrets.token_hex(16)
-    elif is_exposed(config) and not config.join:
+    elif is_exposed(config) and (config.auto_join or not config.join):
         alone = len(config.peers) <= 1 and (view is None or len(view.nodes) <= config.workers)
         new = _made(config, provided, alone=alone, founds=view is None)
     provided.update(new)
     values.update(provided)
     for name in provided:
         values.pop(f"{name}_file", None)
-    if provided and is_exposed(config):
+    secured = bool(provided) or (config.auto_join and is_exposed(config))
+    if secured and is_exposed(config):
         _open_up(values, config)
     if not config.plain and not known.ca:
         pinned = "." in config.join_token and view is None
@@ -139,7 +140,7 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     secret = values.get("secret", "").encode("utf-8", "surrogateescape")
     known.node_key = key_of(secret, "node") if secret else ""
     return Protection(
-        values=values, home=home, secured=bool(provided), new=new,
+        values=values, home=home, secured=secured, new=new,
         on_command_line="password" in flags, password_ignored=ignored,
     )  # fmt: skip
 

@@ -8,6 +8,7 @@ from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
 import typer
 
 from quoit.base.errors import QuoitError
+from quoit.cli.auto_join import placed
 from quoit.cli.config import ServeConfig, merged, settled
 from quoit.cli.join import joined
 from quoit.cli.key import unsealed
@@ -61,7 +62,7 @@ def serve(
     Each option can also be set by an environment variable (QUOIT_DATA_DIR) or in the TOML file (data_dir)."""
     flags = {name: value for name, value in given.items() if value not in (None, [])}
     try:
-        protection = protect(unsealed(merged(flags, None, config)), flags)
+        protection = protect(placed(unsealed(merged(flags, None, config))), flags)
         values = protection.values
         settings = settled(values)
         if settings.workers > 1:

@@ -4,8 +4,9 @@ rights.
 
     key = hexadecimal HMAC-SHA256(secret, "quoit admin " + purpose + " 1"), in the header Quoit-Key
 
-A node's key may travel without TLS, so it only reads where the nodes are. The owner's key is for the `quoit`
-command on a node's machine. It may do everything, but only with TLS.
+A node's key may travel without TLS, so it only reads where the nodes are. To join, a node must also prove
+the secret itself. The owner's key is for the `quoit` command on a node's machine. It may do everything, but
+only with TLS.
 """
 
 import hmac

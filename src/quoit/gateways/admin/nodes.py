@@ -34,6 +34,7 @@ from quoit.cluster.status import NodeStatus
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error
 from quoit.gateways.admin.leaving import check_decommission, check_drain, check_remove
+from quoit.gateways.admin.predecessor import remove_predecessor
 from quoit.gateways.admin.proposing import agreed, no_record, proposed
 from quoit.gateways.admin.routes import Route, errors
 from quoit.gateways.admin.trust import Trust
@@ -62,9 +63,11 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
 
     id     The wanted number, or 0 for any free one.
     name   The wanted name. If it is empty, the node is called `n` and its number.
-    token  A token from `POST /v1/tokens`. A node on the same machine needs none.
+    token  A token from `POST /v1/tokens`. A node on the same machine needs none, nor does one with the
+           header Quoit-Key.
     nonce  Random text. A node that repeats its request sends the same one, and gets the same number.
     proof  Proof that the node knows the cluster secret (`join_proof` in wire/handshake.py).
+    replaces  Whether to remove a node that had this host and peer port before, and has lost its disk.
     """
 
     host: str
@@ -79,6 +82,7 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
     token: str = ""
     nonce: str = ""
     proof: str = ""
+    replaces: bool = False
 
 
 class NodeChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -206,7 +210,7 @@ class NodeRoutes:
     async def join(self, request: web.Request) -> web.Response:
         try:
             body = await asked(request, Joins)
-            if not body.token and not is_loopback(request.remote or ""):
+            if not (body.token or is_loopback(request.remote or "") or self.trust.is_node(request)):
                 text = (
                     "joining from another machine needs a token; create one with: quoit node token"
                 )
@@ -228,6 +232,8 @@ class NodeRoutes:
                 peer_port=body.peer_port, resp_port=body.resp_port, admin_port=body.admin_port,
                 version=body.version, request=body.nonce,
             )  # fmt: skip
+            if body.replaces and self.trust.is_node(request):
+                await remove_predecessor(self.host.member, record)
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""
             # A token with a fingerprint is worth as much as the secret.
             proposal = await proposed(self.host.member, Join(record, digest, "." in body.token))

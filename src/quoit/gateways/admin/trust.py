@@ -122,11 +122,16 @@ class Trust:
         if request.path in ("/v1/ca", "/v1/secrets"):
             return True
         if (request.method, request.path) == ("POST", "/v1/nodes"):
-            return bool(self._token(request))  # The record decides whom a used one serves.
+            # The record decides whom a used token serves. The handler checks the proof of the secret.
+            return bool(self._token(request)) or self.is_node(request)
         if request.method != "GET" or not _FOR_NODES.fullmatch(request.path):
             return False
         token = self._token(request)
-        return self._has_key(request, "node") or (bool(token) and not self._is_used(token))
+        return self.is_node(request) or (bool(token) and not self._is_used(token))
+
+    def is_node(self, request: web.Request) -> bool:
+        """Whether the request has the key of the cluster's nodes."""
+        return self._has_key(request, "node")
 
     def is_owner(self, request: web.Request) -> bool:
         """Whether the request comes from somebody who may do everything, because of the cluster's secret."""

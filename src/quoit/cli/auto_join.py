@@ -1,0 +1,148 @@
+"""`quoit serve --auto-join`: all nodes have the same settings, and each finds its own place in the cluster.
+
+    the data directory                  `host` is in `peers`    the node
+    belongs to a node                   either                  is that node
+    is empty                            yes                     is that founder
+    is empty                            no                      joins
+    has only what was set aside         either                  joins
+
+A founder that has lost its disk cannot know that. The other nodes refuse it (node/rollback_guard.py), or it
+waits for them (cluster/founding.py). After a refusal it moves its files into the folder `refused-TIME` and
+joins. It does so only if the directory has never had the cluster's record: with any other one, a person must
+decide which data are the right ones. The node that answers removes the old number
+(gateways/admin/predecessor.py).
+"""
+
+import os
+import time
+from pathlib import Path
+from typing import Any
+
+from quoit.base.errors import BadRequest
+from quoit.cli.admin_client import AdminError, download
+from quoit.cli.banner import url_host
+from quoit.cli.config import ServeConfig, parse_peer, typed
+from quoit.cli.credentials import known
+from quoit.cli.listening import PORTS, Unusable, known_cluster
+from quoit.node.config import PeerAddress
+from quoit.runtime.directory import DirectoryLock
+from quoit.runtime.disk import RealDisk
+from quoit.storage.peer_marks import read_peer_marks
+from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
+
+__all__ = ["placed", "replaces_lost_disk"]
+
+_ASIDE = "refused-"
+_MARKS = "peers.json"
+_OF_A_NODE = ("log", "data", "node.json*", "nodes.json*", "upgraded.json", "join.nonce", _MARKS)
+"""What is set aside. The refusal comes last, so that the next start completes an interrupted move."""
+_PATIENCE_S = 30.0
+_ASK_AGAIN_S = 0.5
+
+
+def placed(values: dict[str, Any]) -> dict[str, Any]:
+    """The values of `quoit serve` for this node in particular. Sets the files of a refused node aside, and
+    waits for a node at which a new one can join. Raises BadRequest, or Unusable if a later start may work."""
+    if not values.get("auto_join"):
+        return values
+    config = typed(values)
+    if not config.auto_join:
+        return values
+    founders = [parse_peer(text) for text in config.peers]
+    entry = _own_entry(config, founders)
+    if not config.plain:
+        known.ca = _authorities(config)
+    directory = Path(config.data_dir)
+    if replaces_lost_disk(config):
+        _set_aside(directory)
+    # Whatever its number, a node keeps the ports and the zone that the list gives to its host.
+    own = {name: getattr(entry or ServeConfig(), name) for name in (*PORTS, "zone")} | values
+    view = known_cluster(directory)
+    if view is None:
+        if entry is not None and not any(directory.glob(f"{_ASIDE}*")):
+            return own | {"node_id": entry.id, "join": ""}
+        others = [f"{url_host(one.host)}:{one.admin_port}" for one in founders if one is not entry]
+        return own | {"peers": [], "join": _first_ready([config.join] if config.join else others)}
+    if view.own in view.founders:
+        return own | {"node_id": view.own}
+    return own | {"peers": []} if view.own else own | {"node_id": entry.id if entry else 0}
+
+
+def replaces_lost_disk(config: ServeConfig) -> bool:
+    """Whether the cluster has refused this node's directory, which has never been a part of it."""
+    directory = Path(config.data_dir)
+    if not config.auto_join or not (directory / _MARKS).exists():
+        return False
+    marks = read_peer_marks(RealDisk(config.data_dir))
+    return marks is not None and bool(marks.refused) and not any(directory.glob("record.json*"))
+
+
+def _own_entry(config: ServeConfig, founders: list[PeerAddress]) -> PeerAddress | None:
+    """The founder with this node's host, if there is one. Raises BadRequest if the settings do not fit."""
+    if config.node_id or config.workers > 1 or config.join_token:
+        raise BadRequest(
+            "with auto_join, each node finds its number by itself; leave out node_id, workers and join_token"
+        )
+    if not founders or len({one.host for one in founders}) < len(founders):
+        raise BadRequest(
+            "auto_join needs the cluster's first nodes in peers, each with a host of its own"
+        )
+    if len(config.secret) < STRONG_SECRET_BYTES:
+        raise BadRequest(
+            f"auto_join needs a secret of at least {STRONG_SECRET_BYTES} characters, the same on every "
+            "node; make one with: openssl rand -hex 32"
+        )
+    return next((one for one in founders if one.host == config.host), None)
+
+
+def _authorities(config: ServeConfig) -> str:
+    """The cluster's authorities in PEM. With them, a node talks only to those who have the secret."""
+    from quoit.runtime.authority import Authority
+
+    secrets = secrets_in(config.secret.encode("utf-8", "surrogateescape"))
+    return "".join(Authority(one, config.cluster_id).certificate for one in secrets)
+
+
+def _set_aside(directory: Path) -> None:
+    aside = directory / f"{_ASIDE}{time.time_ns()}"
+    lock = DirectoryLock(directory)
+    try:
+        aside.mkdir()
+        for pattern in _OF_A_NODE:
+            _sync(aside, directory)
+            for path in list(directory.glob(pattern)):
+                path.rename(aside / path.name)
+        _sync(aside, directory)
+    except OSError as error:
+        raise Unusable(f"the refused files cannot be moved to {aside}: {error}") from None
+    finally:
+        lock.release()
+
+
+def _sync(*directories: Path) -> None:
+    for directory in directories:
+        descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            os.fsync(descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def _first_ready(admins: list[str]) -> str:
+    """The first of these admin addresses whose node is ready. Raises Unusable if none becomes so."""
+    deadline = time.monotonic() + _PATIENCE_S
+    while True:
+        reasons = []
+        for admin in admins:
+            try:
+                download(admin, "/readyz")
+            except (AdminError, OSError, ValueError) as error:
+                reasons.append(f"\n  {admin}: {error}")
+            else:
+                return admin
+        if time.monotonic() > deadline:
+            raise Unusable(
+                "this node has to join the cluster, but no other node is ready; check that they run, and "
+                f"that they have the same secret and cluster_id{''.join(reasons)}"
+            )
+        time.sleep(_ASK_AGAIN_S)

@@ -1,0 +1,1 @@
+"""Tests of the files in deploy/. `make kubernetes-test` runs this package."""
