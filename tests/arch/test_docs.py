@@ -80,8 +80,7 @@ def test_systemd_units_can_be_enabled() -> None:
         for unit in re.findall(r"```ini\n(.*?)```", _text(page), re.DOTALL)
         if "[Service]" in unit
     ]
-    assert units
-    for unit in units:
+    for unit in [*units, _text(ROOT / "deploy" / "quoit.service")]:
         assert re.search(r"^\[Install\]\nWantedBy=\S+$", unit, re.MULTILINE), unit
 
 

@@ -3,6 +3,7 @@ end with it, however it ends."""
 
 import argparse
 import compileall
+import logging
 import os
 import shutil
 import signal
@@ -47,6 +48,7 @@ def _inside(work: Path) -> int:
     if os.getpid() != 1:
         sys.exit("--inside mounts over /etc/hosts and /run, so it needs namespaces of its own")
     os.umask(0o022)
+    logging.getLogger("quoit").setLevel(logging.ERROR)  # Clients warn of each node that stops.
     try:
         Scenario(work).play()
     except Failed as error:

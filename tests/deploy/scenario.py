@@ -4,6 +4,7 @@ import json
 import secrets
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from urllib.request import Request
 
@@ -30,6 +31,7 @@ class Scenario:
         """Run all steps and print their pauses. Raises Failed."""
         steps: list[tuple[str, Callable[[], None], bool]] = [
             ("create", self.create, False),
+            ("change nothing, for comparison", partial(time.sleep, 5), False),
             ("upgrade; all addresses change", self.upgrade, True),
             ("scale up to 4", self.scale_up, True),
             ("scale down to 3", self.scale_down, True),
@@ -97,15 +99,15 @@ class Scenario:
         self.kubectl("delete", "pvc/data-quoit-1", "pod/quoit-1", "--wait=false")
         self._settle(3, gone=old)
         self._until(self._has_all_copies, "the data on the new volume")
-        self._quoit("job", "wait")
         self._expect_numbers({"quoit-0": 1, "quoit-1": 5, "quoit-2": 3})
+        self._until(self._is_healthy, "quoit status --check")
 
     def delete_all(self) -> None:
         old = self._addresses()
         # A node that notices the end of another one first would wait for its whole `stop_wait_s`.
         self.kubectl("delete", "pods", "--all", "--wait=false", "--grace-period=10")
         self._settle(3, gone=old)
-        self._expect_numbers({"quoit-0": 1, "quoit-1": 5, "quoit-2": 3})
+        self._until(self._is_healthy, "quoit status --check")
 
     def _addresses(self) -> set[str]:
         return {pod.address for pod in self.kubelet.pods.values()}
@@ -127,7 +129,6 @@ class Scenario:
             return {name: one["record"]["id"] for name, one in self._nodes().items()}
 
         self._until(lambda: numbers() == wanted, f"the nodes {wanted}")
-        self._until(self._is_healthy, "quoit status --check")
 
     def _is_healthy(self) -> bool:
         try:

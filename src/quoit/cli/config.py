@@ -136,7 +136,7 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         ),
     ] = ""
     """A token from `quoit node token`. You need it only if the node that `join` names is on another
-    machine."""
+    machine, and this one does not have the cluster's secret."""
     auto_join: Annotated[
         bool, Option(help="Take the number of the host in --peers, or else join. [default: off]")
     ] = False

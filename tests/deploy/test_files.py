@@ -1,0 +1,43 @@
+"""The files in deploy/ agree with the code. `make kubernetes-test` runs the manifest."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from quoit.base.version import VERSION
+from quoit.cli.config import ServeConfig, merged, typed
+from quoit.cli.process import GRACE_S
+
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+
+
+@pytest.mark.parametrize("name", ["kubernetes.yaml", "quoit.service", "Containerfile"])
+def test_each_variable_is_a_setting(name: str) -> None:
+    variables = re.findall(r"QUOIT_\w+", (DEPLOY / name).read_text())
+    assert variables
+    assert merged({}, dict.fromkeys(variables, "1"))
+
+
+@pytest.mark.parametrize(
+    ("name", "limit"),
+    [("kubernetes.yaml", "terminationGracePeriodSeconds: "), ("quoit.service", "TimeoutStopSec=")],
+)
+def test_a_node_is_not_killed_while_it_waits_to_stop(name: str, limit: str) -> None:
+    text = (DEPLOY / name).read_text()
+    (wait_s,) = re.findall(r'QUOIT_STOP_WAIT_S(?:=|, value: ")(\d+)', text)
+    (limit_s,) = re.findall(rf"{limit}(\d+)", text)
+    assert 0 < typed({"stop_wait_s": wait_s}).stop_wait_s < int(limit_s) - GRACE_S
+
+
+def test_the_manifest_has_the_default_ports_and_this_version() -> None:
+    text, default = (DEPLOY / "kubernetes.yaml").read_text(), ServeConfig()
+    ports = {int(port) for port in re.findall(r"[pP]ort: (\d+)", text)}
+    assert ports == {default.resp_port, default.admin_port, default.peer_port}
+    assert f"image: quoit:{VERSION}\n" in text
+
+
+def test_the_image_is_built_from_files_that_exist() -> None:
+    lines = re.findall(r"^COPY (?!--from)(.*) \S+$", (DEPLOY / "Containerfile").read_text(), re.M)
+    assert lines
+    assert [name for name in " ".join(lines).split() if not (DEPLOY.parent / name).exists()] == []

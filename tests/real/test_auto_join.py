@@ -1,0 +1,130 @@
+"""Real nodes with the same settings, as on Kubernetes: they lose disks, and wait before they stop."""
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+import redis
+
+from quoit.cli.admin_client import AdminError, ask, download
+from quoit.cli.ports import choose
+from tests.real.nodes import PATIENCE_S, sure, until
+
+pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
+
+
+class Machines:
+    """Machine K has the address 127.0.0.K. The first three are the founders."""
+
+    def __init__(self, place: Path) -> None:
+        self.place = place
+        self.peer, self.resp, self.admin = choose(1, 0)[0]
+        self.running: dict[int, subprocess.Popen[bytes]] = {}
+
+    def start(self, *machines: int) -> None:
+        peers = (f"{one}=127.0.0.{one}:{self.peer}/{self.resp}/{self.admin}" for one in (1, 2, 3))
+        shared = {"QUOIT_PEERS": ",".join(peers), "QUOIT_SECRET": "s" * 32}
+        for one in machines:
+            words = [
+                sys.executable, "-m", "quoit", "serve", "--auto-join", "--stop-wait-s", "1000",
+                "--name", f"m{one}", "--host", f"127.0.0.{one}", "--admin-host", f"127.0.0.{one}",
+                "--data-dir", str(self.place / f"m{one}"),
+            ]  # fmt: skip
+            with open(self.place / f"m{one}.log", "wb") as log:
+                self.running[one] = subprocess.Popen(
+                    words, env={**os.environ, **shared}, stdout=log, stderr=log
+                )
+
+    def kill(self, *machines: int) -> None:
+        for one in machines:
+            self.running[one].kill()
+            self.running.pop(one).wait()
+
+    def lose(self, *machines: int) -> None:
+        self.kill(*machines)
+        for one in machines:
+            shutil.rmtree(self.place / f"m{one}")
+
+    def wait_for(self, machine: int, text: str) -> None:
+        until(lambda: text in (self.place / f"m{machine}.log").read_text(), text)
+
+    def wait_whole(self, *numbers: int) -> None:
+        """Wait until the machines have these numbers, and can do without any one of them."""
+        admin = f"127.0.0.1:{self.admin}"
+
+        def is_whole() -> bool:
+            with suppress(OSError, AdminError):
+                found = {
+                    one["record"]["name"]: one["record"]["id"] for one in ask(admin, "/v1/nodes")
+                }
+                for name in found:
+                    download(admin, f"/healthz/cluster?maintenance={name}")
+                return found == {f"m{place + 1}": one for place, one in enumerate(numbers)}
+            return False
+
+        until(is_whole, f"the nodes {numbers}")
+
+    def client(self, machine: int) -> redis.Redis:
+        return redis.Redis(f"127.0.0.{machine}", self.resp, socket_timeout=PATIENCE_S)
+
+
+@pytest.fixture
+def machines(tmp_path: Path) -> Iterator[Machines]:
+    made = Machines(tmp_path)
+    try:
+        made.start(1, 2, 3)
+        made.wait_whole(1, 2, 3)
+        sure(lambda: made.client(1).set("key", "value"))
+        yield made
+    finally:
+        made.kill(*made.running)
+
+
+def test_a_machine_returns_each_time_that_it_loses_its_disk(machines: Machines) -> None:
+    for number in (4, 5):
+        machines.lose(2)
+        machines.start(2)
+        machines.wait_whole(1, number, 3)
+    machines.kill(1, 2)
+    machines.start(2)
+    assert sure(lambda: machines.client(2).get("key")) == b"value"
+
+
+def test_two_lost_disks_do_not_make_an_empty_store(machines: Machines) -> None:
+    marks = machines.place / "m1" / "peers.json"
+    until(lambda: marks.exists() and all(f'"{one}"' in marks.read_text() for one in (2, 3)))
+    machines.kill(1)
+    machines.lose(2, 3)
+    machines.start(2, 3)
+    machines.wait_for(2, "waits_for_nodes")
+    machines.start(1)
+    for one in (2, 3):
+        machines.wait_for(one, "emptied or replaced")
+        until(lambda one=one: list((machines.place / f"m{one}").glob("refused-*")))
+    assert all('"ready"' not in log.read_text() for log in machines.place.glob("*.log"))
+    assert not list((machines.place / "m1").glob("refused-*"))
+
+
+def test_a_needed_node_stays_until_another_is_back_or_until_a_second_signal(
+    machines: Machines,
+) -> None:
+    def stop_while_needed(stopped: int, away: int) -> None:
+        machines.kill(away)
+        machines.wait_for(stopped, "peer_lost")
+        machines.running[stopped].terminate()
+        machines.wait_for(stopped, "waits_to_stop")
+        assert sure(lambda: machines.client(stopped).set("key", away))
+
+    stop_while_needed(2, away=3)
+    machines.start(3)
+    assert machines.running[2].wait(PATIENCE_S) == 0
+    machines.start(2)
+    machines.wait_whole(1, 2, 3)
+    stop_while_needed(2, away=3)
+    machines.running[2].terminate()
+    assert machines.running[2].wait(PATIENCE_S) == 0

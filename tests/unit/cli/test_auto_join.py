@@ -1,0 +1,148 @@
+"""With `auto_join`, nodes that have the same settings find their places."""
+
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from quoit.base.errors import BadRequest
+from quoit.cli import auto_join
+from quoit.cli.auto_join import placed
+from quoit.cli.config import ServeConfig, node_options, settled
+from quoit.cli.credentials import Credentials, known
+from quoit.cli.join import joined
+from quoit.cli.listening import Unusable
+from quoit.cli.securing import protect
+from quoit.cluster.state import ClusterState
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import completed, view_of, write_view
+from quoit.runtime.record_file import write_record
+from quoit.storage.peer_marks import PeerMarks, write_peer_marks
+from quoit.wire.handshake import join_proof
+
+PEERS = ["1=a.test:7401", "2=b.test:8401/8379/8400@west", "3=c.test:7401"]
+
+
+@pytest.fixture(autouse=True)
+def ready(monkeypatch: pytest.MonkeyPatch) -> set[str]:
+    """The admin addresses at which a node is ready."""
+    admins = {"b.test:8400", "c.test:7400"}
+
+    def download(admin: str, path: str) -> bytes:
+        if admin not in admins:
+            raise ConnectionRefusedError("nobody is there")
+        return b"ok\n"
+
+    monkeypatch.setattr(auto_join, "download", download)
+    monkeypatch.setattr(auto_join, "_PATIENCE_S", 0)
+    for name, value in vars(Credentials()).items():
+        monkeypatch.setattr(known, name, value)
+    return admins
+
+
+def given(directory: Path, host: str, **more: Any) -> dict[str, Any]:
+    shared = {"auto_join": "true", "peers": PEERS, "secret": "s" * 32, "password": "p"}
+    return {**shared, "data_dir": str(directory), "host": host, **more}
+
+
+def config_at(directory: Path, host: str, **more: Any) -> ServeConfig:
+    return settled(placed(given(directory, host, **more)))
+
+
+def has_run(directory: Path, own: int, refused: str = "") -> None:
+    """Leave the files of a node that has run at b.test with this number."""
+    node = completed(node_options(config_at(directory, "b.test")).node, None)
+    disk = RealDisk(str(directory))
+    write_view(disk, msgspec.structs.replace(view_of(node, node.nodes), own=own))
+    write_peer_marks(disk, PeerMarks(refused=refused))
+    (directory / "log").mkdir()
+    (directory / "log" / "1.log").write_text("entries")
+
+
+def test_a_founder_has_the_number_ports_and_zone_of_its_host(tmp_path: Path) -> None:
+    config = config_at(tmp_path, "b.test", join="c.test:7400")
+    assert (config.node_id, config.resp_port, config.zone, config.join) == (2, 8379, "west", "")
+
+
+@pytest.mark.parametrize("off", [False, "false"])
+def test_without_the_setting_the_host_means_nothing(tmp_path: Path, off: object) -> None:
+    assert joined(config_at(tmp_path, "b.test", auto_join=off)).node_id == 1
+
+
+def test_any_other_host_joins_at_a_founder_that_is_ready(tmp_path: Path) -> None:
+    config = config_at(tmp_path, "d.test")
+    assert (config.node_id, config.peers, config.join) == (0, [], "b.test:8400")
+    assert config_at(tmp_path, "d.test", join="c.test:7400").join == "c.test:7400"
+
+
+def test_it_never_begins_a_cluster_of_its_own(tmp_path: Path, ready: set[str]) -> None:
+    ready.clear()
+    with pytest.raises(Unusable, match=r"a\.test:7400: nobody is there"):
+        config_at(tmp_path, "d.test")
+
+
+@pytest.mark.parametrize("own", [2, 5])
+def test_the_directory_says_who_the_node_is(tmp_path: Path, ready: set[str], own: int) -> None:
+    has_run(tmp_path, own)
+    ready.clear()
+    config = joined(config_at(tmp_path, "b.test"))
+    assert (node_options(config).node.own.id, config.peer_port) == (own, 8401)
+
+
+def test_a_refused_empty_disk_is_set_aside_and_the_founder_joins(tmp_path: Path) -> None:
+    has_run(tmp_path, 2, refused="it was emptied")
+    (tmp_path / "secret").write_text("the operator's")
+    for _ in range(2):  # The first start may fail.
+        config = config_at(tmp_path, "b.test")
+        assert (config.node_id, config.join, config.peer_port) == (0, "c.test:7400", 8401)
+    (aside,) = tmp_path.glob("refused-*")
+    assert (aside / "log" / "1.log").read_text() == "entries"
+    assert {path.name for path in tmp_path.iterdir()} == {aside.name, "lock", "secret"}
+
+
+def test_a_refused_directory_that_was_part_of_the_cluster_stays(tmp_path: Path) -> None:
+    """Its node was decommissioned, or somebody has restored it on purpose."""
+    has_run(tmp_path, 2, refused="it was removed")
+    write_record(RealDisk(str(tmp_path)), ClusterState())
+    assert config_at(tmp_path, "b.test").node_id == 2
+    assert not list(tmp_path.glob("refused-*"))
+
+
+@pytest.mark.parametrize("host", ["a.test", "d.test"])
+def test_the_cluster_needs_tls_although_it_was_given_a_password(tmp_path: Path, host: str) -> None:
+    protection = protect(placed(given(tmp_path, host)), {})
+    config = settled(protection.values)
+    assert (config.listen, config.admin_host) == ("0.0.0.0", "0.0.0.0")
+    assert not protection.options(config).node.plain
+    assert "BEGIN CERTIFICATE" in known.ca
+
+
+def test_the_secret_alone_gives_all_nodes_the_same_password(tmp_path: Path) -> None:
+    hosts = ("a.test", "d.test")
+    made = [protect(placed(given(tmp_path, host, password="")), {}).new for host in hosts]
+    assert made[0]["password"] == made[1]["password"]
+
+
+@pytest.mark.parametrize(
+    ("wrong", "message"),
+    [
+        ({"node_id": 2}, "leave out node_id"),
+        ({"workers": 2}, "leave out node_id, workers"),
+        ({"peers": []}, "first nodes in peers"),
+        ({"peers": ["1=a.test:1", "2=a.test:2"]}, "a host of its own"),
+        ({"secret": "s" * 31}, "at least 32 characters"),
+    ],
+)
+def test_unfit_settings_are_refused(tmp_path: Path, wrong: dict[str, Any], message: str) -> None:
+    with pytest.raises(BadRequest, match=message):
+        config_at(tmp_path, "a.test", **wrong)
+
+
+def test_the_proof_of_the_secret_covers_the_wish_to_replace_a_node() -> None:
+    from quoit.gateways.admin.nodes import Joins
+
+    request = msgspec.structs.asdict(Joins("a.test", 1, 2, 3))
+    older = {name: value for name, value in request.items() if name != "replaces"}
+    proofs = [join_proof(b"s", "c", one) for one in (older, request, {**request, "replaces": True})]
+    assert proofs[0] == proofs[1] != proofs[2]
