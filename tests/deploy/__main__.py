@@ -50,13 +50,12 @@ def _inside(work: Path) -> int:
     os.umask(0o022)
     logging.getLogger("quoit").setLevel(logging.ERROR)  # Clients warn of each node that stops.
     try:
-        Scenario(work).play()
+        return 0 if Scenario(work).play() else 1
     except Failed as error:
         for log in sorted(work.glob("quoit-*.log")):
             print(f"--- {log.name}", *log.read_text().splitlines()[-_LINES:], sep="\n")
         print(f"FAILED: {error}")
         return 1
-    return 0
 
 
 if __name__ == "__main__":

@@ -166,7 +166,7 @@ class Pod:
         self._told = self.ready
 
     def has_stopped(self, grace_s: float) -> bool:
-        """Send SIGTERM at the first call, and SIGKILL after `grace_s`. Returns whether the process has ended."""
+        """Send SIGTERM at the first call, and SIGKILL after `grace_s`. Returns whether it has ended."""
         if self.process is None:
             return True
         if not self.ends_s:
@@ -225,8 +225,10 @@ class Kubelet:
                 self._publish_names()
             pod.keep_running()
         elif pod is not None and pod.has_stopped(about["deletionGracePeriodSeconds"]):
-            # SIGTERM itself ends a process that has not got as far as its node.
-            if pod.process is not None and pod.process.returncode not in (0, -15) and pod.ready:
+            hurried = (
+                about["deletionGracePeriodSeconds"] < pod.spec["terminationGracePeriodSeconds"]
+            )
+            if pod.ready and not hurried and pod.process is not None and pod.process.returncode:
                 self.faults.append(f"{name} ended with {pod.process.returncode} after SIGTERM")
             self.pods = {key: one for key, one in self.pods.items() if one is not pod}
             self._publish_names()

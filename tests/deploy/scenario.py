@@ -27,19 +27,19 @@ class Scenario:
         self.ca = work / "ca.pem"
         self.writers: list[Writer] = []
 
-    def play(self) -> None:
-        """Run all steps and print their pauses. Raises Failed."""
+    def play(self) -> bool:
+        """Run all steps and print their pauses. Returns whether those were short enough. Raises Failed."""
         steps: list[tuple[str, Callable[[], None], bool]] = [
             ("create", self.create, False),
             ("change nothing, for comparison", partial(time.sleep, 5), False),
-            ("upgrade; all addresses change", self.upgrade, True),
+            ("upgrade, at new addresses", self.upgrade, True),
             ("scale up to 4", self.scale_up, True),
             ("scale down to 3", self.scale_down, True),
             ("lose a volume", self.lose_volume, True),
             ("delete all pods at once", self.delete_all, False),
         ]
         slow = []
-        print(f"{'step':<30}  {'took':>6}  {'writes':>6}  longest pause", flush=True)
+        print(f"{'step':<32}  {'took':>6}  {'writes':>6}  longest pause", flush=True)
         for name, step, is_limited in steps:
             began, before = time.monotonic(), sum(one.total for one in self.writers)
             step()
@@ -47,12 +47,13 @@ class Scenario:
             writes = sum(one.total for one in self.writers) - before
             note = "" if is_limited else " (no limit)"
             took_s = time.monotonic() - began
-            print(f"{name:<30}  {took_s:4.0f} s  {writes:6}  {pause_s:.2f} s{note}", flush=True)
+            print(f"{name:<32}  {took_s:4.0f} s  {writes:6}  {pause_s:.2f} s{note}", flush=True)
             if is_limited and pause_s > PAUSE_S_MAX:
                 slow.append(name)
         print("Every acknowledged write was counted exactly once.")
         if slow:
-            raise Failed(f"a pause was longer than {PAUSE_S_MAX} s in: {', '.join(slow)}")
+            print(f"FAILED: a pause was longer than {PAUSE_S_MAX} s in: {', '.join(slow)}")
+        return not slow
 
     def create(self) -> None:
         self.kubectl(
@@ -138,7 +139,7 @@ class Scenario:
         return True
 
     def _settle(self, count: int, gone: frozenset[str] | set[str] = frozenset()) -> None:
-        """Wait until so many pods are ready, and none of them has one of the addresses that should be gone."""
+        """Wait until so many pods are ready, none of them at an address that should be gone."""
 
         def is_settled() -> bool:
             pods = self.kubelet.pods.values()

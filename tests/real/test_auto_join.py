@@ -8,11 +8,16 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+import msgspec
 import pytest
 import redis
 
 from quoit.cli.admin_client import AdminError, ask, download
+from quoit.cli.credentials import known
 from quoit.cli.ports import choose
+from quoit.gateways.admin.keys import key_of
+from quoit.gateways.admin.nodes import Joins
+from quoit.wire.handshake import join_proof
 from tests.real.nodes import PATIENCE_S, sure, until
 
 pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
@@ -93,6 +98,23 @@ def test_a_machine_returns_each_time_that_it_loses_its_disk(machines: Machines) 
     machines.kill(1, 2)
     machines.start(2)
     assert sure(lambda: machines.client(2).get("key")) == b"value"
+
+
+def test_a_node_that_runs_or_is_needed_is_not_replaced(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refusal(secret: bytes = b"s" * 32) -> str:
+        body = msgspec.structs.asdict(Joins("127.0.0.2", machines.peer, 1, 2, replaces=True))
+        body["proof"] = join_proof(secret, "local", body)
+        with pytest.raises(AdminError) as refused:
+            ask(f"127.0.0.1:{machines.admin}", "/v1/nodes", body, PATIENCE_S)
+        return str(refused.value)
+
+    monkeypatch.setattr(known, "node_key", key_of(b"s" * 32, "node"))
+    assert "m2 still runs" in refusal()
+    machines.kill(3, 2)
+    assert "another cluster secret" in refusal(b"x" * 32)
+    until(lambda: "its data are still needed" in refusal(), "the end of the connections")
 
 
 def test_two_lost_disks_do_not_make_an_empty_store(machines: Machines) -> None:

@@ -141,8 +141,8 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         bool, Option(help="Take the number of the host in --peers, or else join. [default: off]")
     ] = False
     """All nodes have [the same settings](../how-to/run-a-cluster.md#start-all-nodes-at-once), except `host`.
-    A node whose `host` is in `peers` has the number of that entry. Any other node joins with the secret alone,
-    and so does one that has lost its disk. A new cluster accepts only TLS, unless you set `plain`."""
+    A node whose `host` is in `peers` has the number of that entry. Any other node joins with the secret
+    alone, and so does one that has lost its disk. A new cluster accepts only TLS, unless you set `plain`."""
     shards: Annotated[int, Option(help="Shards to create. [default: 1]")] = 1
     """At creation: the number of shards, up to 1024. Shards split by themselves, so there is seldom a reason
     to begin with more than one."""

@@ -70,7 +70,7 @@ class _Process:
     """The state of the process.
 
     asked    the number of signals to stop; the second one ends the process at once
-    staying  waits after the first signal while other nodes need this one; a signal that ends it does not count
+    staying  waits after the first signal while others need this node; a signal that ends it does not count
     """
 
     def __init__(

@@ -5,7 +5,7 @@ fingerprint has shown that it is the right one. Both are kept in the data direct
 `password`; the workers of a machine share those of its directory. Such a node is *secured*: it listens on all
 addresses, its admin port is protected instead of hidden, and its cluster begins with `plain` off.
 
-Settings that have all they need stay as they are, but with `auto_join` the node counts as secured all the same.
+Settings that have all they need stay as they are, but with `auto_join` the node is secured all the same.
 """
 
 import hmac

@@ -20,6 +20,8 @@ logger = structlog.get_logger("quoit")
 def why_needed(status: NodeStatus) -> str:
     """Why this node should not stop yet, or "". A shard is no reason if it can never do without one of its
     voters, or if too few of them run even with this node."""
+    if status.missing_founders:
+        return ""  # The cluster has not begun.
     connected = {peer.id for peer in status.peers if peer.connected}
     mode = "all" if status.consensus.endswith("/all") else "majority"
     # Without a leader, nobody says which voters have caught up.

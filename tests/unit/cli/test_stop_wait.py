@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Sequence
 
+import msgspec
 import pytest
 
 from quoit.cli.stop_wait import wait_while_needed, why_needed
@@ -37,6 +38,7 @@ def test_a_node_stays_while_another_voter_is_away_or_may_be_behind(seen: NodeSta
         status(voters=[1, 2, 3, 4, 5], away=[2]),
         status(voters=[2, 3, 4], away=[2], behind=[3]),
         status(away=[2, 3], leader=0),
+        msgspec.structs.replace(status(away=[2], leader=0), missing_founders=["n2"]),
         status(voters=[1]),
         status(voters=[1, 2]),
         status(consensus="paxos/all"),
