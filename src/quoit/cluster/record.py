@@ -52,6 +52,8 @@ _END_US = 100_000
 _WAIT_US = 1_000_000
 """How long an applied proposal waits until this node's copy shows it."""
 UNKNOWN = "unknown"
+_NAMES_US = 3_000_000
+"""How long the first record waits for a founder to say its name."""
 WAS_REMOVED = "was removed from the cluster"
 """Part of the refusal of a removed node, in every release."""
 
@@ -131,6 +133,7 @@ class ClusterRecord(Service):
     state    this node's copy of the record
     changed  the copy is newer than the one that the driver saved
     waiting  applied proposals that this node's copy does not show yet
+    found_us      when this node creates the first record without the names of all founders
     spread_us     when this node last sent all peers the record
     confirmed_us  when the meta shard's leader last announced the version of this copy
     is_heard  whether the copy comes from the cluster in this life, and not from some node's file alone
@@ -170,6 +173,7 @@ class ClusterRecord(Service):
         self.confirmed_us = -_CURRENT_US
         self.check_us = 0
         self.end_us = 0
+        self.found_us = 0
         self.proposed: Proposal | None = None
         self.is_heard = remembered is None
         self.users_changed: Callable[[], None] = lambda: None
@@ -385,6 +389,10 @@ class ClusterRecord(Service):
         nodes, versions = self.peers.nodes, self.peers.versions
         if not self.state.nodes:
             founders = config.founders or tuple(node.id for node in config.nodes)
+            # The record keeps these names for good, and only a founder itself knows its own.
+            self.found_us = self.found_us or self.clock.now_us() + _NAMES_US
+            if any(one not in versions for one in founders) and self.clock.now_us() < self.found_us:
+                return None
             # Founders are live even before they connect. A plan without them would remove their replicas.
             first = tuple(
                 msgspec.structs.replace(

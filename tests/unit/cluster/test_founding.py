@@ -2,6 +2,8 @@
 
 import random
 
+from quoit.base.slots import META_SHARD
+from quoit.node.services.peers import Peers
 from quoit.sim.disk import SimDisk
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
@@ -66,6 +68,21 @@ def test_a_new_cluster_begins_as_soon_as_the_last_founder_is_there():
     cluster.pass_ms(100)
     cluster.settle()
     assert all(not member.status().missing_founders for member in cluster.members.values())
+
+
+def test_the_first_record_waits_a_while_for_the_names_of_the_founders(monkeypatch):
+    cluster = Cluster(3, meta_shard=True)
+    for number in (1, 2, 3):
+        cluster.stop(number)
+        wipe(cluster, number)
+    monkeypatch.setattr(Peers, "received", lambda *message: None)
+    for number in (1, 2, 3):
+        cluster.start(number)
+    cluster.pass_ms(2000)
+    assert any(META_SHARD in member.shards.serving for member in cluster.members.values())
+    assert not any(member.cluster.state.nodes for member in cluster.members.values())
+    cluster.pass_ms(3000)
+    assert all(member.cluster.state.nodes for member in cluster.members.values())
 
 
 def test_once_it_has_begun_a_majority_is_enough():
