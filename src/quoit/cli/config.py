@@ -137,6 +137,11 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     ] = ""
     """A token from `quoit node token`. You need it only if the node that `join` names is on another
     machine."""
+    observer: Annotated[bool, Option(help="Join as a node that has all data but never votes.")] = (
+        False
+    )
+    """Join as an [observer](../how-to/far-sites.md), which follows every shard but never votes or leads. The
+    node stays one for good."""
     shards: Annotated[int, Option(help="Shards to create. [default: 1]")] = 1
     """At creation: the number of shards, up to 1024. Shards split by themselves, so there is seldom a reason
     to begin with more than one."""

@@ -17,7 +17,7 @@ from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import WAS_REMOVED
-from quoit.cluster.state import DEAD, HOLDERS, REMOVED, ClusterState
+from quoit.cluster.state import DEAD, OBSERVERS_LEVEL, REMOVED, ClusterState
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
@@ -43,6 +43,8 @@ def joined(config: ServeConfig) -> ServeConfig:
     BadRequest if no node of the cluster answers, or if it refuses this node."""
     view = known_cluster(config.data_dir)
     known = view is not None
+    if config.observer:
+        _check_observer(config, view)
     if view is None:
         if not config.join:
             return msgspec.structs.replace(config, node_id=config.node_id or 1)
@@ -62,6 +64,23 @@ def joined(config: ServeConfig) -> ServeConfig:
     if config.cluster_id not in (ServeConfig().cluster_id, view.cluster_id):
         raise BadRequest(f"the cluster is {view.cluster_id!r}, not {config.cluster_id!r}")
     return _with_cluster_settings(config, view)
+
+
+def _check_observer(config: ServeConfig, view: ClusterView | None) -> None:
+    """Raise BadRequest if this node cannot be an observer."""
+    if view is None:
+        if not config.join:
+            raise BadRequest(
+                "an observer needs a cluster; add --join with the admin address of a node"
+            )
+        return
+    record = read_record(RealDisk(config.data_dir))
+    node = record.node(view.own) if record is not None else None
+    if view.own in view.founders or (node is not None and not node.observer):
+        raise BadRequest(
+            f"{config.data_dir} belongs to a node that votes, which cannot become an observer; leave out "
+            "--observer, or decommission the node and join with an empty --data-dir"
+        )
 
 
 async def find_others(driver: Driver, join: str) -> None:
@@ -101,7 +120,7 @@ def spare_text(state: ClusterState, own: int) -> str | None:
     """A message for people if the cluster's placement has no replica for the node, "" if it has one, and None
     if there is no placement with this node yet."""
     node = state.node(own)
-    if node is None or node.state not in HOLDERS or state.placed_for != fingerprint(state):
+    if node is None or not node.is_holder or state.placed_for != fingerprint(state):
         return None
     if any(own in shard.replicas for shard in state.shards):
         return ""
@@ -226,6 +245,8 @@ def _register(config: ServeConfig, cluster_id: str) -> dict[str, Any]:
         "admin_port": config.admin_port, "token": config.join_token, "zone": config.zone,
         "weight": config.weight, "nonce": _own_nonce(config.data_dir),
     }  # fmt: skip
+    if config.observer:
+        body["observer"] = True  # Older releases refuse a request with this field.
     body["proof"] = join_proof(secret_of(config, cluster_id), cluster_id, body)
     deadline = time.monotonic() + _PATIENCE_S
     while True:
@@ -233,6 +254,11 @@ def _register(config: ServeConfig, cluster_id: str) -> dict[str, Any]:
             assigned: dict[str, Any] = ask(config.join, "/v1/nodes", body, 10.0)
             return assigned
         except AdminError as error:
+            if config.observer and error.status == 400 and "observer" in str(error):
+                raise BadRequest(
+                    f"an observer needs level {OBSERVERS_LEVEL}, but the node at {config.join} runs an older "
+                    "release; upgrade the cluster first"
+                ) from None
             if error.status != 503 or time.monotonic() > deadline:
                 raise
             time.sleep(_RETRY_S)

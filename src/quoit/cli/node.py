@@ -34,11 +34,15 @@ def list_nodes(
     for one in nodes:
         record = one["record"]
         rows.append([
-            record["name"], record["id"], record["state"], _seen(one), record["zone"] or "-",
+            record["name"], record["id"], _state(record), _seen(one), record["zone"] or "-",
             f"{record['weight']:g}", one["replicas"], one["leads"],
             f"{record['host']}:{record['resp_port']}",
         ])  # fmt: skip
     print("\n".join(aligned("<><<<>>><", rows)))
+
+
+def _state(record: dict[str, Any]) -> str:
+    return f"{record['state']} observer" if record.get("observer") else str(record["state"])
 
 
 def _seen(one: dict[str, Any]) -> str:
@@ -58,7 +62,7 @@ def info(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
         return
     record = one["record"]
     print(
-        f"{record['name']} (number {record['id']}): {record['state']} for {since(record['since_ms'])}"
+        f"{record['name']} (number {record['id']}): {_state(record)} for {since(record['since_ms'])}"
     )
     print(f"  seen as   {_seen(one)}")
     print(f"  keeps     {count(one['replicas'], 'replica')}, leads {count(one['leads'], 'shard')}")
@@ -114,7 +118,7 @@ def decommission(
 
 @app.command()
 def remove(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
-    """Remove a node that is dead or has no replicas. The other nodes refuse it from then on."""
+    """Remove an observer, or a node that is dead or has no replicas. The others refuse it from then on."""
     _done(_change(admin, node, "remove", {}, json), "is removed", json)
 
 

@@ -18,7 +18,7 @@ app = new_app()
 @app.command()
 def settings(
     name: Annotated[str, typer.Argument(help="Show only this setting.")] = "",
-    value: Annotated[str, typer.Argument(help="Change the setting to this value.")] = "",
+    value: Annotated[str | None, typer.Argument(help="Change the setting to this value.")] = None,
     admin: Admin = DEFAULT,
     json: AsJson = False,
 ) -> None:
@@ -28,7 +28,9 @@ def settings(
         near = did_you_mean(name, found)
         fail(NOT_FOUND, "NO_SUCH_SETTING", f"there is no setting {name!r}.{near}",
              "quoit settings", as_json=json)  # fmt: skip
-    if value:
+    if value is not None and isinstance(found.get(name), str):
+        found = ask_cluster(admin, "/v1/settings", {name: value}, as_json=json)
+    elif value:
         new = _value(value)
         if type(new) is not type(found[name]):
             wanted = "on or off" if isinstance(found[name], bool) else "a whole number"
@@ -41,7 +43,7 @@ def settings(
         return
     width = max(map(len, shown))
     for key, one in shown.items():
-        text = str(one).lower() if isinstance(one, bool) else str(one)
+        text = str(one).lower() if isinstance(one, bool) else str(one) or '""'
         if key == "replication_factor":
             text += _copies_now(one, ask_cluster(admin, "/v1/nodes"))
         print(f"{key:<{width}}  {text}")
@@ -49,7 +51,8 @@ def settings(
 
 def _copies_now(factor: int, nodes: list[dict[str, Any]]) -> str:
     """A remark if there are too few nodes for `factor` copies, else ""."""
-    holders = sum(one["record"]["state"] in HOLDERS for one in nodes)
+    records = [one["record"] for one in nodes]
+    holders = sum(one["state"] in HOLDERS and not one.get("observer") for one in records)
     if holders >= factor:
         return ""
     copies = "1 copy" if holders == 1 else f"{holders} copies"

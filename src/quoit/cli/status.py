@@ -60,6 +60,11 @@ def _every_shard(status: dict[str, Any]) -> list[dict[str, Any]]:
     return [*status["shards"], record] if record else list(status["shards"])
 
 
+def _voting(status: dict[str, Any]) -> list[dict[str, Any]]:
+    """The nodes that are not observers. The cluster's health depends only on them."""
+    return [peer for peer in status["peers"] if not peer.get("observer")]
+
+
 def _needs_all(status: dict[str, Any]) -> bool:
     """Whether each write needs all replicas of its shard, not only a majority."""
     return str(status.get("consensus", "")).endswith("/all")
@@ -91,7 +96,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
             f"This node has not met {', '.join(missing)} yet. If the cluster has data already, do not start "
             "it again with empty directories: bring back a node that has them."
         )
-    shards, peers = status["shards"], status["peers"]
+    shards, peers = status["shards"], _voting(status)
     record: dict[str, Any] = status.get("record") or {}
     headless = [shard for shard in shards if not shard["leader"]]
     record_lost = record.get("leader") == 0
@@ -115,6 +120,9 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     dead = [peer for peer in peers if peer.get("state") == "dead"]
     live = sum(1 for peer in peers if peer["connected"] and peer not in dead)
     text = f"{leaders}; {live} of {len(peers)} nodes live; {lose}."
+    if observers := [peer for peer in status["peers"] if peer.get("observer")]:
+        states = ", ".join(f"{peer['name']} ({state_of(peer)[2:]})" for peer in observers)
+        text += f" Observer{'s' * (len(observers) > 1)}: {states}."
     if record_lost:
         keepers = ", ".join(peer["name"] for peer in peers if peer["id"] in record["replicas"])
         text += (
@@ -154,7 +162,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
 def idle_nodes(status: dict[str, Any]) -> list[str]:
     """The names of live nodes that hold no data because there are fewer replicas than nodes. A node that has
     just joined is not among them if replicas will move to it."""
-    live = [peer for peer in status["peers"] if peer["connected"] and peer.get("state") != "dead"]
+    live = [peer for peer in _voting(status) if peer["connected"] and peer.get("state") != "dead"]
     if status.get("job") or sum(len(one["replicas"]) for one in status["shards"]) >= len(live):
         return []
     keeping = {
@@ -221,7 +229,8 @@ def _show(status: dict[str, Any], text: str, security: list[str]) -> None:
     for peer in status["peers"]:
         host = peer["host"]
         ports = (f"{host}:{peer['resp_port']}", f"{host}:{peer['admin_port']}")
-        nodes.add_row(peer["name"], state_of(peer), *ports)
+        role = ", observer" if peer.get("observer") else ""
+        nodes.add_row(peer["name"], state_of(peer) + role, *ports)
     console.print(nodes)
     shards = Table(
         "shard", "slots", "leader", "voters", "learners", "term", "applied", "keys", box=None

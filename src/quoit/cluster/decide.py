@@ -121,11 +121,11 @@ def decide(state: ClusterState, seen: Observed) -> Decision:
 def preferred_leader(state: ClusterState, shard: int, members: Members, up: set[int]) -> int:
     """The node that should lead the shard: its first replica, in the recorded order, that votes, is `up`
     and is live in the record. Without one, the first voter that is live, then the first voter. The meta
-    shard has no recorded order and uses that of its members."""
+    shard has no recorded order and uses that of its members. Nodes in `lead_zones` come before all others."""
     recorded = state.shard(shard)
     order = (*(recorded.replicas if recorded is not None else ()), *members.voters)
     not_live = {node.id for node in state.nodes if node.state != LIVE}
-    for node in order:
+    for node in sorted(order, key=lambda node: node not in state.in_lead_zones):
         if node in members.voters and node in up and node not in not_live:
             return node
     return next((node for node in members.voters if node not in not_live), members.voters[0])
@@ -136,12 +136,13 @@ def preferred_leader(state: ClusterState, shard: int, members: Members, up: set[
 
 def _declare_dead(state: ClusterState, seen: Observed, out: Decision) -> None:
     """Declare a node dead after `dead_after_s`, but only while this node reaches at least half of the
-    nodes. Otherwise this node is more likely the one that is cut off."""
-    holding = [node for node in state.nodes if node.state in HOLDERS]
+    nodes, not counting observers. Otherwise this node is more likely the one that is cut off."""
+    holding = [node for node in state.nodes if node.is_holder]
     reachable = sum(node.id in seen.connected for node in holding)
-    if 2 * reachable < len(holding) or len(holding) < 2:
+    if 2 * reachable < len(holding):
         return
-    for node in holding:
+    observers = [node for node in state.nodes if node.observer and node.state in HOLDERS]
+    for node in holding + observers if len(holding) > 1 else observers:
         away = seen.away_us.get(node.id, 0)
         if node.id not in seen.connected and away >= state.settings.dead_after_s * 1_000_000:
             out.propose(state, SetState(node.id, DEAD))
@@ -187,7 +188,7 @@ def _remove_empty(state: ClusterState, seen: Observed, out: Decision) -> None:
     for node in going:
         if node in occupied:
             able, factor = len(holders(state)), state.settings.replication_factor
-            if able < factor and state.running() is None:
+            if able < factor and state.running() is None and node not in state.observers:
                 out.why.append(
                     f"node {node} keeps its replicas, because only {able} other nodes could have them and "
                     f"replication_factor is {factor}; add a node"
@@ -276,7 +277,7 @@ def _is_due(state: ClusterState, seen: Observed) -> bool:
 def undecided(state: ClusterState, seen: Observed) -> str:
     """Why a job may soon begin by itself or a decommissioned node is not removed yet, for a time when no job
     runs. "" if nothing will happen until the nodes change or somebody asks for it."""
-    joining = [node.name for node in state.nodes if node.state == JOINING]
+    joining = [node.name for node in state.nodes if node.state == JOINING and not node.observer]
     if joining:
         return f"{', '.join(joining)} joined, but never connected to the other nodes"
     if _is_due(state, seen):
@@ -535,6 +536,8 @@ def _relieve_hot_leader(state: ClusterState, seen: Observed, out: Decision) -> N
         for shard in sorted(led, key=lambda shard: -seen.shards[shard.id].ops):
             voters = seen.shards[shard.id].members.voters
             candidates = [node for node in shard.replicas if node in calm and node in voters]
+            if not state.in_lead_zones.isdisjoint(voters):
+                candidates = [node for node in candidates if node in state.in_lead_zones]
             if candidates:
                 leader = min(candidates, key=lambda node: (leads[node], node))
                 out.cooled = shard.id

@@ -6,6 +6,9 @@ node has been back for a while, it gets its shards back one at a time, because e
 for a few milliseconds. If the record names a new preferred leader, that node gets the shard at once. A
 node that is draining or being decommissioned transfers everything that it leads.
 
+With `lead_zones`, the preferred leader is in one of these zones. A node outside of them that wins an election
+transfers the shard within seconds to any voter there that keeps up.
+
 A node whose disk is full serves no writes. As long as another one has room, it neither keeps nor gets a
 leadership.
 """
@@ -119,6 +122,7 @@ class Leadership(Service):
         if now_us < self.next_check_us:
             return
         self.next_check_us = now_us + _CHECK_US
+        self.shards.favoured = self.cluster.state.in_lead_zones
         if self.hangs or not self.commands.has_room:
             # Two full nodes would pass leaderships to each other for ever.
             self.shards.hand_over(now_us, () if self.hangs else self.room.full)
@@ -133,12 +137,41 @@ class Leadership(Service):
                 self.wanted[replica.id] = (preferred, now_us if known is not None else 0)
             if leaves:
                 self._give_away(replica, now_us)
+            elif heir := self._heir_in_lead_zones(replica, now_us):
+                self._offer(replica, heir, _CHECK_US, now_us)
             elif self._belongs_elsewhere(replica, preferred, now_us):
-                wait_us = 2 * self.retries.get(replica.id, (0, self.config.give_back_after_us))[1]
-                self.retries[replica.id] = (now_us + wait_us, wait_us)
-                self.trace("give_back", shard=replica.id, to=preferred)
-                replica.core.transfer(preferred, now_us)
+                self._offer(replica, preferred, self.config.give_back_after_us, now_us)
                 return
+
+    def _offer(self, replica: Replica, to: int, first_wait_us: int, now_us: int) -> None:
+        """Transfer the leadership. If that fails, each further offer waits twice as long."""
+        wait_us = 2 * self.retries.get(replica.id, (0, first_wait_us))[1]
+        self.retries[replica.id] = (now_us + wait_us, wait_us)
+        self.trace("give_back", shard=replica.id, to=to)
+        replica.core.transfer(to, now_us)
+
+    def _heir_in_lead_zones(self, replica: Replica, now_us: int) -> int:
+        """The voter in `lead_zones` that should take over now because this node is outside of them, or 0."""
+        core, state = replica.core, self.cluster.state
+        favoured = state.in_lead_zones
+        if (
+            not favoured
+            or self.config.node_id in favoured
+            or not core.is_leader
+            or core.transfer_to
+        ):
+            return 0
+        # The previous leader may be about to stop.
+        settled_us = self.shards.since.get(replica.id, 0) + _CHECK_US
+        if now_us < max(settled_us, self.retries.get(replica.id, (0, 0))[0]):
+            return 0
+        able = {
+            node
+            for node in core.members.voters
+            if node in favoured and node in self.links.connected and node not in self.room.full
+            if core.keeps_up(node) and core.hears((node,), now_us)
+        }
+        return preferred_leader(state, replica.id, core.members, able) if able else 0
 
     def preferred(self, replica: Replica) -> int:
         """The node that should lead the shard, even if it is unreachable now."""
@@ -172,7 +205,7 @@ class Leadership(Service):
             return False
         if preferred in self.room.full:
             return False
-        if replica.pending_snapshots:
+        if any(peer not in core.members.observers for peer in replica.pending_snapshots):
             return False  # Another leader would have to begin these copies anew.
         if now_us < self.retries.get(replica.id, (0, 0))[0]:
             return False

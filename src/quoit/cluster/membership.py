@@ -16,6 +16,7 @@ import msgspec
 from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.seams import Clock, Trace
 from quoit.cluster.record import ClusterRecord
+from quoit.cluster.state import OBSERVERS_LEVEL
 from quoit.node.config import NodeConfig
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
@@ -185,7 +186,12 @@ class Membership(Service):
             # A removed node is unknown by now, but its replica still has to be replaced. Only a node that
             # gets a replica must be known.
             leaves = node in members.everyone and node == _leaving(request)
-            if node and not leaves and node not in self.cluster.peers.nodes:
+            if node in members.observers or node in self.cluster.state.observers:
+                plan.against.append(
+                    f"node {node} is an observer, which follows every shard and never votes or leads; to "
+                    f"give it new data or another role, run `quoit node remove {node}` and let it join again"
+                )
+            elif node and not leaves and node not in self.cluster.peers.nodes:
                 known = " ".join(str(id) for id in sorted(self.cluster.peers.nodes))
                 plan.against.append(f"there is no node {node}; the cluster has {known}")
         if not plan.against:
@@ -365,6 +371,8 @@ class Membership(Service):
             elif not connected:
                 operation.waits_for = f"node {node}, which is not connected"
                 return
+        if what == "learn" and not self._may_vote(operation, node):
+            return
         if what == "learn":
             # If the node missed its removal, it still has its earlier replica. Were that one to become a
             # voter, a power cut could make it forget that it was added again, and a former leader that
@@ -396,6 +404,18 @@ class Membership(Service):
             if operation.is_blocked:
                 operation.waits_for = f"node {node}, whose disk is full or hangs"
             self._query(operation, node, now_us)
+
+    def _may_vote(self, operation: Operation, node: int) -> bool:
+        """Whether the node is known not to be an observer. This node's copy of the record may be too old to
+        know it."""
+        state = self.cluster.state
+        if node in state.observers:
+            self._end(operation, "failed", f"node {node} is an observer")
+            return False
+        if self.commands.level >= OBSERVERS_LEVEL and state.node(node) is None:
+            operation.waits_for = f"a copy of the cluster's record that has node {node}"
+            return False
+        return True
 
     def _keeps_quorum(
         self, operation: Operation, replica: Replica, after: Members, now_us: int

@@ -18,7 +18,7 @@ from quoit.cluster.observed import Observed
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.reports import EVERY_US, Reports
 from quoit.cluster.splits import MergeRequest, SplitRequest
-from quoit.cluster.state import HOLDERS, ClusterState
+from quoit.cluster.state import ClusterState
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
@@ -152,7 +152,7 @@ class Rebalancer(Service):
         is cut off. So those that are still away afterwards get their full time to return."""
         nodes = self.cluster.state.nodes
         away = {one.id for one in nodes if one.id != self.own and self.liveness.is_away(one.id)}
-        holding = [one.id for one in nodes if one.state in HOLDERS]
+        holding = [one.id for one in nodes if one.is_holder]
         if 2 * len(away.intersection(holding)) > len(holding):
             self.lost = {}
         self.lost = {node: self.lost.get(node, now_us) for node in away}

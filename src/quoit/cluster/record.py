@@ -323,6 +323,9 @@ class ClusterRecord(Service):
         peers, liveness = self.peers, self.liveness
         if before.settings.dead_after_s != after.settings.dead_after_s or not before.nodes:
             liveness.dead_after(after.settings.dead_after_s * 1_000_000)
+        if before.observers != after.observers:
+            self.links.observers = after.observers
+            liveness.set_observers(after.observers)
         job = after.running()
         self.snapshots.serve(job.id if job is not None else 0, after.settings.rebalance_bytes_per_s)
         for node in after.nodes:

@@ -27,6 +27,8 @@ class PeerStatus(msgspec.Struct):
     """How many times it has come back at another address."""
     cluster_port: int = 0
     """Its port for clients of Redis Cluster; 0 if it has none, or this node does not know it."""
+    observer: bool = False
+    """Whether it follows every shard without voting."""
 
 
 class ShardStatus(msgspec.Struct):
@@ -41,8 +43,8 @@ class ShardStatus(msgspec.Struct):
     leader: int
     """Id of the leader; 0 if this node knows of none."""
     role: str
-    """leader, follower, learner, candidate, pre-candidate, damaged, incomplete, or none if this node has
-    no replica."""
+    """leader, follower, learner, observer, candidate, pre-candidate, damaged, incomplete, or none if this
+    node has no replica."""
     term: int
     commit_index: int
     applied_index: int
@@ -59,6 +61,8 @@ class ShardStatus(msgspec.Struct):
     behind: list[int] = []
     """The voters that the leader cannot reach, or that have not caught up with it. Empty if there is no
     leader, or if it runs an older release."""
+    observers: list[int] = []
+    """Nodes that receive the log and will never vote."""
 
 
 class UpgradeStatus(msgspec.Struct):

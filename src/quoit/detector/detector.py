@@ -32,6 +32,7 @@ class Detector:
         "_messages",
         "_next_probe",
         "_relays",
+        "_observers",
         "_rng",
         "_tick_us",
         "health",
@@ -56,6 +57,7 @@ class Detector:
         self.incarnation = incarnation
         self.health = LocalHealth(settings, now_us)
         self.peers: dict[NodeId, Peer] = {}
+        self._observers: Container[NodeId] = ()
         self._rng = rng
         self._events: list[Event] = []
         self._messages: list[tuple[NodeId, DetectorMessage]] = []
@@ -89,6 +91,11 @@ class Detector:
             if peer.window.interval_us != interval_us:
                 peer.window.interval_us = interval_us
                 peer.window.restart(now_us)
+
+    def set_observers(self, observers: Container[NodeId]) -> None:
+        """These nodes are watched like all others. But they may be far away, so they are no helpers, do not
+        count for a majority, and their silence is no reason for this node to doubt itself."""
+        self._observers = observers
 
     def remove_peer(self, peer: NodeId) -> None:
         """Stop watching a peer that is no longer a member."""
@@ -221,8 +228,10 @@ class Detector:
     def isolated(self) -> bool:
         """Whether this node lacks contact with a majority of the nodes. Those that only this node considers
         dead count. Those that the cluster has declared dead do not: others have replaced them."""
-        touch = known = 1
+        touch = known = int(self.node_id not in self._observers)
         for peer in self.peers.values():
+            if peer.id in self._observers:
+                continue
             known += not peer.buried
             touch += peer.state is PeerState.LIVE or peer.state is PeerState.SUSPECT
         return touch * 2 <= known
@@ -270,7 +279,10 @@ class Detector:
 
     def _suspect(self, peer: Peer, now_us: int) -> None:
         # If several peers are silent at the same time, the problem may be this node.
-        if any(other.state is PeerState.SUSPECT for other in self.peers.values()):
+        if peer.id not in self._observers and any(
+            other.state is PeerState.SUSPECT and other.id not in self._observers
+            for other in self.peers.values()
+        ):
             self.health.missed(now_us)
         peer.state = PeerState.SUSPECT
         peer.clear_suspicion()
@@ -343,7 +355,7 @@ class Detector:
         live = [
             peer.id
             for peer in self.peers.values()
-            if peer.state is PeerState.LIVE and peer.id != target
+            if peer.state is PeerState.LIVE and peer.id != target and peer.id not in self._observers
         ]
         chosen: list[NodeId] = []
         while live and len(chosen) < self.settings.helpers:

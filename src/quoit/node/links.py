@@ -41,6 +41,7 @@ class Links:
     frames      peer -> the frame for the end of this turn
     overtaking  peer -> urgent messages of services
     near        the peers that share a shard with this node
+    observers   the nodes that never vote or lead, as far as this node knows
     busy        the peers whose connections accept no more data at the moment
     own         this node's id
     to_self     messages to this node's own services; the node delivers them in the same turn
@@ -50,8 +51,8 @@ class Links:
 
     __slots__ = (
         "_kept", "_listeners", "_now_us", "_tell_all_us", "_tell_us", "_told", "_told_all", "busy",
-        "connected", "frames", "guard", "heard_us", "history_clock", "near", "overtaking", "own", "synced",
-        "to_self",
+        "connected", "frames", "guard", "heard_us", "history_clock", "near", "observers", "overtaking",
+        "own", "synced", "to_self",
     )  # fmt: skip
 
     def __init__(self, guard: RollbackGuard, own: int = 0) -> None:
@@ -63,6 +64,7 @@ class Links:
         self.frames: dict[int, Frame] = {}
         self.overtaking: dict[int, list[tuple[int, bytes]]] = {}
         self.near: frozenset[int] = frozenset()
+        self.observers: frozenset[int] = frozenset()
         self.busy: set[int] = set()
         self.synced = 0
         self.history_clock = HistoryClock()

@@ -28,6 +28,7 @@ class Core(SharedCore):
     Members (as of the newest change that was handed out to be applied)
     groups          (voters, quorums) for each list of members that has to agree. There are two while the
                     leader's or candidate's log has a change that is not applied
+    electors        the peers that a candidate asks: all except observers
     promises_handed, promises_durable
                     how many writes with a hard state were handed out, and how many are durable
     members_promise the number of the write that records that the newest change is chosen
@@ -50,9 +51,9 @@ class Core(SharedCore):
     """
 
     __slots__ = (
-        "asked", "asked_us", "config_pending", "contact", "groups", "harmless", "keeps_promises", "leaving",
-        "looked_at", "members_promise", "now_us", "prepare", "promises_durable", "promises_handed", "refused",
-        "round_seen", "votes",
+        "asked", "asked_us", "config_pending", "contact", "electors", "groups", "harmless", "keeps_promises",
+        "leaving", "looked_at", "members_promise", "now_us", "prepare", "promises_durable", "promises_handed",
+        "refused", "round_seen", "votes",
     )  # fmt: skip
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
@@ -119,6 +120,9 @@ class Core(SharedCore):
         ]
         everyone = dict.fromkeys(peer for members in several for peer in members.everyone)
         self.peers = [peer for peer in everyone if peer != self.id]
+        observers = [peer for members in several for peer in members.observers]
+        # A learner may be a voter in a log that this replica lacks. An observer is none in any log.
+        self.electors = [peer for peer in self.peers if peer not in observers]
         if self.role == LEADER:
             self.add_progress()
 

@@ -21,15 +21,17 @@ MODES = ("majority", "all")
 
 class Members(msgspec.Struct, frozen=True, array_like=True):
     """The nodes that have the shard's replicas. Those that should rather lead come first. Learners get the
-    log, but do not count. Invariant: the ids are distinct."""
+    log, but do not count. Observers are learners for good: no change makes them voters. There are none below
+    level 9, because older releases drop the field. Invariant: the ids are distinct."""
 
     voters: tuple[NodeId, ...]
     learners: tuple[NodeId, ...] = ()
+    observers: tuple[NodeId, ...] = ()
 
     @property
     def everyone(self) -> tuple[NodeId, ...]:
-        """The voters, then the learners."""
-        return self.voters + self.learners
+        """The voters, then the learners, then the observers."""
+        return self.voters + self.learners + self.observers
 
     def check(self) -> None:
         """Assert that this is a valid list of members."""
@@ -43,14 +45,21 @@ class Members(msgspec.Struct, frozen=True, array_like=True):
         """Add `node` as a learner."""
         if node in self.everyone:
             raise BadRequest(f"node {node} is already a member")
-        return Members(self.voters, (*self.learners, node))
+        return Members(self.voters, (*self.learners, node), self.observers)
+
+    def with_observers(self, observers: tuple[NodeId, ...]) -> "Members":
+        """Replace the observers."""
+        for node in observers:
+            if node in self.voters or node in self.learners:
+                raise BadRequest(f"node {node} is already a member")
+        return Members(self.voters, self.learners, observers)
 
     def with_voter(self, node: NodeId) -> "Members":
         """Turn the learner `node` into a voter."""
         if node not in self.learners:
             raise BadRequest(f"node {node} must be a learner and catch up before it can vote")
         rest = tuple(learner for learner in self.learners if learner != node)
-        return Members((*self.voters, node), rest)
+        return Members((*self.voters, node), rest, self.observers)
 
     def without(self, node: NodeId) -> "Members":
         """Remove `node`."""
@@ -59,7 +68,8 @@ class Members(msgspec.Struct, frozen=True, array_like=True):
         voters = tuple(voter for voter in self.voters if voter != node)
         if not voters:
             raise BadRequest(f"node {node} is the only voter; add another one first")
-        return Members(voters, tuple(learner for learner in self.learners if learner != node))
+        learners = tuple(learner for learner in self.learners if learner != node)
+        return Members(voters, learners, tuple(one for one in self.observers if one != node))
 
 
 class Quorums(msgspec.Struct, frozen=True):

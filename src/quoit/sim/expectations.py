@@ -43,6 +43,7 @@ CONDITIONS: dict[str, str] = {
     "shards": "number",
     "balanced": "flag",
     "at_home": "flag",
+    "led_by": "numbers",
     "least_copies": "flag",
 }
 """Condition -> type of its value."""
@@ -316,6 +317,14 @@ class Expectations:
     def _expect_at_home(self, wanted: bool) -> str:
         """Every replica is where it belongs, and the cluster has nothing left to do (checkers/homes.py)."""
         return unrest(self.world)
+
+    def _expect_led_by(self, nodes: list[int]) -> str:
+        """These nodes lead all shards, including the meta shard."""
+        for shard in (*self.world.shards(), META_SHARD):
+            _, leader = self.world.watcher.newest_leader.get(shard, (0, 0))
+            if leader not in nodes:
+                return f"node {leader} leads shard {shard}"
+        return ""
 
     def _expect_least_copies(self, wanted: bool) -> str:
         """No job copied more replicas than necessary."""

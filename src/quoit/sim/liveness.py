@@ -1,7 +1,9 @@
 """Liveness: what a cluster has to do soon after all faults have ended."""
 
+from quoit.sim.checkers.observers import check_following
 from quoit.sim.collectors import FinalReader, final_readers
 from quoit.sim.failure import LIVENESS
+from quoit.sim.faults.life import newest_record
 from quoit.sim.history import INCR
 from quoit.sim.options import LIFE
 from quoit.sim.rest import unrest
@@ -38,6 +40,8 @@ def settle(world: World) -> None:
         _read_everything(world)
     if world.failure is None:
         _demand_deliveries(world)
+    if world.failure is None and world.far_sites.observers:
+        _demand_following(world)
     if world.failure is None:
         if not world.run_until(world.now_us + _COPY_US, lambda: _are_equal(world)):
             _fail_liveness(world, "replicas do not become equal and free: " + _positions(world))
@@ -54,6 +58,25 @@ def _demand_rest(world: World) -> None:
     world.workload.stopped = True
     if not world.run_until(world.now_us + REST_US, lambda: not unrest(world)):
         world.fail(LIVENESS, "HOME", unrest(world))
+
+
+def _demand_following(world: World) -> None:
+    """Wait until the observers have everything that is committed now, in every shard."""
+    commits = dict(world.watcher.commits)
+
+    def problem() -> str:
+        applied = {
+            number: {
+                shard: 0 if replica.core.incomplete else replica.state.applied_index
+                for shard, replica in node.replicas.items()
+            }
+            for number in world.far_sites.observers
+            if (node := world.machines[number].node) is not None
+        }
+        return check_following(newest_record(world), applied, commits)
+
+    if not world.run_until(world.now_us + _COPY_US, lambda: not problem()):
+        world.fail(LIVENESS, "OBSERVER", problem())
 
 
 def _demand_progress(world: World) -> None:

@@ -102,6 +102,8 @@ LIFE = ("join", "absence", "die", "decommission", "remove", "cancel", "set_facto
 """Kinds that happen only in runs about the whole life of a cluster (`_with_life`)."""
 _LIFE_SHARE = 0.2
 """The share of the seeds with such runs."""
+_OBSERVER_SHARE = 0.3
+"""The share of the seeds without damage to disks in which an observer joins."""
 _WITH_LIFE = ("split_shard", "merge_shard", "slow_flush")
 """Other kinds that happen in all of these runs."""
 LOSING = ("rollback", "wipe")
@@ -116,6 +118,11 @@ class Options(msgspec.Struct, kw_only=True):
     shards: int = 2
     founders: int = 0
     """The number of nodes with which the cluster begins; 0: all. The others may join later."""
+    observers: int = 0
+    """So many of the nodes, the last ones, join as observers when the cluster's level allows it. That needs
+    `sealed`."""
+    lead_zones: str = ""
+    """The cluster's setting, which is made as soon as the level allows it. Node 2 is in the zone n2."""
     replication_factor: int = 3
     meta_shard: bool = True
     """Whether the cluster keeps its record in a shard of its own, and moves and rebuilds replicas by
@@ -355,7 +362,23 @@ def draw(
         clock_step_us=work.choice((0, 0, 1, 20)),
     )
     lives = not nodes and quorum == "majority" and stream(seed, "life").random() < _LIFE_SHARE
-    return _with_life(options) if lives else options
+    options = _with_life(options) if lives else options
+    is_far = not nodes and stream(seed, "observer").random() < _OBSERVER_SHARE
+    return _with_observer(options) if is_far else options
+
+
+def _with_observer(options: Options) -> Options:
+    """Add a node that joins as an observer, and sometimes prefer two of the others as leaders."""
+    if any(kind in _DAMAGING for kind in options.faults):
+        return options  # faults/damage.py counts on the members with which the cluster begins.
+    has_zones = options.nodes > 2 and stream(options.seed, "lead zones").random() < 0.5
+    return msgspec.structs.replace(
+        options,
+        nodes=options.nodes + 1,
+        observers=1,
+        lead_zones="n2,n3" if has_zones else "",
+        sealed=True,
+    )
 
 
 def _with_life(options: Options) -> Options:

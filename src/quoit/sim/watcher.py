@@ -27,6 +27,7 @@ from quoit.sim.checkers.levels import check_level
 from quoit.sim.checkers.log_matching import LogMatchingChecker
 from quoit.sim.checkers.memory import check_memory
 from quoit.sim.checkers.moments import MomentChecker
+from quoit.sim.checkers.observers import check_members, check_message
 from quoit.sim.checkers.promises import PromiseChecker
 from quoit.sim.checkers.replicas import ReplicaChecker, digest
 from quoit.sim.failure import CORRECTNESS
@@ -148,7 +149,10 @@ class Watcher(Observer):
         """Check a frame."""
         self.trace.frame(self.world.now_us, sender, receiver, payload)
         frame = decode_frame(payload)
+        observers = self.world.far_sites.observers
         for shard, message in frame.core:
+            if observers:
+                self._fail_if("OBSERVER", check_message(observers, sender, shard, message))
             self._fail_if("PROMISE", self.promises.sends(sender, receiver, shard, message))
             self._fail_if("LEASE", self._unsent_round(receiver, shard, message))
         self._fail_if("FLOW", self.flow.sends(sender, receiver, payload, frame.replies))
@@ -187,6 +191,9 @@ class Watcher(Observer):
             if any(key[:1] == PAGE for key, _ in _stored(machine, replica)):
                 self.world.saw("snapshots_with_pages")
         if ready.entries:
+            self._fail_if(
+                "OBSERVER", check_members(self.world.far_sites.observers, shard, core.members)
+            )
             self._fail_if("MATCH", self.logs.written(machine.id, shard, ready.entries))
         voters = self.voters.setdefault(shard, core.members.voters)
         for entry in ready.committed:

@@ -19,6 +19,7 @@ from quoit.sim.collectors import Calls, FinalReader, collectors
 from quoit.sim.commanders import commanders
 from quoit.sim.endless import no_endless_turns
 from quoit.sim.failure import CORRECTNESS, CRASH, Failure
+from quoit.sim.far_sites import FarSites
 from quoit.sim.history import History
 from quoit.sim.importers import importers
 from quoit.sim.machine import NOT_JOINED, Machine
@@ -46,6 +47,7 @@ class World:
 
     machines       node id -> machine
     founders       the nodes with which the cluster begins
+    far_sites      lets the nodes join that are observers of the cluster, and sets `lead_zones`
     observer       is told what happens: the watcher, unless the world was given another one
     queue          the scheduled calls, a heap of (time, number, call, arguments)
     failure        the first failure, which ends the run; None if there is none
@@ -88,7 +90,9 @@ class World:
             number: Machine(self, number, self._clock(number))
             for number in range(1, options.nodes + 1)
         }
-        self.founders = tuple(range(1, 1 + (options.founders or options.nodes)))
+        voting = options.nodes - options.observers
+        self.founders = tuple(range(1, 1 + (options.founders or voting)))
+        self.far_sites = FarSites(self, tuple(range(voting + 1, options.nodes + 1)))
         self.workload = Workload(self, options)
         self.readers = readers(self.workload)
         self.calls = Calls()
@@ -208,6 +212,7 @@ class World:
                 machine.retired = NOT_JOINED
                 continue
             self.after(self.rng.randrange(1, 100_000), machine.start, self.config(number))
+        self.far_sites.start()
 
     def start(self, node: int) -> None:
         """Start a node whose process has ended, unless it is retired."""

@@ -4,7 +4,6 @@ the node that received the request: a voter counts if it is connected to that no
 from quoit.cluster.member import Member
 from quoit.cluster.state import (
     DEAD,
-    HOLDERS,
     JOINING,
     LIVE,
     ClusterState,
@@ -43,6 +42,7 @@ def check_drain(member: Member, state: ClusterState, record: NodeRecord) -> None
     """Raise Wrong if a shard would have no quorum without the node, because a drained node is usually stopped
     next."""
     others = [one for one in state.nodes if one.state == LIVE and one.id != record.id]
+    others = [one for one in others if not one.observer]
     if not others:
         raise _refuse(f"no other node could lead instead of {record.name}")
     if record.state == LIVE and (short := _short(member, record.id)):
@@ -51,10 +51,13 @@ def check_drain(member: Member, state: ClusterState, record: NodeRecord) -> None
 
 def check_decommission(member: Member, state: ClusterState, record: NodeRecord) -> None:
     """Raise Wrong if the other nodes are too few for the replicas that each shard should have."""
-    others = [one for one in state.nodes if one.state in HOLDERS and one.id != record.id]
+    if record.observer:
+        return
+    others = [one for one in state.nodes if one.is_holder and one.id != record.id]
     away = [one.name for one in others if one.id not in _there(member)]
     factor = state.settings.replication_factor
-    joining = [one.name for one in state.nodes if one.state == JOINING and one.id in _there(member)]
+    voting = [one for one in state.nodes if not one.observer]
+    joining = [one.name for one in voting if one.state == JOINING and one.id in _there(member)]
     if len(others) < factor <= len(others) + len(joining):
         # Its process may have said that it is ready. The client repeats a request that is answered so.
         text = f"the cluster is taking in {', '.join(joining)}; nothing was changed, try again"
@@ -74,7 +77,9 @@ def check_decommission(member: Member, state: ClusterState, record: NodeRecord) 
 def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> None:
     """Raise Wrong while the node keeps replicas, which the cluster would lose. A dead node may be removed
     unless a shard needs its replica for a quorum. Only the shards' leaders know who has replicas, so each of
-    them must have told this node."""
+    them must have told this node. No shard needs an observer."""
+    if record.observer:
+        return
     keeps = [
         shard
         for shard in member.every_shard()

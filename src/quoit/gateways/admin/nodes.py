@@ -65,6 +65,7 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
     token  A token from `POST /v1/tokens`. A node on the same machine needs none.
     nonce  Random text. A node that repeats its request sends the same one, and gets the same number.
     proof  Proof that the node knows the cluster secret (`join_proof` in wire/handshake.py).
+    observer  Whether the node will follow every shard without voting.
     """
 
     host: str
@@ -79,6 +80,7 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
     token: str = ""
     nonce: str = ""
     proof: str = ""
+    observer: bool = False
 
 
 class NodeChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -159,7 +161,7 @@ def _view(status: NodeStatus, record: NodeRecord) -> NodeView:
     return NodeView(
         record, peer is not None and peer.connected,
         peer.state if peer is not None else "unknown",
-        sum(record.id in (*one.replicas, *one.learners) for one in status.shards),
+        sum(record.id in (*one.replicas, *one.learners, *one.observers) for one in status.shards),
         sum(one.leader == record.id for one in status.shards),
     )  # fmt: skip
 
@@ -226,7 +228,7 @@ class NodeRoutes:
             record = NodeRecord(
                 id=body.id, name=body.name, zone=body.zone, weight=body.weight, host=body.host,
                 peer_port=body.peer_port, resp_port=body.resp_port, admin_port=body.admin_port,
-                version=body.version, request=body.nonce,
+                version=body.version, request=body.nonce, observer=body.observer,
             )  # fmt: skip
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""
             # A token with a fingerprint is worth as much as the secret.

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from aiohttp import web
 
-from quoit.cluster.changes import STALE, Change, Guarded, Plain
+from quoit.cluster.changes import STALE, Change, Guarded, NotYet, Plain, require_readable
 from quoit.cluster.member import Member
 from quoit.cluster.record import UNKNOWN, Proposal
 from quoit.cluster.state import ClusterState
@@ -57,6 +57,12 @@ async def _once(member: Member, change: Change) -> tuple[Proposal, bool]:
     version than expected."""
     if not member.cluster.state.nodes:
         raise Wrong(no_record(member))
+    try:
+        require_readable(
+            member.cluster.state, change.change if isinstance(change, Guarded) else change
+        )
+    except NotYet as reason:
+        raise Wrong(error(503, "NOT_YET", f"{reason}; nothing was changed")) from None
     future: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     def done(outcome: str) -> None:

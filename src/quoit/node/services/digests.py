@@ -178,13 +178,16 @@ class Digests(Service):
         different = [node for node, other in found.items() if other != found[own]]
         if not different:
             return
-        voters = replica.core.members.voters
+        voters, observers = replica.core.members.voters, replica.core.members.observers
+        # Observers are told if they differ, but they have no say in who is right.
+        heard = [node for node in found if node not in observers]
+        against = [node for node in different if node not in observers]
         votes = [found[voter] for voter in voters if voter in found]
         if max(map(votes.count, votes), default=0) < quorum_size(len(voters)):
-            is_tie = 2 * len(different) == len(found) > 2
-            if is_tie or len(found) < len(everyone):
+            is_tie = 2 * len(against) == len(heard) > 2
+            if is_tie or len(heard) < len(everyone) - len(observers):
                 return  # The missing digests, or the next comparison, may tell which ones are right.
-        if 2 * len(different) > len(found):
+        if 2 * len(against) > len(heard):
             raise Diverged(_MESSAGE.format(shard=shard, index=index, node=own))
         for peer in different:
             self.counters["digests_differ"] += 1

@@ -125,6 +125,10 @@ class Liveness(Service):
         self.detector.remove_peer(peer)
         self.away.pop(peer, None)
 
+    def set_observers(self, observers: frozenset[int]) -> None:
+        """Name the nodes that are watched, but have no say about this node or others."""
+        self.detector.set_observers(observers)
+
     def dead_after(self, dead_after_us: int) -> None:
         """Set how long a peer is unreachable before it counts as dead."""
         settings = self.detector.settings

@@ -146,9 +146,15 @@ class Snapshots(Service):
         self._begin_next(now_us)
 
     def _begin_next(self, now_us: int) -> None:
+        """Begin waiting transfers. Those to observers have a limit of their own, so that a slow observer
+        cannot keep a voter waiting."""
+        observers = self.links.observers
         for shard, peer in list(self.queue):
             active = [one for one in self.sending.values() if one.active]
+            active = [one for one in active if (one.peer in observers) == (peer in observers)]
             if sum(one.peer not in self.room.full for one in active) >= TRANSFERS_MAX:
+                if observers:
+                    continue
                 return
             if peer in self.room.full or now_us < self.refused.get((shard, peer), 0):
                 continue

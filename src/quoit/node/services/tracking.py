@@ -218,7 +218,7 @@ class Tracking(Service):
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """What the peer has changed lately may never have been said, and what this node has said may be
         lost."""
-        if self.caches:
+        if self.caches and peer not in self.links.observers:
             self._forget(None)
         if connected:
             self.links.send(peer, self.number, Track(bool(self.caches), bool(self.caches)))
@@ -243,7 +243,7 @@ class Tracking(Service):
             self.links.send(peer, self.number, Track(bool(self.caches), answers=True))
         if message.answers and peer not in self._aware:
             self._aware[peer] = None
-            if self.caches:
+            if self.caches and peer not in self.links.observers:
                 self._forget(None)  # It may have changed something just before.
 
     def replica_changed(self, shard: int, now_us: int) -> None:
@@ -288,17 +288,18 @@ class Tracking(Service):
 
     def _has_silent_peers(self, now_us: int) -> bool:
         """Whether it is time to empty the caches because some peers have not answered, or say nothing any
-        more."""
+        more. Observers lead nothing, so they have nothing to say."""
         if now_us < self._check_us:
             return False
         self._check_us = now_us + _CHECK_US
-        unaware = [peer for peer in self.links.connected if peer not in self._aware]
+        connected = self.links.connected
+        leading = [peer for peer in connected if peer not in self.links.observers]
+        unaware = [peer for peer in leading if peer not in self._aware]
         for peer in unaware:
             self.links.send(peer, self.number, Track(True, True))
         heard_us = self.links.heard_us
         return bool(unaware) or any(
-            now_us - max(since_us, heard_us.get(peer, 0)) > _SILENT_US
-            for peer, since_us in self.links.connected.items()
+            now_us - max(connected[peer], heard_us.get(peer, 0)) > _SILENT_US for peer in leading
         )
 
 

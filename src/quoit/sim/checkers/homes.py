@@ -73,21 +73,22 @@ def _check_work(state: ClusterState, homes: Mapping[int, Home]) -> str:
 
 
 def _waits_for_nodes(state: ClusterState) -> bool:
-    holders = [node for node in state.nodes if node.state in HOLDERS]
+    holders = [node for node in state.nodes if node.is_holder]
     return len(holders) < state.settings.replication_factor
 
 
 def _check_replicas(state: ClusterState, homes: Mapping[int, Home]) -> str:
-    holders = [node.id for node in state.nodes if node.state in HOLDERS]
+    holders = [node.id for node in state.nodes if node.is_holder]
     wanted = min(state.settings.replication_factor, len(holders))
     members = {shard: ids for home in homes.values() for shard, ids in home.leads.items()}
     for shard in [*(one.id for one in state.shards), META_SHARD]:
         if shard not in members:
             return f"shard {shard} has no leader"
+        copies = set(members[shard]) - state.observers
         if _waits_for_nodes(state):
-            fits = set(holders) <= set(members[shard])
+            fits = set(holders) <= copies
         else:
-            fits = len(members[shard]) == wanted and set(members[shard]) <= set(holders)
+            fits = len(copies) == wanted and copies <= set(holders)
         if not fits:
             return f"shard {shard} is on {members[shard]}, not on {wanted} of {holders}"
         missing = [

@@ -276,5 +276,6 @@ def _staying(context: Context) -> list[Machine]:
     return [
         machine
         for machine in context.world.machines.values()
-        if not machine.retired and machine.id not in {*leaving, *context.condemned}
+        if not machine.retired
+        and machine.id not in {*leaving, *context.condemned, *record.observers}
     ]

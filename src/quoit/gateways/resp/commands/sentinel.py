@@ -79,7 +79,7 @@ def _master(status: NodeStatus, name: bytes, place: tuple[bytes, bytes], proto: 
             b"flags": b"master",
             b"num-slaves": b"0",
             b"num-other-sentinels": b"%d" % (len(status.peers) - 1),
-            b"quorum": b"%d" % (len(status.peers) // 2 + 1),
+            b"quorum": b"%d" % (sum(not peer.observer for peer in status.peers) // 2 + 1),
         },
     )
 
