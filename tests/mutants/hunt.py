@@ -26,6 +26,7 @@ from tests.mutants.table_history import HISTORY_MUTANTS
 from tests.mutants.table_load import LOAD_MUTANTS
 from tests.mutants.table_locks import LOCK_MUTANTS
 from tests.mutants.table_members import MEMBER_MUTANTS
+from tests.mutants.table_observers import OBSERVER_MUTANTS
 from tests.mutants.table_once import ONCE_MUTANTS
 from tests.mutants.table_paxos import PAXOS_MUTANTS
 from tests.mutants.table_record import RECORD_MUTANTS
@@ -42,7 +43,7 @@ RUNS_MAX = 500
 MUTANTS = [
     *GENERAL_MUTANTS, *PAXOS_MUTANTS, *TRANSACTION_MUTANTS, *SPLITTING_MUTANTS, *MEMBER_MUTANTS,
     *EXPIRY_MUTANTS, *FEED_MUTANTS, *DATA_MUTANTS, *REPLICA_MUTANTS, *LOAD_MUTANTS,
-    *USER_MUTANTS,
+    *USER_MUTANTS, *OBSERVER_MUTANTS,
     *CONTRACT_MUTANTS,
     *LOCK_MUTANTS, *COMMAND_MUTANTS, *WAITING_MUTANTS, *RECORD_MUTANTS, *DISK_MUTANTS, *CLIENT_MUTANTS,
     *ONCE_MUTANTS, *HISTORY_MUTANTS, *TESTED_MUTANTS,

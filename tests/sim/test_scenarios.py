@@ -20,6 +20,7 @@ LONG = [
     "copied-between-merge-and-split",
     "copied-while-clients-write",
     "dead-and-rebuilt",
+    "far-observer",
     "full-disk-and-room",
     "given-to-a-leader-that-copies",
     "gray-disk",

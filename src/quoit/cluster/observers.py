@@ -1,8 +1,8 @@
 """Keeps the observers of each shard that this node leads equal to those in the cluster's record.
 
 An observer is a node that gets the log and the snapshots of every shard, but never votes or leads
-(`Members.observers`). To add or remove one changes no quorum. So each leader does it by itself, with one entry
-and without an operation or a job, and nothing waits for the observer. The halves of a split inherit the
+(`Members.observers`). To add or remove one changes no quorum. So each leader does it by itself, with one
+entry and without an operation or a job, and nothing waits for the observer. The halves of a split inherit the
 observers, and other changes of members keep them.
 
 A leader's copy of the record may be old. It therefore removes only observers that its copy calls gone, and

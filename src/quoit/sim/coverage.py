@@ -71,7 +71,7 @@ _POINT = "crash "
 
 WORLD = (
     "many_nodes", "settings_differ", "settings_changed", "link_busy", "backlog", "long_turn",
-    "late_frames", "late_frames_refused",
+    "late_frames", "late_frames_refused", "observer_joins",
 )  # fmt: skip
 """Events that depend on the machines and the network.
 
@@ -82,6 +82,7 @@ backlog              An input arrived while the node was working on its last tur
 long_turn            A turn took more than 5 ms.
 late_frames          A frame of a broken connection arrived before the next connection was made.
 late_frames_refused  Such a frame arrived later, and was refused.
+observer_joins       A node was admitted as an observer.
 """
 
 MEMBERS = ("members", "operation_begins", "operation_ends", "many_nodes_changes")

@@ -1,0 +1,92 @@
+"""The mutants of observers and `lead_zones`. `Mutant` in patch.py explains the fields."""
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["OBSERVER_MUTANTS"]
+
+_SCENARIO = "far-observer"
+_UNIT = "tests/unit/cluster/test_observers.py::"
+
+OBSERVER_MUTANTS = [
+    Mutant(
+        id="xV1",
+        what="a Raft leader counts observers for its quorum",
+        module="quoit.raft.core",
+        function="Core.count_voters",
+        old="voters = self.members.voters",
+        new="voters = self.members.voters + self.members.observers",
+        checks="QUORUM",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xV2",
+        what="with write-all, a write waits for the observers, too",
+        module="quoit.paxos.core",
+        function="Core.require_agreement_of",
+        old="(members.voters, quorums(mode, len(members.voters)))",
+        new="(able := members.voters + members.observers, quorums(mode, len(able)))",
+        checks="TEST",
+        test=_UNIT + "test_nothing_waits_for_an_observer_that_is_off[paxos-all]",
+    ),
+    Mutant(
+        id="xV3",
+        what="a Paxos candidate asks observers for promises",
+        module="quoit.paxos.core",
+        function="Core.require_agreement_of",
+        old=" if peer not in observers]",
+        new="]",
+        checks="OBSERVER",
+        scenario=_SCENARIO,
+        options={"consensus": "paxos"},
+    ),
+    Mutant(
+        id="xV4",
+        what="an observer is added as an ordinary learner",
+        module="quoit.quorum.members",
+        function="Members.with_observers",
+        old="Members(self.voters, self.learners, observers)",
+        new="Members(self.voters, self.learners + observers)",
+        checks="OBSERVER",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xV5",
+        what="the placement counts an observer as a node",
+        module="quoit.cluster.state",
+        function="holders",
+        old="node.is_holder",
+        new="node.state in HOLDERS",
+        checks="EXPECT, HOME",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xV6",
+        what="the meta shard gets no observers",
+        module="quoit.cluster.observers",
+        function="_may_change",
+        old="if replica.splitting or",
+        new="if state.slot_low >= 16384 or replica.splitting or",
+        checks="OBSERVER",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xV7",
+        what="a split waits until the shard has no observers",
+        module="quoit.node.services.splitting",
+        function="Splitting._count",
+        old="not replica.core.members.learners",
+        new="replica.core.members.everyone == replica.core.members.voters",
+        checks="EXPECT",
+        scenario=_SCENARIO,
+    ),
+    Mutant(
+        id="xV8",
+        what="the preferred leader may be outside of lead_zones",
+        module="quoit.cluster.decide",
+        function="preferred_leader",
+        old="node not in state.in_lead_zones",
+        new="0",
+        checks="TEST",
+        test=_UNIT + "test_leaders_are_in_the_lead_zones_while_a_voter_there_is_live",
+    ),
+]  # fmt: skip

@@ -1,0 +1,176 @@
+"""Observers and `lead_zones`: the rules of the record, and what an operator does with them."""
+
+import msgspec
+import pytest
+
+from quoit.base.errors import BadRequest
+from quoit.base.slots import META_SHARD
+from quoit.cli.status import sentence
+from quoit.cluster import changes
+from quoit.cluster.changes import BeginMerge, BeginSplit, Join, NodeSeen, SetSettings, SetState
+from quoit.cluster.decide import decide, preferred_leader, undecided
+from quoit.cluster.observed import fingerprint
+from quoit.cluster.observers import wanted_observers
+from quoit.cluster.splits import growth
+from quoit.cluster.state import NodeRecord, Settings
+from quoit.quorum.members import Members
+from quoit.wire.handshake import PROTOCOL
+from tests.unit.cluster.site import NotYet, Refused, Site
+from tests.unit.cluster.test_decide import after, look, record
+
+replace = msgspec.structs.replace
+FAR = NodeRecord(id=4, name="n4", zone="us", observer=True)
+
+
+def with_observer(nodes=3):
+    state = replace(record(nodes=nodes, shards=1, on=nodes), level=9)
+    state = replace(state, placed_for=fingerprint(state))
+    return after(after(state, Join(FAR)), NodeSeen(replace(FAR, observer=False)))
+
+
+def test_no_change_of_members_makes_an_observer_a_voter_or_drops_it():
+    members = Members((1, 2)).with_observers((4,))
+    for change in (members.with_learner, members.with_voter):
+        with pytest.raises(BadRequest):
+            change(4)
+    assert members.with_learner(3).with_voter(3).without(1) == Members((2, 3), (), (4,))
+
+
+@pytest.mark.parametrize("change", [Join(FAR), SetSettings(Settings(lead_zones="z"))])
+def test_both_wait_for_level_9(change):
+    with pytest.raises(changes.NotYet, match="needs level 9, but the cluster has level 8"):
+        after(replace(record(nodes=3), level=8), change)
+
+
+def test_an_observer_is_no_reason_for_a_plan_or_a_split():
+    state = with_observer()
+    assert (state.node(4).state, state.node(4).observer) == ("live", True)
+    assert fingerprint(state) == state.placed_for
+    assert growth(state, look(state)) is None
+    joining = after(state, Join(NodeRecord(id=5, name="n5", observer=True)))
+    assert undecided(joining, look(joining)) == ""
+
+
+def test_an_observer_cannot_replace_the_last_node_but_can_be_declared_dead_by_it():
+    state = with_observer(nodes=1)
+    with pytest.raises(changes.Refused, match="the last node"):
+        after(state, SetState(1, "decommissioning"))
+    seen = look(state, connected=frozenset([1]), away_us={4: 10**9}, complete=False)
+    assert decide(state, seen).change.change == SetState(4, "dead")
+
+
+def test_a_leader_with_an_old_record_keeps_observers_that_it_does_not_know():
+    state, members = with_observer(), Members((1, 2, 3), (), (9,))
+    assert wanted_observers(state, members) == (4, 9)
+    members = members.with_observers((4, 9))
+    assert wanted_observers(after(state, SetState(4, "dead")), members) == (4, 9)
+    assert wanted_observers(after(state, SetState(4, "removed")), members) == (9,)
+
+
+@pytest.mark.parametrize(
+    ("zones", "why"),
+    [("z,mars", "no node is in the zone 'mars'"), ("us", "only observers"), ("z,", "zone ''")],
+)
+def test_lead_zones_must_have_nodes_that_vote(zones, why):
+    with pytest.raises(changes.Refused, match=f"{why}.*may name: z$"):
+        after(with_observer(), SetSettings(Settings(lead_zones=zones)))
+
+
+def test_the_preferred_leader_is_the_first_live_voter_in_the_lead_zones():
+    state = with_observer()
+    for node in (2, 3):
+        state = after(state, changes.SetNode(node, zone=f"eu{node}"))
+    state = after(state, SetSettings(Settings(lead_zones="eu2, eu3")))
+    members = Members((1, 2, 3), (), (4,))
+    assert preferred_leader(state, META_SHARD, members, {1, 2, 3, 4}) == 2
+    assert preferred_leader(state, META_SHARD, members, {1, 3, 4}) == 3
+    assert preferred_leader(state, META_SHARD, members, {1, 4}) == 1
+
+
+# Whole clusters
+
+
+def sealed_site(**settings):
+    site = Site(sealed=PROTOCOL, **settings)
+    site.until(lambda: site.state.level >= 9)
+    return site
+
+
+def propose(site, change):
+    outcomes = []
+    site.cluster.members[1].cluster.propose(change, outcomes.append)
+    site.until(lambda: outcomes)
+    assert outcomes == [""]
+
+
+def observed_site(**settings):
+    site = sealed_site(**settings)
+    propose(site, Join(FAR))
+    site.cluster.start(4)
+    site.until(lambda: follows(site))
+    return site
+
+
+def follows(site):
+    """Whether node 4 has the data of exactly the shards that there are."""
+    replicas = site.cluster.nodes[4].replicas
+    wanted = {META_SHARD, *(shard.id for shard in site.state.shards)}
+    return replicas.keys() == wanted and not any(one.core.incomplete for one in replicas.values())
+
+
+def said(site):
+    return sentence(msgspec.to_builtins(site.cluster.members[1].status()))
+
+
+@pytest.mark.parametrize(
+    ("consensus", "quorum"), [("raft", "majority"), ("paxos", "majority"), ("paxos", "all")]
+)
+def test_nothing_waits_for_an_observer_that_is_off(consensus, quorum):
+    site = observed_site(consensus=consensus, quorum=quorum)
+    site.cluster.stop(4)
+    written = len(site.writer.written)
+    site.until(lambda: len(site.writer.written) > written + 12, seconds=5)
+    propose(site, BeginSplit(0))
+    site.until(lambda: len(site.state.shards) == 3, seconds=10)
+    propose(site, BeginMerge(1))
+    site.until(lambda: len(site.state.shards) == 2, seconds=10)
+    site.until(lambda: said(site)[0], seconds=10)
+    assert "3 of 3 nodes live" in said(site)[1]
+    assert "Observer: n4 (" in said(site)[1]
+    assert site.may_stop(4)
+    assert site.may_stop(2) == (quorum == "majority")
+    site.cluster.start(4)
+    site.until(lambda: follows(site))
+
+
+@pytest.mark.parametrize("action", ["remove", "decommission"])
+def test_an_observer_gets_no_vote_and_can_leave(action):
+    site = observed_site()
+    with pytest.raises(Refused, match="node 4 is an observer"):
+        site.operate("add-replica", 0, 4)
+    site.command(action, "n4")
+    site.until(lambda: site.state.node(4).state == "removed")
+    site.until(lambda: all(4 not in site.members_of(shard) for shard in (0, 1, META_SHARD)))
+
+
+def test_a_node_does_not_send_lead_zones_to_a_leader_that_may_drop_them():
+    with pytest.raises(NotYet, match="lead_zones needs level 9.*nothing was changed"):
+        Site(size=3).settings(lead_zones="n1")
+
+
+def test_leaders_are_in_the_lead_zones_while_a_voter_there_is_live():
+    site = sealed_site(size=3, shards=3)
+
+    def led_by(*nodes):
+        here = site.cluster.nodes
+        return sum(len(here[node].serving) for node in nodes) == 4
+
+    site.settings(lead_zones="n2,n3")
+    site.until(lambda: led_by(2, 3), seconds=5)
+    site.cluster.stop(2)
+    site.until(lambda: led_by(3), seconds=5)
+    site.cluster.start(2)
+    site.wait(3)
+    assert led_by(2, 3)
+    site.settings(lead_zones="n1")
+    site.until(lambda: led_by(1), seconds=5)
