@@ -9,7 +9,7 @@ _UNIT = "tests/unit/cluster/test_observers.py::"
 
 OBSERVER_MUTANTS = [
     Mutant(
-        id="xV1",
+        id="xFar1",
         what="a Raft leader counts observers for its quorum",
         module="quoit.raft.core",
         function="Core.count_voters",
@@ -19,17 +19,17 @@ OBSERVER_MUTANTS = [
         scenario=_SCENARIO,
     ),
     Mutant(
-        id="xV2",
+        id="xFar2",
         what="with write-all, a write waits for the observers, too",
         module="quoit.paxos.core",
         function="Core.require_agreement_of",
         old="(members.voters, quorums(mode, len(members.voters)))",
         new="(able := members.voters + members.observers, quorums(mode, len(able)))",
-        checks="TEST",
+        checks="test",
         test=_UNIT + "test_nothing_waits_for_an_observer_that_is_off[paxos-all]",
     ),
     Mutant(
-        id="xV3",
+        id="xFar3",
         what="a Paxos candidate asks observers for promises",
         module="quoit.paxos.core",
         function="Core.require_agreement_of",
@@ -40,7 +40,7 @@ OBSERVER_MUTANTS = [
         options={"consensus": "paxos"},
     ),
     Mutant(
-        id="xV4",
+        id="xFar4",
         what="an observer is added as an ordinary learner",
         module="quoit.quorum.members",
         function="Members.with_observers",
@@ -50,7 +50,7 @@ OBSERVER_MUTANTS = [
         scenario=_SCENARIO,
     ),
     Mutant(
-        id="xV5",
+        id="xFar5",
         what="the placement counts an observer as a node",
         module="quoit.cluster.state",
         function="holders",
@@ -60,7 +60,7 @@ OBSERVER_MUTANTS = [
         scenario=_SCENARIO,
     ),
     Mutant(
-        id="xV6",
+        id="xFar6",
         what="the meta shard gets no observers",
         module="quoit.cluster.observers",
         function="_may_change",
@@ -70,7 +70,7 @@ OBSERVER_MUTANTS = [
         scenario=_SCENARIO,
     ),
     Mutant(
-        id="xV7",
+        id="xFar7",
         what="a split waits until the shard has no observers",
         module="quoit.node.services.splitting",
         function="Splitting._count",
@@ -80,13 +80,13 @@ OBSERVER_MUTANTS = [
         scenario=_SCENARIO,
     ),
     Mutant(
-        id="xV8",
+        id="xFar8",
         what="the preferred leader may be outside of lead_zones",
         module="quoit.cluster.decide",
         function="preferred_leader",
         old="node not in state.in_lead_zones",
         new="0",
-        checks="TEST",
+        checks="test",
         test=_UNIT + "test_leaders_are_in_the_lead_zones_while_a_voter_there_is_live",
     ),
 ]  # fmt: skip

@@ -154,7 +154,7 @@ def test_an_observer_gets_no_vote_and_can_leave(action):
 
 
 def test_a_node_does_not_send_lead_zones_to_a_leader_that_may_drop_them():
-    with pytest.raises(NotYet, match="lead_zones needs level 9.*nothing was changed"):
+    with pytest.raises(NotYet, match=r"lead_zones needs level 9.*nothing was changed"):
         Site(size=3).settings(lead_zones="n1")
 
 
