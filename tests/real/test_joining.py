@@ -12,7 +12,7 @@ import pytest
 
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.ports import choose
-from tests.real.nodes import PATIENCE_S, client_at, sure
+from tests.real.nodes import PATIENCE_S, client_at, sure, until
 
 pytestmark = [pytest.mark.real, pytest.mark.long]
 
@@ -101,3 +101,41 @@ def test_nodes_that_join_at_once_find_ports_of_their_own(nodes: Nodes) -> None:
     nodes.launch("b")
     nodes.wait_ready("b")
     assert [one["record"]["id"] for one in ask_cluster(first, "/v1/nodes")] == [1, 2, 3]
+
+
+def test_an_observer_follows_also_after_a_restart_and_ends_when_it_is_removed(nodes: Nodes) -> None:
+    """docs/how-to/far-sites.md"""
+    places = choose(2, 0)
+    first = f"127.0.0.1:{places[0][1]}"
+    near, far = (
+        ("--resp-port", str(resp), "--admin-port", str(admin), "--peer-port", str(peer))
+        for resp, admin, peer in places
+    )
+    nodes.launch("far", "--observer", *far)
+    assert nodes.running["far"].wait(PATIENCE_S)
+    assert "an observer needs a cluster" in (nodes.place / "far.out").read_text()
+    nodes.launch("near", *near)
+    nodes.wait_ready("near")
+    nodes.launch("far", "--observer", "--join", first, *far)
+    nodes.wait_ready("far")
+    assert sure(lambda: client_at(places[1][0]).set("a", "forwarded"))
+
+    def follows(keys: int) -> bool:
+        (shard,) = ask_cluster(f"127.0.0.1:{places[1][1]}", "/v1/status")["shards"]
+        return (shard["role"], shard["replicas"], shard["keys"]) == ("observer", [1], {"0": keys})
+
+    until(lambda: follows(1))
+    nodes.running["far"].kill()
+    nodes.running["far"].wait()
+    assert client_at(places[0][0]).set("b", "alone")
+    nodes.launch("far", *far)
+    nodes.wait_ready("far")
+    until(lambda: follows(2))
+    assert [one["record"]["observer"] for one in ask_cluster(first, "/v1/nodes")] == [False, True]
+    ask_cluster(first, "/v1/nodes/n2/remove", {})
+    nodes.running["far"].wait(PATIENCE_S)
+    nodes.running["near"].kill()
+    nodes.running["near"].wait()
+    nodes.launch("near", "--observer", *near)
+    assert nodes.running["near"].wait(PATIENCE_S)
+    assert "cannot become an observer" in (nodes.place / "near.out").read_text()
