@@ -87,6 +87,16 @@ OBSERVER_MUTANTS = [
         old="node not in state.in_lead_zones",
         new="0",
         checks="test",
+        test=_UNIT + "test_the_preferred_leader_is_the_first_live_voter_in_the_lead_zones",
+    ),
+    Mutant(
+        id="xFar9",
+        what="a leader outside of lead_zones hands over only to the preferred leader",
+        module="quoit.cluster.leadership",
+        function="Leadership._heir_in_lead_zones",
+        old="favoured = state.in_lead_zones",
+        new="favoured = ()",
+        checks="test",
         test=_UNIT + "test_leaders_are_in_the_lead_zones_while_a_voter_there_is_live",
     ),
 ]  # fmt: skip

@@ -412,7 +412,8 @@ class Membership(Service):
         if node in state.observers:
             self._end(operation, "failed", f"node {node} is an observer")
             return False
-        if self.commands.level >= OBSERVERS_LEVEL and state.node(node) is None:
+        may_have_some = self.config.meta_shard and self.commands.level >= OBSERVERS_LEVEL
+        if may_have_some and state.node(node) is None:
             operation.waits_for = f"a copy of the cluster's record that has node {node}"
             return False
         return True

@@ -174,3 +174,5 @@ def test_leaders_are_in_the_lead_zones_while_a_voter_there_is_live():
     assert led_by(2, 3)
     site.settings(lead_zones="n1")
     site.until(lambda: led_by(1), seconds=5)
+    site.cluster.move_leader(0)
+    site.until(lambda: led_by(1), seconds=5)
