@@ -18,8 +18,8 @@ LATER_SEEDS = (118, 344, 430, 469)
 def test_the_seeds_have_all_faults_and_sizes() -> None:
     runs = [draw(seed) for seed in SEEDS]
     assert {kind for one in runs for kind in one.faults} == set(FAULTS) - set(BY_SCENARIO)
-    assert {one.nodes for one in runs} == {1, 3, 4, 7}
-    assert {draw(seed).nodes for seed in LATER_SEEDS} >= {5, 6}
+    assert {one.nodes - one.observers for one in runs} == {1, 3, 4, 7}
+    assert {one.nodes - one.observers for one in map(draw, LATER_SEEDS)} >= {5, 6}
 
 
 @pytest.mark.parametrize("seed", SEEDS)

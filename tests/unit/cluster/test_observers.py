@@ -9,10 +9,12 @@ from quoit.cli.status import sentence
 from quoit.cluster import changes
 from quoit.cluster.changes import BeginMerge, BeginSplit, Join, NodeSeen, SetSettings, SetState
 from quoit.cluster.decide import decide, preferred_leader, undecided
+from quoit.cluster.membership import Request
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.observers import wanted_observers
 from quoit.cluster.splits import growth
 from quoit.cluster.state import NodeRecord, Settings
+from quoit.node.services.snapshot_sending import TRANSFERS_MAX
 from quoit.quorum.members import Members
 from quoit.wire.handshake import PROTOCOL
 from tests.unit.cluster.site import NotYet, Refused, Site
@@ -151,6 +153,20 @@ def test_an_observer_gets_no_vote_and_can_leave(action):
     site.command(action, "n4")
     site.until(lambda: site.state.node(4).state == "removed")
     site.until(lambda: all(4 not in site.members_of(shard) for shard in (0, 1, META_SHARD)))
+
+
+def test_snapshots_that_an_observer_does_not_take_keep_no_voter_waiting():
+    site = sealed_site(size=5)
+    site.settings(lead_zones="n1", rebalance=False)
+    site.until(lambda: len(site.cluster.nodes[1].serving) == 3)
+    propose(site, Join(FAR))
+    site.cluster.start(4)
+    site.cluster.members[4].incoming.received = lambda *args: None
+    snapshots = site.cluster.members[1].snapshots
+    site.until(lambda: len(snapshots.sending) == TRANSFERS_MAX and snapshots.queue)
+    site.join(5)
+    site.cluster.members[1].membership.begin(Request(kind="add-replica", shard=0, node=5))
+    site.until(lambda: 5 in site.cluster.nodes[1].replicas[0].core.members.voters, seconds=3)
 
 
 def test_a_node_does_not_send_lead_zones_to_a_leader_that_may_drop_them():
