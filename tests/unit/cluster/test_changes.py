@@ -278,7 +278,7 @@ def test_a_name_is_not_given_twice_after_a_removal(state):
 
 def test_settings_have_bounds(state):
     for name in Settings.__struct_fields__:
-        if isinstance(getattr(Settings(), name), bool):
+        if isinstance(getattr(Settings(), name), bool | str):
             continue
         wrong = msgspec.structs.replace(
             Settings(), **{name: -1 if name == "readonly_max_age_ms" else 0}

@@ -68,6 +68,7 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
     nonce  Random text. A node that repeats its request sends the same one, and gets the same number.
     proof  Proof that the node knows the cluster secret (`join_proof` in wire/handshake.py).
     replaces  Whether to remove a node that had this host and peer port before, and has lost its disk.
+    observer  Whether the node will follow every shard without voting.
     """
 
     host: str
@@ -83,6 +84,7 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
     nonce: str = ""
     proof: str = ""
     replaces: bool = False
+    observer: bool = False
 
 
 class NodeChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -163,7 +165,7 @@ def _view(status: NodeStatus, record: NodeRecord) -> NodeView:
     return NodeView(
         record, peer is not None and peer.connected,
         peer.state if peer is not None else "unknown",
-        sum(record.id in (*one.replicas, *one.learners) for one in status.shards),
+        sum(record.id in (*one.replicas, *one.learners, *one.observers) for one in status.shards),
         sum(one.leader == record.id for one in status.shards),
     )  # fmt: skip
 
@@ -230,7 +232,7 @@ class NodeRoutes:
             record = NodeRecord(
                 id=body.id, name=body.name, zone=body.zone, weight=body.weight, host=body.host,
                 peer_port=body.peer_port, resp_port=body.resp_port, admin_port=body.admin_port,
-                version=body.version, request=body.nonce,
+                version=body.version, request=body.nonce, observer=body.observer,
             )  # fmt: skip
             if body.replaces and self.trust.is_node(request):
                 await remove_predecessor(self.host.member, record)
