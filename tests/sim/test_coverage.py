@@ -23,7 +23,9 @@ def test_all_kinds_are_drawn() -> None:
     drawn = {kind for seed in range(1, 60) for kind in draw(seed).faults}
     assert drawn == set(FAULTS) - set(BY_SCENARIO)
     assert {draw(seed).lease for seed in range(1, 20)} == {True, False}
-    sizes = [draw(seed).nodes for seed in range(1, 201)]
+    runs = [draw(seed) for seed in range(1, 201)]
+    assert 10 <= sum(one.observers for one in runs) <= 60
+    sizes = [one.nodes - one.observers for one in runs]
     assert set(sizes) == {1, 3, 4, 5, 6, 7}
     assert 80 <= sum(size > 3 for size in sizes) <= 140
 

@@ -43,7 +43,8 @@ LOAD = (
     "elements_taken", "elements_awaited", "large_collection_emptied", "snapshots_with_pages",
     "transactions_spanning", "transactions_scripted", "commands_spanning", "replies_repeated",
     "replies_forked", "pipelines_repeated", "cached", "caches_emptied", "waiters_served", "waiters_left",
-    "messages_received", "notices_received", "subscribers_disconnected",
+    "waits_repeated", "cached_flushed", "messages_received", "notices_received", "subscribers_disconnected",
+    "old_reads",
     *(f"commands_{family}" for family in FAMILIES),
 )  # fmt: skip
 """Events that depend on the clients.
@@ -62,6 +63,8 @@ replies_repeated          A single store gave the same reply to a random command
 pipelines_repeated        A client sent a pipeline again, and got all replies.
 replies_forked            A series of such replies had several explanations at some moment.
 waiters_left              A client closed its connection while it waited for an element.
+waits_repeated            Such a client, or one that got no outcome, decided to send its command again.
+cached_flushed            A client emptied the database of a key that another one had in its cache.
 notices_received          A subscriber got a keyspace notification.
 subscribers_disconnected  A node disconnected a subscriber because it had missed messages.
 """
@@ -71,7 +74,7 @@ _POINT = "crash "
 
 WORLD = (
     "many_nodes", "settings_differ", "settings_changed", "link_busy", "backlog", "long_turn",
-    "late_frames", "late_frames_refused",
+    "late_frames", "late_frames_refused", "observer_joins",
 )  # fmt: skip
 """Events that depend on the machines and the network.
 
@@ -82,6 +85,7 @@ backlog              An input arrived while the node was working on its last tur
 long_turn            A turn took more than 5 ms.
 late_frames          A frame of a broken connection arrived before the next connection was made.
 late_frames_refused  Such a frame arrived later, and was refused.
+observer_joins       A node was admitted as an observer.
 """
 
 MEMBERS = ("members", "operation_begins", "operation_ends", "many_nodes_changes")

@@ -233,6 +233,27 @@ def test_who_is_alone_buries_nobody_and_counts_afresh() -> None:
     ]
 
 
+def test_silent_observers_are_noticed_but_have_no_say() -> None:
+    bench = Bench(dead_after_us=20 * SECOND)
+    bench.detector.set_observers({3, 4, 5})
+    bench.answering = {2}
+    while len(bench.events) < 3:
+        bench.run(TICK)
+    assert bench.detector.health.score == 0
+    bench.run(40 * SECOND)
+    assert not bench.detector.isolated
+    assert bench.state(5) is PeerState.DEAD
+
+
+def test_an_observer_is_no_helper_and_no_part_of_a_majority() -> None:
+    bench = Bench()
+    bench.detector.set_observers({4, 5})
+    bench.answering = {4, 5}
+    bench.run(20 * SECOND)
+    assert bench.detector.isolated
+    assert {to for to, message in bench.sent if isinstance(message, PingRequest)} <= {2, 3}
+
+
 def test_of_two_nodes_none_buries_the_other() -> None:
     bench = Bench(peers=2, dead_after_us=SECOND)
     bench.answering.clear()
