@@ -149,8 +149,9 @@ class _Planner:
             shard, source, to = action.shard or 0, self._node(action.source), self._node(action.to)
             words = ["shard", "move", str(shard), source.name, to.name]
             body = {"kind": "move", "node": to.id, "source": source.id}
+            wanted = Request(kind="move", shard=shard, node=to.id, source=source.id)
             found = _preview(words, f"/v1/shards/{shard}/operations", body)
-            return found, lambda: self._move(Request("move", shard, to.id, source.id))
+            return found, lambda: self._move(wanted)
         node, verb = self._node(action.node), action.action.replace("undrain", "recommission")
         found = _preview(["node", verb, node.name], f"/v1/nodes/{node.id}/{verb}", {})
         return found, lambda: self._change(node, verb)
