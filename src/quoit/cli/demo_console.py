@@ -1,8 +1,8 @@
 """The console of `quoit demo`, with routes that break and mend its nodes.
 
-The demo's own process serves these routes, so no node has them. It passes all other requests on to a node that
-runs, so the page stays at one address whichever node is killed. A one-time link gives a browser the cookie that
-the routes need, because other accounts of the machine must not signal this account's processes.
+The demo's own process serves these routes, so no node has them. It passes all other requests on to a node
+that runs, so the page stays at one address whichever node is killed. A one-time link gives a browser the
+cookie that the routes need, because other accounts of the machine must not signal this account's processes.
 """
 
 import asyncio

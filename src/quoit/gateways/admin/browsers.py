@@ -1,8 +1,8 @@
 """Tells the requests of the console from those that another site makes through a visitor's browser.
 
 A page can send forms and simple requests anywhere. It can add a header of its own only to requests for its
-own origin, unless the server agrees (CORS), which the admin port never does. Browsers also say where a request
-comes from, in headers that no page can set. Programs send none of these headers.
+own origin, unless the server agrees (CORS), which the admin port never does. Browsers also say where a
+request comes from, in headers that no page can set. Programs send none of these headers.
 """
 
 from aiohttp import web

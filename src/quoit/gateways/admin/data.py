@@ -1,7 +1,7 @@
 """Routes of the admin port that list keys in pages and read values in parts.
 
-The commands run as the request's user (data_client.py). No command tells the size of an element of a list, set
-or stream, so collections are read in the smallest steps, and a part ends when enough bytes have come.
+The commands run as the request's user (data_client.py). No command tells the size of an element of a list,
+set or stream, so collections are read in the smallest steps, and a part ends when enough bytes have come.
 """
 
 import base64
@@ -159,7 +159,7 @@ async def value(request: web.Request, client: DataClient) -> ValuePart:
     if kind == "none":
         raise Wrong(error(404, "NO_SUCH_KEY", "there is no such key; it may have expired"))
     (view,) = await _described(client, [key])
-    part = ValuePart(*msgspec.structs.astuple(view), slot=slot_of(key))
+    part = ValuePart(**msgspec.structs.asdict(view), slot=slot_of(key))
     part.type = kind
     if kind == "string":
         offset = number(request, "offset", 0, 2**62)

@@ -1,7 +1,7 @@
 """Runs Redis commands for a request of the admin port, as its user.
 
-Each request gets an ordinary client connection without a socket. So rights, ACL LOG, the audit log and the way
-to a shard's leader are those of the Redis port, and the admin port has no access to data of its own.
+Each request gets an ordinary client connection without a socket. So rights, ACL LOG, the audit log and the
+way to a shard's leader are those of the Redis port, and the admin port has no access to data of its own.
 """
 
 import asyncio

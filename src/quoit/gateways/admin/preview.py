@@ -138,7 +138,9 @@ class _Planner:
                 text = f"{action.action} needs the field {field.replace('source', 'from')}"
                 raise Wrong(error(400, "BAD_REQUEST", text))
         if action.action == "set":
-            name, value = action.name or "", _typed(action.value)
+            name = action.name or ""
+            is_text = isinstance(getattr(self._state.settings, name, None), str)
+            value = action.value if is_text else _typed(action.value)
             found = _preview(["settings", name, _text(value)], "/v1/settings", {name: value})
             return found, lambda: self._set(name, value)
         if action.action == "cancel":
@@ -221,7 +223,7 @@ class _Planner:
             yield f"Nothing changes: {name} is {_text(value)} already."
             return
         before = getattr(self._state.settings, name)
-        yield f"{name} changes from {_text(before)} to {_text(value)} on all nodes."
+        yield f"{name} changes from {_text(before) or 'nothing'} to {_text(value) or 'nothing'} on all nodes."
         if name == "plain" and not value:
             yield "Connections without TLS are closed, and new ones are refused."
         yield from self._moves(after)

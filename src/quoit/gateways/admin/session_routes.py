@@ -24,7 +24,7 @@ class LogIn(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class May(msgspec.Struct):
-    """Whether the caller has the rights `quoit|read`, `quoit|operate` and `quoit|admin`, and may list keys."""
+    """Whether the caller has the rights `quoit|read`, `quoit|operate` and `quoit|admin`, and sees keys."""
 
     read: bool
     operate: bool

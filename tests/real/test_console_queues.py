@@ -1,0 +1,36 @@
+"""What `/v1/queues` does with odd, many and forbidden keys. tests/compat has the real libraries."""
+
+import pytest
+
+from tests.real.console import Browser
+from tests.real.nodes import Cluster, client_at, port_of
+
+pytestmark = pytest.mark.real
+
+
+def test_queues_are_read_within_bounds_and_rights(tmp_path):
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        browser = Browser(cluster.nodes[0]["admin"])
+        assert browser.get("/v1/queues") == {"queues": [], "complete": True}
+        db.sadd("rq:queues", "rq:queue:mail", "rq:queue:odd", "other")
+        db.rpush("rq:queue:mail", "a", "b")
+        db.hset("rq:job:a", "enqueued_at", b"\xff")
+        db.set("rq:queue:odd", "no list")
+        db.sadd("_kombu.binding.celery", "celery\x06\x16\x06\x16celery")
+        db.hset("unacked", mapping={"a": "[", "b": b"\xff", "c": '[{"headers":{}},"","celery"]'})
+        db.zadd("arq:queue", {"a": "-inf", "b": "inf"})
+        found = browser.get("/v1/queues")
+        assert [(one["name"], one["waiting"], one["running"]) for one in found["queues"]] == [
+            ("celery", 0, 1), ("mail", 2, 0), ("odd", None, 0), ("arq:queue", 1, 0),
+        ]  # fmt: skip
+        assert found["complete"]
+
+        db.mset({f"celery-task-meta-{number}": '{"status": "FAILURE"}' for number in range(600)})
+        found = browser.get("/v1/queues")
+        assert (found["queues"][0]["failed"], found["complete"]) == (500, False)
+
+        db.execute_command("ACL SETUSER mail on nopass +@all ~rq:queue*")
+        assert browser.log_in("mail", "") == 200
+        mail, _ = browser.get("/v1/queues")["queues"]
+        assert (mail["waiting"], mail["failed"]) == (2, None)
+        assert db.acl_log() == []

@@ -1,0 +1,76 @@
+"""The limits of sessions, and what the guard allows at a port that other machines can reach."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+from aiohttp.test_utils import make_mocked_request
+
+from quoit.data.users import EVERYTHING, User
+from quoit.gateways.admin.answers import Wrong
+from quoit.gateways.admin.guard import Guard
+from quoit.gateways.admin.relay import Relay
+from quoit.gateways.admin.sessions import LIFE_S, Sessions
+from quoit.gateways.admin.trust import Trust
+from quoit.gateways.logins import Logins
+from quoit.gateways.passwords import at_once
+
+
+def guard_of(logins):
+    host = SimpleNamespace()
+    return Guard(logins, Trust(host), Relay(host), local=False)
+
+
+def status(guard, method, path, **headers):
+    refusal = asyncio.run(guard.refusal(make_mocked_request(method, path, headers)))
+    return 200 if refusal is None else refusal.status
+
+
+def test_a_session_ends_after_its_time():
+    clock = SimpleNamespace(s=0)
+    sessions = Sessions(Logins(b"pw", at_once), lambda: clock.s)
+    token = sessions.begin("default")
+    clock.s = LIFE_S - 1
+    assert sessions.user(token) == "default"
+    clock.s = LIFE_S
+    assert sessions.user(token) is None
+
+
+def test_many_log_ins_end_only_the_oldest_sessions_of_the_same_user():
+    sessions = Sessions(Logins(b"pw", at_once))
+    other = sessions.begin("other")
+    tokens = [sessions.begin("default") for _ in range(100)]
+    assert [sessions.user(one) for one in tokens] == [None] * 68 + ["default"] * 32
+    assert sessions.user(other) == "other"
+
+
+def test_only_the_files_of_the_page_and_the_log_in_need_no_log_in():
+    guard = guard_of(Logins(b"pw", at_once))
+    for method, path in (("GET", "/"), ("GET", "/console/app.js"), ("POST", "/v1/session")):
+        assert status(guard, method, path) == 200
+    for method, path in (("POST", "/"), ("GET", "/v1/session"), ("POST", "/v1/preview")):
+        assert status(guard, method, path) == 401
+
+
+def test_wrong_passwords_of_browsers_are_throttled(monkeypatch):
+    monkeypatch.setattr("quoit.gateways.passwords._REFILL_S", 1e9)
+    guard = guard_of(Logins(b"pw", at_once))
+
+    def attempt(number):
+        request = make_mocked_request("POST", "/v1/session")
+        with pytest.raises(Wrong) as wrong:
+            asyncio.run(guard.log_in(request, "shop", b"%d" % number))
+        return wrong.value.answer.status
+
+    assert [attempt(number) for number in range(21)] == [401] * 20 + [429]
+
+
+def test_a_site_that_points_its_name_to_a_node_without_a_password_gets_nothing():
+    logins = Logins(b"", at_once)
+    logins.replace({"default": User(True, True, (), (EVERYTHING,))})
+    guard = guard_of(logins)
+    for host, expected in (("other.example:7400", 403), ("192.0.2.1:7400", 200)):
+        page = {"Host": host, "Origin": f"http://{host}", "Quoit-Console": "1"}
+        assert status(guard, "POST", "/v1/settings", **page) == expected
+        assert status(guard, "GET", "/v1/keys", Host=host) == expected
+        assert status(guard, "POST", "/v1/settings", Host=host) == 200
