@@ -66,6 +66,31 @@ def test_a_leader_that_differs_from_the_majority_stops():
         cluster.pass_ms(3 * INTERVAL_MS)
 
 
+def test_observers_cannot_outvote_the_only_voter():
+    cluster = Cluster(3, replication_factor=1, digest_interval_us=INTERVAL_MS * 1_000)
+    leader = cluster.leader()
+    Client(cluster, leader).ask("SET", "k500", "value")
+    observers = tuple(number for number in cluster.nodes if number != leader)
+    core = cluster.nodes[leader].replicas[0].core
+    core.change(core.members.with_observers(observers), cluster.clock.us)
+    cluster.pass_ms(5 * INTERVAL_MS)
+    for number in observers:
+        corrupt(cluster, number)
+    stopped = []
+    for number in observers:
+        digests = cluster.members[number].digests
+
+        def received(*args, receive=digests.received, number=number):
+            try:
+                receive(*args)
+            except Diverged:
+                stopped.append(number)
+
+        digests.received = received
+    cluster.pass_ms(3 * INTERVAL_MS)
+    assert set(stopped) == set(observers)
+
+
 @pytest.mark.parametrize("size", [4, 5])
 def test_nobody_stops_before_a_majority_of_all_replicas_agrees(size):
     """The leader and one follower are wrong, and their digests come first."""

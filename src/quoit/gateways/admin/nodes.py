@@ -34,13 +34,21 @@ from quoit.cluster.status import NodeStatus
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error
 from quoit.gateways.admin.leaving import check_decommission, check_drain, check_remove
+from quoit.gateways.admin.predecessor import remove_predecessor
 from quoit.gateways.admin.proposing import agreed, no_record, proposed
 from quoit.gateways.admin.routes import Route, errors
 from quoit.gateways.admin.trust import Trust
 from quoit.runtime.options import NodeOptions
 from quoit.wire.handshake import accepted_secrets, join_proof
 
-__all__ = ["NodeRoutes", "find_record", "node_routes"]
+__all__ = [
+    "NodeRoutes",
+    "NodeChange",
+    "change_for",
+    "find_record",
+    "node_routes",
+    "settings_change",
+]
 
 _TOKEN_MINUTES_MAX = 7 * 24 * 60
 _ACTIONS = ("drain", "recommission", "decommission", "remove", "set")
@@ -62,9 +70,12 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
 
     id     The wanted number, or 0 for any free one.
     name   The wanted name. If it is empty, the node is called `n` and its number.
-    token  A token from `POST /v1/tokens`. A node on the same machine needs none.
+    token  A token from `POST /v1/tokens`. A node on the same machine needs none, nor does one with the
+           header Quoit-Key.
     nonce  Random text. A node that repeats its request sends the same one, and gets the same number.
     proof  Proof that the node knows the cluster secret (`join_proof` in wire/handshake.py).
+    replaces  Whether to remove a node that had this host and peer port before, and has lost its disk.
+    observer  Whether the node will follow every shard without voting.
     """
 
     host: str
@@ -79,6 +90,8 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
     token: str = ""
     nonce: str = ""
     proof: str = ""
+    replaces: bool = False
+    observer: bool = False
 
 
 class NodeChange(msgspec.Struct, forbid_unknown_fields=True):
@@ -159,7 +172,7 @@ def _view(status: NodeStatus, record: NodeRecord) -> NodeView:
     return NodeView(
         record, peer is not None and peer.connected,
         peer.state if peer is not None else "unknown",
-        sum(record.id in (*one.replicas, *one.learners) for one in status.shards),
+        sum(record.id in (*one.replicas, *one.learners, *one.observers) for one in status.shards),
         sum(one.leader == record.id for one in status.shards),
     )  # fmt: skip
 
@@ -206,7 +219,7 @@ class NodeRoutes:
     async def join(self, request: web.Request) -> web.Response:
         try:
             body = await asked(request, Joins)
-            if not body.token and not is_loopback(request.remote or ""):
+            if not (body.token or is_loopback(request.remote or "") or self.trust.is_node(request)):
                 text = (
                     "joining from another machine needs a token; create one with: quoit node token"
                 )
@@ -226,8 +239,10 @@ class NodeRoutes:
             record = NodeRecord(
                 id=body.id, name=body.name, zone=body.zone, weight=body.weight, host=body.host,
                 peer_port=body.peer_port, resp_port=body.resp_port, admin_port=body.admin_port,
-                version=body.version, request=body.nonce,
+                version=body.version, request=body.nonce, observer=body.observer,
             )  # fmt: skip
+            if body.replaces and self.trust.is_node(request):
+                await remove_predecessor(self.host.member, record)
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""
             # A token with a fingerprint is worth as much as the secret.
             proposal = await proposed(self.host.member, Join(record, digest, "." in body.token))
@@ -247,7 +262,7 @@ class NodeRoutes:
             number = find_record(member, member.cluster.state, name).id
 
             def judge(state: ClusterState) -> Plain:
-                return _change_for(
+                return change_for(
                     member, state, find_record(member, state, str(number)), action, body
                 )
 
@@ -284,30 +299,30 @@ class NodeRoutes:
         member = self.host.member
         try:
             given = await asked(request, dict[str, Any])
-            before = msgspec.to_builtins(member.cluster.state.settings)
-            unknown = [name for name in given if name not in before]
-            if unknown:
-                text = f"there is no setting {unknown[0]!r}; there are: {', '.join(before)}"
-                return error(404, "NO_SUCH_SETTING", text)
-            if given.get("plain") is False and before["plain"]:
-                if why := self.trust.why_plain_is_needed():
-                    text = f"plain cannot be turned off, because {why}; nothing was changed"
-                    return error(409, "PLAIN_NEEDED", text)
-            # The change writes all settings, so it needs the present values of those that are not named.
-            await agreed(
-                member,
-                lambda state: SetSettings(
-                    msgspec.convert({**msgspec.to_builtins(state.settings), **given}, Settings)
-                ),
-            )
+            await agreed(member, lambda state: settings_change(self.trust, state, given))
         except Wrong as wrong:
             return wrong.answer
-        except msgspec.ValidationError as reason:
-            return error(400, "BAD_REQUEST", f"a setting is invalid: {reason}")
         return as_json(member.cluster.state.settings)
 
 
-def _change_for(
+def settings_change(trust: Trust, state: ClusterState, given: dict[str, Any]) -> SetSettings:
+    """The change that gives some settings new values. Raises Wrong if that is not possible."""
+    before = msgspec.to_builtins(state.settings)
+    unknown = [name for name in given if name not in before]
+    if unknown:
+        text = f"there is no setting {unknown[0]!r}; there are: {', '.join(before)}"
+        raise Wrong(error(404, "NO_SUCH_SETTING", text))
+    if given.get("plain") is False and before["plain"] and (why := trust.why_plain_is_needed()):
+        text = f"plain cannot be turned off, because {why}; nothing was changed"
+        raise Wrong(error(409, "PLAIN_NEEDED", text))
+    try:
+        # The change writes all settings, so it needs the present values of those that are not named.
+        return SetSettings(msgspec.convert({**before, **given}, Settings))
+    except msgspec.ValidationError as reason:
+        raise Wrong(error(400, "BAD_REQUEST", f"a setting is invalid: {reason}")) from None
+
+
+def change_for(
     member: Member, state: ClusterState, record: NodeRecord, action: str, body: NodeChange
 ) -> Plain:
     """The change of the record that carries out `action`. Raises Wrong if it is not allowed now."""
