@@ -1,8 +1,11 @@
 """What a process needs to run a node. The command line fills it in (cli/config.py)."""
 
+from collections.abc import Callable
+
 import msgspec
 
 from quoit.node.config import NodeConfig
+from quoit.runtime.described import Described
 
 __all__ = ["NodeOptions", "TlsOptions"]
 
@@ -46,6 +49,8 @@ class NodeOptions(msgspec.Struct, kw_only=True):
     """Why other machines reach this node, or its peers do, without TLS; "" if they do not."""
     secured: bool = False
     """Whether quoit has secured the node by itself (cli/securing.py)."""
+    shown: Callable[[], list[Described]] = list
+    """Returns the settings of `quoit serve` for people, without secrets."""
 
     @property
     def has_secret(self) -> bool:

@@ -22,6 +22,7 @@ from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import as_json
 from quoit.gateways.admin.at_rest import at_rest_routes
 from quoit.gateways.admin.audit import audit_routes, audited
+from quoit.gateways.admin.described import described_routes
 from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.health import find_node, leaderless, losses, readiness
 from quoit.gateways.admin.metrics import StatusCollector
@@ -147,6 +148,7 @@ def all_routes(host: Host, trust: Trust | None = None) -> list[Route]:
         *shard_routes(host),
         *audit_routes(host),
         *at_rest_routes(host),
+        *described_routes(host),
     ]  # fmt: skip
 
 

@@ -4,8 +4,8 @@ A transfer reads the shard's data through iterators over the engine. They are cr
 data as they were at that moment, although writes continue. One chunk is on its way at a time. The leader
 keeps it until the follower acknowledges it, so after a lost connection the transfer continues where it was. A
 transfer ends if it makes no progress for KEEP_US, because its iterators keep old files of the engine alive. A
-node runs at most TRANSFERS_MAX transfers at a time. Together they send at most `snapshot_bytes_per_s`, which
-leaves disk and network to the clients.
+node runs at most TRANSFERS_MAX transfers at a time, and as many to observers. Together they send at most
+`snapshot_bytes_per_s`, which leaves disk and network to the clients.
 """
 
 import struct
