@@ -24,6 +24,10 @@ from quoit.cluster.status import NodeStatus
 __all__ = ["SERIES", "Chronicle", "Curves", "Record", "Sample", "Scene", "series_of"]
 
 _TIME, _ID = attrgetter("t"), attrgetter("id")
+_REACH_S = 6 * 3600
+"""Scenes are thinned out rather than cut off, so that they reach back at least so far."""
+_THINNED = 8
+"""One scene in so many goes at a time."""
 _WITHHELD = "the node's log has the details"
 
 
@@ -136,7 +140,27 @@ class Chronicle:
         scenes.append(scene)
         self._scene_bytes += scene.size
         while self._scene_bytes > limits.CHRONICLE_SCENE_BYTES_MAX:
-            self._scene_bytes -= scenes.popleft().size
+            if len(scenes) < _THINNED or scenes[1].t < scene.t - _REACH_S:
+                self._scene_bytes -= scenes.popleft().size
+            else:
+                self._thin()
+
+    def _thin(self) -> None:
+        """Remove the scenes that leave the smallest gaps for their age. Otherwise a few restless minutes of a
+        large cluster would displace all that came before."""
+        scenes = list(self._scenes)
+        now = scenes[-1].t
+
+        def gap(at: int) -> float:
+            return (scenes[at + 1].t - scenes[at - 1].t) / (now - scenes[at].t + 60)
+
+        gone: set[int] = set()
+        for at in sorted(range(1, len(scenes) - 1), key=gap):
+            if at - 1 not in gone and at + 1 not in gone and len(gone) < len(scenes) // _THINNED:
+                gone.add(at)
+                self._scene_bytes -= scenes[at].size
+        self._scenes.clear()
+        self._scenes.extend(scene for at, scene in enumerate(scenes) if at not in gone)
 
     def continue_with(self, later: "Chronicle") -> None:
         """Add all records of a chronicle that began after this one."""

@@ -163,6 +163,11 @@ class Exchange(Service):
             if peer not in links.busy and not self._liveness.is_away(peer):
                 links.send(peer, self.number, Question(now_us))
 
+    def connection(self, peer: int, connected: bool, now_us: int) -> None:
+        """A peer that comes back may run an older release now, which would never replace its figures."""
+        if connected:
+            self.heard.pop(peer, None)
+
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         message: Question | Answer = _read(payload)
         wall_ms = self._clock.wall_ms()

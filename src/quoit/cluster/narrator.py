@@ -61,6 +61,7 @@ class Narrator:
     _settings  the cluster's settings at that time; None until there is a record
     _leaders   shard -> its last leader that was not 0
     _lost      since when some shards have had no leader, and the most that had none; None if all have one
+    _differed  the highest `differed` so far; it falls while a node's figures are missing
     _names     node -> its name, also after it was removed
     """
 
@@ -70,6 +71,7 @@ class Narrator:
         self._leaders: dict[int, int] = {}
         self._lost: tuple[float, int] | None = None
         self._names: dict[int, str] = {}
+        self._differed = 0
         self._t = 0.0
 
     def tell(self, frame: Frame, state: ClusterState) -> list[Event]:
@@ -83,10 +85,10 @@ class Narrator:
         events += self._outage(last, frame)
         if last is not None:
             events += self._jobs(last, frame)
-            if frame.differed > last.differed:
+            if frame.differed > self._differed:
                 events.append(self._event("note", "bad", "a replica differed from the others"))
         events += self._changed_settings(state)
-        self._last = frame
+        self._last, self._differed = frame, max(self._differed, frame.differed)
         return events
 
     def _event(self, kind: str, level: str, text: str, **more: Any) -> Event:

@@ -40,6 +40,8 @@ _ALERT_S = 5.0
 _SETTLE_S = 5.0
 """For so long after the start, missing peers and leaders are no news."""
 _SCENE_S = 30.0
+_SCENE_BYTES_PER_S = 30_000
+"""Scenes are made at most at this rate, however much happens."""
 _WALK_S = 60.0
 """How often to add up the files while nobody watches."""
 _STOP_S = 1.0
@@ -57,6 +59,7 @@ class Chronicler:
     _news      is set, and replaced, when there is a new frame or the node stops
     _signs     what was compared last to find out whether something has changed
     _began     whether the node has been up for long enough to tell events
+    _owes_scene  whether there were events since the last scene; _scene_s: the least time after that one
     _wrong     shards without a leader and nodes that do not answer, in the last sample
     _jobs      work for the thread; None ends it
     _at        what -> when it was done last
@@ -71,7 +74,8 @@ class Chronicler:
         self._frame: Frame | None = None
         self._news = asyncio.Event()
         self._signs: object = None
-        self._began = self._writes_fail = False
+        self._began = self._writes_fail = self._owes_scene = False
+        self._scene_s = 0.0
         self._wrong = (0, 0)
         self._used: int | None = None
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
@@ -202,9 +206,11 @@ class Chronicler:
             records: list[Record] = [*events, *self._samples(frame, lost, down)]
             is_moving = any(job.state == "running" for job in frame.jobs)
             every_s = max(_SCENE_S, self._idle_s) / (3 if is_moving else 1)
-            if events or self._age("scene") >= every_s - _BEAT_S:
+            self._owes_scene = self._owes_scene or bool(events)
+            if self._age("scene") >= (self._scene_s if self._owes_scene else every_s) - _BEAT_S:
                 self._did("scene")
-                records.append(Scene.of(frame, status))
+                records.append(scene := Scene.of(frame, status))
+                self._owes_scene, self._scene_s = False, scene.size / _SCENE_BYTES_PER_S
             if events:
                 self._did("changed")
             self._keep(records)

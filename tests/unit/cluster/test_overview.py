@@ -1,0 +1,153 @@
+"""The merged view of all nodes, and the events that are told about it."""
+
+import msgspec
+import pytest
+
+from quoit.base.histogram import Histogram, percentile_ms
+from quoit.cluster.changes import SetSettings
+from quoit.cluster.frame import Frame
+from quoit.cluster.membership import Request
+from quoit.cluster.narrator import Event, Narrator
+from quoit.cluster.overview import frame_of
+from quoit.cluster.state import ClusterState, NodeRecord, Settings
+from quoit.cluster.vitals import Traffic
+from tests.unit.cluster.large import large_frame
+from tests.unit.node.harness import Client, Cluster
+
+
+@pytest.fixture
+def cluster() -> Cluster:
+    """Node 4 holds nothing."""
+    found = Cluster(4, shards=1, founders=(1, 2, 3), meta_shard=True)
+    found.pass_ms(500, tick_ms=50)
+    found.members[1].cluster.propose(
+        SetSettings(Settings(rebalance=False, split=False)), lambda _: None
+    )
+    found.pass_ms(300, tick_ms=50)
+    return found
+
+
+def look(cluster: Cluster, number: int = 4) -> Frame:
+    member = cluster.members[number]
+    member.exchange.ask()
+    cluster.run()
+    return frame_of(member, member.status())
+
+
+def test_a_node_without_replicas_knows_the_load_and_the_logs_of_the_others(
+    cluster: Cluster,
+) -> None:
+    assert look(cluster).rates.writes is None
+    client = Client(cluster, 2)
+    for number in range(5):
+        client.ask("SET", f"key{number}", "value")
+    cluster.members[2].meter.follow(lambda: Traffic(9, 5, 3, 1, (0, 0, 4)))
+    cluster.pass_ms(500, tick_ms=50)
+    frame = look(cluster)
+    assert (frame.rates.writes, frame.rates.reads, frame.nodes[1].ops) == (10, 6, 18)
+    assert frame.rates.p50 == 0.02
+    (shard,) = frame.shards
+    assert (shard.leader, shard.keys, shard.ops, shard.needs) == (cluster.leader(), 5, 10, 2)
+    assert {place.index for place in shard.members} == {
+        cluster.nodes[1].replicas[0].core.last_index
+    }
+    assert all(node.may_stop for node in frame.nodes)
+    assert frame.nodes[0].hears == [2, 3, 4]
+
+
+def test_a_node_that_never_answers_is_shown_without_figures(cluster: Cluster) -> None:
+    cluster.members[3].exchange.received = lambda *_: None
+    node = look(cluster).nodes[2]
+    assert (node.seen, node.reported, node.hears, node.replicas) == ("live", None, None, 1)
+
+
+def test_a_restart_of_a_node_is_no_burst_of_commands(cluster: Cluster) -> None:
+    look(cluster)
+    cluster.stop(3)
+    cluster.start(3)
+    cluster.members[3].meter.follow(lambda: Traffic(1000, 1000))
+    cluster.pass_s(2)
+    node = look(cluster).nodes[2]
+    assert node.reported == cluster.clock.wall_ms() / 1000
+    assert node.writes is None
+
+
+def test_a_dead_node_leads_nothing_for_a_node_without_a_replica(cluster: Cluster) -> None:
+    leader = cluster.leader()
+    assert cluster.members[4].status().shards[0].leader == leader
+    cluster.stop(leader)
+    assert cluster.members[4].status().shards[0].leader == 0
+
+
+def test_the_events_tell_an_election_a_lost_quorum_and_its_end(cluster: Cluster) -> None:
+    narrator = Narrator()
+
+    def told() -> list[Event]:
+        cluster.pass_s(2)
+        return narrator.tell(look(cluster), cluster.members[4].cluster.state)
+
+    assert [event.why for event in told()] == ["found when n4 started"]
+    assert not told()
+    first = cluster.leader()
+    cluster.stop(first)
+    events = told()
+    second = cluster.leader()
+    assert [(one.node, one.why) for one in events if one.kind == "leader"] == [
+        (second, f"n{first} stopped answering")
+    ]
+    assert f"1 shard that n{first} led got a new leader" in [one.text for one in events]
+    assert [node.id for node in look(cluster).nodes if node.may_stop] == [first, 4]
+    cluster.stop(second)
+    events = told()
+    assert [one.why for one in events if one.kind == "leader"] == [
+        "no quorum: 1 of 3 voters answer"
+    ]
+    assert [one.text for one in events if one.level == "bad"] == ["1 of 1 shard has no leader"]
+    cluster.start(second)
+    texts = [one.text for one in told()]
+    assert f"n{second} answers again" in texts
+    assert "all shards have a leader again; 1 shard had none for up to 2 s" in texts
+
+
+def test_a_move_is_data_while_it_runs(cluster: Cluster) -> None:
+    source = next(one for one in (1, 2, 3) if one != cluster.leader())
+    cluster.held.add(4)
+    request = Request(kind="move", shard=0, node=4, source=source)
+    cluster.members[cluster.leader()].membership.attempt(request)
+    cluster.pass_ms(300, tick_ms=50)
+    (shard,) = look(cluster, source).shards
+    assert shard.copy is not None
+    assert msgspec.to_builtins(shard.copy) == {"node": 4, "from": source, "over": shard.copy.over}
+    assert [place.node for place in shard.members if place.role == "learner"] == [4]
+
+
+def test_the_events_tell_splits_merges_and_settings() -> None:
+    narrator, frame = Narrator(), large_frame(5, 2)
+    state = ClusterState(nodes=(NodeRecord(id=1, name="n1"),))
+    low, high = frame.shards
+    whole = msgspec.structs.replace(frame, shards=[msgspec.structs.replace(low, hi=high.hi)])
+    narrator.tell(frame, state)
+    assert [one.text for one in narrator.tell(whole, state)] == ["shard 1 was merged into shard 0"]
+    state = msgspec.structs.replace(state, settings=Settings(split=False))
+    assert [one.text for one in narrator.tell(frame, state) if one.text] == [
+        f"shard 0 was split; slots {high.lo} to {high.hi} are shard 1 now",
+        "the setting split changed from on to off",
+    ]
+
+
+@pytest.mark.long
+def test_a_frame_has_200_nodes_and_2000_shards() -> None:
+    frame = large_frame(down=(3,))
+    assert (len(frame.nodes), len(frame.shards)) == (200, 2000)
+    assert all(shard.leader not in (0, 3) and shard.ops for shard in frame.shards)
+    assert [node.id for node in frame.nodes if node.seen != "live"] == [3]
+
+
+def test_a_percentile_lies_in_the_bucket_of_the_true_one() -> None:
+    histogram = Histogram()
+    assert percentile_ms(histogram.counts, 0.5) is None
+    for took_us in [900] * 98 + [40_000, 10**9]:
+        histogram.add(took_us)
+    assert 0.7 < percentile_ms(histogram.counts, 0.5) <= 1
+    assert 35 < percentile_ms(histogram.counts, 0.99) <= 50
+    assert percentile_ms(histogram.counts, 1) == 7000

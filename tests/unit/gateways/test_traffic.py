@@ -1,0 +1,40 @@
+"""What the gateway counts and times for the node's vitals."""
+
+import pytest
+
+from quoit.gateways.resp import connection
+from quoit.gateways.resp.traffic import is_timed
+from tests.unit.gateways.harness import Place, encode
+
+
+def test_commands_are_counted_by_kind_and_a_reset_of_the_statistics_takes_nothing_back() -> None:
+    place = Place()
+    client = place.client()
+    for line in ("SET a 1", "GET a", "GET b", "PING", "CONFIG RESETSTAT", "DEL a"):
+        client.run(*line.split())
+    traffic = place.gateway.traffic()
+    assert (traffic.commands, traffic.writes, traffic.reads, traffic.clients) == (6, 2, 2, 1)
+
+
+def test_a_request_is_timed_until_its_last_reply_and_not_all_are(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    now_ns = 1_000
+    monkeypatch.setattr(connection, "clock_gettime_ns", lambda _: now_ns)
+    place = Place()
+    client = place.client()
+    client.send(encode("GET", "a") + encode("SET", "a", "1"))
+    assert not any(place.gateway.traffic().latency)
+    now_ns += 700_000
+    place.host.turn()
+    client.run("GET", "a")
+    traffic = place.gateway.traffic()
+    assert (sum(traffic.latency), traffic.latency_us) == (1, 700)
+    now_ns += 5_000_000
+    client.run("GET", "a")
+    assert sum(place.gateway.traffic().latency) == 2
+
+
+def test_commands_that_wait_by_design_are_not_timed() -> None:
+    names = ("GET", "EXEC", "BLPOP", "XREAD", "WAIT", "SUBSCRIBE", "client|list", "")
+    assert [name for name in names if is_timed(name)] == ["GET", "EXEC"]
