@@ -284,7 +284,9 @@ def api() -> str:
         if not fields or name in EXPLAINED:
             continue
         struct = next(
-            one for one in structs if (one.__name__, {*one.__struct_fields__}) == (name, {*fields})
+            one
+            for one in structs
+            if (one.__name__, {*one.__struct_encode_fields__}) == (name, {*fields})
         )
         text, about = _explained(struct)
         plain = ", ".join(f"`{field}`" for field in fields if not about.get(field))
@@ -305,7 +307,7 @@ def _explained(struct: type) -> tuple[str, dict[str, str]]:
     """Return the description of a class, and the descriptions of its fields. Those come from the docstrings
     under the fields, and from the list in the docstring of the class."""
     text: list[str] = []
-    about = field_docs(struct)
+    about = dict.fromkeys(getattr(struct, "__struct_encode_fields__", ()), "") | field_docs(struct)
     field = ""
     for line in (inspect.getdoc(struct) or "").splitlines():
         listed = re.match(r"(\w+)  +(.+)", line)

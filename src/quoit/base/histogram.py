@@ -6,7 +6,7 @@ from itertools import zip_longest
 
 __all__ = ["BOUNDS_US", "Histogram", "added", "percentile_ms", "since"]
 
-BOUNDS_US = tuple(
+BOUNDS_US: tuple[int, ...] = tuple(
     round(one * 10**power) for power in range(1, 7) for one in (1, 1.5, 2.5, 3.5, 5, 7)
 )
 """The upper bound of each bucket but the last, which has none. Nodes exchange counts without the bounds, so

@@ -164,7 +164,8 @@ class Chronicle:
 
     def continue_with(self, later: "Chronicle") -> None:
         """Add all records of a chronicle that began after this one."""
-        for record in (*later._samples, *later._scenes, *later._events, *later._leaders):
+        records: list[Record] = [*later._samples, *later._scenes, *later._events, *later._leaders]
+        for record in records:
             self.add(record)
         for events in (self._events, self._leaders):
             ordered = sorted(events, key=_ID)
