@@ -38,7 +38,11 @@ class Window:
 
     def says(self, pattern, where="h1"):
         """Wait until an element has this text, and return all of its text."""
-        return self.page.locator(where, has_text=re.compile(pattern)).first.inner_text()
+        try:
+            return self.page.locator(where, has_text=re.compile(pattern)).first.inner_text()
+        except Exception as error:
+            shown = self.page.inner_text("body")[:600]
+            raise AssertionError(f"no {pattern!r} in {shown!r}; {self.faults}") from error
 
     def button(self, name):
         return self.page.get_by_role("button", name=name, exact=True)

@@ -3,6 +3,7 @@ runs the node, and workers.py supervises the workers."""
 
 import inspect
 import sys
+from functools import partial
 from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
 
 import typer
@@ -15,6 +16,7 @@ from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, open_ports
 from quoit.cli.securing import protect
 from quoit.cli.shared import FAILED, USAGE, new_app, run_app
+from quoit.cli.shown_settings import shown_settings
 from quoit.cli.worker_settings import check_directory, workers_of
 
 __all__ = ["main"]
@@ -62,7 +64,8 @@ def serve(
     Each option can also be set by an environment variable (QUOIT_DATA_DIR) or in the TOML file (data_dir)."""
     flags = {name: value for name, value in given.items() if value not in (None, [])}
     try:
-        protection = protect(placed(unsealed(merged(flags, None, config))), flags)
+        named = merged(flags, None, config)
+        protection = protect(placed(unsealed(named)), flags)
         values = protection.values
         settings = settled(values)
         if settings.workers > 1:
@@ -75,6 +78,7 @@ def serve(
             protection.save()
             settings = joined(settings)
             options = protection.options(settings)
+            options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except QuoitError as error:
         print(f"quoit: {error}", file=sys.stderr)
         return FAILED if isinstance(error, Unusable) else USAGE

@@ -24,6 +24,7 @@ from quoit.gateways.admin.at_rest import at_rest_routes
 from quoit.gateways.admin.audit import audit_routes, audited
 from quoit.gateways.admin.data import data_routes
 from quoit.gateways.admin.data_client import Connect, DataClients
+from quoit.gateways.admin.described import described_routes
 from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.health import find_node, leaderless, losses, readiness
 from quoit.gateways.admin.metrics import StatusCollector
@@ -170,6 +171,7 @@ def all_routes(
         *relay.following(shard_routes(host)),
         *audit_routes(host),
         *at_rest_routes(host),
+        *described_routes(host),
     ]  # fmt: skip
 
 

@@ -126,7 +126,7 @@ function App(f) {
       <button class="plain wide" onclick=${open('help')}>Keys</button>${ui.session.user ? Button(`Log out ${ui.session.user}`, logOut) : !ui.session.may.keys && Button('Log in', leave)}</header>
     <main id="main" key=${view} class=${ui.silent ? 'stale' : null}>
       ${ui.silent && html`<p class="banner" role="alert"><b>${Glyph('bad')} ${me}, which serves this page, does not answer.</b> What you see is from ${clock(ui.live.t)}.
-        The page keeps trying.${others.length > 0 && html` The cluster may be fine: open the console of${others}`}</p>`}
+        The page keeps trying.${others.length > 0 && html` Other nodes have a console, too:${others}`}</p>`}
       <p class="note" role="status">${ui.note}</p>${VIEWS[view][0](f)}<p class="hidden" role="status">${ui.live.truth.say}</p></main>${Tape(f)}
     ${d && html`<dialog key=${d} class=${d.kind} aria-label=${d.title ?? title(d.kind)} onclose=${() => { if (ui.dialog === d) change({ dialog: null }); }}>
       ${{ find: Find, help: Help, act: Action }[d.kind](d, f)}</dialog>`}`;

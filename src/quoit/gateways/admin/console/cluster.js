@@ -52,12 +52,12 @@ export function Overview(f) {
   const time = recent(), more = f.truth.alone && isNow() && html`Other consoles:${Others(f)}`;
   return html`<div class="hero"><div>${Head({ ...f.truth, more })}
       ${f.running.map((j) => html`<a class="job-line" href=${link('jobs')}><span><b>${jobTitle(j)}</b> ${j.done} of ${count(j.steps, 'step')}${j.eta_s > 0 && `, about ${span(j.eta_s)} left`}</span>${Progress(jobShare(j))}</a>`)}
-      ${f.nodes.length > TRACKS_MAX ? Zones(f) : NodeTable(f, f.nodes)}${Demo()}</div><div class="see">${Ring(f)}</div></div>
+      ${f.nodes.length > TRACKS_MAX ? Zones(f) : NodeTable(f, f.nodes)}${Demo()}
+      <h2>What happened</h2>${Events(until(time.told).slice(0, f.nodes.length > 5 ? 3 : 5))}</div><div class="see">${Ring(f)}</div></div>
     <div class="charts">${Chart(time, { title: 'Writes a second', note: `and ${whole(f.rates.reads)} reads`, of: 'writes', format: whole, axis: short })}
-      ${Chart(time, { title: 'Slowest 1 % of commands', note: `median ${ms(f.rates.p50)}; log scale`, of: 'p99', format: ms, log: true })}</div>
-    <div class="charts"><section><h2>What happened</h2>${Events(until(time.told).slice(0, 6))}<p class="more"><a href=${link('history')}>The whole history</a></p></section>
-      <section><h2>What quoit promises</h2><ul class="promises">${promises(f).map(([what, level, why]) => html`<li class=${level}>${Glyph(level)}
-        <span><b>${what}</b><small>${why}</small></span><em>${{ good: 'held', warn: 'at risk', bad: 'broken' }[level]}</em></li>`)}</ul></section></div>`;
+      ${Chart(time, { title: 'Slowest 1 % of commands', note: f.rates.p50 == null ? 'no commands' : `median ${ms(f.rates.p50)}`, of: 'p99', format: ms, log: true })}</div>
+    <h2>What quoit promises</h2><ul class="promises">${promises(f).map(([what, level, why]) => html`<li class=${level}>${Glyph(level)}
+        <span><b>${what}</b><small>${why}</small></span><em>${{ good: 'held', warn: 'at risk', bad: 'broken' }[level]}</em></li>`)}</ul>`;
 }
 
 function Hearing(f) {
@@ -183,7 +183,7 @@ export function JobsView(f) {
 
 export function HistoryView(f) {
   const time = recent(), { live } = ui, filter = ui.form.filter ?? '', troubled = new Set(time.events('seen', '&kind=seen').map((e) => e.node));
-  const events = time.told.filter((e) => e.t >= time.from - 1 && e.text.includes(filter));
+  const events = time.told.filter((e) => e.text.includes(filter));
   const nodes = live.nodes.length > TRACKS_MAX ? urgent(live.nodes).filter((n) => !n.up || troubled.has(n.id)).slice(0, TRACKS_MAX) : live.nodes;
   const jobs = live.jobs.map((j) => ({ from: j.begun_ms / 1000, to: j.ended_ms / 1000 || time.to, text: j.kind, look: 'led' }));
   return html`${Head(ui.at === null ? { timeless: true, say: `What happened since ${clock(time.from).slice(0, 5)}.`, rest: 'Click a time, or drag the bar below: every view then shows that moment.' }

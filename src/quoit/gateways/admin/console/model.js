@@ -49,6 +49,8 @@ export function prepare(f) {
     s.voters = s.members.filter((m) => m.role === 'leader' || m.role === 'follower');
     s.gone = s.voters.map((m) => f.node(m.node)).filter((n) => !n.up);
     s.standing = s.voters.length - s.gone.length;
+    // A leader that has fallen silent, or is the asked node and has lost its quorum, serves nobody.
+    if (!f.node(s.leader).up || (s.leader === f.asked && s.standing < s.needs && !f.all)) s.leader = 0;
     s.state = s.standing < s.needs && (f.all || !s.leader) ? 'cut' : !s.leader ? 'electing'
       : s.gone.length ? 'thin' : s.copy ? 'moving' : 'whole';
     s.stuck = s.state === 'cut' || !s.leader;

@@ -125,7 +125,7 @@ export const logOut = () => call('/v1/session', 'DELETE').then(leave, lost);
 export function recent() {
   const to = ui.live.t, oldest = ui.live.oldest ?? to;
   const from = Math.min(to - 60, Math.max(oldest, Math.min(to - ui.range, (ui.at ?? to) - 60)));
-  const step = Math.ceil((to - from) / 400), since = `from=${Math.floor(from / 60) * 60}`;
+  const step = Math.ceil((to - from) / 400), since = `from=${Math.floor((from - 5) / 10) * 10}`;
   const rows = ask('history', `/v1/history?${since}&step=${step}`, Math.min(10, Math.max(2, step))).data ?? { t: [] };
   const events = (name, filter = '') => ask(name, `/v1/events?${since}${filter}`, 30).data?.events ?? [];
   const told = events('events').filter((e) => e.text);
