@@ -3,7 +3,6 @@
 `make reference` runs it. tests/arch/test_reference.py fails when a page is out of date.
 """
 
-import ast
 import inspect
 import random
 import re
@@ -26,6 +25,7 @@ from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.routes import Route, openapi
 from quoit.gateways.admin.server import all_routes
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.described import field_docs
 from quoit.sim.clock import NodeClock, TrueTime
 from quoit.sim.disk import SimDisk
 from quoit.storage.log import Log
@@ -208,20 +208,6 @@ def metrics() -> str:
     return "".join(lines)
 
 
-def _docs(struct: type) -> dict[str, str]:
-    """Return field -> the docstring under it."""
-    body = ast.parse(inspect.getsource(struct)).body[0]
-    found: dict[str, str] = {}
-    last = ""
-    for one in getattr(body, "body", []):
-        if isinstance(one, ast.AnnAssign) and isinstance(one.target, ast.Name):
-            last = one.target.id
-            found[last] = ""
-        elif last and isinstance(one, ast.Expr) and isinstance(one.value, ast.Constant):
-            found[last] = " ".join(str(one.value.value).split())
-    return found
-
-
 def _shown(value: Any) -> str:
     if isinstance(value, bool):
         return "on" if value else "off"
@@ -234,7 +220,7 @@ def settings() -> str:
         SETTINGS_HEAD,
         "\n| key | default | meaning |\n|---|---|---|\n",
     ]
-    docs = _docs(ServeConfig)
+    docs = field_docs(ServeConfig)
     for field in msgspec.structs.fields(ServeConfig):
         name = field.name
         default = field.default if field.default is not msgspec.NODEFAULT else []
@@ -245,7 +231,7 @@ def settings() -> str:
         "\n## Settings of the cluster\n\n`quoit settings` shows them, and `quoit settings NAME VALUE` "
         "changes one on all nodes at once.\n\n| name | default | meaning |\n|---|---|---|\n"
     )
-    docs = _docs(Settings)
+    docs = field_docs(Settings)
     for field in msgspec.structs.fields(Settings):
         lines.append(f"| `{field.name}` | {_shown(field.default)} | {docs[field.name]} |\n")
     return "".join(lines)
@@ -319,7 +305,7 @@ def _explained(struct: type) -> tuple[str, dict[str, str]]:
     """Return the description of a class, and the descriptions of its fields. Those come from the docstrings
     under the fields, and from the list in the docstring of the class."""
     text: list[str] = []
-    about = _docs(struct)
+    about = field_docs(struct)
     field = ""
     for line in (inspect.getdoc(struct) or "").splitlines():
         listed = re.match(r"(\w+)  +(.+)", line)

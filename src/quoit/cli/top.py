@@ -6,8 +6,10 @@ from shutil import get_terminal_size
 from textwrap import wrap
 from typing import Annotated, Any
 
+import msgspec
 import typer
 
+from quoit.base.histogram import percentile_ms
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, size
 from quoit.cli.columns import aligned
 from quoit.cli.shared import (
@@ -21,6 +23,7 @@ from quoit.cli.shared import (
     run_app,
 )
 from quoit.cli.status import sentence, state_of
+from quoit.cluster.vitals import Vitals, rates_between
 
 __all__ = ["Sample", "main", "rows", "table"]
 
@@ -131,16 +134,33 @@ def _rates(before: Sample, now: Sample) -> dict[str, Any]:
         "behind": sum(shard["commit_index"] - shard["applied_index"] for shard in kept),
         "lag_ms": round(status["event_loop_lag_us"] / 1000, 1),
         "health": status["local_health"],
+        **_vitals(before[1], status, seconds),
+    }
+
+
+def _vitals(before: dict[str, Any], now: dict[str, Any], seconds: float) -> dict[str, Any]:
+    """The figures that the console and the metrics show, too. A node of an older release has none, and its
+    writes and reads are those that it ran as a leader."""
+    if "vitals" not in before or "vitals" not in now:
+        return {}
+    old, new = (msgspec.convert(status["vitals"], Vitals) for status in (before, now))
+    rates = rates_between(old, new, seconds)
+    return {
+        "writes": round(rates.writes),
+        "reads": round(rates.reads),
+        "p99_ms": percentile_ms(rates.latency, 0.99),
+        "free_bytes": new.machine.free,
     }
 
 
 _HEADS = {
     "node": "node", "state": "state", "leads": "leads", "replicas": "replicas", "writes": "writes/s",
-    "reads": "reads/s", "forwards": "forwards/s", "log_bytes": "log/s", "syncs": "syncs/s",
-    "pending": "pending", "behind": "behind", "lag_ms": "lag ms", "health": "doubt",
+    "reads": "reads/s", "p99_ms": "p99 ms", "forwards": "forwards/s", "log_bytes": "log/s",
+    "syncs": "syncs/s", "pending": "pending", "behind": "behind", "lag_ms": "lag ms", "health": "doubt",
 }  # fmt: skip
 _LEFT_OUT_FIRST = (
-    "health", "behind", "syncs", "pending", "replicas", "forwards", "log_bytes", "leads",
+    "health", "behind", "syncs", "pending", "replicas", "forwards", "log_bytes", "p99_ms",
+    "leads",
 )  # fmt: skip
 
 
@@ -159,8 +179,10 @@ def table(text: str, found: list[dict[str, Any]], width: int) -> list[str]:
 
 
 def _cell(row: dict[str, Any], name: str) -> str:
-    value = row.get(name, "-")
-    if name == "log_bytes" and value != "-":
+    value = row.get(name)
+    if value is None:
+        return "-"
+    if name.endswith("_bytes"):
         return size(value)
     return f"{value:,}" if isinstance(value, int) else str(value)
 

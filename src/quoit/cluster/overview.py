@@ -91,6 +91,7 @@ class _Merge:
 
     def _shard(self, shard: ShardStatus) -> FrameShard:
         roles = dict.fromkeys(shard.replicas, "follower") | dict.fromkeys(shard.learners, "learner")
+        roles |= dict.fromkeys(shard.observers, "observer")
         replicas = {
             node: replica
             for node in roles
@@ -166,7 +167,7 @@ class _Merge:
         node = FrameNode(
             id=number, name=record.name, zone=record.zone, host=address.host, resp_port=address.resp_port,
             admin_port=address.admin_port, version=self.member.peers.versions.get(number, record.version),
-            state=record.state, observer=False,
+            state=record.state, observer=record.observer,
             seen="suspect" if seen == "live" and number not in self.up else seen,
             phi=round(min(peer.phi, 1000.0), 2) if peer is not None else 0.0,
         )  # fmt: skip
