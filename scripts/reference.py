@@ -284,7 +284,9 @@ def api() -> str:
         if not fields or name in EXPLAINED:
             continue
         struct = next(
-            one for one in structs if (one.__name__, {*one.__struct_fields__}) == (name, {*fields})
+            one
+            for one in structs
+            if (one.__name__, {*one.__struct_encode_fields__}) == (name, {*fields})
         )
         text, about = _explained(struct)
         plain = ", ".join(f"`{field}`" for field in fields if not about.get(field))
