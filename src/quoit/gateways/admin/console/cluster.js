@@ -38,7 +38,7 @@ function Zones(f) {
 
 const FAULTS = { running: { kill: 'Kill', pause: 'Pause', cut: 'Cut off' }, killed: { start: 'Start' }, paused: { resume: 'Resume' }, cut: { heal: 'Reconnect' } };
 function Demo() {
-  if (!ui.session.demo || !may('operate')) return null;
+  if (!ui.session.demo || ui.at !== null) return null;
   const cause = (name, fault) => call(`/v1/demo/${name}/${fault}`, 'POST', {}).then(() => '', (error) => error.message)
     .then((error) => { expire('demo'); edit({ error }); });
   return html`<section class="demo"><h2>This is a demo: break it</h2><ul>${ask('demo', '/v1/demo', 2).data?.nodes.map(({ name, state }) => html`<li key=${name}><b>${name}</b>

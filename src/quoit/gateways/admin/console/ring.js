@@ -91,10 +91,10 @@ export function Ring(f, slot) {
 export function RingView(f) {
   const { key } = ui.form, slot = key ? slotOf(key) : undefined, shard = key && shardOf(f, slot), ring = Ring(f, slot);
   const moving = f.shards.filter((s) => s.copy), thin = f.having('thin').length, copies = new Set(f.shards.map((s) => s.voters.length));
-  const stuck = f.shards.some((s) => s.stuck), nodes = f.here.filter((n) => !n.observer).length;
+  const stuck = f.shards.some((s) => s.stuck), observers = sum(f.here, (n) => n.observer), nodes = f.here.length - observers;
   const say = stuck ? f.truth.say : thin ? `${some(thin, f, 'lacks', 'lack')} a replica.`
     : moving.length ? `${count(moving.length, 'replica')} ${verb(moving.length, 'is', 'are')} moving.`
-      : nodes === 1 ? 'All keys are on one node.' : `Each key is on ${list([...copies].sort(), 'or')} of ${nodes} nodes.`;
+      : `Each key is on ${nodes === 1 ? 'one node' : `${list([...copies].sort(), 'or')} of ${nodes} nodes`}${observers ? ` and ${count(observers, 'observer')}` : ''}.`;
   const followers = shard && shard.voters.filter((m) => m.node !== shard.leader).map((m) => f.node(m.node).name);
   const more = `A key's hash gives its place on the ring. Shards are stretches of it, and each track is a ${f.ring.kind}.${
     f.ring.sectors[0]?.one ? '' : ' Each sector has several shards: open it to see them.'}`;

@@ -1,0 +1,63 @@
+"""Clusters that this machine cannot run. A real node serves the page, and the test supplies the frame."""
+
+import msgspec
+import pytest
+
+from tests.real.nodes import Cluster
+from tests.unit.cluster.large import large_frame
+
+pytestmark = [pytest.mark.long, pytest.mark.real]
+
+DRAW_MS = """async () => {
+  const { ui } = await import('/console/state.js'), { prepare } = await import('/console/model.js');
+  const frame = await (await fetch('/v1/overview')).json(), start = performance.now();
+  ui.live = prepare(frame);
+  ui.draw();
+  document.body.offsetHeight;
+  return Math.round(performance.now() - start);
+}"""
+
+
+@pytest.fixture(scope="module")
+def node(browser, tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("large")).started(1) as cluster:
+        yield cluster.nodes[0]
+
+
+def supply(window, frame):
+    body = msgspec.json.encode(frame)
+    window.page.route("**/v1/stream", lambda route: route.fulfill(status=503))
+    window.page.route("**/v1/overview", lambda route: route.fulfill(body=body))
+    window.page.route("**/v1/events?*", lambda route: route.fulfill(json={"events": []}))
+
+
+def test_200_nodes_and_2000_shards_make_a_small_page(window, node):
+    page = window.page
+    supply(window, large_frame(200, 2000, down=(3, 9)))
+    for view, text in (("overview", "n3 and n9 do not answer"), ("nodes", "n3 and n9 do not answer"),
+                       ("shards", "2.000 shards"), ("ring", "each track is a zone")):  # fmt: skip
+        window.open(node, view)
+        window.says(text, ".head")
+        print(f"{view}: a new frame is drawn in {min(page.evaluate(DRAW_MS) for _ in range(3))} ms")
+        assert page.locator("*").count() < 2000
+        if view in ("overview", "nodes"):
+            window.inspect(f"large-{view}")
+    page.locator(".sector").first.press("Enter")
+    window.says("^1 to 25 of 42$", ".pager span")
+    page.get_by_label("Filter").fill("1999")
+    page.get_by_role("link", name="shard 1999").click()
+    window.says("hard 1999")
+
+
+def test_an_observer_is_no_voter(window, node):
+    frame = large_frame(4, 3)
+    for shard in frame.shards:
+        shard.members.append(msgspec.structs.replace(shard.members[0], node=4, role="observer"))
+    frame.nodes[3].observer = True
+    supply(window, frame)
+    window.open(node, "ring")
+    window.says("Each key is on 3 of 3 nodes and 1 observer")
+    window.open(node, "shard/0")
+    window.says("It has 3 of 3 replicas, and a write needs 2", ".head")
+    window.open(node, "node/n4")
+    window.says("As an observer, it has no vote", ".head")
