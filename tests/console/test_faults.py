@@ -21,7 +21,9 @@ def test_a_node_dies_and_the_quorum_is_lost_and_comes_back(window, tmp_path):
         window.open(n2)
         window.says("You can lose any one of them", ".head")
         cluster.kill(n1)
-        window.says("All 6 shards have a leader.*n1 does not answer. No node can be spared", ".head")
+        window.says(
+            "All 6 shards have a leader.*n1 does not answer. No node can be spared", ".head"
+        )
         window.says("no, 6 shards would stop", "td")
 
         cluster.kill(n2)
@@ -33,7 +35,7 @@ def test_a_node_dies_and_the_quorum_is_lost_and_comes_back(window, tmp_path):
         window.says("as n3 sees it", ".whose")
         print(f"The console of n3 was shown after {page.evaluate('shownMs'):.0f} ms.")
         window.says(
-            "All 6 shards have no leader.*n1 and n2 do not answer. No key can be read or written "
+            "No shard has a leader.*n1 and n2 do not answer. No key can be read or written "
             "through n3.*Start n1 or n2 again with its data",
             ".head",
         )
@@ -47,18 +49,22 @@ def test_a_node_dies_and_the_quorum_is_lost_and_comes_back(window, tmp_path):
         window.open(n3)
         window.says("You can lose any one of them", ".head")
         window.open(n3, "history")
-        page.locator(".events li", has_text="6 of 6 shards have no leader").first.locator("button").click()
-        window.says("^At .*shards (had no|were electing a) leader")
+        page.locator(".events li", has_text="6 of 6 shards have no leader").first.locator(
+            "button"
+        ).click()
+        window.says("^At .*, no shard had a leader")
         window.inspect("past")
         page.wait_for_url("**/#/history?at=*")
         page.reload()
-        window.says("^At .*shards (had no|were electing a) leader")
+        window.says("^At .*, no shard had a leader")
 
 
 def test_a_frozen_node_is_noticed_and_the_page_recovers(window, tmp_path):
     with Cluster(tmp_path).started(1) as cluster:
         window.open(cluster.nodes[0])
-        window.says("The only shard has a leader.*n1 is the only node. No replica can be spared", ".head")
+        window.says(
+            "The only shard has a leader.*n1 is the only node. No replica can be spared", ".head"
+        )
         window.inspect("one-node")
         cluster.pause(cluster.nodes[0])
         window.says("does not answer", ".banner")
@@ -76,7 +82,7 @@ def test_with_write_all_one_missing_node_stops_only_writes(window, tmp_path):
         window.open(cluster.nodes[0])
         window.says("writes would stop without any one replica", ".head")
         cluster.kill(cluster.nodes[2])
-        window.says("Both shards accept no writes.*Most reads go on. Start n3 again", ".head")
+        window.says("No shard accepts writes.*Most reads go on. Start n3 again", ".head")
 
 
 def test_replicas_move_and_the_job_is_cancelled_and_one_is_moved_by_hand(window, tmp_path):
@@ -88,10 +94,14 @@ def test_replicas_move_and_the_job_is_cancelled_and_one_is_moved_by_hand(window,
         api = Browser(n1["admin"])
 
         def configure(name, value):
-            request = api.sure("POST", "/v1/preview", {"action": "set", "name": name, "value": value})["request"]
+            request = api.sure(
+                "POST", "/v1/preview", {"action": "set", "name": name, "value": value}
+            )["request"]
             api.sure(request["method"], request["path"], request["body"])
 
-        configure("rebalance_bytes_per_s", "65536")  # so slowly that the job runs until it is cancelled
+        configure(
+            "rebalance_bytes_per_s", "65536"
+        )  # so slowly that the job runs until it is cancelled
         cluster.launch(cluster.add())
         window.open(n1, "ring")
         window.says("replicas? (is|are) moving")

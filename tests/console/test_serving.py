@@ -30,7 +30,9 @@ def get(*paths, encoding="gzip"):
 
 def test_the_whole_console_is_sent_in_less_than_40_kb():
     answers = get(*(f"/console/{name}" for name in TEXTS))
-    assert {(status, headers["Content-Encoding"]) for status, headers, _ in answers} == {(200, "gzip")}
+    assert {(status, headers["Content-Encoding"]) for status, headers, _ in answers} == {
+        (200, "gzip")
+    }
     assert sum(len(body) for _, _, body in answers) < 40_000
 
 
@@ -51,7 +53,9 @@ def test_only_the_files_of_the_console_are_served():
 
 def test_the_files_name_only_each_other():
     everything = "".join(TEXTS.values())
-    assert set(re.findall(r"(?:\./|/console/)(\w+\.\w+)", everything)) == set(TEXTS) - {"index.html"}
+    assert set(re.findall(r"(?:\./|/console/)(\w+\.\w+)", everything)) == set(TEXTS) - {
+        "index.html"
+    }
     assert set(re.findall(r"https?://[\w./]+", everything)) == {"http://www.w3.org/2000/svg"}
 
 

@@ -26,7 +26,10 @@ def cluster(browser, tmp_path_factory):
 
 
 VIEWS = {
-    "overview": ("All 6 shards have a leader.*3 of 3 nodes are live. You can lose any one", ".head"),
+    "overview": (
+        "All 6 shards have a leader.*3 of 3 nodes are live. You can lose any one",
+        ".head",
+    ),
     "ring": ("Each key is on 3 of 3 nodes", "h1"),
     "nodes": ("All 3 nodes answer", "h1"),
     "node/n2": ("n2 is live and may be stopped", "h1"),
@@ -41,7 +44,9 @@ VIEWS = {
 
 
 @pytest.mark.parametrize("view", VIEWS)
-def test_a_view_tells_the_truth_is_accessible_and_shows_commands_that_work(window, cluster, view, monkeypatch):
+def test_a_view_tells_the_truth_is_accessible_and_shows_commands_that_work(
+    window, cluster, view, monkeypatch
+):
     window.open(cluster.nodes[0], view)
     window.says(*VIEWS[view])
     window.inspect(view.partition("/")[0])
@@ -90,7 +95,11 @@ def test_the_keyboard_reaches_views_the_ring_and_the_past(window, cluster):
     page = window.page
     window.open(cluster.nodes[0])
     window.says("have a leader")
-    for letter, name in zip("nsdqjheor", ["Nodes", "Shards", "Data", "Queues", "Jobs", "History", "Settings", "Overview", "Ring"], strict=True):
+    for letter, name in zip(
+        "nsdqjheor",
+        ["Nodes", "Shards", "Data", "Queues", "Jobs", "History", "Settings", "Overview", "Ring"],
+        strict=True,
+    ):
         window.press("g", letter)
         window.says(name, "[aria-current]")
     page.locator(".sector[tabindex='0']").focus()
@@ -110,7 +119,11 @@ def test_the_keyboard_reaches_views_the_ring_and_the_past(window, cluster):
     window.tab_to("Moment shown in every view")
     window.press("Home")
     window.says("^At ")
-    window.press("End", "t")
+    first = page.inner_text(".tape-moment b")
+    window.press("p")
+    page.locator(".tape-moment b", has_not_text=first).wait_for()
+    window.press("Escape", "t")
+    window.says("^n3 ")
     assert page.get_attribute("html", "data-theme") == "dark"
 
 

@@ -56,7 +56,12 @@ class Window:
         """Press Tab until the control with this name has the focus."""
         for _ in range(80):
             self.press("Tab")
-            if self.page.evaluate("document.activeElement.ariaLabel ?? document.activeElement.innerText") == name:
+            if (
+                self.page.evaluate(
+                    "document.activeElement.ariaLabel ?? document.activeElement.innerText"
+                )
+                == name
+            ):
                 return
         pytest.fail(f"Tab does not reach {name}")
 
@@ -70,7 +75,11 @@ class Window:
         axe = os.environ.get("AXE") or pytest.skip("`make console-test` installs axe-core")
         if not page.evaluate("'axe' in window"):
             page.evaluate(Path(axe).read_text() + ";0")
-        for width, height, theme in ((360, 740, "dark"), (1600, 1000, "dark"), (1600, 1000, "light")):
+        for width, height, theme in (
+            (360, 740, "dark"),
+            (1600, 1000, "dark"),
+            (1600, 1000, "light"),
+        ):
             page.set_viewport_size({"width": width, "height": height})
             page.emulate_media(color_scheme=theme)
             page.evaluate(_DRAWN)
@@ -80,4 +89,6 @@ class Window:
             if page.evaluate("document.documentElement.scrollWidth") > width:
                 problems.append("the page is too wide")
             self.faults += [f"{name}, {width}, {theme}: {problem}" for problem in problems]
-        assert not re.search(r"\b(undefined|null|NaN|false|Infinity)\b|\[object", page.inner_text("body"))
+        assert not re.search(
+            r"\b(undefined|null|NaN|false|Infinity)\b|\[object", page.inner_text("body")
+        )

@@ -20,7 +20,12 @@ POLICY = (
 """The Content-Security-Policy. The page loads only from its node, runs no inline script or style, cannot
 turn a string into markup, and cannot be shown inside another page."""
 
-_TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
+_TYPES = {
+    ".html": "text/html",
+    ".css": "text/css",
+    ".js": "text/javascript",
+    ".svg": "image/svg+xml",
+}
 
 
 @cache

@@ -30,7 +30,7 @@ const PAST = {
   answer: 'answered', answers: 'answered', accept: 'accepted', accepts: 'accepted', needs: 'needed', go: 'went',
 };
 /** A sentence about now as one about then, so that nobody takes the past for the present. */
-export const then = (text) => text.replace(/(?<![\w-])(?:(?:do|does) not (\w+)|[a-z]+)(?![\w-])/g,
+export const inThePast = (text) => text.replace(/(?<![\w-])(?:(?:do|does) not (\w+)|[a-z]+)(?![\w-])/g,
   (word, negated) => (negated ? `did not ${negated}` : Object.hasOwn(PAST, word) ? PAST[word] : word));
 
 /** Add to a frame what the views ask again and again. The state of a shard is one of: cut (too few
@@ -76,7 +76,7 @@ export function some(n, f, one, many) {
 
 /** Who has to come back so that these shards work again. */
 export function remedy(shards) {
-  const gone = [...new Set(shards.flatMap((s) => s.gone))];
+  const gone = [...new Set(shards.flatMap((s) => s.gone))].sort((a, b) => a.id - b.id);
   const enough = gone.filter((n) => shards.every((s) => s.gone.includes(n) && s.standing + 1 >= s.needs));
   return enough.length > 1 ? `Start ${names(enough, 'or')} again with its data: one of them is enough.`
     : `Start ${names(enough.length ? enough : gone)} again with ${verb(enough.length || gone.length, 'its', 'their')} data.`;
@@ -93,7 +93,8 @@ function truth(f) {
     const alone = !f.all && up.length <= f.silent.length;
     return {
       level: 'bad', alone,
-      say: `${f.all ? some(cut.length, f, 'accepts', 'accept') : some(cut.length, f, 'has', 'have')} no ${f.all ? 'writes' : 'leader'}.`,
+      say: cut.length > 1 && cut.length === f.shards.length ? `No shard ${f.all ? 'accepts writes' : 'has a leader'}.`
+        : f.all ? `${some(cut.length, f, 'accepts', 'accept')} no writes.` : `${some(cut.length, f, 'has', 'have')} no leader.`,
       rest: f.all ? `${away}With write-all, a write needs every replica. Most reads go on.`
         : `${away}${keys} be read or written through ${me}.${record}`,
       advice: remedy(cut) + (alone ? ` If they are running, check the network: ${me} may be cut off.` : ''),
@@ -122,7 +123,7 @@ function truth(f) {
     level: away || risk || !f.record ? 'warn' : 'ok', say,
     brief: away.trim() || record.trim() || 'A replica is catching up.',
     rest: live + may + record + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
-    advice: away && risk ? `Start ${names(f.silent)} again before you stop another node.`
+    advice: away && risk ? `Start ${names(f.silent)} again${safe.length ? '' : ' before you stop another node'}.`
       : risk ? 'Wait until all replicas have caught up.'
         : single && voters.length < 3 && !f.all ? 'With three nodes, the cluster goes on when one fails.' : '',
   };

@@ -1,17 +1,17 @@
 // What the views are made of: the first sentence, states, commands, tables, events, charts and lanes.
 import { html } from './render.js';
 import { after, change, edit, frame, isNow, link, may, show, ui } from './state.js';
-import { clock, then, whole } from './model.js';
+import { clock, inThePast, whole } from './model.js';
 
-export const tense = (text) => (isNow() ? text : then(text));
+export const tense = (text) => (isNow() ? text : inThePast(text));
 export const moment = () => ui.at ?? ui.live.t;
 
 /** In the past the sentence says so, and gives no advice. */
 export function Head({ level, say, rest = '', advice, more, timeless }) {
   const past = !timeless && !isNow();
   const start = past && say.replace(/^(All|Both|The|No|Each|Shard|Replicas)\b/, (word) => word.toLowerCase());
-  return html`<header class="head ${level}"><h1 tabindex="-1">${past ? `At ${clock(moment())}, ${then(start)}` : say}</h1>
-    <p>${past ? then(rest) : rest} ${!past && advice && html`<b>${advice}</b>`} ${more}</p></header>`;
+  return html`<header class="head ${level}"><h1 tabindex="-1">${past ? `At ${clock(moment())}, ${inThePast(start)}` : say}</h1>
+    <p>${past ? inThePast(rest) : rest} ${!past && advice && html`<b>${advice}</b>`} ${more}</p></header>`;
 }
 
 const CROSSED = 'M8 2a6 6 0 1 0 .01 0M5.5 5.5l5 5m0-5l-5 5', DISC = 'M8 4a4 4 0 1 0 .01 0';

@@ -16,7 +16,8 @@ const chunks = (items, size) => [...Map.groupBy(items, (_, i) => Math.floor(i / 
 /** {kind, tracks: [{name, nodes}]}, with few enough tracks to tell them apart. */
 export function tracksOf(f) {
   if (f.nodes.length <= TRACKS_MAX) return { kind: 'node', tracks: f.nodes.map((n) => ({ name: n.name, nodes: [n] })) };
-  const zones = [...Map.groupBy(f.nodes, (n) => n.zone || 'none')].map(([name, nodes]) => ({ name, nodes }));
+  const zones = [...Map.groupBy(f.nodes, (n) => n.zone || 'none')].map(([name, nodes]) => ({ name, nodes }))
+    .sort((a, b) => a.name.localeCompare(b.name));
   if (zones.length > 1 && zones.length <= TRACKS_MAX) return { kind: 'zone', tracks: zones };
   return { kind: 'group', tracks: chunks(f.nodes, Math.ceil(f.nodes.length / 6)).map((nodes) => ({ name: `${nodes[0].name}…`, nodes })) };
 }

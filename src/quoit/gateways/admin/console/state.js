@@ -158,7 +158,8 @@ export function show(t, playing = false) {
   change({ at, playing: playing && at !== null, note: '', past: at === null ? null : frame() });
   loadPast();
   clearTimeout(writing); // Browsers limit how often a page may change its address.
-  writing = setTimeout(() => history.replaceState(null, '', link(ui.view, ui.id)), 200);
+  const { hash } = location;
+  writing = setTimeout(() => location.hash === hash && history.replaceState(null, '', link(ui.view, ui.id)), 200);
 }
 /** The first moment whose frame shows what an event tells. */
 export const after = (event) => Math.ceil(event.t) + 1;
