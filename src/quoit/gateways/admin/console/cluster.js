@@ -55,7 +55,7 @@ export function Overview(f) {
       ${f.nodes.length > TRACKS_MAX ? Zones(f) : NodeTable(f, f.nodes)}${Demo()}
       <h2>What happened</h2>${Events(until(time.told).slice(0, f.nodes.length > 5 ? 3 : 5))}</div><div class="see">${Ring(f)}</div></div>
     <div class="charts">${Chart(time, { title: 'Writes a second', note: `and ${whole(f.rates.reads)} reads`, of: 'writes', format: whole, axis: short })}
-      ${Chart(time, { title: 'Slowest 1 % of commands', note: f.rates.p50 == null ? 'no commands' : `median ${ms(f.rates.p50)}`, of: 'p99', format: ms, log: true })}</div>
+      ${Chart(time, { title: 'Slowest 1 % of commands', note: f.rates.p50 != null && `median ${ms(f.rates.p50)}`, of: 'p99', format: ms, log: true })}</div>
     <h2>What quoit promises</h2><ul class="promises">${promises(f).map(([what, level, why]) => html`<li class=${level}>${Glyph(level)}
         <span><b>${what}</b><small>${why}</small></span><em>${{ good: 'held', warn: 'at risk', bad: 'broken' }[level]}</em></li>`)}</ul>`;
 }
