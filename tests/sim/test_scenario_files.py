@@ -8,7 +8,7 @@ import pytest
 from quoit.base.errors import BadRequest
 from quoit.sim import actions, scenario
 from quoit.sim.actions import ACTIONS
-from quoit.sim.command import main
+from quoit.sim.command import Report, main
 from quoit.sim.expectations import CONDITIONS, Expectations
 from quoit.sim.options import FAULTS
 from tests.mutants.hunt import MUTANTS
@@ -74,6 +74,24 @@ def test_a_file_of_ones_own_runs(tmp_path: Path, capsys: pytest.CaptureFixture[s
     path.write_text(GOOD)
     assert main(["run", str(path), "--seed", "3"]) == 0
     assert "passed mine" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("flags", "plain"),
+    [([], ("raft", "majority")), (["--consensus", "paxos", "--quorum", "all"], ("paxos", "all"))],
+)
+def test_the_command_line_chooses_the_protocol_only_where_a_variant_does_not(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flags: list[str], plain: tuple[str, str]
+) -> None:
+    variants = ["", 'consensus = "raft"', 'consensus = "paxos"\nquorum = "all"']
+    path = tmp_path / "mine.toml"
+    path.write_text(GOOD + "".join(f"[[variant]]\n{one}\n" for one in variants))
+    ran = []
+    monkeypatch.setattr(scenario, "run_scenario", lambda _, options, trace: ran.append(options))
+    monkeypatch.setattr(Report, "add", lambda *args: None)
+    main(["run", str(path), *flags])
+    protocols = [(options.consensus, options.quorum) for options in ran]
+    assert protocols == [plain, ("raft", "majority"), ("paxos", "all")]
 
 
 def test_a_condition_that_does_not_hold_fails_the_run(

@@ -136,9 +136,14 @@ def _run_scenarios(chosen: list[str], seeds: list[int], args: argparse.Namespace
 
 def _variants(scenario: scenarios.Scenario, seed: int, args: argparse.Namespace) -> list[Options]:
     """The options of a scenario's runs. The command line determines the protocol unless the file does."""
-    changes = {"consensus": args.consensus, "quorum": args.quorum}
-    mine = {name: value for name, value in changes.items() if name not in scenario.options}
-    return [msgspec.structs.replace(options, **mine) for options in scenario.runs(seed)]
+    found = []
+    for variant, options in zip(scenario.variant or [{}], scenario.runs(seed), strict=True):
+        given = {**scenario.options, **variant}
+        consensus = given.get("consensus", args.consensus)
+        # Raft has only majorities.
+        quorum = given.get("quorum", args.quorum if consensus == "paxos" else "majority")
+        found.append(msgspec.structs.replace(options, consensus=consensus, quorum=quorum))
+    return found
 
 
 def shrink_first(runs: list[Options], out: str = "") -> int:
