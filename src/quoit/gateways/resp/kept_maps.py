@@ -47,7 +47,7 @@ def _facts(status: NodeStatus) -> Any:
     peers = [
         (
             peer.id, peer.host, peer.resp_port, peer.peer_port, peer.cluster_port, peer.connected,
-            peer.state,
+            peer.state, peer.observer,
         )
         for peer in status.peers
     ]  # fmt: skip

@@ -10,13 +10,15 @@ single shard, its leader is the only master, and every node would answer for all
 A node is either a master or a replica in that map. If it were both, redis-py would take it for what it is in
 the first line that names it, and might not ask it. Replicas are only the nodes that lead nothing and have no
 such port, as long as other nodes have one.
+
+An observer is in no map. It never leads, so the sum is right without it, and it may be far away or frozen.
 """
 
 from bisect import bisect_right
 
 from quoit.cluster.status import NodeStatus, PeerStatus, ShardStatus
 
-__all__ = ["SlotMap", "has_cluster_ports", "is_online", "nodes_of", "port_of"]
+__all__ = ["SlotMap", "has_cluster_ports", "is_online", "named_peers", "nodes_of", "port_of"]
 
 
 def is_online(peer: PeerStatus) -> bool:
@@ -24,9 +26,15 @@ def is_online(peer: PeerStatus) -> bool:
     return peer.connected and peer.state not in ("unreachable", "dead")
 
 
+def named_peers(status: NodeStatus) -> list[PeerStatus]:
+    """The nodes that clients are told of. Only an observer itself names an observer."""
+    return [peer for peer in status.peers if not peer.observer or peer.id == status.node_id]
+
+
 def has_cluster_ports(status: NodeStatus) -> bool:
     """Whether any node has a port for clients of Redis Cluster, and they have to ask several masters."""
-    return len(status.shards) > 1 and any(peer.cluster_port for peer in status.peers)
+    ports = (peer.cluster_port for peer in status.peers if not peer.observer)
+    return len(status.shards) > 1 and any(ports)
 
 
 def port_of(peer: PeerStatus) -> int:
@@ -69,7 +77,8 @@ class SlotMap:
     def _add_idle(self, status: NodeStatus) -> None:
         """Give the nodes that lead nothing a slot each, at the end of the widest range."""
         led = self.by_node()
-        others = [peer for peer in status.peers if peer.id not in led and is_online(peer)]
+        online = [peer for peer in status.peers if is_online(peer) and not peer.observer]
+        others = [peer for peer in online if peer.id not in led]
         self.replicas = [peer for peer in others if not peer.cluster_port]
         idle = [peer.id for peer in others if peer.cluster_port]
         if not idle or not self.ranges:

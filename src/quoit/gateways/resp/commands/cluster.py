@@ -21,7 +21,14 @@ from quoit.cluster.status import NodeStatus, PeerStatus
 from quoit.data.commands.parse import integer_or_none
 from quoit.gateways.resp.own import own
 from quoit.gateways.resp.slot_keys import SlotKeys
-from quoit.gateways.resp.slot_map import SlotMap, has_cluster_ports, is_online, nodes_of, port_of
+from quoit.gateways.resp.slot_map import (
+    SlotMap,
+    has_cluster_ports,
+    is_online,
+    named_peers,
+    nodes_of,
+    port_of,
+)
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -219,7 +226,7 @@ def _nodes(status: NodeStatus, of: bytes = b"") -> list[str]:
     """The lines of CLUSTER NODES, optionally only those of the replicas of a node."""
     led = SlotMap(status).by_node()
     lines = []
-    for peer in status.peers:
+    for peer in named_peers(status):
         master = _master_of(status, led, peer.id)
         follows = node_name(status, master).decode() if master else "-"
         if of and of.decode("latin-1") != follows:
@@ -254,7 +261,7 @@ def _info(status: NodeStatus) -> str:
         "cluster_slots_ok": reachable,
         "cluster_slots_pfail": 0,
         "cluster_slots_fail": SLOTS - reachable,
-        "cluster_known_nodes": len(status.peers),
+        "cluster_known_nodes": len(named_peers(status)),
         "cluster_size": len(SlotMap(status).by_node()),
         "cluster_current_epoch": term,
         "cluster_my_epoch": term,

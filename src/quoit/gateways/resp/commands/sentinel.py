@@ -13,6 +13,7 @@ from quoit.cluster.status import NodeStatus, PeerStatus
 from quoit.gateways.resp.commands.cluster import node_name
 from quoit.gateways.resp.own import own
 from quoit.gateways.resp.sentinel_events import MASTER_NAME, master_of
+from quoit.gateways.resp.slot_map import named_peers
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -78,7 +79,7 @@ def _master(status: NodeStatus, name: bytes, place: tuple[bytes, bytes], proto: 
             b"runid": node_name(status, status.shards[0].leader),
             b"flags": b"master",
             b"num-slaves": b"0",
-            b"num-other-sentinels": b"%d" % (len(status.peers) - 1),
+            b"num-other-sentinels": b"%d" % (len(named_peers(status)) - 1),
             b"quorum": b"%d" % (sum(not peer.observer for peer in status.peers) // 2 + 1),
         },
     )
@@ -97,7 +98,7 @@ def _others(status: NodeStatus, proto: int) -> bytes:
                     b"flags": b"sentinel" if peer.connected else b"s_down,sentinel",
                 },
             )
-            for peer in status.peers
+            for peer in named_peers(status)
             if peer.id != status.node_id
         ]
     )
