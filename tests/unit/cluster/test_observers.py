@@ -14,6 +14,7 @@ from quoit.cluster.observed import fingerprint
 from quoit.cluster.observers import wanted_observers
 from quoit.cluster.splits import growth
 from quoit.cluster.state import NodeRecord, Settings
+from quoit.node.services.history import LOG, Question
 from quoit.node.services.snapshot_sending import TRANSFERS_MAX
 from quoit.quorum.members import Members
 from quoit.wire.handshake import PROTOCOL
@@ -167,6 +168,41 @@ def test_snapshots_that_an_observer_does_not_take_keep_no_voter_waiting():
     site.join(5)
     site.cluster.members[1].membership.begin(Request(kind="add-replica", shard=0, node=5))
     site.until(lambda: 5 in site.cluster.nodes[1].replicas[0].core.members.voters, seconds=3)
+
+
+def freeze(site):
+    """Node 4 stays connected, but nothing reaches it."""
+    site.cluster.slow = {(number, 4) for number in (1, 2, 3)}
+
+
+def test_only_the_first_subscription_waits_for_a_frozen_observer():
+    site = observed_site()
+    confirmed = []
+
+    def subscribe(name):
+        site.cluster.members[1].channels.subscribe(site, [name], lambda: confirmed.append(name))
+        site.cluster.run()
+        return name in confirmed
+
+    freeze(site)
+    assert not subscribe(b"c1")
+    site.until(lambda: confirmed, seconds=2)
+    assert subscribe(b"c2")
+    site.cluster.release()
+    site.tick()
+    freeze(site)
+    assert not subscribe(b"c3")
+
+
+def test_the_feed_and_backups_ask_voters_for_old_entries_before_an_observer():
+    site = observed_site()
+    history = site.cluster.members[site.cluster.leader()].history
+    history._look = lambda question, done: done(b"-GONE the leader has compacted them\r\n")
+    freeze(site)
+    replies = []
+    history.ask(Question(LOG, 0, 1), replies.append)
+    site.cluster.run()
+    assert [reply[:1] for reply in replies] == [b"$"]
 
 
 def test_a_node_does_not_send_lead_zones_to_a_leader_that_may_drop_them():

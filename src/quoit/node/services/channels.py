@@ -3,7 +3,8 @@
 Each node tells its peers how many subscribers it has for each channel and pattern. So a message goes only to
 nodes that want it, and PUBLISH knows the number of receivers without asking. A subscription is confirmed when
 all connected peers have heard of it. A message that is published after that arrives. A peer that has not said
-yet what it wants gets everything, because this process may have started after the confirmation.
+yet what it wants gets everything, because this process may have started after the confirmation. If an
+observer has let a subscription wait in vain, later ones do not wait for it until it has heard of that one.
 
 Messages between two nodes are numbered. If some are missing because a connection broke or was too slow, the
 receiving node disconnects its subscribers, as Redis does with a slow one. They subscribe again and look at
@@ -146,6 +147,7 @@ class Channels(Service):
     _peers   peer -> what is known of it. Releases up to f19666d never say anything
     _published  how many messages this process has had. A peer that it meets later has missed them
     _changes  how often this node's subscriptions have changed
+    _overdue  the newest change that was confirmed because its deadline had passed
     _waiting  (change, deadline, what to call): subscriptions that are not confirmed, the oldest first
     """
 
@@ -158,7 +160,7 @@ class Channels(Service):
         self.clients: dict[bytes, dict[Subscriber, None]] = {}
         self._own = _Names()
         self._peers: dict[int, _Peer] = {}
-        self._published = self._changes = 0
+        self._published = self._changes = self._overdue = 0
         self._waiting: deque[tuple[int, int, Callable[[], None]]] = deque()
         commands.publish = self.publish_all
 
@@ -282,7 +284,7 @@ class Channels(Service):
         and nobody can publish there."""
         now_us = self.clock.now_us()
         return all(
-            peer.heard >= change
+            peer.heard >= change or (peer.heard < self._overdue and number in self.links.observers)
             for number, peer in self._peers.items()
             if number in self.links.connected
             and (peer.names is not None or now_us - self.links.connected[number] < CONFIRM_US)
@@ -338,8 +340,10 @@ class Channels(Service):
         # may wait, so do not look at all of them for each answer.
         while self._waiting:
             change, deadline_us, confirmed = self._waiting[0]
-            if now_us < deadline_us and not self._is_heard(change):
-                return
+            if not self._is_heard(change):
+                if now_us < deadline_us:
+                    return
+                self._overdue = change
             self._waiting.popleft()
             confirmed()
 

@@ -280,7 +280,11 @@ class History(Service):
             if others is None:
                 replica = self.shards.replicas.get(shard)
                 members = replica.core.members.everyone if replica is not None else ()
-                others = sorted(self.links.connected, key=lambda peer: (peer in members, peer))
+                # The last one is asked first. An observer may be far away or frozen.
+                far = self.links.observers
+                others = sorted(
+                    self.links.connected, key=lambda peer: (peer not in far, peer in members, peer)
+                )
             if others:
                 self._ask_node(others.pop(), question, answered)
             else:
