@@ -81,7 +81,8 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
         view = read_view(RealDisk(str(directory)))
         if view is None or len(view.nodes) > 1:
             raise BadRequest(
-                "the node has peers, so it needs no repair: start it, and they bring it up to date"
+                "the node has peers, so it needs no repair: start it, and they bring it up to date. Only "
+                "voters do that, so if it is the only voter of a shard that stays damaged, restore a backup"
             )
         kept = _keep(directory) if accept_loss else None
         data = directory / "data"

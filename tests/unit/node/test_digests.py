@@ -76,19 +76,21 @@ def test_observers_cannot_outvote_the_only_voter():
     cluster.pass_ms(5 * INTERVAL_MS)
     for number in observers:
         corrupt(cluster, number)
-    stopped = []
+    stopped = {}
     for number in observers:
         digests = cluster.members[number].digests
 
         def received(*args, receive=digests.received, number=number):
             try:
                 receive(*args)
-            except Diverged:
-                stopped.append(number)
+            except Diverged as error:
+                stopped[number] = str(error)
 
         digests.received = received
     cluster.pass_ms(3 * INTERVAL_MS)
     assert set(stopped) == set(observers)
+    # `quoit shard remove-replica` refuses observers.
+    assert all(f"`quoit node remove {number}`" in text for number, text in stopped.items())
 
 
 @pytest.mark.parametrize("size", [4, 5])

@@ -162,7 +162,8 @@ class Digests(Service):
             self._compare(message.shard, message.index, peer, message.digest)
         elif replica.core.leader == peer:
             own = self.config.node_id
-            raise Diverged(_MESSAGE.format(shard=message.shard, index=message.index, node=own))
+            text = _OF_OBSERVER if own in replica.core.members.observers else _MESSAGE
+            raise Diverged(text.format(shard=message.shard, index=message.index, node=own))
 
     def _compare(self, shard: int, index: int, node: int, digest: bytes) -> None:
         replica = self.shards.replicas.get(shard)
@@ -199,4 +200,10 @@ _MESSAGE = (
     "this node's data of shard {shard} differ from those of its peers after the same log entries (up to "
     "index {index}), so the node stops. Rebuild the replica: run `quoit shard remove-replica {shard} "
     "{node}`, start this node, and run `quoit shard add-replica {shard} {node}`"
+)
+_OF_OBSERVER = (
+    "this observer's data of shard {shard} differ from those of the leader after the same log entries (up to "
+    "index {index}), so the node stops. If `quoit status` names lost keys, keep this data directory, because "
+    "it may have the only copy of them. Run `quoit node remove {node}`, and let the observer join again with "
+    "an empty directory"
 )
