@@ -111,3 +111,40 @@ def test_a_client_returns_to_its_first_address(cluster, monkeypatch):
     assert is_old(cluster, 2, db)
     monkeypatch.setattr(nodes, "_RETURN_S", 0)
     assert is_old(cluster, 1, db)
+
+
+def logins(cluster):
+    return sum(served.gateway.connections_received for served in cluster.served.values())
+
+
+def test_a_subscriber_goes_on_listening_after_its_node_has_failed(cluster):
+    db = cluster.client(max_age=5)
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    messages = subscriber.listen()
+    assert next(messages)["type"] == "subscribe"
+    db.get("k")
+    cluster.kill(1)
+    assert next(messages)["type"] == "subscribe"
+    cluster.client(2).publish("news", "hello")
+    assert next(messages)["data"] == b"hello"
+
+
+def test_a_subscriber_and_the_other_connections_do_not_disturb_each_other(cluster, monkeypatch):
+    """The subscriber stays on the second node when the others return to the first."""
+    db = cluster.client(max_age=5)
+    cluster.kill(1)
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+    cluster.restart(1)
+    cluster.run(1)
+    monkeypatch.setattr(nodes, "_RETURN_S", 0)
+    db.get("k")
+    assert is_old(cluster, 1, db)
+    before = logins(cluster)
+    for timeout in (0, 0, None, None):
+        db.publish("news", "hello")
+        cluster.run(0.1)
+        assert subscriber.get_message(timeout=timeout)["data"] == b"hello"
+    assert logins(cluster) == before

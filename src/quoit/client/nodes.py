@@ -89,6 +89,7 @@ class _Node:
     _age_ms: int
     _bound: bool
     _logs_in: bool
+    _unread: float
 
     def preferences(self) -> tuple[Any, ...]:
         if not self._age_ms:
@@ -97,13 +98,15 @@ class _Node:
         return self.hosts.answers.readonly((self.host, self.port), self._age_ms)
 
     def note_answer(self) -> None:
-        if not self._logs_in:
+        # The messages of a subscriber are no answers.
+        if not (self._logs_in or self._unread < 0):
             self.hosts.answers.note((self.host, self.port))
 
     def _must_move(self) -> bool:
         """Whether a connection that accepts old data has to be opened again: the pool prefers another node,
-        or it has had an answer that this connection's node may not know."""
-        if not self._age_ms or self._bound:
+        or it has had an answer that this connection's node may not know. A subscriber stays, because it would
+        lose messages, and redis-py asks before each of them."""
+        if not self._age_ms or self._bound or self._unread < 0:
             return False
         host, hosts = (self.host, self.port), self.hosts
         return hosts.nearest() != host or hosts.answers.elsewhere_s(host) >= self._told_s
