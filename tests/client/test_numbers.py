@@ -341,3 +341,22 @@ def test_a_connection_that_abandons_every_pop_still_finds_a_number() -> None:
         counting.leave()
         rests.append(counting.claim()[3] % 8)
     assert all(len(set(rests[at : at + 8])) == 8 for at in range(12))
+
+
+def test_a_subscriber_skips_no_numbers(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node refuses CLIENT ONCE from a subscriber that speaks RESP2."""
+
+    def stop(channel: _Channel, seconds: float | None) -> bytes:
+        raise SoftTimeLimit
+
+    db = SimulatedCluster().client(protocol=2)
+    db.ping()
+    with monkeypatch.context() as patch, pytest.raises(SoftTimeLimit):
+        patch.setattr(_Channel, "wait", stop)
+        db.blpop("jobs")
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+    for _ in range(8):
+        subscriber.ping()
+        assert subscriber.get_message(timeout=None)["type"] == "pong"

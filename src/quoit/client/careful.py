@@ -222,7 +222,8 @@ class _Rule:
         elif replies > 1:
             watched = self._bound
             depth = depth_of(self._names) if sending is Sent.PIPELINE else 1
-        elif self._bound:
+        elif self._bound or self._unread < 0:
+            # A node also refuses a subscriber's CLIENT ONCE.
             depth = 0
         if replies > 1:
             # A pipeline after a WATCH ends with EXEC.
