@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from quoit.base.slots import slot_of
+from quoit.data.commands.keyspace import COUNTS
 from quoit.node.services.freshness import Freshness
 from quoit.node.session import BY_SETTING
 from quoit.quorum.members import Members
@@ -43,6 +44,17 @@ def isolate(cluster, number):
     """Frames get lost, but the connections stay."""
     for other in cluster.nodes.keys() - {number}:
         cluster.cut |= {(number, other), (other, number)}
+
+
+def without_entries_for(number):
+    """An `edit` that keeps this node's replicas behind."""
+
+    def edit(source, target, frame):
+        if target == number:
+            frame.core = [one for one in frame.core if not getattr(one[1], "entries", ())]
+        return frame
+
+    return edit
 
 
 def test_steady_reads_never_wait_for_a_leader_40_ms_away(cluster):
@@ -203,13 +215,7 @@ def test_a_learner_answers_too():
 def test_a_node_that_has_missed_a_split_does_not_take_the_parent_for_current(cluster):
     assert slot_of(b"a") >= HALF > slot_of(b"b")
     client, leader = reader(cluster, age_ms=500), cluster.leader()
-
-    def without_entries(source, target, frame):
-        if target == client.number:
-            frame.core = [one for one in frame.core if not getattr(one[1], "entries", ())]
-        return frame
-
-    cluster.edit = without_entries
+    cluster.edit = without_entries_for(client.number)
     split(cluster)
     Client(cluster, leader).ask("SET", "a", "2")
     cluster.pass_ms(500)
@@ -244,3 +250,36 @@ def test_questions_take_no_room_of_commands():
     cluster.pass_ms(700)
     assert not leader.serving
     assert (leader.pending, leader.commands.pending_bytes) == (0, 0)
+
+
+def test_a_node_that_does_nothing_but_old_reads_keeps_its_data_fresh():
+    """It would rest otherwise, and ask only twice a second."""
+    cluster = Cluster(idle_tick_us=60_000)
+    client = reader(cluster)
+    freshness = cluster.members[client.number].freshness
+    for _ in range(40):
+        cluster.pass_ms(60, tick_ms=60)
+        assert at_once(client, "GET", "a") == NIL
+        assert cluster.clock.us - freshness.age_of(0).current_us <= 300_000
+
+
+@pytest.mark.parametrize("words", [("DBSIZE",), ("KEYS", "c"), ("KEYS", "c*"), ("SCAN", "0")])
+def test_a_client_reads_a_key_that_a_command_on_all_keys_has_shown(cluster, words):
+    client = reader(cluster)
+    Client(cluster, cluster.leader()).send("SET", "c", "1")
+    cluster.edit = without_entries_for(client.number)
+    cluster.run()
+    shown = client.ask(*words)
+    assert shown == b":3\r\n" or b"\r\nc\r\n" in shown
+    ticket = client.send("GET", "c")
+    cluster.edit = None
+    cluster.pass_ms(600)
+    assert client.replies[ticket] == ONE
+
+
+def test_counting_the_keys_for_info_holds_up_no_read(cluster):
+    client = reader(cluster)
+    client.node.commands.submit(client.session, 0, COUNTS, [b"COUNTS"])
+    cluster.run()
+    assert client.replies[0][:1] == b"*"
+    assert at_once(client, "GET", "a") == ONE

@@ -18,6 +18,7 @@ from quoit.wire import resp
 
 __all__ = [
     "COUNTS",
+    "WITHIN",
     "flush",
     "scan",
     "scan_count",

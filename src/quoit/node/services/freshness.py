@@ -200,6 +200,11 @@ class Freshness(Service):
     def in_a_hurry(self) -> bool:
         return self._every_us < 2 * self.commands.config.idle_tick_us
 
+    @property
+    def may_rest(self) -> bool:
+        """Old reads do not end a node's rest, and their data must not grow old meanwhile."""
+        return not self.until_us
+
     def tick(self, now_us: int) -> None:
         if not self.until_us:
             return

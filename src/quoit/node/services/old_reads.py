@@ -17,6 +17,7 @@ from collections.abc import Callable
 from functools import partial
 
 from quoit.base.slots import home_slot, slot_of
+from quoit.data.commands.keyspace import WITHIN
 from quoit.data.table import COMMANDS, Spec, keys_of
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
@@ -184,6 +185,10 @@ class OldReads:
         session.answered_us = now_us = self.freshness.stamp()
         if type(args) is Transaction:
             commands = [(one, words) for _, one, words in args.commands]
+        elif spec is WITHIN:
+            # It is a part of a command on all keys, or of SCRIPT or FUNCTION, which show no key.
+            inner = COMMANDS.get(args[3].upper(), spec)
+            commands = [] if inner.group == "scripting" else [(inner, args[3:])]
         else:
             commands = [(args.spec, args.args) if type(args) is Blocked else (spec, args)]
         for spec, args in commands:
