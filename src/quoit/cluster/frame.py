@@ -106,6 +106,7 @@ class Copying(msgspec.Struct, gc=False):
 class FrameShard(msgspec.Struct, kw_only=True):
     """A shard.
 
+    id      Negative for slots whose shard the asked node does not know yet, as just after a split.
     lo      Its first slot.
     hi      Its last slot.
     leader  0 if there is none, or if the asked node cannot reach it.

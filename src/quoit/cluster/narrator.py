@@ -13,7 +13,7 @@ import msgspec
 from quoit.cluster.frame import Frame, FrameJob, FrameNode, FrameShard
 from quoit.cluster.state import DEAD, JOINING, LIVE, ClusterState, Settings
 
-__all__ = ["Event", "Narrator"]
+__all__ = ["Event", "Narrator", "leaderless"]
 
 
 class Event(msgspec.Struct, gc=False):
@@ -40,6 +40,15 @@ class Event(msgspec.Struct, gc=False):
     id: int = 0
 
 
+def leaderless(last: Frame | None, frame: Frame) -> int:
+    """How many shards have no leader. After each split, some slots have no known shard for a moment. They
+    count only if that was so in the previous frame, too."""
+    unknown = {(shard.lo, shard.hi) for shard in last.shards if shard.id < 0} if last else set()
+    return sum(
+        not one.leader and (one.id >= 0 or (one.lo, one.hi) in unknown) for one in frame.shards
+    )
+
+
 def _count(number: int, thing: str) -> str:
     return f"{number} {thing}{'' if number == 1 else 's'}"
 
@@ -58,6 +67,7 @@ _SEEN = {
 
 class Narrator:
     """_last      the previous frame, or None
+    _mapped    the last frame in which the shard of each slot was known
     _settings  the cluster's settings at that time; None until there is a record
     _leaders   shard -> its last leader that was not 0
     _lost      since when some shards have had no leader, and the most that had none; None if all have one
@@ -67,6 +77,7 @@ class Narrator:
 
     def __init__(self) -> None:
         self._last: Frame | None = None
+        self._mapped: Frame | None = None
         self._settings: Settings | None = None
         self._leaders: dict[int, int] = {}
         self._lost: tuple[float, int] | None = None
@@ -79,8 +90,9 @@ class Narrator:
         last, self._t = self._last, frame.t
         self._names.update((node.id, node.name) for node in frame.nodes)
         events = list(self._nodes(last, frame))
-        if last is not None:
-            events += self._slots(last, frame)
+        if all(shard.id >= 0 for shard in frame.shards):
+            events += self._slots(self._mapped or frame, frame)
+            self._mapped = frame
         events += self._leaderships(last, frame, state)
         events += self._outage(last, frame)
         if last is not None:
@@ -107,7 +119,9 @@ class Narrator:
                 yield self._event("join", "info", f"{node.name} joined the cluster", node=node.id)
                 continue
             is_new = JOINING in (node.state, (old or node).state)
-            if node.seen != (old.seen if old else "live") and not is_new:
+            was = old.seen if old else "live"
+            # A node that comes back is suspect for a moment.
+            if node.seen != was and (was == "live" or node.seen != "suspect") and not is_new:
                 level, text = _SEEN[node.seen]
                 text = text.format(name=node.name, asked=self._name(frame.asked))
                 yield self._event("seen", level, text, node=node.id, seen=node.seen)
@@ -153,7 +167,7 @@ class Narrator:
         taken: Counter[int] = Counter()
         for shard in frame.shards:
             old, previous = before.get(shard.id), self._leaders.get(shard.id, 0)
-            if old is not None and old.leader == shard.leader:
+            if shard.id < 0 or (old is not None and old.leader == shard.leader):
                 continue
             if old is None:
                 why = (
@@ -197,7 +211,7 @@ class Narrator:
         return f"{name} handed over or was outvoted"
 
     def _outage(self, last: Frame | None, frame: Frame) -> Iterator[Event]:
-        lost = sum(not shard.leader for shard in frame.shards)
+        lost = leaderless(last, frame)
         since, most = self._lost or (frame.t, 0)
         if lost > most:
             have = "has" if lost == 1 else "have"

@@ -21,8 +21,9 @@ from quoit.base import limits
 from quoit.cluster.chronicle import Chronicle, Record, Sample, Scene
 from quoit.cluster.frame import Frame
 from quoit.cluster.member import Member
-from quoit.cluster.narrator import Event, Narrator
+from quoit.cluster.narrator import Event, Narrator, leaderless
 from quoit.cluster.overview import frame_of
+from quoit.cluster.state import JOINING
 from quoit.cluster.status import NodeStatus
 from quoit.runtime.chronicle_files import ChronicleFiles
 from quoit.runtime.machine import measure, used_bytes
@@ -72,6 +73,7 @@ class Chronicler:
         self._kick = kick
         self._narrator = Narrator()
         self._frame: Frame | None = None
+        self._recorded: Frame | None = None
         self._news = asyncio.Event()
         self._signs: object = None
         self._began = self._writes_fail = self._owes_scene = False
@@ -197,9 +199,9 @@ class Chronicler:
         return frame, status
 
     def _record(self, frame: Frame, status: NodeStatus) -> None:
-        lost = sum(not shard.leader for shard in frame.shards)
-        down = sum(node.seen != "live" for node in frame.nodes)
-        is_well = not lost and not down and frame.record
+        lost, self._recorded = leaderless(self._recorded, frame), frame
+        down = sum(node.seen != "live" and node.state != JOINING for node in frame.nodes)
+        is_well = not down and frame.record and all(shard.leader for shard in frame.shards)
         self._began = self._began or is_well or status.uptime_ms >= _SETTLE_S * 1000
         if self._began:
             events = self._narrator.tell(frame, self._member.cluster.state)

@@ -128,6 +128,8 @@ def test_the_events_tell_splits_merges_and_settings() -> None:
     whole = msgspec.structs.replace(frame, shards=[msgspec.structs.replace(low, hi=high.hi)])
     narrator.tell(frame, state)
     assert [one.text for one in narrator.tell(whole, state)] == ["shard 1 was merged into shard 0"]
+    unknown = msgspec.structs.replace(high, id=-1, leader=0, members=[])
+    assert not narrator.tell(msgspec.structs.replace(frame, shards=[low, unknown]), state)
     state = msgspec.structs.replace(state, settings=Settings(split=False))
     assert [one.text for one in narrator.tell(frame, state) if one.text] == [
         f"shard 0 was split; slots {high.lo} to {high.hi} are shard 1 now",
