@@ -153,6 +153,8 @@ class _Process:
         host = settings.listen or settings.host
         with take_over(Path(settings.data_dir)) as lock:
             await self.driver.start(lock)
+            self.driver.member.meter.follow(gateway.traffic)
+            self.driver.chronicler.start(lock.place)
             gateway.access.follow(self.driver.member.users)
             gateway.access.logins.audit = self.driver.audit
             self.driver.member.commands.flushing = gateway.access.note_flush
@@ -178,6 +180,7 @@ class _Process:
             self.driver, settings.admin_host, settings.admin_port, settings.password,
             self.driver.sockets.get(settings.admin_port, ()), gateway.keepalive,
             self.driver.encryption, self.driver.audit, gateway.access.logins,
+            lambda: gateway.connect(self.driver),
         )  # fmt: skip
 
     def _on_signal(self) -> None:

@@ -5,6 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.cli.cluster_client import size
 from quoit.cli.security_status import security_lines
 from quoit.cli.shared import (
     AUTH,
@@ -210,6 +211,16 @@ def state_of(peer: dict[str, Any]) -> str:
     return f"{'◐' if state == 'suspect' else '✕'} {state}"
 
 
+def _disk_text(status: dict[str, Any]) -> str:
+    """The disk of the node that answered; "" if it has not measured it."""
+    machine = status.get("vitals", {}).get("machine", {})
+    if machine.get("used") is None or machine.get("free") is None:
+        return ""
+    return (
+        f"disk of {status['node_name']}: {size(machine['used'])} used, {size(machine['free'])} free"
+    )
+
+
 def _show(status: dict[str, Any], text: str, security: list[str]) -> None:
     from rich.console import Console
     from rich.table import Table
@@ -224,6 +235,8 @@ def _show(status: dict[str, Any], text: str, security: list[str]) -> None:
     console.print(f"consensus: {status['consensus']}", highlight=False)
     if level := upgrade_text(status, time.time()):
         console.print(level, highlight=False)
+    if disk := _disk_text(status):
+        console.print(disk, highlight=False)
     names = {peer["id"]: peer["name"] for peer in status["peers"]}
     nodes = Table("node", "state", "redis", "admin", box=None)
     for peer in status["peers"]:

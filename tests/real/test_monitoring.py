@@ -1,0 +1,43 @@
+"""The alerts and the dashboard in deploy/ use only what a real node exports."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+from prometheus_client.parser import text_string_to_metric_families
+
+from quoit.cli.admin_client import download
+from tests.real.nodes import PATIENCE_S, Cluster
+
+pytestmark = pytest.mark.real
+
+DEPLOY = Path(__file__).resolve().parents[2] / "deploy"
+METRIC = re.compile(r"\b((?:quoit|process)_\w+)(?:\{([^}]*)\})?")
+ONLY_WITH_TLS = "quoit_certificate_expires_seconds"
+"""For this one, the reference counts, which is made from the code."""
+
+
+def test_alerts_and_panels_name_only_metrics_and_labels_that_exist(tmp_path):
+    with Cluster(tmp_path).started(1) as cluster:
+        text = download(cluster.nodes[0]["admin"], "/metrics", timeout_s=PATIENCE_S).decode()
+    assert f"`{ONLY_WITH_TLS}`" in (DEPLOY.parent / "docs/reference/metrics.md").read_text()
+    text += f"{ONLY_WITH_TLS} 1\n"
+    samples = [one for family in text_string_to_metric_families(text) for one in family.samples]
+    alerts = (DEPLOY / "alerts.yaml").read_text().split("- alert: ")[1:]
+    panels = json.loads((DEPLOY / "dashboard.json").read_text())["panels"]
+    queries = [
+        f"{one['expr']} {one['legendFormat']}" for panel in panels for one in panel["targets"]
+    ]
+    assert alerts
+    assert queries
+    for query in alerts + queries:
+        assert METRIC.search(query) or "up{" in query, query
+        labels = {"job", "instance"}
+        for name, selector in METRIC.findall(query):
+            wanted = dict(re.findall(r'(\w+)="([^"$]*)"', selector)).items()
+            found = [one for one in samples if one.name == name and wanted <= one.labels.items()]
+            assert found, f"no node has {name}{{{selector}}}"
+            labels |= found[0].labels.keys()
+        used = re.findall(r"by \(([^)]*)\)|\$labels\.(\w+)|\{\{(\w+)\}\}", query)
+        assert {name for one in used for name in "".join(one).split(", ")} <= labels, query
