@@ -3,8 +3,10 @@ again; EXPLORE=1 draws new ones."""
 
 import gc
 import os
+import sys
 
 import pytest
+import structlog
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
@@ -27,6 +29,8 @@ def _own_ports() -> None:
 
 
 _own_ports()
+# Nodes in this process log at any moment. Their lines must not mix with the output that `capsys` reads.
+structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.__stderr__))
 # Tests make millions of objects that live for a moment. By default, Python looks for cycles after every 700.
 gc.set_threshold(10_000, 10, 20)
 # How long it takes to draw examples depends on how busy the machine is.
