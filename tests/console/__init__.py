@@ -1,1 +1,1 @@
-"""The web console: its files, and the page in a browser."""
+"""The web console in a browser."""

@@ -121,7 +121,7 @@ function App(f) {
       <ul>${menu().map((name) => html`<li><a href=${link(name)} aria-current=${name.startsWith(view) ? 'page' : null}>${title(name)}
         ${name === 'jobs' && f.running.length > 0 && html`<small>${f.running.length}</small>`}</a></li>`)}</ul></nav>
     <header class="top"><span class="whose"><b>${f.cluster}</b> as ${me} ${isNow() ? 'sees it' : `saw it at ${clock(f.t)}`}</span>
-      ${view !== 'overview' && truth.level !== 'ok' && html`<a class="chip ${truth.level}" href=${link('overview')}>${Glyph(truth.level)}${tense(truth.brief ?? truth.say)}</a>`}
+      ${view !== 'overview' && truth.level !== 'ok' && (truth.brief || !['ring', 'shards'].includes(view)) && html`<a class="chip ${truth.level}" href=${link('overview')}>${Glyph(truth.level)}${tense(truth.brief ?? truth.say)}</a>`}
       <button class="plain" onclick=${open('find')}>Find <kbd class="wide">/</kbd></button>${Button('Theme', switchTheme)}
       <button class="plain wide" onclick=${open('help')}>Keys</button>${ui.session.user ? Button(`Log out ${ui.session.user}`, logOut) : !ui.session.may.keys && Button('Log in', leave)}</header>
     <main id="main" key=${view} class=${ui.silent ? 'stale' : null}>
