@@ -84,6 +84,16 @@ class Leadership(Service):
         self._watch_disk(now_us)
         if not self.shards.stopping:
             self._give_back(now_us)
+        elif now_us >= self.next_check_us:
+            self._leave(now_us)
+
+    def _leave(self, now_us: int) -> None:
+        """Transfer what a stopping node still leads, because nobody took over or because it got the shard
+        later. Otherwise the others would wait for an election time-out after its end."""
+        # Each attempt holds up the shard's writes, so they go on for a while after one that has failed.
+        self.next_check_us = now_us + _CHECK_US
+        if not any(replica.core.transfer_to for replica in self.shards.serving.values()):
+            self.shards.hand_over(now_us)
 
     def _watch_disk(self, now_us: int) -> None:
         """React to a disk that hangs or is full.

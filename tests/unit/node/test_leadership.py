@@ -133,16 +133,14 @@ def test_a_single_node_hands_nothing_over():
     assert Client(cluster, 1).ask("SET", "a", "1") == OK
 
 
-@pytest.mark.parametrize("stopping", [False, True])
-def test_a_preferred_leader_gets_its_shard_back_unless_the_node_is_stopping(stopping):
+def test_a_preferred_leader_gets_its_shard_back():
     cluster = Cluster(give_back_after_us=500_000)
     preferred = cluster.leader()
     cluster.stop(preferred)
     cluster.settle()
     cluster.start(preferred)
-    cluster.nodes[cluster.leader()].shards.stopping = stopping
     cluster.pass_ms(2_600)
-    assert (cluster.leader() == preferred) is not stopping
+    assert cluster.leader() == preferred
 
 
 def test_one_shard_is_given_back_at_a_time():
@@ -296,3 +294,28 @@ def test_a_leader_that_took_over_for_a_move_soon_gives_way_to_the_preferred_one(
     cluster.pass_ms(2_500)
     assert source not in replica.core.members.voters
     assert cluster.leader() == preferred
+
+
+def test_a_stopping_node_tries_again_if_nobody_has_taken_over():
+    cluster = Cluster()
+    leader = cluster.leader()
+    for follower in cluster.followers():
+        cluster.nodes[follower].replicas[0].core.suspended = True
+    cluster.nodes[leader].begin_stop()
+    cluster.pass_ms(400)
+    assert cluster.leader() == leader
+    for follower in cluster.followers():
+        cluster.nodes[follower].replicas[0].core.suspended = False
+    cluster.pass_ms(1_100)
+    assert cluster.leader() != leader
+
+
+def test_a_stopping_node_passes_on_a_leadership_that_it_gets_later():
+    cluster = Cluster()
+    leader, stopping = cluster.leader(), cluster.follower()
+    cluster.nodes[stopping].begin_stop()
+    cluster.nodes[leader].replicas[0].core.transfer(stopping, cluster.clock.us)
+    cluster.run()
+    assert cluster.leader() == stopping
+    cluster.pass_ms(1_100)
+    assert cluster.leader() != stopping

@@ -7,9 +7,10 @@ from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.cluster.membership import Request
 from quoit.node.router import UNHEARD, Router
-from quoit.node.services.splitting import Splitting
+from quoit.node.services.splitting import PROPOSED, Splitting
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import GIVE
+from quoit.quorum.core import CANDIDATE
 from quoit.shard.state import decode_state, state_key
 from quoit.storage.api import ShardUpdate
 from tests.unit.node.harness import Client, Cluster
@@ -551,3 +552,52 @@ def test_a_watch_that_waited_during_a_split_leaves_nothing_behind(cluster):
     cluster.pass_ms(2_000)
     assert client.replies[ticket] == OK
     assert cluster.idle()
+
+
+def until_the_child_begins(cluster, *, late):
+    """Split shard 0. The flushes of the `late` nodes do not finish, so the child does not begin there."""
+    leader = cluster.leader()
+    splitting = cluster.members[leader].splitting
+    assert splitting.begin(0, HALF, 1, 0) == ""
+    late = set(late)
+
+    def hold_flushes(source, target, frame):
+        if 0 in splitting.splits and splitting.splits[0].phase == PROPOSED:
+            cluster.still = late
+        return frame
+
+    cluster.edit = hold_flushes
+    while 1 not in cluster.nodes[leader].replicas:
+        cluster.pass_ms(10)
+    cluster.edit = None
+    return cluster.nodes[leader]
+
+
+@pytest.mark.parametrize("late_ms", [100, 320, 450])
+def test_a_child_is_led_as_soon_as_the_others_have_begun_it(cluster, late_ms):
+    node = until_the_child_begins(cluster, late=cluster.followers())
+    cluster.pass_ms(late_ms)
+    assert 1 not in node.serving
+    cluster.still = set()
+    cluster.pass_ms(70)
+    assert 1 in node.serving
+
+
+def test_the_first_election_of_a_child_is_not_begun_again_while_votes_are_written(cluster):
+    followers = cluster.followers()
+    node = until_the_child_begins(cluster, late=followers)
+    core = node.replicas[1].core
+
+    def hold_writes(source, target, frame):
+        if core.role == CANDIDATE:
+            cluster.held = set(followers)
+        return frame
+
+    cluster.edit, cluster.still = hold_writes, set()
+    cluster.pass_ms(200)
+    assert core.role == CANDIDATE
+    term = core.term
+    cluster.edit, cluster.held = None, set()
+    cluster.run()
+    assert 1 in node.serving
+    assert core.term == term
