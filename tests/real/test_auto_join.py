@@ -100,11 +100,42 @@ def test_a_machine_returns_each_time_that_it_loses_its_disk(machines: Machines) 
     assert sure(lambda: machines.client(2).get("key")) == b"value"
 
 
+def test_a_machine_returns_although_no_founder_is_left(machines: Machines) -> None:
+    for machine, numbers in ((1, (4, 2, 3)), (2, (4, 5, 3)), (3, (4, 5, 6)), (2, (4, 7, 6))):
+        machines.lose(machine)
+        machines.start(machine)
+        machines.wait_whole(*numbers)
+    assert sure(lambda: machines.client(2).get("key")) == b"value"
+
+
+def test_a_late_copy_of_a_request_does_not_remove_the_node_that_has_joined_with_it(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admin = f"127.0.0.1:{machines.admin}"
+    machines.lose(2)
+    machines.start(2)
+    machines.wait_whole(1, 4, 3)
+    machines.kill(2)
+    until(lambda: not ask(admin, "/v1/nodes/4")["connected"], "the end of the connection")
+    nonce = (machines.place / "m2" / "join.nonce").read_text()
+    ports = (machines.peer, machines.resp, machines.admin)
+    body = msgspec.structs.asdict(Joins("127.0.0.2", *ports, name="m2", nonce=nonce, replaces=2))
+    body["proof"] = join_proof(b"s" * 32, "local", body)
+    monkeypatch.setattr(known, "node_key", key_of(b"s" * 32, "node"))
+
+    def is_refused() -> bool:
+        with pytest.raises(AdminError) as refused:
+            ask(admin, "/v1/nodes", body, PATIENCE_S)
+        return "node 4 is already called m2" in str(refused.value)
+
+    until(is_refused, "a leader of the cluster's record")
+
+
 def test_a_node_that_runs_or_is_needed_is_not_replaced(
     machines: Machines, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refusal(secret: bytes = b"s" * 32) -> str:
-        body = msgspec.structs.asdict(Joins("127.0.0.2", machines.peer, 1, 2, replaces=True))
+        body = msgspec.structs.asdict(Joins("127.0.0.2", machines.peer, 1, 2, replaces=2))
         body["proof"] = join_proof(secret, "local", body)
         with pytest.raises(AdminError) as refused:
             ask(f"127.0.0.1:{machines.admin}", "/v1/nodes", body, PATIENCE_S)

@@ -11,26 +11,33 @@ waits for them (cluster/founding.py). After a refusal it moves its files into th
 joins. It does so only if the directory has never had the cluster's record: with any other one, a person must
 decide which data are the right ones. The node that answers removes the old number
 (gateways/admin/predecessor.py).
+
+If the other founders have been replaced as well, nobody refuses it, because nodes connect by number. So a
+founder without a record also asks the other hosts whether its number was removed.
 """
 
+import asyncio
 import os
 import time
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from quoit.base.errors import BadRequest
-from quoit.cli.admin_client import AdminError, download
+from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.banner import url_host
 from quoit.cli.config import ServeConfig, parse_peer, typed
 from quoit.cli.credentials import known
 from quoit.cli.listening import PORTS, Unusable, known_cluster
+from quoit.cluster.state import REMOVED
 from quoit.node.config import PeerAddress
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
 
-__all__ = ["placed", "replaces_lost_disk"]
+__all__ = ["placed", "removed_by", "replaces_lost_disk"]
 
 _ASIDE = "refused-"
 _MARKS = "peers.json"
@@ -38,6 +45,7 @@ _OF_A_NODE = ("log", "data", "node.json*", "nodes.json*", "upgraded.json", "join
 """What is set aside. The refusal comes last, so that the next start completes an interrupted move."""
 _PATIENCE_S = 30.0
 _ASK_AGAIN_S = 0.5
+_WATCH_S = 2.0
 
 
 def placed(values: dict[str, Any]) -> dict[str, Any]:
@@ -60,8 +68,19 @@ def placed(values: dict[str, Any]) -> dict[str, Any]:
     view = known_cluster(directory)
     if view is None:
         if entry is not None and not any(directory.glob(f"{_ASIDE}*")):
+            if config.observer:
+                raise BadRequest(
+                    f"{config.host} is in peers, so this node votes; leave out observer, or use a host that "
+                    "is not in that list"
+                )
             return own | {"node_id": entry.id, "join": ""}
-        others = [f"{url_host(one.host)}:{one.admin_port}" for one in founders if one is not entry]
+        if (directory / "node.json").exists():
+            # Joining would remove the node whose data these are.
+            raise BadRequest(
+                f"{directory} has the data of a node, but no nodes.json; nothing was changed; copy "
+                "nodes.json.copy to that name, or empty the directory to join under a new number"
+            )
+        others = [_admin_of(one) for one in founders if one is not entry]
         return own | {"peers": [], "join": _first_ready([config.join] if config.join else others)}
     if view.own in view.founders:
         return own | {"node_id": view.own}
@@ -75,6 +94,28 @@ def replaces_lost_disk(config: ServeConfig) -> bool:
         return False
     marks = read_peer_marks(RealDisk(config.data_dir))
     return marks is not None and bool(marks.refused) and not any(directory.glob("record.json*"))
+
+
+async def removed_by(config: ServeConfig, has_record: Callable[[], bool]) -> int:
+    """The founder at whose host somebody says that the cluster has removed this node's number. 0 as soon as
+    this node has the cluster's record, and so hears of that by itself."""
+    others = [one for one in map(parse_peer, config.peers) if one.id != config.node_id]
+    while True:
+        await asyncio.sleep(_WATCH_S)
+        for other in others:
+            if has_record():
+                return 0
+            with suppress(AdminError, OSError, ValueError):
+                path = f"/v1/nodes/{config.node_id}"
+                found = await asyncio.to_thread(ask, _admin_of(other), path)
+                if found["record"]["state"] == REMOVED and not has_record():
+                    return other.id
+        if not others:
+            return 0
+
+
+def _admin_of(node: PeerAddress) -> str:
+    return f"{url_host(node.host)}:{node.admin_port}"
 
 
 def _own_entry(config: ServeConfig, founders: list[PeerAddress]) -> PeerAddress | None:

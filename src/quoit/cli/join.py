@@ -17,7 +17,7 @@ from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import WAS_REMOVED
-from quoit.cluster.state import DEAD, OBSERVERS_LEVEL, REMOVED, ClusterState
+from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, ClusterState
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
@@ -205,7 +205,7 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
             _check_number(config.node_id, fetch_status(config.join))
         if config.cluster_id not in (ServeConfig().cluster_id, view.cluster_id):
             raise BadRequest(f"the cluster is {view.cluster_id!r}, not {config.cluster_id!r}")
-        assigned = _register(config, view.cluster_id)
+        assigned = _register(config, view.cluster_id, _predecessor(config, view))
     except PermissionError as error:
         raise BadRequest(str(error)) from None
     except AdminError as error:
@@ -236,7 +236,17 @@ def _own_nonce(data_dir: str) -> str:
     return nonce
 
 
-def _register(config: ServeConfig, cluster_id: str) -> dict[str, Any]:
+def _predecessor(config: ServeConfig, view: ClusterView) -> int:
+    """With `auto_join`, the number of the node that had this host and peer port before; otherwise 0. A node
+    that is still joining may be this one, after a start that has failed."""
+    for node in view.nodes if config.auto_join else ():
+        if (node.host, node.peer_port) == (config.host, config.peer_port):
+            if ask(config.join, f"/v1/nodes/{node.id}")["record"]["state"] != JOINING:
+                return node.id
+    return 0
+
+
+def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, Any]:
     """Register with the cluster and return the number and name that it assigns. Waits while the cluster's
     record has no leader."""
     body = {
@@ -245,8 +255,8 @@ def _register(config: ServeConfig, cluster_id: str) -> dict[str, Any]:
         "admin_port": config.admin_port, "token": config.join_token, "zone": config.zone,
         "weight": config.weight, "nonce": _own_nonce(config.data_dir),
     }  # fmt: skip
-    if config.auto_join:
-        body["replaces"] = True
+    if replaces:
+        body["replaces"] = replaces
     if config.observer:
         body["observer"] = True  # Older releases refuse a request with this field.
     body["proof"] = join_proof(secret_of(config, cluster_id), cluster_id, body)

@@ -15,7 +15,7 @@ from typing import Any
 import structlog
 
 from quoit.base.errors import QuoitError
-from quoit.cli.auto_join import replaces_lost_disk
+from quoit.cli.auto_join import removed_by, replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.join import find_others, say_if_spare
@@ -24,6 +24,7 @@ from quoit.cli.ready import say_ready, say_stopping
 from quoit.cli.securing import Protection
 from quoit.cli.shared import FAILED, OK
 from quoit.cli.stop_wait import wait_while_needed
+from quoit.cluster.record import WAS_REMOVED
 from quoit.gateways.admin.health import RECORD_CHECK, readiness
 from quoit.gateways.admin.log_in import setting_is_ignored
 from quoit.gateways.admin.server import serve_admin
@@ -107,6 +108,7 @@ class _Process:
         started()
         ready = loop.create_task(self._announce())
         seeking = loop.create_task(self._find_others())
+        doubting = loop.create_task(self._fail_if_replaced())
         asked = loop.create_task(self.stop.wait())
         ends: list[asyncio.Future[Any]] = [asked, self.driver.failed, self.driver.removed]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
@@ -118,6 +120,7 @@ class _Process:
             self.staying.cancel()
         ready.cancel()
         seeking.cancel()
+        doubting.cancel()
         say_stopping(self.settings.ready_file)
         self._end_if_failed()
         if self.driver.removed.done():
@@ -208,6 +211,14 @@ class _Process:
             await find_others(self.driver, self.settings.join)
             if self.driver.sockets:  # Only a new node has open sockets.
                 await say_if_spare(self.driver)
+
+    async def _fail_if_replaced(self) -> None:
+        """Stop a founder with an empty directory if its number was removed. Its next start joins."""
+        member = self.driver.member
+        if self.settings.auto_join and member.config.node_id in member.config.founders:
+            if peer := await removed_by(self.settings, lambda: bool(member.cluster.state.nodes)):
+                reason = f"node {member.config.node_id} {WAS_REMOVED}"
+                self.driver.connections.peer_refuses(peer, reason)
 
     async def _announce(self) -> None:
         """Wait until the node can serve clients, and announce it. Log which nodes a new cluster waits for."""

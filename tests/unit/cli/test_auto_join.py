@@ -109,6 +109,14 @@ def test_a_refused_directory_that_was_part_of_the_cluster_stays(tmp_path: Path) 
     assert not list(tmp_path.glob("refused-*"))
 
 
+def test_a_node_that_has_lost_only_its_list_of_nodes_does_not_replace_itself(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / "node.json").write_text("{}")
+    with pytest.raises(BadRequest, match=r"no nodes\.json"):
+        config_at(tmp_path, "d.test")
+
+
 @pytest.mark.parametrize("host", ["a.test", "d.test"])
 def test_the_cluster_needs_tls_although_it_was_given_a_password(tmp_path: Path, host: str) -> None:
     protection = protect(placed(given(tmp_path, host)), {})
@@ -129,6 +137,7 @@ def test_the_secret_alone_gives_all_nodes_the_same_password(tmp_path: Path) -> N
     [
         ({"node_id": 2}, "leave out node_id"),
         ({"workers": 2}, "leave out node_id, workers"),
+        ({"observer": True}, "a.test is in peers"),
         ({"peers": []}, "first nodes in peers"),
         ({"peers": ["1=a.test:1", "2=a.test:2"]}, "a host of its own"),
         ({"secret": "s" * 31}, "at least 32 characters"),
@@ -144,5 +153,7 @@ def test_the_proof_of_the_secret_covers_the_wish_to_replace_a_node() -> None:
 
     request = msgspec.structs.asdict(Joins("a.test", 1, 2, 3))
     older = {name: value for name, value in request.items() if name != "replaces"}
-    proofs = [join_proof(b"s", "c", one) for one in (older, request, {**request, "replaces": True})]
-    assert proofs[0] == proofs[1] != proofs[2]
+    requests = (older, request, {**request, "replaces": 1}, {**request, "replaces": 2})
+    proofs = [join_proof(b"s", "c", one) for one in requests]
+    assert proofs[0] == proofs[1]
+    assert len(set(proofs)) == 3

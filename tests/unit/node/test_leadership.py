@@ -2,8 +2,6 @@
 
 from itertools import pairwise
 
-import pytest
-
 from quoit.cluster.membership import Request
 from tests.unit.node.harness import Client, Cluster
 

@@ -67,7 +67,7 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
            header Quoit-Key.
     nonce  Random text. A node that repeats its request sends the same one, and gets the same number.
     proof  Proof that the node knows the cluster secret (`join_proof` in wire/handshake.py).
-    replaces  Whether to remove a node that had this host and peer port before, and has lost its disk.
+    replaces  The number of a node to remove, which had this host and peer port and has lost its disk; or 0.
     observer  Whether the node will follow every shard without voting.
     """
 
@@ -83,7 +83,7 @@ class Joins(msgspec.Struct, forbid_unknown_fields=True):
     token: str = ""
     nonce: str = ""
     proof: str = ""
-    replaces: bool = False
+    replaces: int = 0
     observer: bool = False
 
 
@@ -235,7 +235,7 @@ class NodeRoutes:
                 version=body.version, request=body.nonce, observer=body.observer,
             )  # fmt: skip
             if body.replaces and self.trust.is_node(request):
-                await remove_predecessor(self.host.member, record)
+                await remove_predecessor(self.host.member, body.replaces, record)
             digest = hashlib.sha256(body.token.encode()).hexdigest() if body.token else ""
             # A token with a fingerprint is worth as much as the secret.
             proposal = await proposed(self.host.member, Join(record, digest, "." in body.token))

@@ -1,7 +1,8 @@
 """Removes the node at whose address a new one joins, because that node has lost its disk.
 
 Otherwise its shards would have one copy too few until `dead_after_s`, and its name would stay taken. The
-checks are those of `quoit node remove`, and `quoit node recommission` undoes it.
+checks are those of `quoit node remove`, and `quoit node recommission` undoes it. The request names the
+old number, so that a copy of it that arrives late cannot remove the node that has joined with it.
 """
 
 from functools import partial
@@ -19,19 +20,23 @@ from quoit.gateways.admin.proposing import agreed
 __all__ = ["remove_predecessor"]
 
 
-async def remove_predecessor(member: Member, new: NodeRecord) -> None:
-    """Remove the node that has the host and peer port of `new`, if there is one. Raises Wrong if that node
+async def remove_predecessor(member: Member, number: int, new: NodeRecord) -> None:
+    """Remove the node with this number if it has the host and peer port of `new`. Raises Wrong if that node
     still runs, or if a shard needs it."""
-    if unfit_node(new):
-        return  # The cluster will refuse it.
-    for old in member.cluster.state.nodes:
-        same_place = (old.host, old.peer_port) == (new.host, new.peer_port)
-        if same_place and old.state not in (JOINING, REMOVED):
-            for to in (DEAD, REMOVED):
-                await agreed(member, partial(_step, member, old, to))
+    old = member.cluster.state.node(number)
+    if old is None or unfit_node(new):
+        return  # The cluster decides whether the new node may join.
+    same_place = (old.host, old.peer_port) == (new.host, new.peer_port)
+    if same_place and old.state not in (JOINING, REMOVED):
+        for to in (DEAD, REMOVED):
+            await agreed(member, partial(_step, member, old, to))
 
 
 def _step(member: Member, old: NodeRecord, to: str, state: ClusterState) -> SetState:
+    now = state.node(old.id)
+    if now is not None and now.state == REMOVED:
+        # Another request was faster. Calling the node dead would take it back.
+        return SetState(old.id, REMOVED)
     if old.id == member.config.node_id or old.id in member.links.connected:
         text = f"{old.name} still runs at {old.host}:{old.peer_port}; nothing was changed"
         raise Wrong(error(503, "NOT_YET", text))
