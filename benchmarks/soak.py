@@ -7,7 +7,8 @@ expire, sessions that are renewed all the time, scripts, transactions, and clien
 middle of a command. Each minute it prints what every node uses.
 
 The exit status is 1 if a command failed, or if a node used more in the last third of the time than in the
-third before.
+third before. The log is counted apart from the other files, because it grows and shrinks by whole segments.
+It must stay below a fixed size.
 
 With --faults, every 30 seconds a node is killed, joins or is removed, or a shard splits or merges: faults.py.
 All clients then come from `quoit.connect`, and three more of them know what the store must hold: ledger.py.
@@ -40,13 +41,18 @@ import quoit
 from faults import NODES, SHARDS, EventFailed, Faults, Node, events
 from ledger import Ledger
 from quoit.base.errors import BadRequest
+from quoit.base.limits import LOG_SEGMENT_BYTES
 from quoit.cli.cluster import LocalCluster
 
 KEYS = 500
 SESSIONS = 2_000
 MONTH_S = 30 * 24 * 3600
 GROWTH = {"memory MB": 1.1, "disk MB": 1.25, "files": 1.1, "threads": 1.1}
-"""How much more of each a node may use in the last third. The log alone makes the disk go up and down."""
+"""How much more of each a node may use in the last third."""
+SMALL_DISK_MB = 40
+"""Below this, the growth of the disk is that of the chronicle, which has a bound of its own."""
+LOG_MB_MAX = 7 * LOG_SEGMENT_BYTES // 1_000_000
+"""Four segments that stay for slow followers, those since the last flush, and a spare one."""
 LEDGERS = 3
 LEDGER_RATE = 6
 """Writes per second of each ledger."""
@@ -123,18 +129,20 @@ def _used(node: dict[str, Any]) -> dict[str, int]:
     """What a node's process uses now."""
     process = Path(f"/proc/{node['pid']}")
     status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
-    disk = 0
+    sizes = Counter[bool]()
     for folder, _, names in os.walk(node["data"]):
         for name in names:
             try:
-                disk += os.stat(os.path.join(folder, name)).st_blocks * 512
+                size = os.stat(os.path.join(folder, name)).st_blocks * 512
             except FileNotFoundError:
                 continue  # The node has just removed it.
+            sizes[Path(folder).name == "log"] += size
     return {
         "memory MB": int(status["RssAnon"].split()[0]) // 1000,
-        "disk MB": disk // 1_000_000,
+        "disk MB": sizes[False] // 1_000_000,
         "files": len(os.listdir(process / "fd")),
         "threads": int(status["Threads"]),
+        "log MB": sizes[True] // 1_000_000,
     }
 
 
@@ -147,7 +155,7 @@ def soak(
     samples: list[list[dict[str, int]]] = []
     began = time.monotonic()
     turn = 0
-    print("min     turns  each node: " + ", ".join(GROWTH), flush=True)
+    print("min     turns  each node: " + ", ".join([*GROWTH, "log MB"]), flush=True)
     while not over():
         now_s = time.monotonic() - began
         if now_s >= 60 * len(samples):
@@ -288,12 +296,14 @@ def _grown(samples: list[list[dict[str, int]]]) -> list[str]:
     third = len(samples) // 3
     found = []
     for number in range(len(samples[0])) if third else ():
+        if (log_mb := max(sample[number]["log MB"] for sample in samples)) > LOG_MB_MAX:
+            found.append(f"node {number + 1}: the log had {log_mb} MB")
         for what, most in GROWTH.items():
             before, after = (
                 mean(sample[number][what] for sample in some)
                 for some in (samples[-2 * third : -third], samples[-third:])
             )
-            if after > most * before:
+            if after > most * before and (what != "disk MB" or after > SMALL_DISK_MB):
                 found.append(f"node {number + 1}: {what} grew from {before:.0f} to {after:.0f}")
     return found
 

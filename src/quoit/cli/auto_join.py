@@ -124,9 +124,10 @@ def _own_entry(config: ServeConfig, founders: list[PeerAddress]) -> PeerAddress 
         raise BadRequest(
             "with auto_join, each node finds its number by itself; leave out node_id, workers and join_token"
         )
-    if not founders or len({one.host for one in founders}) < len(founders):
+    # With fewer, one or two lost disks could begin an empty cluster beside the nodes that joined later.
+    if len(founders) < 3 or len({one.host for one in founders}) < len(founders):
         raise BadRequest(
-            "auto_join needs the cluster's first nodes in peers, each with a host of its own"
+            "auto_join needs the cluster's first nodes in peers: at least three, each with a host of its own"
         )
     if len(config.secret) < STRONG_SECRET_BYTES:
         raise BadRequest(
