@@ -1,11 +1,12 @@
 """Log-ins of browsers, and keys and values at the admin port of a real node."""
 
 import base64
+import socket
 
 import pytest
 
 from tests.real.console import Browser, path_of
-from tests.real.nodes import Cluster, client_at, port_of
+from tests.real.nodes import PATIENCE_S, Cluster, client_at, port_of
 
 pytestmark = pytest.mark.real
 
@@ -84,6 +85,58 @@ def test_a_session_ends_with_its_user_or_password(node, db, root, changes):
         db.execute_command("ACL", *change.split())
     assert shop.status("/v1/keys") == 401
     assert root.status("/v1/keys") == 200
+
+
+def begin_post(browser, path, length):
+    """A connection on which the node has read the headers of a request, and waits for its body."""
+    host, port = browser.address.split(":")
+    connection = socket.create_connection((host, int(port)), PATIENCE_S)
+    cookies = "; ".join(map("=".join, browser.cookies.items()))
+    connection.sendall(
+        f"POST {path} HTTP/1.1\r\nHost: {browser.address}\r\nCookie: {cookies}\r\nQuoit-Console: 1\r\n"
+        f"Content-Type: application/json\r\nContent-Length: {length}\r\nExpect: 100-continue\r\n\r\n".encode()
+    )
+    assert connection.recv(100) == b"HTTP/1.1 100 Continue\r\n\r\n"
+    return connection
+
+
+def status_after(connection, body):
+    connection.sendall(body)
+    return int(connection.recv(100).split()[1])
+
+
+@pytest.mark.parametrize(("change", "status"), [("+get", 201), ("-quoit|admin", 403)])
+def test_rights_count_when_the_body_of_a_request_has_come(node, db, change, status):
+    with begin_post(as_shop(node, db, "+quoit|admin"), "/v1/tokens", 2) as connection:
+        db.execute_command("ACL", "SETUSER", "shop", change)
+        assert status_after(connection, b"{}") == status
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [("/v1/session", b'{"password": "\xe4"}'), ("/v1/settings", b'{"split":' + b"[" * 60_000)],
+    ids=["not UTF-8", "too deep"],
+)
+def test_a_body_that_cannot_be_decoded_is_a_bad_request(root, path, body):
+    with begin_post(root, path, len(body)) as connection:
+        assert status_after(connection, body) == 400
+
+
+def test_a_node_with_too_many_clients_is_busy(db, root):
+    (before,) = db.config_get("maxclients").values()
+    db.config_set("maxclients", 1)
+    try:
+        status, answer = root.send("GET", "/v1/keys")
+    finally:
+        db.config_set("maxclients", before)
+    assert (status, answer["error"]["code"]) == (503, "BUSY")
+
+
+def test_long_keys_end_a_page_early(db, root):
+    db.mset({b"{a}%d" % number + b"k" * 12_000: 1 for number in range(300)})
+    page = root.get("/v1/keys?count=1000")
+    assert len(page["keys"]) < 300
+    assert page["cursor"]
 
 
 def test_a_user_has_its_present_rights_and_learns_nothing_of_other_keys(node, db):

@@ -1,5 +1,7 @@
 """What `/v1/queues` does with odd, many and forbidden keys. tests/compat has the real libraries."""
 
+import pickle
+
 import pytest
 
 from tests.real.console import Browser
@@ -34,3 +36,12 @@ def test_queues_are_read_within_bounds_and_rights(tmp_path):
         mail, _ = browser.get("/v1/queues")["queues"]
         assert (mail["waiting"], mail["failed"]) == (2, None)
         assert db.acl_log() == []
+
+
+def test_a_result_with_many_false_beginnings_counts_for_its_queue(tmp_path):
+    """A search that began again at each of them stopped the node for seconds."""
+    result = pickle.dumps({"s": False, "r": b"\x8c\x01q\x94\x8c" * 300, "q": "mail", "id": "a"}, 4)
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        db.set("arq:result:a", result)
+        (queue,) = Browser(cluster.nodes[0]["admin"]).get("/v1/queues")["queues"]
+        assert (queue["name"], queue["failed"]) == ("mail", 1)

@@ -59,5 +59,5 @@ async def asked(request: web.Request, shape: Any) -> Any:
         raise Wrong(not_from_a_page())
     try:
         return msgspec.json.decode(await request.read(), type=shape)
-    except msgspec.MsgspecError as reason:
+    except (msgspec.MsgspecError, UnicodeError, RecursionError) as reason:
         raise Wrong(error(400, "BAD_REQUEST", f"the request body is invalid: {reason}")) from None

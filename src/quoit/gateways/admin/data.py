@@ -111,7 +111,8 @@ async def keys(request: web.Request, client: DataClient) -> KeyPage:
     found: dict[bytes, None] = {}
     until_s = time.monotonic() + _SEARCH_S
     while True:
-        after, page = await client.run("SCAN", cursor, "MATCH", match, "COUNT", count)
+        # The steps are small because keys can be long, and the node does nothing else during a step.
+        after, page = await client.run("SCAN", cursor, "MATCH", match, "COUNT", min(count, _KEYS))
         cursor = int(after)
         found.update(dict.fromkeys(page))
         is_enough = len(found) >= count or client.received > _READ_BYTES

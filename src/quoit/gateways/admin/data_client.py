@@ -160,6 +160,10 @@ def _encoded(command: Command) -> bytes:
     return resp.bulk_array(_args(command))
 
 
+def _busy() -> web.Response:
+    return error(503, "BUSY", "the node cannot read more data now; try again")
+
+
 def _refusal(text: str) -> web.Response:
     code, _, message = text.partition(" ")
     if code == "NOPERM":
@@ -202,11 +206,13 @@ class DataClients:
             raise Wrong(error(401, "UNAUTHENTICATED", text))
         db = number(request, "db", 0, DATABASES - 1)
         if self._connect is None or self._running >= _AT_ONCE_MAX:
-            raise Wrong(error(503, "BUSY", "the node cannot read more data now; try again"))
+            raise Wrong(_busy())
         connection, transport = self._connect(), _Transport(request.remote or "")
         self._running += 1
         try:
             connection.connection_made(transport)
+            if connection.session.id not in connection.gateway.clients:
+                raise Wrong(_busy())  # The node has too many clients, or is stopping.
             connection.client.name = b"console"
             connection.gateway.access.vouch(connection, user)
             yield DataClient(connection, transport, db)

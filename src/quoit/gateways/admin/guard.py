@@ -58,6 +58,14 @@ class Guard:
 
     async def refusal(self, request: web.Request) -> web.Response | None:
         """The response if the request may not run. Otherwise `request[USER]` is its user, if it has one."""
+        refused = await self._refusal(request)
+        if refused is None and request.method not in _READS and not request.content.is_eof():
+            # A caller can hold its body back for days, until its user has lost the right.
+            await request.read()
+            return await self._refusal(request)
+        return refused
+
+    async def _refusal(self, request: web.Request) -> web.Response | None:
         if self._local and not host_is_local(request.headers.get("Host", "")):
             return error(
                 421, "WRONG_HOST", "only this machine can use this port; send Host: localhost"

@@ -39,7 +39,8 @@ _CELERY_QUEUE = re.compile(rb'"queue": ?"([^"\\]*)"')
 _ARQ_RUNNING, _ARQ_RESULT, _ARQ_HEALTH = b"arq:in-progress:", b"arq:result:", b":health-check"
 _ARQ_FAILED = b"\x8c\x01s\x94\x89"
 """The key "s" with the value False, in a pickle of protocol 4 or 5."""
-_ARQ_QUEUE = re.compile(rb"\x8c\x01q\x94\x8c.(.*?)\x94\x8c\x02id\x94", re.S)
+_ARQ_QUEUE, _ARQ_ID = b"\x8c\x01q\x94\x8c", b"\x94\x8c\x02id\x94"
+"""Between the keys "q" and "id" are a byte with the length of the queue's name, and that name."""
 
 
 class Queue(msgspec.Struct):
@@ -248,7 +249,7 @@ class _Survey:
         """A queue is a sorted set of jobs by the time when they are due. A job stays in it while it runs."""
         results = [_ARQ_RESULT + rest for rest in self._after(_ARQ_RESULT, _JOBS_MAX)]
         heads, tails = await self._ends(results, first=True), await self._ends(results, first=False)
-        named = [(_ARQ_QUEUE.findall(tail) or [None])[-1] for tail in tails]
+        named = [_arq_queue_of(tail) for tail in tails]
         failed = Counter(
             name
             for name, head, tail in zip(named, heads, tails, strict=True)
@@ -292,6 +293,12 @@ class _Survey:
         since_s = next((max(0.0, float(ms)) / 1000 for job, ms in jobs if job not in own), None)
         queue.oldest_s = self._age_s(since_s)
         return queue, [job for job in running if job not in own]
+
+
+def _arq_queue_of(tail: bytes) -> bytes | None:
+    """The queue that the end of a result names. A pattern would take quadratic time for some values."""
+    _, found, rest = tail.rpartition(_ARQ_ID)[0].rpartition(_ARQ_QUEUE)
+    return rest[1:] if found else None
 
 
 def _time_s(text: str) -> float | None:
