@@ -6,7 +6,7 @@ import socket
 import pytest
 
 from tests.real.console import Browser, path_of
-from tests.real.nodes import PATIENCE_S, Cluster, client_at, port_of
+from tests.real.nodes import PATIENCE_S, Cluster, client_at, log_of, port_of
 
 pytestmark = pytest.mark.real
 
@@ -120,6 +120,16 @@ def test_rights_count_when_the_body_of_a_request_has_come(node, db, change, stat
 def test_a_body_that_cannot_be_decoded_is_a_bad_request(root, path, body):
     with begin_post(root, path, len(body)) as connection:
         assert status_after(connection, body) == 400
+
+
+def test_a_stranger_with_broken_bodies_writes_nothing_to_the_log(node):
+    stranger = Browser(node["admin"])
+    with begin_post(stranger, "/v1/session", 2) as connection:
+        connection.shutdown(socket.SHUT_WR)
+        connection.recv(100)
+    assert stranger.send("POST", "/v1/session", {}, Content_Encoding="gzip")[0] == 400
+    assert stranger.status("/livez") == 200
+    assert "Traceback" not in log_of(node)
 
 
 def test_a_node_with_too_many_clients_is_busy(db, root):

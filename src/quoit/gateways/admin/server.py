@@ -123,8 +123,10 @@ async def serve_admin(
 
 
 def _is_fit_for_the_log(record: logging.LogRecord) -> bool:
-    """aiohttp quotes the faulty line of a malformed request, which may contain a password."""
-    return not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError))
+    """aiohttp quotes the faulty line of a malformed request, which may contain a password. And anybody could
+    fill the log with requests that break off."""
+    of_callers = (HttpProcessingError, web.RequestPayloadError, ConnectionResetError)
+    return not (record.exc_info and isinstance(record.exc_info[1], of_callers))
 
 
 def _accept(server: web.Server, /) -> asyncio.BaseProtocol:
@@ -176,12 +178,12 @@ def all_routes(
 def _guard(guard: Guard) -> Any:
     @web.middleware
     async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
-        if (refusal := await guard.refusal(request)) is not None:
-            refusal.headers.update(_HEADERS)
-            return refusal
         request[REFUSAL] = guard.refusal
         try:
-            response = await handler(request)
+            refusal = await guard.refusal(request)
+            response = await handler(request) if refusal is None else refusal
+        except web.RequestPayloadError:
+            return _error(400, "BAD_REQUEST", "the request body does not fit its headers")
         except web.HTTPNotFound:
             return _error(
                 404,
