@@ -51,6 +51,11 @@ __all__ = [
     "SCRIPT_MEMORY_BYTES_MAX",
     "SLOTS",
     "SNAPSHOT_CHUNK_BYTES",
+    "SQL_BYTES_MAX",
+    "SQL_OWNER_BYTES_MAX",
+    "SQL_PAGES_MAX",
+    "SQL_QUEUES_MAX",
+    "SQL_WRITERS_MAX",
     "TRANSACTION_COMMANDS_MAX",
     "TRANSACTION_REPLIES_BYTES_MAX",
     "TRANSACTION_US",
@@ -142,6 +147,14 @@ SCRIPTS_BYTES_MAX = 16 * 1024 * 1024
 SCRIPT_MEMORY_BYTES_MAX = 64 * 1024 * 1024
 SCRIPT_LOG_BYTES_MAX = 8 * 1024
 SCRIPT_BRANCHES_MAX = 20_000
+
+# SQLite databases: the size of one, and the pages of one command. A shard's leader keeps queues for so many
+# databases, each with so many writers.
+SQL_BYTES_MAX = 16 * 1024 * 1024 * 1024
+SQL_PAGES_MAX = 4096
+SQL_QUEUES_MAX = 1000
+SQL_WRITERS_MAX = 256
+SQL_OWNER_BYTES_MAX = 128
 
 # Users. They are part of the cluster's record, which every node gets as a whole.
 USERS_MAX = 1000

@@ -18,6 +18,7 @@ import msgspec
 
 __all__ = [
     "CHUNK_BYTES",
+    "COMMITS_PART",
     "EXPIRES",
     "FIELDS_EXPIRE",
     "HASH",
@@ -53,6 +54,8 @@ TYPE = 0x1F
 
 CHUNK_BYTES = 4096
 """Length of the pages of a large string (collections/text.py)."""
+COMMITS_PART = 1
+"""The part of a string's pages that only SQLite databases have (collections/database.py)."""
 
 STRING, HASH, LIST, SET, SORTED_SET, STREAM = range(6)
 

@@ -12,6 +12,7 @@ import msgspec
 
 from quoit.base.seams import Trace
 from quoit.data.scripts.cache import ScriptCache
+from quoit.data.writers import Writers
 from quoit.wire.handshake import UNSEALED
 
 if TYPE_CHECKING:
@@ -50,7 +51,7 @@ class Nothing(msgspec.Struct, array_like=True):
     """Why a blocking command has to wait.
 
     keys      those that may get something for it
-    versions  their versions (View.version) when it looked
+    versions  their versions (View.version) when it looked, or for SQL.BEGIN the turn (Writers.turn)
     null      the client's reply if the time is over
     args      the arguments for the next attempt, if they change
     """
@@ -91,16 +92,23 @@ class Context(msgspec.Struct):
     """What a script may call, and which keys a transaction may list; None if its user may do everything."""
     before_command: "Callable[[int, Spec, list[bytes]], None] | None" = None
     """Gets the database and each command of a transaction or a script before it runs (shard/borrowed.py)."""
+    writers: Writers | None = None
+    """The writers of the shard's SQLite databases; None in a transaction over several shards."""
 
     def nothing(
-        self, view: "View", keys: list[bytes], null: bytes, args: list[bytes] | None = None
+        self,
+        view: "View",
+        keys: list[bytes],
+        null: bytes,
+        args: list[bytes] | None = None,
+        versions: list[int] | None = None,
     ) -> bytes:
         """The reply of a blocking command that has found nothing in these keys. If it may wait, this is a
         Nothing for the client's node, and otherwise `null`. `args` replaces its arguments for the next
         attempt."""
         if not self.may_wait:
             return null
-        versions = [view.version(self.db, key) for key in keys]
+        versions = versions or [view.version(self.db, key) for key in keys]
         return NOTHING + _encode(Nothing(keys, versions, null, args))
 
 

@@ -21,6 +21,7 @@ from quoit.data.commands import (
     sets,
     sort,
     sorted_sets,
+    sql,
     streams,
     strings,
 )
@@ -46,6 +47,7 @@ __all__ = [
     "sets",
     "sort",
     "sorted_sets",
+    "sql",
     "streams",
     "strings",
 ]

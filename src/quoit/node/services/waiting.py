@@ -11,8 +11,9 @@ All attempts are ordinary commands, which leaders recognize if they come again (
 
 Commands that take something wait in line for each key, in the order in which they came to this node. Only the
 first one looks. There are several lines for a key if its type decides who gets something, and one for each
-group of a stream. Between nodes, whoever asks first gets it. Readers of streams all look at once. If an
-element was taken for a client that has gone meanwhile, it goes back (returning.py).
+group of a stream. Between nodes, whoever asks first gets it. Readers of streams all look at once, and so
+do the writers of a SQLite database, whose order the leader keeps (data/writers.py). If an element was taken
+for a client that has gone meanwhile, it goes back (returning.py).
 """
 
 import heapq
@@ -206,6 +207,7 @@ class Waiting(Service):
         # that may have taken something.
         if (
             wait.spec.group != "stream"
+            and wait.kind != _ALL
             and not (once is not None and once.is_again)
             and all(wait.kind in self.lines.get(key, ()) for key in wait.keys)
             and not item.origin.ended
@@ -410,10 +412,12 @@ class Waiting(Service):
         view.begin_read(replica.now_ms, replica.state.counts)
         changed = []
         for db, key, version in message.keys:
-            if version not in (_UNKNOWN, view.version(db, key)):
+            physical = physical_key(db, key)
+            now = replica.writers.turn(physical) if version < _UNKNOWN else view.version(db, key)
+            if version not in (_UNKNOWN, now):
                 changed.append((db, key))
             else:
-                replica.wanted.setdefault(physical_key(db, key), {})[peer] = now_us
+                replica.wanted.setdefault(physical, {})[peer] = now_us
         if changed:
             self.links.send(peer, self.number, Ready(changed))
 
@@ -494,7 +498,7 @@ class Waiting(Service):
 def _kind(spec: Spec, args: list[bytes]) -> bytes:
     """Commands of the same kind get the same from a key: those for lists, for sorted sets, or for a group of
     a stream."""
-    if spec.name == "XREAD":
+    if spec.name in ("XREAD", "SQL.BEGIN"):
         return _ALL
     if spec.name == "XREADGROUP":
         at = next((at for at, word in enumerate(args[:-1]) if word.upper() == b"GROUP"), 0)
