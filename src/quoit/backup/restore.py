@@ -109,6 +109,9 @@ def _restore(
         ) as engine:
             seq = replayed(archive, chain, engine, moment, progress)
             state = decode_state(engine.get(state_key(shard)))
+            # The store that was backed up has gone on counting. Clients that still have pages of a SQLite
+            # database from there must never meet the same version again.
+            seq = max(seq, time.time_ns() // 1000)
             # Without an origin, the store's own history begins with its first write.
             state.counts, state.seq, state.moment = _index(engine), seq, moment
             # The data count as an entry that no log has. Otherwise a node that loses its engine would apply

@@ -26,6 +26,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "audit": ("quoit.cli.audit", "show who changed what, and check that log"),
     "key": ("quoit.cli.key", "change the key of an encrypted directory; show data at rest"),
     "kv": ("quoit.cli.kv", "get, put, delete and list keys"),
+    "sql": ("quoit.cli.sql", "open a SQL shell; import and export SQLite files"),
     "backup": ("quoit.cli.backup", "back up a running store, and restore any moment"),
     "contract": ("quoit.cli.contract", "list the rules for writes, or try new ones on the keys"),
     "copy": ("quoit.cli.copy", "copy keys from or to Redis, also while it is in use"),

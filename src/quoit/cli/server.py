@@ -1,6 +1,8 @@
 """The connection of a command such as `quoit kv` to the client port of a node."""
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Annotated, Any, NoReturn
 from urllib.parse import quote, urlsplit
 
@@ -80,12 +82,21 @@ class Server:
 
     def call(self, *words: Any) -> Any:
         """The reply to one command."""
+        with self.failing():
+            try:
+                return call(self.client, *words)
+            except redis.AuthenticationError:
+                if not (node := self._own_node()):
+                    raise
+        self.url, self.client = node, quoit.connect(node)
+        return self.call(*words)
+
+    @contextmanager
+    def failing(self) -> Iterator[None]:
+        """Inside this block, an error of `client` ends the command."""
         try:
-            return call(self.client, *words)
+            yield
         except redis.AuthenticationError:
-            if node := self._own_node():
-                self.url, self.client = node, quoit.connect(node)
-                return self.call(*words)
             fail(AUTH, "UNAUTHENTICATED", "wrong or missing password",
                  f"{HOW_TO_GIVE}, or give --url redis://:PASSWORD@HOST:PORT/DB",
                  as_json=self.as_json)  # fmt: skip

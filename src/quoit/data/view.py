@@ -20,7 +20,14 @@ from quoit.base.ids import Slot
 from quoit.data.deadline import Deadline
 from quoit.data.deletions import ABSENT, Deletions
 from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX, Effects
-from quoit.data.errors import KEY_TOO_LONG, WRONGTYPE, BatchFull, CommandError, KeyElsewhere
+from quoit.data.errors import (
+    KEY_TOO_LONG,
+    TOO_LONG_TO_READ,
+    WRONGTYPE,
+    BatchFull,
+    CommandError,
+    KeyElsewhere,
+)
 from quoit.data.keys import (
     GENERATION_BYTES,
     HEAD_BYTES,
@@ -38,6 +45,7 @@ from quoit.data.keys import (
 from quoit.data.overlay import apply_overlay, by_generation, covered
 from quoit.data.record import (
     CHUNK_BYTES,
+    COMMITS_PART,
     EXPIRES,
     FIELDS_EXPIRE,
     INDEXED,
@@ -55,7 +63,7 @@ from quoit.data.record import (
 )
 from quoit.data.tally import EXPIRING, EXPIRY_S, expiry_s
 
-__all__ = ["EngineGet", "EngineGetMany", "EngineScan", "View"]
+__all__ = ["EngineGet", "EngineGetMany", "EngineScan", "View", "is_too_long"]
 
 EngineGet = Callable[[bytes], bytes | None]
 EngineGetMany = Callable[[list[bytes]], Iterable[bytes | None]]
@@ -374,15 +382,18 @@ class View:
         payload = decode_record(raw).payload
         if not raw[0] & PAGED:
             return payload
-        return _joined(physical, payload, partial(self._raw_before, firsts=self._overlay_before()))
+        return _for_contracts(
+            physical, payload, partial(self._raw_before, firsts=self._overlay_before())
+        )
 
     def value(self, physical: bytes) -> bytes | bool:
-        """The value of a string, True for any other type, and False if the key does not exist."""
+        """The value of a string, True for any other type or a string that `is_too_long`, and False if the key
+        does not exist."""
         raw = self._live_record(physical)
         if raw is None or raw[0] & TYPE != STRING:
             return raw is not None
         payload = decode_record(raw).payload
-        return _joined(physical, payload, self.page) if raw[0] & PAGED else payload
+        return _for_contracts(physical, payload, self.page) if raw[0] & PAGED else payload
 
     def _overlay_before(self) -> dict[bytes, bytes | None]:
         """What the overlay had under the engine keys that the command has changed, or _ABSENT."""
@@ -975,8 +986,28 @@ class View:
         return (mixed ^ (mixed >> 31)) % below
 
 
+def is_too_long(length: int, is_database: Callable[[], bool]) -> bool:
+    """Whether a command must not read so many bytes of a string with chunks, because that would stop the
+    node. Only SQLite databases grow beyond the limit for values. Other strings are longer only if the
+    operator has let SET store them so."""
+    return length > limits.BULK_BYTES_DEFAULT and (length > limits.ENTRY_BYTES_MAX or is_database())
+
+
+def _cannot_join(physical: bytes, payload: bytes, page: EngineGet) -> bool:
+    prefix = generation_prefix(physical, int.from_bytes(payload[:8], "big"))
+    commits = prefix + bytes([COMMITS_PART]) + bytes(4)
+    return is_too_long(int.from_bytes(payload[8:], "big"), lambda: page(commits) is not None)
+
+
+def _for_contracts(physical: bytes, payload: bytes, page: EngineGet) -> bytes | bool:
+    return _cannot_join(physical, payload, page) or _joined(physical, payload, page)
+
+
 def _joined(physical: bytes, payload: bytes, page: EngineGet) -> bytes:
-    """A string that is stored in chunks (collections/text.py). `page` reads one."""
+    """A string that is stored in chunks (collections/text.py). `page` reads one. Raises CommandError if the
+    string `is_too_long`."""
+    if _cannot_join(physical, payload, page):
+        raise CommandError(TOO_LONG_TO_READ)
     prefix = generation_prefix(physical, int.from_bytes(payload[:8], "big"))
     length = int.from_bytes(payload[8:], "big")
     numbers = range(-(-length // CHUNK_BYTES))

@@ -44,7 +44,7 @@ LOAD = (
     "transactions_spanning", "transactions_scripted", "commands_spanning", "replies_repeated",
     "replies_forked", "pipelines_repeated", "cached", "caches_emptied", "waiters_served", "waiters_left",
     "waits_repeated", "cached_flushed", "messages_received", "notices_received", "subscribers_disconnected",
-    "old_reads",
+    "old_reads", "pages_committed", "pages_pulled", "commits_refused", "commits_repeated",
     *(f"commands_{family}" for family in FAMILIES),
 )  # fmt: skip
 """Events that depend on the clients.
@@ -64,6 +64,8 @@ pipelines_repeated        A client sent a pipeline again, and got all replies.
 replies_forked            A series of such replies had several explanations at some moment.
 waiters_left              A client closed its connection while it waited for an element.
 waits_repeated            Such a client, or one that got no outcome, decided to send its command again.
+commits_refused           Somebody else had written a SQLite database first. `commits_repeated`: a client sent
+                          a commit again, and got a reply.
 cached_flushed            A client emptied the database of a key that another one had in its cache.
 notices_received          A subscriber got a keyspace notification.
 subscribers_disconnected  A node disconnected a subscriber because it had missed messages.

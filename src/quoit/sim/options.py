@@ -138,6 +138,8 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional clients that keep what they have read (cachers.py)."""
     old_readers: int = 0
     """The number of additional clients that accept old data (old_readers.py)."""
+    committers: int = 0
+    """The number of additional clients that commit pages of SQLite databases (committers.py)."""
     waiters: int = 0
     """The number of additional clients that wait for the elements of lists (waiters.py)."""
     subscribers: int = 0
@@ -321,6 +323,7 @@ def draw(
         repeaters=stream(seed, "repeaters").choice((0, 0, 2)),
         cachers=stream(seed, "cachers").choice((0, 0, 2)),
         old_readers=stream(seed, "old_readers").choice((0, 0, 4)),
+        committers=stream(seed, "committers").choice((0, 0, 3)) if limits_divisor == 1 else 0,
         waiters=stream(seed, "waiters").choice((0, 0, 5)),
         subscribers=stream(seed, "subscribers").choice((0, 0, 3)),
         readers=stream(seed, "readers").choice((1, 2, 3)) if can_read and not bulk else 0,

@@ -31,6 +31,7 @@ _SMALLER: dict[str, tuple[int, ...]] = {
     "readers": (0, 1, 2),
     "cachers": (0, 1, 2),
     "old_readers": (0, 1, 2),
+    "committers": (0, 1, 2),
     "waiters": (0, 1, 2),
     "subscribers": (0, 1, 2),
     "collectors": (0, 1, 2),

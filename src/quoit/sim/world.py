@@ -17,6 +17,7 @@ from quoit.sim.cachers import cachers
 from quoit.sim.clock import PPM, START_MS, NodeClock, TrueTime
 from quoit.sim.collectors import Calls, FinalReader, collectors
 from quoit.sim.commanders import commanders
+from quoit.sim.committers import committers
 from quoit.sim.endless import no_endless_turns
 from quoit.sim.failure import CORRECTNESS, CRASH, Failure
 from quoit.sim.history import History
@@ -106,6 +107,7 @@ class World:
             *repeaters(self.workload), *cachers(self.workload, self._member), *self.jobs.clients,
             *self.news.clients,
             *old_readers(self.workload, self._member, partial(self.fail, CORRECTNESS, "OLD")),
+            *committers(self.workload, self._member, partial(self.fail, CORRECTNESS, "SQL")),
         ]  # fmt: skip
 
     @property

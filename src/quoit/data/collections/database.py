@@ -1,14 +1,19 @@
-"""A string that contains a SQLite file. Its chunks (text.py) are SQLite's pages.
+"""A string that contains a SQLite file. Its chunks (text.py) are SQLite's pages. From level 9 on, part 1 of
+its pages lists the latest commits, in msgpack:
 
-    part 1, page 0   the latest commits, in msgpack: [key, version, [[version before, [page...]]...]]
+    page 0         [key, version, filled, [commit...]]; each commit writes it
+    pages 1..32    [commit...]: a ring of what page 0 has contained whenever it was full
 
-    key      the first 8 bytes of the SHA-1 of the engine key under which they were made
-    version  the record's version after the last of them. Each of the others ends where the next one begins
+    key      the first 8 bytes of the SHA-1 of the engine key under which the commits were made
+    version  the record's version after the last commit. Each of the others ends where the next one begins
+    filled   how often page 0 was full since the list began
+    commit   [version before, [number of a page that it has changed or removed...]]
 
 The list tells clients which of their cached pages are still good. It counts only while the record has this
 key and this version. Every other write gives the record a higher version, and the versions of one key never
-repeat. So no other command has to know of the list: it may be kept, copied or dropped. Level 9."""
+repeat. So no other command has to know of the list: it may be kept, copied or dropped."""
 
+from collections.abc import Iterator
 from hashlib import sha1
 
 import msgspec
@@ -20,11 +25,14 @@ from quoit.data.keys import physical_key
 from quoit.data.record import CHUNK_BYTES, COMMITS_PART
 from quoit.data.view import View
 
-__all__ = ["Database", "pages_in"]
+__all__ = ["RING_PAGES", "Database", "pages_in"]
 
-_LISTED_COMMITS_MAX = 64
-_LISTED_PAGES_MAX = 1024
-"""Each commit writes the whole list to the log. Only the latest commit may make it longer than this."""
+RING_PAGES = 32
+_FULL_COMMITS = 32
+_FULL_NUMBERS = 256
+"""Page 0 is full with so many commits, or so many numbers in them."""
+_CHANGED_PAGES_MAX = 4 * limits.SQL_PAGES_MAX
+"""If more pages have changed, a client is told that the changes are unknown."""
 _CUT_PAGES_MAX = 4 * limits.SQL_PAGES_MAX
 _CUTS_TOO_MUCH = (
     f"ERR a commit cannot remove more than {_CUT_PAGES_MAX} pages from a large database, nothing was "
@@ -33,7 +41,8 @@ _CUTS_TOO_MUCH = (
 
 _Commit = tuple[int, list[int]]
 _encode = msgspec.msgpack.Encoder().encode
-_decode = msgspec.msgpack.Decoder(tuple[bytes, int, list[_Commit]]).decode
+_decode_head = msgspec.msgpack.Decoder(tuple[bytes, int, int, list[_Commit]]).decode
+_decode_commits = msgspec.msgpack.Decoder(list[_Commit]).decode
 
 
 def pages_in(length: int) -> int:
@@ -59,11 +68,13 @@ class Database(Text):
         not known."""
         if version == self.version:
             return []
-        found: list[int] = []
-        for before, numbers in reversed(self._commits()):
-            found += numbers
+        found: dict[int, None] = {}
+        for before, numbers in self._commits():
+            found.update(dict.fromkeys(numbers))
+            if before < version or len(found) > _CHANGED_PAGES_MAX:
+                break
             if before == version:
-                return sorted(dict.fromkeys(found))
+                return sorted(found)
         return None
 
     def read_pages(self, numbers: list[int]) -> list[bytes]:
@@ -75,7 +86,7 @@ class Database(Text):
 
     def commit(self, length: int, pages: dict[int, bytes]) -> None:
         """Give the file this length, and write these pages, which lie within it. Raises CommandError."""
-        commits = self._commits()
+        filled, commits = self._head()
         count, old_count = pages_in(length), pages_in(len(self))
         last, rest = divmod(length, CHUNK_BYTES)
         if rest and (last in pages or length < len(self)):
@@ -87,20 +98,21 @@ class Database(Text):
             if self.pages.generation and count > limits.SQL_PAGES_MAX:
                 raise CommandError(_CUTS_TOO_MUCH)
             self._begin_again([one for one in range(min(count, old_count)) if one not in pages])
+            filled = 0
         else:
             for number in cut:
                 self.pages.store(0, number, None)
         for number, page in pages.items():
             self._store(number, page)
         self._length = length
-        if len(pages) + len(cut) > limits.SQL_PAGES_MAX:
-            self._save_with([])
+        if len(pages) + len(cut) > _CHANGED_PAGES_MAX:
+            self._save_with(0, [])
             return
-        commits = commits[1 - _LISTED_COMMITS_MAX :]
         listed = sum([len(numbers) for _, numbers in commits])
-        while listed > _LISTED_PAGES_MAX:
-            listed -= len(commits.pop(0)[1])
-        self._save_with([*commits, (self.version, [*pages, *cut])])
+        if len(commits) >= _FULL_COMMITS or listed >= _FULL_NUMBERS:
+            self.pages.store(COMMITS_PART, 1 + filled % RING_PAGES, _encode(commits))
+            filled, commits = filled + 1, []
+        self._save_with(filled, [*commits, (self.version, [*pages, *cut])])
 
     def replace(self, other: bytes) -> None:
         """Take the value of an existing string of the same slot, which is deleted. The key keeps its own time
@@ -119,21 +131,32 @@ class Database(Text):
         for number, page in zip(kept, pages, strict=True):
             self._store(number, page)
 
-    def _save_with(self, commits: list[_Commit]) -> None:
+    def _save_with(self, filled: int, commits: list[_Commit]) -> None:
         # The list needs the record's new version, and the record needs a generation.
         self.pages.store(COMMITS_PART, 0, None)
         self.changed = True
         self.save()
         self.version = self.view.version(self.db, self.key)
-        self.pages.store(COMMITS_PART, 0, _encode((self._name(), self.version, commits)))
+        self.pages.store(COMMITS_PART, 0, _encode((self._name(), self.version, filled, commits)))
 
-    def _commits(self) -> list[_Commit]:
-        """The commits that have led to the present version, oldest first."""
+    def _head(self) -> tuple[int, list[_Commit]]:
+        """`filled` and the commits of page 0, if they have led to the present version."""
         raw = self.pages.load(COMMITS_PART, 0)
-        if raw is None:
-            return []
-        name, version, commits = _decode(raw)
-        return commits if version == self.version and name == self._name() else []
+        if raw is not None:
+            name, version, filled, commits = _decode_head(raw)
+            if version == self.version and name == self._name():
+                return filled, commits
+        return 0, []
+
+    def _commits(self) -> Iterator[_Commit]:
+        """The commits that have led to the present version, newest first."""
+        filled, commits = self._head()
+        yield from reversed(commits)
+        for place in reversed(range(filled)[-RING_PAGES:]):
+            raw = self.pages.load(COMMITS_PART, 1 + place % RING_PAGES)
+            if raw is None:
+                return
+            yield from reversed(_decode_commits(raw))
 
     def _name(self) -> bytes:
         return sha1(physical_key(self.db, self.key), usedforsecurity=False).digest()[:8]

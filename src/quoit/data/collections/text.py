@@ -8,8 +8,9 @@ bitmap then writes one chunk to the log instead of the whole string. SET stores 
 `View.get_string` joins the chunks, so only commands that access a part of a string need this module."""
 
 from quoit.data.collections.pages import Collection
-from quoit.data.record import CHUNK_BYTES, STRING
-from quoit.data.view import View
+from quoit.data.errors import TOO_LONG_TO_READ, CommandError
+from quoit.data.record import CHUNK_BYTES, COMMITS_PART, STRING
+from quoit.data.view import View, is_too_long
 
 __all__ = ["Text"]
 
@@ -35,9 +36,12 @@ class Text(Collection):
         return self._length if self.pages.generation else 0
 
     def read(self, first: int, end: int) -> bytes:
-        """The bytes from `first` to `end` (excluded). Beyond the end of the string they are zeros."""
+        """The bytes from `first` to `end` (excluded). Beyond the end of the string they are zeros. Raises
+        CommandError if the part `is_too_long`."""
         if not self.pages.generation:
             return self.payload[first : max(first, end)].ljust(end - first, b"\0")
+        if is_too_long(end - first, lambda: self.pages.load(COMMITS_PART, 0) is not None):
+            raise CommandError(TOO_LONG_TO_READ)
         start = first // CHUNK_BYTES
         chunks = [self._load(number) for number in range(start, -(-end // CHUNK_BYTES))]
         return b"".join(chunks)[first - start * CHUNK_BYTES : end - start * CHUNK_BYTES]

@@ -64,10 +64,10 @@ def _check(container: bytes, args: list[bytes]) -> None:
 def _encoding(view: View, db: int, key: bytes, type_: int) -> bytes:
     """The encoding that Redis would choose for the value if it were created now."""
     if type_ == STRING:
-        value = view.get_string(db, key) or b""
-        if integer_or_none(value) is not None:
-            return b"int"
-        return b"embstr" if len(value) <= _EMBEDDED_BYTES_MAX else b"raw"
+        text = Text(view, db, key)
+        if len(text) > _EMBEDDED_BYTES_MAX:
+            return b"raw"
+        return b"embstr" if integer_or_none(text.read(0, len(text))) is None else b"int"
     if type_ == STREAM:
         return b"stream"
     if type_ == LIST:

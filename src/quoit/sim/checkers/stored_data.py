@@ -13,7 +13,8 @@ Entries of the expiry index that no key needs are no problem, but each of them s
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Mapping
 
-from quoit.data.collections import Hash, List, Map, SortedSet, Stream
+from quoit.data.collections import Hash, List, Map, SortedSet, Stream, Text
+from quoit.data.collections.database import RING_PAGES
 from quoit.data.keys import (
     GENERATION_BYTES,
     MAIN,
@@ -24,6 +25,7 @@ from quoit.data.keys import (
     split_physical,
 )
 from quoit.data.record import (
+    COMMITS_PART,
     HASH,
     LIST,
     SET,
@@ -131,6 +133,10 @@ def _differs(what: str, found: int, recorded: int) -> str:
 
 def _read_string(view: View, db: int, key: bytes) -> str:
     view.get_string(db, key)
+    # A list of commits stays with its string, even if it no longer counts (collections/database.py).
+    pages = Text(view, db, key).pages
+    for number in range(1 + RING_PAGES):
+        pages.load(COMMITS_PART, number)
     return ""
 
 

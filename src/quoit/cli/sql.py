@@ -1,0 +1,118 @@
+"""`quoit sql` opens a shell on a SQLite database in a store, and imports and exports such databases."""
+
+import os
+import tempfile
+from functools import partial
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from quoit.cli.cluster_client import size
+from quoit.cli.progress import showing
+from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
+from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, USAGE, fail, new_app, print_json, run_app
+from quoit.cli.sqlite_file import MAGIC, Unsuitable, steady
+from quoit.client.sql.transfer import ANY_VERSION, PIECE_BYTES, download, upload
+
+__all__ = ["main"]
+
+app = new_app(
+    "Use the SQLite databases in a store. Example: quoit sql import shop shop.db", group=True
+)
+
+Name = Annotated[str, typer.Argument(help="The key of the database.")]
+_REPLACE = "--replace overwrites it"
+
+
+@app.command(name="import")
+def import_(
+    name: Name,
+    file: Annotated[Path, typer.Argument(help="A SQLite file.")],
+    replace: Annotated[bool, typer.Option("--replace", help="Overwrite the database.")] = False,
+    url: Url = DEFAULT_URL,
+    json: AsJson = False,
+) -> None:
+    """Store a SQLite file as a database. It appears at one moment, when all of it has arrived."""
+    server = Server(url, json)
+    exists = f"the key {name!r} exists already; nothing was changed"
+    # This also refuses a key of another type before anything is sent.
+    if server.call("SQL.PULL", name, 0)[0] and not replace:
+        fail(CONFLICT, "CONFLICT", exists, _REPLACE, as_json=json)
+    try:
+        with steady(file) as source, server.failing(), showing("importing", quiet=json) as show:
+            length = os.fstat(source.fileno()).st_size
+            pieces = iter(partial(source.read, PIECE_BYTES), b"")
+            version = upload(
+                server.client, name, ANY_VERSION if replace else 0, pieces,
+                lambda done: show(done / length, done),
+            )  # fmt: skip
+    except (Unsuitable, OSError) as error:
+        code, kind = (USAGE, "USAGE") if isinstance(error, Unsuitable) else (FAILED, "FAILED")
+        fail(code, kind, f"cannot import {file}, nothing was changed: {error}", as_json=json)
+    if version is None:
+        fail(CONFLICT, "CONFLICT", exists, _REPLACE, as_json=json)
+    _report("Imported", name, file, length, json)
+
+
+@app.command()
+def export(
+    name: Name,
+    file: Annotated[Path, typer.Argument(help="The SQLite file to write.")],
+    replace: Annotated[bool, typer.Option("--replace", help="Overwrite the file.")] = False,
+    url: Url = DEFAULT_URL,
+    json: AsJson = False,
+) -> None:
+    """Write one snapshot of a database to a SQLite file, while others go on using it."""
+    _check_target(file, replace, json)
+    server = Server(url, json)
+    missing = f"there is no database {name!r}"
+    length = server.call("STRLEN", name)
+    if length and server.call("GETRANGE", name, 0, len(MAGIC) - 1) != MAGIC:
+        fail(NOT_FOUND, "NOT_FOUND", f"{missing}; the key holds another string", as_json=json)
+    try:
+        with tempfile.TemporaryDirectory(prefix=f".{file.name}.", dir=file.parent) as directory:
+            partial_file = Path(directory, "partial")
+            with (
+                partial_file.open("wb") as target,
+                server.failing(),
+                showing("exporting", quiet=json) as show,
+            ):
+                version = download(
+                    server.client,
+                    name,
+                    target,
+                    lambda done: show(done / max(length, done, 1), done),
+                )
+                target.flush()
+                os.fsync(target.fileno())
+            if not version:
+                fail(NOT_FOUND, "NOT_FOUND", missing, as_json=json)
+            partial_file.replace(file)
+    except OSError as error:
+        fail(FAILED, "FAILED", f"cannot write {file}: {error.strerror or error}", as_json=json)
+    _report("Exported", name, file, file.stat().st_size, json)
+
+
+def _check_target(file: Path, replace: bool, json: bool) -> None:
+    if file.exists() and not file.is_file():
+        fail(USAGE, "USAGE", f"{file} is not a plain file", as_json=json)
+    if file.exists() and not replace:
+        fail(CONFLICT, "CONFLICT", f"{file} exists already", _REPLACE, as_json=json)
+    for journal in (Path(f"{file}-wal"), Path(f"{file}-journal")):
+        if journal.exists() and journal.stat().st_size:
+            message = f"{journal} exists, and SQLite would apply it to the new file"
+            fail(CONFLICT, "CONFLICT", message, "choose another name", as_json=json)
+
+
+def _report(kind: str, name: str, file: Path, length: int, json: bool) -> None:
+    if json:
+        print_json(kind, {"name": name, "file": str(file), "bytes": length})
+    else:
+        source, target = (file, name) if kind == "Imported" else (name, file)
+        print(f"{kind} {source} as {target} ({size(length)}).")
+
+
+def main(argv: list[str]) -> int:
+    """Run the command and return its exit code."""
+    return run_app(app, argv, "sql")

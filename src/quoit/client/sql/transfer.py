@@ -1,0 +1,201 @@
+"""Moves whole SQLite files into and out of a store. They go in pieces, so that other clients hardly notice,
+and so that their size does not matter. This needs no SQLite."""
+
+import secrets
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from itertools import count
+from typing import IO, Any
+
+import redis
+
+from quoit.base.slots import slot_of
+
+__all__ = ["ANY_VERSION", "PAGE_BYTES", "PIECE_BYTES", "TransferError", "download", "upload"]
+
+PAGE_BYTES = 4096
+PIECE_BYTES = 1024 * 1024
+ANY_VERSION = -1
+"""With this version, `upload` replaces the database whatever it contains."""
+
+_PIECE_PAGES = PIECE_BYTES // PAGE_BYTES
+_KEPT_MS = 300_000
+"""An upload that does not go on for so long is deleted."""
+_PATIENT_SETBACKS = 8
+"""After so many setbacks, a download makes the writers wait."""
+_SETBACKS_MAX = 24
+_RESTART_SETBACKS = 4
+_WAIT_MS = 250
+_RAW: dict[str, Any] = {"NEVER_DECODE": True}
+
+Progress = Callable[[int], object]
+"""Gets the number of bytes that have been moved."""
+
+
+class TransferError(redis.ResponseError):
+    """An upload or download could not be finished. The database is unchanged."""
+
+
+def upload(
+    client: redis.Redis,
+    name: str | bytes,
+    version: int,
+    pages: Iterable[bytes],
+    progress: Progress | None = None,
+) -> int | None:
+    """Replace a database at one moment, and return its new version. Returns None and changes nothing if it
+    no longer has `version`. `pages` are the bytes of the file, in parts of any length.
+
+    They gather under another key, which begins with `name`. It expires if this process dies."""
+    scratch = _scratch_key(client.get_encoder().encode(name))
+    uploaded = length = 0
+    try:
+        for piece in _pieces(pages):
+            uploaded = _append(client, scratch, uploaded, length, piece)
+            length += len(piece)
+            if progress is not None:
+                progress(length)
+        new: int | None = client.execute_command("SQL.SWAP", name, version, scratch)
+    except BaseException:
+        with suppress(redis.RedisError):
+            client.unlink(scratch)
+        raise
+    if new is None:
+        client.unlink(scratch)
+    return new
+
+
+def _scratch_key(name: bytes) -> bytes:
+    """A new key in the slot of `name`. It begins with the name, so that rights such as `~shop*` cover it."""
+    start, slot = b"%b:upload:%b-" % (name, secrets.token_hex(8).encode()), slot_of(name)
+    return next(key for number in count() if slot_of(key := start + b"%x" % number) == slot)
+
+
+def _pieces(parts: Iterable[bytes]) -> Iterator[bytes]:
+    """The same bytes in pieces of PIECE_BYTES, and then the rest, which may be empty."""
+    gathered = bytearray()
+    for part in parts:
+        gathered += part
+        while len(gathered) >= PIECE_BYTES:
+            yield bytes(gathered[:PIECE_BYTES])
+            del gathered[:PIECE_BYTES]
+    yield bytes(gathered)
+
+
+def _append(client: redis.Redis, scratch: bytes, version: int, length: int, piece: bytes) -> int:
+    """Add a piece to an upload that has this version and length. Returns its new version."""
+    pages: list[Any] = []
+    for at in range(0, len(piece), PAGE_BYTES):
+        pages += [(length + at) // PAGE_BYTES, piece[at : at + PAGE_BYTES]]
+    together = client.pipeline()
+    together.execute_command("SQL.COMMIT", scratch, version, b"", 0, length + len(piece), *pages)
+    together.pexpire(scratch, _KEPT_MS)
+    together.execute_command("SQL.PULL", scratch, version)
+    committed, _, pulled = together.execute(raise_on_error=False)
+    if isinstance(committed, Exception):
+        # As it is: redis-py would add the whole command to the message.
+        raise committed
+    if committed is None:
+        raise TransferError("the upload has expired or was deleted, nothing was changed; try again")
+    return int(pulled[0])
+
+
+def download(
+    client: redis.Redis, name: str | bytes, file: IO[bytes], progress: Progress | None = None
+) -> int:
+    """Write one version of a database into a seekable file, and return this version; 0 if there is no such
+    database.
+
+    Others may commit meanwhile: the pages that they change are read again. Only if they change pages faster
+    than that, the download takes the writer's lock for the rest."""
+    copy = _Copy(client, name, file)
+    owner = secrets.token_bytes(8)
+    setbacks = 0
+    copy.take(client.execute_command("SQL.PULL", name, 0, **_RAW))
+    try:
+        while missing := copy.missing():
+            copy.read_some()
+            if setbacks < _PATIENT_SETBACKS:
+                news = client.execute_command("SQL.PULL", name, copy.version, **_RAW)
+            else:
+                news = _locked(client, name, copy.version, owner)
+            if not copy.take(news):
+                setbacks += _RESTART_SETBACKS
+            elif copy.missing() >= missing:
+                setbacks += 1
+            if setbacks > _SETBACKS_MAX:
+                raise TransferError(
+                    "the database is replaced faster than it can be read; try again"
+                )
+            if progress is not None:
+                progress(max(copy.length - copy.missing() * PAGE_BYTES, 0))
+    finally:
+        if setbacks >= _PATIENT_SETBACKS:
+            with suppress(redis.RedisError):
+                client.execute_command("SQL.END", name, owner)
+    file.truncate(copy.length)
+    return copy.version
+
+
+def _locked(client: redis.Redis, name: str | bytes, version: int, owner: bytes) -> Any:
+    """What SQL.PULL would return, once the owner has the writer's lock."""
+    while True:
+        news = client.execute_command("SQL.BEGIN", name, version, owner, "WAIT", _WAIT_MS, **_RAW)
+        if not isinstance(news, int):
+            return news
+
+
+class _Copy:
+    """A file that becomes the copy of a database.
+
+    version, length  those of the database at the last pull
+    end    the first page that was never read
+    stale  earlier pages that have to be read again. Invariant after a pull: all others belong to `version`
+    """
+
+    def __init__(self, client: redis.Redis, name: str | bytes, file: IO[bytes]) -> None:
+        self.client = client
+        self.name = name
+        self.file = file
+        self.version = self.length = self.end = 0
+        self.stale: set[int] = set()
+
+    def missing(self) -> int:
+        """How many pages have to be read."""
+        return len(self.stale) + self._unread()
+
+    def _unread(self) -> int:
+        return max(-(-self.length // PAGE_BYTES) - self.end, 0)
+
+    def read_some(self) -> None:
+        """Read missing pages. They may be newer than `version`, but then the next pull names them."""
+        if unread := min(self._unread(), _PIECE_PAGES):
+            runs = [(self.end, unread)]
+            self.end += unread
+        else:
+            runs = [(self.stale.pop(), 1) for _ in range(min(len(self.stale), _PIECE_PAGES))]
+        reads = self.client.pipeline(transaction=False)
+        for first, pages in runs:
+            start, end = first * PAGE_BYTES, (first + pages) * PAGE_BYTES
+            reads.execute_command("GETRANGE", self.name, start, end - 1, **_RAW)
+        for (first, pages), data in zip(runs, reads.execute(), strict=True):
+            self._write(first, data.ljust(pages * PAGE_BYTES, b"\0"))
+
+    def take(self, news: Any) -> bool:
+        """Go on to the version in a reply to SQL.PULL. Returns False if everything has to be read again."""
+        self.version, self.length, numbers, pages = news
+        if numbers is None:
+            self.end, self.stale = 0, set()
+            return False
+        if not pages:
+            self.stale.update(number for number in numbers if number < self.end)
+        for number, page in zip(numbers, pages, strict=False):
+            if number <= self.end:
+                self._write(number, page)
+                self.stale.discard(number)
+                self.end = max(self.end, number + 1)
+        return True
+
+    def _write(self, number: int, data: bytes) -> None:
+        self.file.seek(number * PAGE_BYTES)
+        self.file.write(data)
