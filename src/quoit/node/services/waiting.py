@@ -116,7 +116,8 @@ class _Wait(Origin):
         self.trying = self.spans = False
         self.over: bytes | None = None
         self.close: Callable[[], None] | None = None
-        self.null = resp.null_array(item.proto)
+        # If no leader has answered in time, a writer has to ask again as if another one came first.
+        self.null = resp.ONE if self.spec.name == "SQL.BEGIN" else resp.null_array(item.proto)
         self._owner = owner
 
     @property
