@@ -55,8 +55,10 @@ def connect_async(url: str, **options: Any) -> "redis.asyncio.Redis":
 
 
 def __getattr__(name: str) -> Any:
-    if name in _LAZY:
-        from importlib import import_module
+    from importlib import import_module
 
+    if name == "sql":
+        return import_module("quoit.sql")
+    if name in _LAZY:
         return getattr(import_module(f"quoit.client.{_LAZY[name]}"), name)
     raise AttributeError(f"module 'quoit' has no attribute {name!r}")

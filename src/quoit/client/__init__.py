@@ -16,6 +16,7 @@ store.py             a store in the memory of this process; memory.py connects t
 signals.py           lets the program's signal handlers wait while such a store works
 directory.py         connections to a directory; the first one starts its server
 directory_server.py  that server; __main__.py is its entry point
+sql/                 SQLite databases in a store
 testing.py           the pytest plugin
 simulated.py         a simulated cluster for tests; simulated_lines.py connects to it
 breaking.py          checks the nodes and partitions that tests name

@@ -1,0 +1,160 @@
+"""The pages of a database that a process knows, and snapshots of them for its transactions."""
+
+import threading
+import weakref
+from collections import OrderedDict
+from collections.abc import Mapping
+
+from quoit.client.signals import uninterrupted
+from quoit.client.sql.remote import PAGE, News, Remote, pages_in
+
+__all__ = ["CACHE_MB", "Cache", "Conflict", "Snapshot"]
+
+CACHE_MB = 64
+"""The default size of a cache."""
+_AHEAD = 64
+"""How many pages one request fetches."""
+
+
+class Conflict(Exception):
+    """Somebody else has committed first. The transaction has changed nothing, and may begin again."""
+
+
+class Snapshot:
+    """One version of the database.
+
+    saved     the pages in which it differs from the cache; None for those that the cache did not have
+    attached  whether the cache's other pages are valid for it
+    epoch     that of the cache when it was taken
+    """
+
+    def __init__(self, version: int, length: int, epoch: int) -> None:
+        self.version = version
+        self.length = length
+        self.epoch = epoch
+        self.saved: dict[int, bytes | None] = {}
+        self.attached = True
+
+
+class Cache:
+    """Pages of the latest committed version that this process knows. All threads may use it.
+
+    pages_max  above this number, the pages that were not used for the longest time are dropped
+    epoch      changes when SQLite cannot tell from the file's counters whether its own caches are valid
+    _moves     how often `version` has changed
+    """
+
+    def __init__(self, remote: Remote) -> None:
+        self.version = 0
+        self.epoch = 0
+        self.pages_max = (CACHE_MB << 20) // PAGE
+        self._remote = remote
+        self._length = 0
+        self._moves = 0
+        self._pages: OrderedDict[int, bytes] = OrderedDict()
+        self._snapshots: weakref.WeakSet[Snapshot] = weakref.WeakSet()
+        self._lock = threading.RLock()
+
+    def __len__(self) -> int:
+        return len(self._pages)
+
+    def refresh(self, lock_wait_s: float | None = None) -> bool:
+        """Learn what others have committed. With `lock_wait_s`, also ask for the writer's lock, and return
+        whether the process has it."""
+        while True:
+            with self._lock:
+                since, moves = self.version, self._moves
+            if lock_wait_s is None:
+                news: News | None = self._remote.pull(since)
+            else:
+                news = self._remote.begin(since, lock_wait_s)
+            if news is None:
+                return False
+            with self._lock:
+                if moves != self._moves:
+                    # Another thread has learned something, too. A deletion has no place in their order.
+                    if not (news.version and self.version):
+                        continue
+                    if news.version < self.version:
+                        return True
+                if news.version != self.version:
+                    uninterrupted(self._advance, news.version, news.length, _changes(news))
+                return True
+
+    def committed(self, base: int, version: int, length: int, pages: Mapping[int, bytes]) -> None:
+        """This process has made `version` out of `base`."""
+        with self._lock:
+            if self.version == base != version:
+                uninterrupted(self._advance, version, length, pages)
+
+    def distrust(self) -> None:
+        """SQLite has seen pages that were never committed. Another client can reach the same counters with
+        other pages."""
+        with self._lock:
+            self.epoch += 1
+
+    def snapshot(self) -> Snapshot:
+        """The present version. Its pages are saved for as long as somebody refers to it."""
+        with self._lock:
+            snapshot = Snapshot(self.version, self._length, self.epoch)
+            self._snapshots.add(snapshot)
+            return snapshot
+
+    def page(self, snapshot: Snapshot, number: int) -> bytes:
+        """A page of the snapshot. Raises Conflict if nobody has it any more."""
+        with self._lock:
+            if number in snapshot.saved or not snapshot.attached:
+                page = snapshot.saved.get(number)
+            elif (page := self._pages.get(number)) is not None:
+                self._pages.move_to_end(number)
+            if page is not None:
+                return page
+            end = min(number + min(_AHEAD, self.pages_max), pages_in(snapshot.length))
+            ahead = [n for n in range(number + 1, end) if n not in self._pages]
+            numbers = [number, *(n for n in ahead if n not in snapshot.saved)]
+        pages = self._remote.read(snapshot.version, numbers)
+        if pages is None and len(numbers) > 1:
+            numbers = [number]
+            pages = self._remote.read(snapshot.version, numbers)
+        if pages is None:
+            raise Conflict
+        with self._lock:
+            if snapshot.attached:
+                found = zip(numbers, pages, strict=True)
+                self._pages.update((n, page) for n, page in found if n not in snapshot.saved)
+                self._trim()
+        return pages[0]
+
+    def _advance(self, version: int, length: int, pages: Mapping[int, bytes | None] | None) -> None:
+        """Go to a version in which these pages are different, or any if that is None."""
+        known = self._pages
+        snapshots = [one for one in self._snapshots if one.attached]
+        if pages is None:
+            for snapshot in snapshots:
+                snapshot.saved = {**known, **snapshot.saved}
+                snapshot.attached = False
+            known.clear()
+            self.epoch += 1
+        else:
+            cut_off = dict.fromkeys(range(pages_in(length), pages_in(self._length)))
+            for number, page in {**pages, **cut_off}.items():
+                old = known.pop(number, None)
+                for snapshot in snapshots:
+                    snapshot.saved.setdefault(number, old)
+                if page is not None:
+                    known[number] = page
+        self.version, self._length = version, length
+        self._moves += 1
+        self._trim()
+
+    def _trim(self) -> None:
+        while len(self._pages) > self.pages_max:
+            self._pages.popitem(last=False)
+
+
+def _changes(news: News) -> Mapping[int, bytes | None] | None:
+    if news.numbers is None:
+        return None
+    if news.pages:
+        return dict(zip(news.numbers, news.pages, strict=True))
+    return dict.fromkeys(news.numbers)

@@ -1,0 +1,33 @@
+"""The names of a database module (PEP 249). Exceptions, Row, adapters and converters are those of sqlite3."""
+
+from sqlite3 import (
+    PARSE_COLNAMES, PARSE_DECLTYPES, Binary, DatabaseError, DataError, Date, DateFromTicks, Error,
+    IntegrityError, InterfaceError, InternalError, NotSupportedError, OperationalError, PrepareProtocol,
+    ProgrammingError, Row, Time, TimeFromTicks, Timestamp, TimestampFromTicks, Warning, complete_statement,
+    register_adapter, register_converter,
+)  # fmt: skip
+
+try:
+    import apsw
+except ModuleNotFoundError as error:
+    raise ModuleNotFoundError(
+        'SQL in quoit needs the package apsw; install it with: pip install "quoit[sql]"', name="apsw"
+    ) from error
+
+from quoit.client.errors import OutcomeUnknown
+from quoit.client.sql.connection import Connection, Cursor, connect
+
+__all__ = [
+    "PARSE_COLNAMES", "PARSE_DECLTYPES", "Binary", "Connection", "Cursor", "DataError", "DatabaseError",
+    "Date", "DateFromTicks", "Error", "IntegrityError", "InterfaceError", "InternalError",
+    "NotSupportedError", "OperationalError", "OutcomeUnknown", "PrepareProtocol", "ProgrammingError", "Row",
+    "Time", "TimeFromTicks", "Timestamp", "TimestampFromTicks", "Warning", "apilevel", "complete_statement",
+    "connect", "paramstyle", "register_adapter", "register_converter", "sqlite_version",
+    "sqlite_version_info", "threadsafety",
+]  # fmt: skip
+
+apilevel = "2.0"
+paramstyle = "qmark"
+threadsafety = 2
+sqlite_version = apsw.sqlite_lib_version()
+sqlite_version_info = tuple(map(int, sqlite_version.split(".")))

@@ -1,0 +1,104 @@
+"""Django's backend for SQLite, with quoit's driver.
+
+OPTIONS has the arguments of `quoit.sql.connect`, and Django's `init_command` and `transaction_mode`. That is
+IMMEDIATE by default, so that an atomic block which reads and then writes waits for others instead of failing.
+"""
+
+import itertools
+from collections.abc import Iterable, Mapping
+from typing import Any, Self
+
+from django.db.backends.sqlite3 import base, client
+from django.db.backends.sqlite3._functions import register
+from django.utils.asyncio import async_unsafe
+
+from quoit.client.sql import dbapi
+from quoit.client.sql.django.address import split
+from quoit.client.sql.django.creation import DatabaseCreation
+from quoit.client.sql.tasks import Queued
+
+__all__ = ["DatabaseWrapper"]
+
+
+class _Cursor(dbapi.Cursor):
+    """Accepts Django's placeholders, %s and %(name)s."""
+
+    def execute(self, sql: str, parameters: Any = None, /) -> Self:
+        if parameters is None:
+            return super().execute(sql)
+        return super().execute(_converted(sql, parameters), parameters)
+
+    def executemany(self, sql: str, parameters: Iterable[Any], /) -> Self:
+        rest = iter(parameters)
+        first = list(itertools.islice(rest, 1))
+        converted = _converted(sql, first[0] if first else ())
+        return super().executemany(converted, itertools.chain(first, rest))
+
+
+def _converted(sql: str, parameters: Any) -> str:
+    names = list(parameters) if isinstance(parameters, Mapping) else None
+    return str(base.SQLiteCursorWrapper.convert_query(None, sql, param_names=names))
+
+
+class _Client(client.DatabaseClient):  # type: ignore[misc]
+    """`manage.py dbshell`."""
+
+    executable_name = "quoit"
+
+    @classmethod
+    def settings_to_cmd_args_env(
+        cls, settings_dict: dict[str, Any], parameters: list[str]
+    ) -> tuple[list[str], None]:
+        return [cls.executable_name, "sql", *split(settings_dict["NAME"]), *parameters], None
+
+
+class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
+    """`django.db.connection`."""
+
+    display_name = "SQLite in quoit"
+    Database = dbapi
+    client_class = _Client
+    creation_class = DatabaseCreation
+    transaction_mode: str | None
+
+    @property
+    def redis(self) -> Queued:
+        """Redis commands that commit together with the atomic block. See quoit.sql.Connection."""
+        self.ensure_connection()
+        self.validate_thread_sharing()
+        self.validate_no_broken_transaction()
+        queued: Queued = self.connection.redis
+        return queued
+
+    def get_connection_params(self) -> dict[str, Any]:
+        params = super().get_connection_params()
+        if "transaction_mode" not in self.settings_dict["OPTIONS"]:
+            self.transaction_mode = "IMMEDIATE"
+        del params["uri"]
+        url, name = split(params.pop("database"))
+        return {"url": url, "name": name, **params}
+
+    @async_unsafe  # type: ignore[untyped-decorator]
+    def get_new_connection(self, conn_params: dict[str, Any]) -> dbapi.Connection:
+        connection = dbapi.connect(**conn_params)
+        register(connection)
+        for command in ("PRAGMA foreign_keys = ON", *self.init_commands):
+            if command.strip():
+                connection.execute(command)
+        return connection
+
+    def create_cursor(self, name: str | None = None) -> Any:
+        return self.connection.cursor(factory=_Cursor)
+
+    def is_in_memory_db(self) -> bool:
+        """Even a store in memory keeps its data when a connection closes."""
+        return False
+
+    def _commit(self) -> None:
+        try:
+            super()._commit()
+        except dbapi.OutcomeUnknown:
+            # Django rolls back only after its own errors. It would run the hooks after the next commit.
+            self.connection.rollback()
+            self.run_on_commit: list[Any] = []
+            raise

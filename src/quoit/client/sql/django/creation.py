@@ -1,0 +1,65 @@
+"""Creates, clones and deletes the databases for Django's tests. They are in the same store as the real one.
+
+The name of a test's database is `{shop}test` for `shop`, so the same keys can commit together with it.
+"""
+
+import sys
+from typing import Any
+
+from django.db import NotSupportedError
+from django.db.backends.base.creation import BaseDatabaseCreation
+
+from quoit.base.slots import hash_tag
+from quoit.client.pool import Pool
+from quoit.client.sql.django.address import renamed, split
+
+__all__ = ["DatabaseCreation"]
+
+
+class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
+    """See Django's class."""
+
+    def _get_test_db_name(self) -> str:
+        settings = self.connection.settings_dict
+        chosen = str(settings["TEST"]["NAME"] or "")
+        if "/" in chosen:
+            return chosen
+        name = split(settings["NAME"])[1]
+        has_tag = hash_tag(name.encode()) != name.encode()
+        own = f"test_{name}" if has_tag else f"{{{name}}}test"
+        return renamed(settings["NAME"], chosen or own)
+
+    def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
+        setting = self._get_test_db_name()
+        store, name = split(setting)
+        with Pool.client(store) as client:
+            if not keepdb and client.exists(name):
+                question = f"The test database {name} exists. Type 'yes' to delete it, or 'no' to cancel: "
+                if not autoclobber and input(question) != "yes":
+                    self.log("Tests cancelled.")
+                    sys.exit(1)
+                client.unlink(name)
+        return setting
+
+    def _destroy_test_db(self, test_database_name: str, verbosity: int) -> None:
+        store, name = split(test_database_name)
+        with Pool.client(store) as client:
+            client.unlink(name)
+
+    def get_test_db_clone_settings(self, suffix: str) -> dict[str, Any]:
+        settings = self.connection.settings_dict
+        name = f"{split(settings['NAME'])[1]}_{suffix}"
+        return {**settings, "NAME": renamed(settings["NAME"], name)}
+
+    def _clone_test_db(self, suffix: str, verbosity: int, keepdb: bool = False) -> None:
+        store, name = split(self.connection.settings_dict["NAME"])
+        if store.startswith("memory:"):
+            raise NotSupportedError(
+                "other processes cannot use a store in memory; for --parallel, use file:DIRECTORY"
+            )
+        clone = split(self.get_test_db_clone_settings(suffix)["NAME"])[1]
+        with Pool.client(store) as client:
+            client.copy(name, clone, replace=not keepdb)
+
+    def test_db_signature(self) -> tuple[str, str]:
+        return self.connection.settings_dict["NAME"], self._get_test_db_name()

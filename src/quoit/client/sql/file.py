@@ -1,0 +1,167 @@
+"""What SQLite sees as its file: a snapshot of the database, and the connection's own changes on top.
+
+With its journal in memory and without spilling its cache, SQLite writes to the file only when it commits.
+Nothing leaves the process at that point. The session sends the pages after the statement (session.py).
+"""
+
+import itertools
+import os
+from collections.abc import Callable
+from typing import Any
+
+import apsw
+
+from quoit.client.sql.remote import PAGE, pages_in
+
+__all__ = ["File", "open_sqlite"]
+
+_COUNTERS = (16, 24)
+"""The size and the offset of the counters that SQLite reads to learn whether its cache is still valid."""
+_JOURNAL_FORMAT = slice(18, 20)
+_WRITE_AHEAD = b"\2\2"
+_EMPTY = bytes(PAGE)
+_SETUP = "PRAGMA journal_mode=memory; PRAGMA temp_store=memory; PRAGMA cache_spill=off"
+
+
+class File:
+    """The file of one connection. The methods that begin with x are those of SQLite's file systems.
+
+    written  the pages that SQLite has committed
+    length   the file's length with them
+    allowed  the highest lock that SQLite may take
+    denied   the lock that it was last denied, or 0
+    stale    SQLite must not trust the pages that it has cached
+    failure  the exception that reading a page has raised
+    _source  returns the snapshot's pages, of which there are `_count`
+    """
+
+    def __init__(self) -> None:
+        self.stale = False
+        self.denied = 0
+        self.failure: BaseException | None = None
+        self.hide()
+
+    def show(self, source: Callable[[int], bytes], length: int, *, writable: bool) -> None:
+        """Let SQLite use a snapshot."""
+        self._source = source
+        self._count = pages_in(length)
+        self.written: dict[int, bytes] = {}
+        self.length = length
+        self.allowed = apsw.SQLITE_LOCK_EXCLUSIVE if writable else apsw.SQLITE_LOCK_SHARED
+
+    def hide(self) -> None:
+        """Forget the snapshot and the changes."""
+        self.show(lambda number: _EMPTY, 0, writable=False)
+        self.allowed = apsw.SQLITE_LOCK_NONE
+
+    def changes(self) -> tuple[dict[int, bytes], int]:
+        """The changed pages, and the length in whole pages. SQLite does not write new pages that are free."""
+        count = pages_in(self.length)
+        pages = dict.fromkeys(range(self._count, count), _EMPTY) | self.written
+        return {number: page for number, page in pages.items() if number < count}, count * PAGE
+
+    def _page(self, number: int) -> bytes:
+        page = self.written.get(number)
+        if page is not None:
+            return page
+        if number >= self._count:
+            return _EMPTY
+        try:
+            page = self._source(number).ljust(PAGE, b"\0")
+        except BaseException as error:
+            self.failure = error
+            raise apsw.IOError("the page is not available") from None
+        if number == 0 and page[_JOURNAL_FORMAT] == _WRITE_AHEAD:
+            # Somebody has imported such a file with SET. SQLite would look for its log.
+            return page[: _JOURNAL_FORMAT.start] + b"\1\1" + page[_JOURNAL_FORMAT.stop :]
+        return page
+
+    def xRead(self, amount: int, offset: int) -> bytes:
+        if self.stale and (amount, offset) == _COUNTERS:
+            self.stale = False
+            return os.urandom(amount)
+        first, start = divmod(offset, PAGE)
+        pages = map(self._page, range(first, pages_in(offset + amount)))
+        return b"".join(pages)[start : start + amount]
+
+    def xWrite(self, data: bytes, offset: int) -> None:
+        # An imported database may have pages of another size, which is a power of two.
+        first, start = divmod(offset, PAGE)
+        data, end = bytes(data), offset + len(data)
+        if len(data) < PAGE:
+            old = self._page(first)
+            data = old[:start] + data + old[start + len(data) :]
+        for at in range(0, len(data), PAGE):
+            self.written[first + at // PAGE] = data[at : at + PAGE]
+        self.length = max(self.length, end)
+
+    def xTruncate(self, size: int) -> None:
+        self.length = size
+
+    def xFileSize(self) -> int:
+        return self.length
+
+    def xLock(self, level: int) -> None:
+        if level > self.allowed:
+            self.denied = level
+            raise apsw.BusyError("database is locked")
+
+    def xUnlock(self, level: int) -> None:
+        """Do nothing: the session asks SQLite whether the transaction has ended."""
+
+    def xSync(self, flags: int) -> None:
+        """Do nothing, so `PRAGMA synchronous` does not matter."""
+
+    def xClose(self) -> None:
+        """Do nothing: the session closes the connection."""
+
+    def xCheckReservedLock(self) -> bool:
+        return False
+
+    def xSectorSize(self) -> int:
+        return PAGE
+
+    def xDeviceCharacteristics(self) -> int:
+        return apsw.SQLITE_IOCAP_POWERSAFE_OVERWRITE
+
+    def xFileControl(self, operation: int, pointer: int) -> bool:
+        return False
+
+
+class _FileSystem(apsw.VFS):
+    """Has only the files that are being opened."""
+
+    def __init__(self) -> None:
+        self.name = f"quoit-{id(self)}"
+        super().__init__(self.name, "")
+        self.opening: dict[str, File] = {}
+        self.numbers = itertools.count()
+
+    def xOpen(self, name: Any, flags: Any) -> Any:
+        file = self.opening.pop(name.filename() if isinstance(name, apsw.URIFilename) else name, None)
+        if file is None:
+            raise apsw.CantOpenError("a database in quoit cannot use other files")
+        return file
+
+    def xFullPathname(self, name: str) -> str:
+        return name
+
+    def xAccess(self, pathname: str, flags: int) -> bool:
+        return False
+
+    def xDelete(self, filename: str, syncdir: bool) -> None:
+        """Do nothing: there are no journals."""
+
+
+_files = _FileSystem()
+
+
+def open_sqlite(file: File, cached_statements: int) -> apsw.Connection:
+    """A connection of SQLite to `file`. It has seen an empty database."""
+    name = f"quoit-{next(_files.numbers)}"
+    _files.opening[name] = file
+    sqlite = apsw.Connection(name, vfs=_files.name, statementcachesize=cached_statements)
+    file.show(lambda number: _EMPTY, 0, writable=False)
+    sqlite.execute(_SETUP).fetchall()
+    file.hide()
+    return sqlite

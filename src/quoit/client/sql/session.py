@@ -1,0 +1,395 @@
+"""Runs the statements of one connection, and begins and ends their transactions in the store.
+
+Before a statement, the session takes a snapshot, and for a write also the writer's lock. SQLite then commits
+only to the connection's own file (file.py). After the statement, the session sends these pages to the store.
+
+If a transaction fails in a way that the program might overlook, it stays open as a failed one, and every
+statement but ROLLBACK raises an error. Otherwise a second COMMIT would report success for lost changes.
+"""
+
+import os
+import sqlite3
+import threading
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+import apsw
+import redis
+
+from quoit.client.errors import OutcomeUnknown
+from quoit.client.sql import text
+from quoit.client.sql.cache import Conflict, Snapshot
+from quoit.client.sql.file import File, open_sqlite
+from quoit.client.sql.remote import Task
+from quoit.client.sql.shared import Shared, Writer, unknown
+from quoit.client.sql.tasks import Tasks
+from quoit.client.sql.values import Columns, error_for
+
+__all__ = ["CHANGES", "Result", "Session"]
+
+CHANGES = frozenset({"INSERT", "UPDATE", "DELETE", "REPLACE"})
+"""The statements that change rows."""
+_WRITES = CHANGES | {"CREATE", "DROP", "ALTER", "REINDEX", "VACUUM", "ANALYZE"}
+_CONTROL = frozenset({"BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"})
+_CHECKED = frozenset({"PRAGMA", "ATTACH", "EXPLAIN"})
+_FIXED = {
+    "journal_mode": ("memory",),
+    "page_size": ("4096",),
+    "locking_mode": ("normal",),
+    "cache_spill": ("off", "0", "no", "false"),
+    "temp_store": ("memory", "2"),
+}
+"""PRAGMA -> the spellings of the only value that it may have."""
+_STEPS = 100_000
+"""After so many steps of a statement, SQLite lets signal handlers run, and the writer prolongs its lock."""
+_OF_STATEMENTS = (apsw.Error, sqlite3.Error, UnicodeError, OverflowError)
+"""After these exceptions, SQLite is in a known state."""
+_FAILED = "the transaction has failed, and nothing of it was applied; roll it back and begin again"
+
+_T = TypeVar("_T")
+
+
+class Result(NamedTuple):
+    """What a statement has returned, how many rows it has changed, and the id of the last inserted row."""
+
+    columns: Columns
+    rows: list[Any]
+    changes: int
+    rowid: int
+
+
+class _Locked(Exception):
+    """The writer's lock is not to be had. The transaction may go on reading."""
+
+
+class Session:
+    """One connection of SQLite. Its methods raise the exceptions of sqlite3, and OutcomeUnknown.
+
+    _snapshot    what SQLite sees, or None between transactions
+    _writer      the transaction's place among the writers, if it writes
+    _epoch       the cache's epoch for which SQLite's own caches are valid, or -1
+    _failure     makes the error for the statements of a failed transaction
+    _unfinished  a call has begun, and has neither ended in order nor been cleaned up after
+    _explicit    the program had a transaction open when that call began, or has opened one in it
+    _committing  the store may have got the commit of that call
+    """
+
+    def __init__(self, find: Callable[[], Shared], timeout_s: float, cached_statements: int) -> None:
+        self.shared = find()
+        self.timeout_s = timeout_s
+        self._find = find
+        self._file = File()
+        self.sqlite = open_sqlite(self._file, cached_statements)
+        self._mutex: Any = threading.RLock()
+        self._tasks = Tasks()
+        self._snapshot: Snapshot | None = None
+        self._writer: Writer | None = None
+        self._epoch = -1
+        self._failure: Callable[[], Exception] | None = None
+        self._unfinished = self._explicit = self._committing = False
+
+    def __del__(self) -> None:
+        if getattr(self, "_writer", None) is not None and self.shared.process == os.getpid():
+            self._leave()
+
+    @property
+    def in_transaction(self) -> bool:
+        """Whether the program has to commit or roll back."""
+        failed = self._failure is not None or (self._unfinished and self._explicit)
+        return failed or self.sqlite.in_transaction
+
+    def execute(self, sql: str, bindings: Any = ()) -> Result:
+        """Run one statement."""
+        sql = text.stripped(sql)
+        return self._call(partial(self._execute, sql, text.keyword(sql), bindings))
+
+    def queue(self, task: Task) -> None:
+        """Add a Redis command to the open transaction, which becomes the writer."""
+        self._call(partial(self._queue, task))
+
+    def close(self) -> None:
+        """Roll back, and close SQLite."""
+        if self.in_transaction:
+            self.execute("ROLLBACK")
+        with self._mutex:
+            self._leave()
+            self.sqlite.close()
+
+    def _call(self, work: Callable[[], _T]) -> _T:
+        if self.shared.process != os.getpid():
+            self._forked()
+        if self._mutex._is_owned():
+            raise sqlite3.ProgrammingError("the connection is in the middle of another statement")
+        with self._mutex:
+            if self._unfinished:
+                self._abort()
+            self._explicit, self._committing = self.sqlite.in_transaction, False
+            self._unfinished = True
+            try:
+                result = work()
+                self._unfinished = False
+                return result
+            except BaseException as error:
+                if not self._unfinished:
+                    raise
+                translated = _translated(error, committing=self._committing)
+                if translated is not error:
+                    self._committing = isinstance(translated, OutcomeUnknown)
+                self._abort(give_back=_has_answered(error))
+                if translated is error:
+                    raise
+                raise translated from (None if isinstance(error, Conflict) else error)
+
+    def _fail_statement(self, error: BaseException) -> BaseException:
+        """Returns `error`, which leaves the transaction as it is."""
+        self._unfinished = False
+        return error
+
+    def _execute(self, sql: str, word: str, bindings: Any) -> Result:
+        is_rollback = word == "ROLLBACK" and "TO" not in map(str.upper, text.words(sql))
+        if self._failure is not None:
+            if not is_rollback:
+                raise self._fail_statement(self._failure())
+            self._failure = None
+            self._give_back()
+            return Result((), [], 0, self.sqlite.last_insert_rowid())
+        until_s = time.monotonic() + self.timeout_s
+        alone = not self._explicit and word not in _CONTROL
+        while True:
+            try:
+                outcome = self._attempt(sql, word, bindings, until_s, alone=alone)
+                succeeded = isinstance(outcome, Result)
+                if self.sqlite.in_transaction:
+                    self._explicit = True
+                    if succeeded and word in _CONTROL:
+                        self._follow_savepoints(sql, word)
+                    if not (self._tasks.queued or self.sqlite.txn_state("main")):
+                        self._end()
+                else:
+                    self._commit(with_tasks=succeeded and not is_rollback)
+                break
+            except Conflict:
+                # Nobody has seen anything of a statement that commits by itself, so it can run again.
+                if not alone or time.monotonic() >= until_s:
+                    raise
+                self._committing = False
+                self._reset()
+                self._leave()
+        if isinstance(outcome, Result):
+            return outcome
+        raise self._fail_statement(outcome)
+
+    def _attempt(
+        self, sql: str, word: str, bindings: Any, until_s: float, *, alone: bool
+    ) -> Result | Exception:
+        """Run a statement with the locks that it needs. Returns its result, or its own error."""
+        file = self._file
+        file.denied = apsw.SQLITE_LOCK_NONE
+        if self._snapshot is None and word not in _CONTROL:
+            # This is only a guess. If SQLite needs more, the file denies it, and the statement starts again.
+            file.denied = apsw.SQLITE_LOCK_RESERVED if word in _WRITES else apsw.SQLITE_LOCK_SHARED
+        elif word == "BEGIN" and not self._explicit:
+            if {"IMMEDIATE", "EXCLUSIVE"} & {*map(str.upper, text.words(sql))}:
+                file.denied = apsw.SQLITE_LOCK_RESERVED
+        elif word not in _CONTROL:
+            self._prolong()
+        while True:
+            try:
+                if file.denied > apsw.SQLITE_LOCK_SHARED:
+                    self._begin_writing(until_s, alone=alone)
+                elif file.denied:
+                    self.shared.cache.refresh()
+                    self._show(self.shared.cache.snapshot())
+                file.denied = apsw.SQLITE_LOCK_NONE
+                return self._run(sql, word, bindings)
+            except _Locked:
+                return _locked()
+            except _OF_STATEMENTS as error:
+                if file.failure is not None:
+                    raise file.failure from None
+                if not (file.denied and isinstance(error, apsw.BusyError)):
+                    return error_for(error) if isinstance(error, apsw.Error) else error
+
+    def _run(self, sql: str, word: str, bindings: Any) -> Result:
+        sqlite = self.sqlite
+        columns: list[Columns] = []
+
+        def check(cursor: apsw.Cursor, first: str, values: Any) -> bool:
+            if not columns:
+                if text.stripped(sql[len(first) :]):
+                    raise sqlite3.ProgrammingError("You can only execute one statement at a time.")
+                # apsw does not know the columns any more after the last row.
+                columns.append(cursor.get_description())
+            return True
+
+        if word == "VACUUM" and "INTO" in map(str.upper, text.words(sql)):
+            raise sqlite3.NotSupportedError("VACUUM INTO is not supported; use `quoit sql export`")
+        cursor = sqlite.cursor()
+        cursor.exec_trace = check
+        try:
+            sqlite.set_progress_handler(self._progress, _STEPS)
+            if word in _CHECKED:
+                sqlite.authorizer = _authorize
+            rows = cursor.execute(sql, bindings, can_cache=word not in _CHECKED).fetchall()
+        finally:
+            cursor.close(force=True)
+            sqlite.set_progress_handler(None)
+            if word in _CHECKED:
+                sqlite.authorizer = None
+        if self._file.failure is not None:
+            # PRAGMA integrity_check, for example, takes an error of the file for a result.
+            raise self._file.failure
+        return Result(
+            columns[0] if columns else (), rows, sqlite.changes(), sqlite.last_insert_rowid()
+        )
+
+    def _progress(self) -> bool:
+        self._prolong()
+        return False
+
+    def _prolong(self) -> None:
+        if self._writer is not None:
+            self.shared.prolong()
+
+    def _follow_savepoints(self, sql: str, word: str) -> None:
+        if word == "SAVEPOINT":
+            self._tasks.savepoint(text.savepoint_in(sql))
+        elif word == "RELEASE":
+            self._tasks.release(text.savepoint_in(sql))
+        elif word == "ROLLBACK":
+            self._tasks.roll_back_to(text.savepoint_in(sql))
+
+    def _queue(self, task: Task) -> None:
+        if self._failure is not None:
+            raise self._fail_statement(self._failure())
+        if self._writer is None:
+            try:
+                self._begin_writing(time.monotonic() + self.timeout_s, alone=False)
+            except _Locked:
+                raise self._fail_statement(_locked()) from None
+        self._tasks.queued.append(task)
+
+    def _begin_writing(self, until_s: float, *, alone: bool) -> None:
+        """Become the writer. Raises _Locked."""
+        shared = self.shared
+        # A transaction that has read can only go on with the same version.
+        read = self._snapshot if self.sqlite.txn_state("main") else None
+        if read is not None and read.version != shared.cache.version:
+            raise _Locked
+        self._writer = writer = Writer()
+        began = shared.begin(writer, until_s, alone=alone)
+        if not began or (read is not None and read.version != writer.snapshot.version):
+            shared.give_back(writer)
+            self._leave()
+            raise _Locked
+        self._show(read or writer.snapshot, writer)
+
+    def _show(self, snapshot: Snapshot, writer: Writer | None = None) -> None:
+        committed = partial(self.shared.cache.page, snapshot)
+        if writer is None:
+            self._file.show(committed, snapshot.length, writable=False)
+        else:
+            below = writer.below
+            self._file.show(lambda n: below.get(n) or committed(n), writer.length, writable=True)
+        self._snapshot = snapshot
+        if self._epoch != snapshot.epoch:
+            self._file.stale = True
+            self.sqlite.execute("PRAGMA writable_schema=reset", can_cache=False)
+            self._epoch = snapshot.epoch
+
+    def _commit(self, *, with_tasks: bool) -> None:
+        """SQLite has ended its transaction. Send what it has committed, if anything."""
+        if self._writer is not None:
+            pages, length = self._file.changes() if self._file.written else ({}, 0)
+            tasks = self._tasks.queued if with_tasks else []
+            self._committing = bool(pages or tasks)
+            self.shared.commit(self._writer, pages, length, tasks)
+        self._tasks = Tasks()
+        self._end()
+
+    def _end(self) -> None:
+        """Give up the snapshot and the writer's lock."""
+        self._snapshot = None
+        self._file.hide()
+        if self._writer is not None:
+            self.shared.give_back(self._writer)
+            self._leave()
+
+    def _leave(self) -> None:
+        if self._writer is not None:
+            self.shared.leave(self._writer)
+            self._writer = None
+
+    def _reset(self) -> None:
+        """Make SQLite forget the transaction, in whatever state that is."""
+        self._epoch = -1
+        self._file.failure = None
+        self._tasks = Tasks()
+        if self.sqlite.in_transaction:
+            self.sqlite.set_progress_handler(None)
+            self.sqlite.execute("ROLLBACK")
+        self._snapshot = None
+        self._file.hide()
+
+    def _abort(self, *, give_back: bool = False) -> None:
+        """Clean up after a call that has not ended in order. An exception may end this, too."""
+        if self._explicit and self._failure is None:
+            failed = partial(sqlite3.OperationalError, _FAILED)
+            self._failure = partial(unknown, "it has not ended") if self._committing else failed
+        self._reset()
+        self._leave()
+        if give_back:
+            self._give_back()
+        self._unfinished = False
+
+    def _give_back(self) -> None:
+        """Give back the writer's lock that an aborted transaction has left."""
+        self._writer = Writer()
+        self._end()
+
+    def _forked(self) -> None:
+        """Begin anew in a child process. An open transaction belongs to the parent."""
+        self._mutex = threading.RLock()
+        self._writer = None
+        self._explicit, self._committing = self.in_transaction, False
+        self._abort()
+        self.shared = self._find()
+
+
+def _authorize(action: int, name: str | None, value: str | None, *_: object) -> int:
+    if action == apsw.SQLITE_ATTACH:
+        raise sqlite3.NotSupportedError(
+            "ATTACH is not supported, because a transaction commits to one database"
+        )
+    allowed = _FIXED.get(str(name).lower()) if action == apsw.SQLITE_PRAGMA else None
+    if allowed and value is not None and value.lower() not in allowed:
+        raise sqlite3.NotSupportedError(
+            f"PRAGMA {name} is always {allowed[0]} in quoit, and was not changed; leave this PRAGMA out"
+        )
+    return apsw.SQLITE_OK
+
+
+def _locked() -> sqlite3.OperationalError:
+    error = sqlite3.OperationalError("database is locked")
+    error.sqlite_errorcode, error.sqlite_errorname = apsw.SQLITE_BUSY, "SQLITE_BUSY"
+    return error
+
+
+def _has_answered(error: BaseException) -> bool:
+    """Whether the store is there. Otherwise the program should not have to wait for it again."""
+    return isinstance(error, Conflict | redis.ResponseError)
+
+
+def _translated(error: BaseException, *, committing: bool) -> BaseException:
+    """What the program gets for an error that has ended its transaction."""
+    if isinstance(error, Conflict):
+        return _locked()
+    if not isinstance(error, redis.RedisError):
+        return error
+    if isinstance(error, OutcomeUnknown) or str(error).startswith("maybe applied"):
+        if committing:
+            return OutcomeUnknown(*error.args)
+        return sqlite3.OperationalError("nothing of the transaction was applied: no node answers")
+    return sqlite3.OperationalError(f"nothing of the transaction was applied: {error}")

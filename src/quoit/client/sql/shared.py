@@ -1,0 +1,280 @@
+"""Lets the connections of a process take turns at writing a database, and share commits.
+
+The store sees a process as one writer. While a commit is on its way, the next statement may already run on
+its pages, if that statement commits by itself: its caller learns nothing before all of them are committed.
+Such statements then go to the store together. A transaction has to wait, because it would show the pages to
+its program.
+
+An exception of the program can come between any two steps. `leave` cleans up after all of them.
+"""
+
+import contextlib
+import os
+import threading
+import time
+import weakref
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from queue import Empty, SimpleQueue
+
+import redis
+
+from quoit.client.errors import OutcomeUnknown
+from quoit.client.pool import Pool
+from quoit.client.signals import uninterrupted
+from quoit.client.sql.cache import Cache, Conflict, Snapshot
+from quoit.client.sql.remote import Remote, Task, pages_in
+
+__all__ = ["Shared", "Writer", "shared_for", "unknown"]
+
+_ASK_S = 1.0
+"""How long one request waits for the writer's lock, and how often its holder prolongs it."""
+_LOOK_S = 0.1
+"""How often a waiting thread looks by itself, in case an exception has kept another from waking it."""
+_KEPT = 8
+"""So many databases keep their caches without any connection. Django connects anew for each request."""
+
+
+class Writer:
+    """One transaction that writes.
+
+    snapshot  the committed version on which it has begun
+    parent    the writer on whose pages it has begun before they were committed
+    below     all such pages
+    pages, length, tasks  what it commits. Before that, `length` is that of the file with which it begins
+    sender    the writer whose thread sends its commit
+    version   the database's version after its commit
+    error     why that has failed
+    """
+
+    def __init__(self) -> None:
+        self.snapshot = Snapshot(0, 0, 0)
+        self.parent: Writer | None = None
+        self.below: dict[int, bytes] = {}
+        self.pages: dict[int, bytes] = {}
+        self.length = 0
+        self.tasks: Sequence[Task] = ()
+        self.sender: Writer | None = None
+        self.version: int | None = None
+        self.error: Exception | None = None
+
+    def is_decided(self) -> bool:
+        """Whether its commit has succeeded or failed."""
+        return self.version is not None or self.error is not None
+
+
+class Shared:
+    """One database in one process.
+
+    _turns     the writers that want to run statements. The first one may
+    _pending   the writers whose commits are not decided. Each has begun on the one before it
+    _sleepers  a queue for each waiting thread, which gets an item after each change
+    _asked_s   when the process last asked for the writer's lock, or 0 if it has given it back since
+    """
+
+    def __init__(self, remote: Remote) -> None:
+        self.remote = remote
+        self.cache = Cache(remote)
+        self.process = os.getpid()
+        self._turns: list[Writer] = []
+        self._pending: list[Writer] = []
+        self._sleepers: list[SimpleQueue[None]] = []
+        self._asked_s = 0.0
+        self._lock = threading.RLock()
+
+    def begin(self, writer: Writer, until_s: float, *, alone: bool) -> bool:
+        """Wait until `writer` may run statements, and give it a snapshot. It is `alone` if it is a statement
+        that commits by itself. Returns False if the time is over."""
+        turns, pending = self._turns, self._pending
+
+        def may_begin() -> bool:
+            return turns[0] is writer and (not pending or (alone and not pending[0].tasks))
+
+        with self._lock:
+            turns.append(writer)
+        if not self._wait(may_begin, until_s):
+            return False
+        with self._lock:
+            if pending:
+                writer.snapshot = self.cache.snapshot()
+                writer.parent, writer.length = pending[-1], pending[-1].length
+                writer.below = _merged(pending)
+                return True
+        while not self._ask(min(_ASK_S, until_s - time.monotonic())):
+            if time.monotonic() >= until_s:
+                return False
+        writer.snapshot = self.cache.snapshot()
+        writer.length = writer.snapshot.length
+        return True
+
+    def prolong(self) -> None:
+        """Keep the writer's lock from ending while its holder works."""
+        if time.monotonic() - self._asked_s > _ASK_S:
+            self._ask(0.0)
+
+    def commit(
+        self, writer: Writer, pages: dict[int, bytes], length: int, tasks: Sequence[Task]
+    ) -> None:
+        """Commit, or if there is nothing to commit, wait until what `writer` has read is committed. Raises
+        Conflict or an error of redis-py."""
+        parent = writer.parent
+        if not (pages or tasks):
+            if parent is not None:
+                self._pass_turn(writer)
+                self._wait(parent.is_decided)
+                if parent.error is not None:
+                    raise Conflict
+            return
+        writer.pages, writer.length, writer.tasks = pages, length, tasks
+        with self._lock:
+            if parent is not None and parent.error is not None:
+                raise Conflict
+            self._pending.append(writer)
+        self._pass_turn(writer)
+        self._wait(lambda: writer.is_decided() or self._pending[0] is writer)
+        with self._lock:
+            batch = [] if writer.is_decided() else list(self._pending)
+            for one in batch:
+                one.sender = writer
+        if batch:
+            self._send(batch)
+        if writer.error is not None:
+            raise writer.error
+
+    def leave(self, writer: Writer) -> None:
+        """Forget a writer, whatever it has done so far. This does not wait for the store."""
+        with self._lock:
+            if writer in self._pending and writer.sender in (None, writer):
+                uninterrupted(self._fail, writer, unknown("its thread was interrupted"))
+        self._pass_turn(writer)
+
+    def give_back(self, writer: Writer) -> None:
+        """Give the writer's lock back, unless another writer of this process uses it."""
+        with self._lock:
+            turns = self._turns
+            if not self._asked_s or self._pending or (turns and turns[0] is not writer):
+                return
+            if not turns:
+                turns.append(writer)
+            self._asked_s = 0.0
+        # The lock ends by itself, too.
+        with contextlib.suppress(redis.RedisError):
+            self.remote.end()
+
+    def _ask(self, wait_s: float) -> bool:
+        self._asked_s = time.monotonic()
+        return self.cache.refresh(wait_s)
+
+    def _send(self, batch: list[Writer]) -> None:
+        first, length = batch[0], batch[-1].length
+        base = first.snapshot.version if first.parent is None else first.parent.version or 0
+        pages = {n: page for n, page in _merged(batch).items() if n < pages_in(length)}
+        try:
+            # The parent's commit has given the lock back, and other processes may have waited for it.
+            if first.parent is not None and not (self._ask(0.0) and self.cache.version == base):
+                raise Conflict
+            if self.remote.fits(len(pages), first.tasks):
+                version = self.remote.commit(base, length, pages, first.tasks)
+                if pages:
+                    self._asked_s = 0.0
+            else:
+                everything = self._all_pages(first, pages, length)
+                version = self.remote.replace(base, everything, first.tasks, self.prolong)
+            if version is None:
+                raise Conflict
+        except (Conflict, redis.RedisError) as error:
+            with self._lock:
+                uninterrupted(self._fail, first, error)
+        else:
+            with self._lock:
+                uninterrupted(self._succeed, batch, base, version, pages)
+
+    def _all_pages(self, first: Writer, pages: dict[int, bytes], length: int) -> Iterator[bytes]:
+        for number in range(pages_in(length)):
+            yield (
+                pages.get(number)
+                or first.below.get(number)
+                or self.cache.page(first.snapshot, number)
+            )
+
+    def _succeed(
+        self, batch: list[Writer], base: int, version: int, pages: dict[int, bytes]
+    ) -> None:
+        self.cache.committed(base, version, batch[-1].length, pages)
+        for writer in batch:
+            # Without these references, a long chain of writers is freed.
+            writer.version, writer.parent, writer.sender = version, None, None
+        del self._pending[: len(batch)]
+        self._wake()
+
+    def _fail(self, first: Writer, error: Exception) -> None:
+        """Fail `first` and all who have begun on its pages. Those that were sent get `error`."""
+        place = self._pending.index(first)
+        self.cache.distrust()
+        for writer in self._pending[place:]:
+            writer.error = Conflict() if writer.sender is None else error
+        del self._pending[place:]
+        self._wake()
+
+    def _pass_turn(self, writer: Writer) -> None:
+        with self._lock:
+            if writer in self._turns:
+                self._turns.remove(writer)
+                self._wake()
+
+    def _wake(self) -> None:
+        for sleeper in self._sleepers:
+            sleeper.put(None)
+
+    def _wait(self, is_ready: Callable[[], bool], until_s: float = float("inf")) -> bool:
+        # An exception in threading.Condition can leave its lock in either state.
+        sleeper: SimpleQueue[None] = SimpleQueue()
+        try:
+            while True:
+                with self._lock:
+                    if is_ready():
+                        return True
+                    if sleeper not in self._sleepers:
+                        self._sleepers.append(sleeper)
+                left_s = until_s - time.monotonic()
+                if left_s <= 0:
+                    return False
+                with contextlib.suppress(Empty):
+                    sleeper.get(timeout=min(left_s, _LOOK_S))
+        finally:
+            with self._lock:
+                if sleeper in self._sleepers:
+                    self._sleepers.remove(sleeper)
+
+
+def unknown(reason: str) -> OutcomeUnknown:
+    """The error for a commit whose outcome the driver cannot learn."""
+    return OutcomeUnknown(f"maybe applied: the outcome of the commit is unknown, because {reason}")
+
+
+def _merged(writers: list[Writer]) -> dict[int, bytes]:
+    pages: dict[int, bytes] = {}
+    for writer in writers:
+        pages.update(writer.pages)
+    return pages
+
+
+_open: "weakref.WeakValueDictionary[object, Shared]" = weakref.WeakValueDictionary()
+_recent: deque[Shared] = deque(maxlen=_KEPT)
+
+
+def shared_for(store: str | redis.Redis, name: bytes) -> Shared:
+    """This process's Shared for a database of the store with this address, or of this client."""
+    directory = os.getcwd() if isinstance(store, str) and store.startswith("file:") else ""
+    key = os.getpid(), store if isinstance(store, str) else id(store), directory, name
+    shared = _open.get(key)
+    if shared is None:
+        client = Pool.client(store) if isinstance(store, str) else store
+        options = client.get_connection_kwargs()
+        if options.get("decode_responses") or options.get("max_age"):
+            raise ValueError("a client for SQL can have neither decode_responses nor max_age")
+        # If threads still get two, they are merely like two processes.
+        shared = _open.setdefault(key, Shared(Remote(client, name)))
+    if shared not in list(_recent):
+        _recent.append(shared)
+    return shared

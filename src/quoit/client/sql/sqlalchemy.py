@@ -1,0 +1,84 @@
+"""The dialect for SQLAlchemy and Alembic. They take the database for one of SQLite.
+
+    quoit://[USER:PASSWORD@]HOST[,HOST...][:PORT]/NAME   a cluster whose nodes have the same port
+    quoit:///NAME?store=ADDRESS                          any address of `quoit.connect`, such as memory:
+
+The options `timeout`, `cache_mb`, `cached_statements` and `detect_types` are those of `quoit.sql.connect`.
+`transaction_mode=immediate` or `deferred` begins each transaction with its first statement, and not with its
+first change as sqlite3 does. All other options belong to the address.
+"""
+
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from sqlalchemy import exc, pool
+from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
+from sqlalchemy.engine import URL
+
+from quoit.client.sql import dbapi
+
+__all__ = ["Dialect"]
+
+_OPTIONS = {"timeout": float, "cache_mb": float, "cached_statements": int, "detect_types": int}
+_FORMS = "write quoit://host1,host2,host3/NAME, quoit:///NAME?store=memory: or quoit:///NAME?store=file:./data"
+
+
+class Dialect(SQLiteDialect_pysqlite):
+    """SQLAlchemy's dialect for sqlite3, with quoit's driver."""
+
+    driver = "quoit"
+    supports_statement_cache = True
+    _transaction_mode = ""
+
+    @classmethod
+    def import_dbapi(cls) -> Any:
+        return dbapi
+
+    @classmethod
+    def get_pool_class(cls, url: URL) -> type[pool.Pool]:
+        return pool.QueuePool
+
+    def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
+        query = {name: given[-1] for name, given in url.normalized_query.items()}
+        options = {name: kind(query.pop(name)) for name, kind in _OPTIONS.items() if name in query}
+        self._transaction_mode = query.pop("transaction_mode", "").upper()
+        if self._transaction_mode not in ("", "DEFERRED", "IMMEDIATE"):
+            raise exc.ArgumentError("transaction_mode must be immediate or deferred")
+        store = query.pop("store", "")
+        if not url.database or bool(store) == bool(url.host):
+            raise exc.ArgumentError(f"the URL needs a name, and either hosts or a store; {_FORMS}")
+        store = store or _cluster(url)
+        if query:
+            store += ("&" if "?" in store else "?") + urlencode(query)
+        return [store, url.database], {**options, "check_same_thread": False}
+
+    def do_begin(self, dbapi_connection: Any) -> None:
+        if self._transaction_mode:
+            _begin(dbapi_connection, self._transaction_mode)
+
+    def do_savepoint(self, connection: Any, name: str) -> None:
+        # Outside a transaction, releasing the savepoint would commit.
+        _begin(connection.connection, "DEFERRED")
+        super().do_savepoint(connection, name)
+
+    def do_commit(self, dbapi_connection: Any) -> None:
+        # After a commit that has failed, SQLAlchemy may give the connection to its pool as it is.
+        try:
+            dbapi_connection.commit()
+        except BaseException:
+            dbapi_connection.rollback()
+            raise
+
+
+def _begin(connection: Any, mode: str) -> None:
+    if connection.isolation_level is not None and not connection.in_transaction:
+        connection.execute(f"BEGIN {mode}")
+
+
+def _cluster(url: URL) -> str:
+    port = f":{url.port}" if url.port else ""
+    hosts = [f"[{host}]" if ":" in host else host for host in str(url.host).split(",")]
+    login = ""
+    if url.username or url.password:
+        login = f"{quote(url.username or '', safe='')}:{quote(url.password or '', safe='')}@"
+    return f"redis://{login}{','.join(host + port for host in hosts)}"

@@ -1,0 +1,54 @@
+"""The little that the driver has to understand of SQL: where statements end, and what kind they are."""
+
+import re
+from collections.abc import Iterator
+
+import apsw
+
+__all__ = ["keyword", "savepoint_in", "split", "stripped", "words"]
+
+_COMMENT = r"--[^\n]*|/\*.*?(?:\*/|\Z)"
+_QUOTED = r"""(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]"""
+_WORD = r"[\w$\x80-\U0010ffff]+"
+_NOTHING = re.compile(rf"(?:[ \t\r\n\f;\ufeff]|{_COMMENT})*+", re.DOTALL)
+_KEYWORD = re.compile("[A-Za-z]*")
+_TOKEN = re.compile(rf"{_COMMENT}|({_QUOTED}|{_WORD})", re.DOTALL)
+_SEMICOLON = re.compile(rf"{_COMMENT}|{_QUOTED}|(;)", re.DOTALL)
+
+
+def stripped(sql: str) -> str:
+    """`sql` from its first statement on."""
+    found = _NOTHING.match(sql)
+    return sql[found.end() :] if found else sql
+
+
+def keyword(sql: str) -> str:
+    """The first word of a statement, in upper case."""
+    found = _KEYWORD.match(stripped(sql))
+    return found.group().upper() if found else ""
+
+
+def words(sql: str) -> list[str]:
+    """The words and quoted names of a statement."""
+    return [word for word in _TOKEN.findall(sql) if word]
+
+
+def savepoint_in(sql: str) -> bytes:
+    """The name in SAVEPOINT, RELEASE or ROLLBACK TO. Names that SQLite takes for the same are equal."""
+    name = words(sql)[-1]
+    if name[0] == "[":
+        name = name[1:-1]
+    elif name[0] in "'\"`":
+        name = name[1:-1].replace(name[0] * 2, name[0])
+    return name.encode().lower()
+
+
+def split(script: str) -> Iterator[str]:
+    """The statements of a script."""
+    start = 0
+    for found in _SEMICOLON.finditer(script):
+        # A trigger has semicolons in its body.
+        if found.group(1) and apsw.complete(statement := script[start : found.end()]):
+            yield statement
+            start = found.end()
+    yield script[start:]
