@@ -15,10 +15,12 @@ from redis.retry import Retry
 from quoit.cli.admin_client import is_here, look_here
 from quoit.cli.credentials import HOW_TO_TRUST, known
 from quoit.cli.password import password_from_environment, user_from_environment
-from quoit.client.place import parse
+from quoit.client.nodes import TlsNodeConnection
+from quoit.client.place import NODES, parse
+from quoit.client.pool import Pool
 from quoit.runtime.tls import NEEDS_TLS
 
-__all__ = ["call", "connect", "connect_url", "is_verified"]
+__all__ = ["call", "connect", "connect_carefully", "connect_url", "is_verified"]
 
 ANSWER_S = 8.0
 """Longer than a node waits to learn the outcome of a write."""
@@ -54,6 +56,27 @@ def connect_url(url: str) -> redis.Redis:
     if verified:
         found.connection_pool.connection_class = _Verified
     return found
+
+
+def connect_carefully(url: str) -> redis.Redis:
+    """Like `connect_url`, for any store and for long work: as with `quoit.connect`, the client goes on if a
+    node dies, and each write takes effect once."""
+    place = parse(url)
+    if place.kind != NODES:
+        return Pool.client(url)
+    host, port = next((one for one in place.hosts if _accepts(*one)), place.hosts[0])
+    scheme, _, rest = url.partition(":")
+    query = urlsplit(url).query
+    probed, verified = _with_tls(
+        f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}?{query}"
+    )
+    scheme = probed.partition(":")[0]
+    given = known.login if scheme == "rediss" else password_from_environment
+    password = None if place.options.get("password") else given()
+    options: dict[str, Any] = {"connection_class": _VerifiedNode} if verified else {}
+    if password:
+        options |= {"username": user_from_environment(), "password": password}
+    return Pool.client(f"{scheme}:{rest}", **options)
 
 
 def _of_one_host(url: str) -> str:
@@ -109,9 +132,13 @@ class _Verified(redis.SSLConnection):
         return context.wrap_socket(sock, server_hostname=name)
 
 
+class _VerifiedNode(TlsNodeConnection, _Verified):
+    """The same for `connect_carefully`."""
+
+
 def is_verified(pool: redis.ConnectionPool) -> bool:
     """Whether these connections reach only nodes of the authorities in credentials.py."""
-    return pool.connection_class is _Verified
+    return pool.connection_class in (_Verified, _VerifiedNode)
 
 
 def call(client: redis.Redis, *words: Any) -> Any:

@@ -10,7 +10,7 @@ import redis
 import typer
 
 import quoit
-from quoit.cli.clients import call, connect_url, is_verified
+from quoit.cli.clients import call, connect_carefully, connect_url, is_verified
 from quoit.cli.credentials import known
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.shared import (
@@ -57,9 +57,11 @@ def _shown(url: str) -> str:
 class Server:
     """A connection to one node. An error ends the command with the matching exit code. With `data_dir`, it
     goes to the socket in that directory, which needs no password. So it does if the password that it has
-    found in a node's directory no longer works."""
+    found in a node's directory no longer works. A `careful` one goes on with another node if its own dies."""
 
-    def __init__(self, url: str, as_json: bool, data_dir: str = "") -> None:
+    def __init__(
+        self, url: str, as_json: bool, data_dir: str = "", *, careful: bool = False
+    ) -> None:
         self.as_json = as_json
         node = _node_in(expanded(data_dir)) if data_dir else ""
         if data_dir and not node:
@@ -71,7 +73,8 @@ class Server:
             )
         self.url = url = node or url
         try:
-            self.client = quoit.connect(url) if data_dir else connect_url(url)
+            connect = connect_carefully if careful else connect_url
+            self.client = quoit.connect(url) if data_dir else connect(url)
         except ValueError as error:
             # The reason may quote a part of the password.
             why = f": {error}" if _shown(url) == url else ""

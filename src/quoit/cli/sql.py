@@ -1,11 +1,14 @@
 """`quoit sql` opens a shell on a SQLite database in a store, and imports and exports such databases."""
 
 import os
+import sqlite3
 import tempfile
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Annotated
 
+import redis
 import typer
 
 from quoit.cli.cluster_client import size
@@ -25,6 +28,43 @@ Name = Annotated[str, typer.Argument(help="The key of the database.")]
 _REPLACE = "--replace overwrites it"
 
 
+@app.command()
+def shell(
+    name: Name,
+    sql: Annotated[
+        list[str] | None, typer.Argument(help="Run these statements, instead of reading some.")
+    ] = None,
+    url: Url = DEFAULT_URL,
+) -> None:
+    """Run SQL on a database. The first commit creates it. `quoit sql NAME` does the same."""
+    try:
+        from quoit.cli.sql_shell import SqlShell
+        from quoit.client.sql.connection import connect
+    except ModuleNotFoundError as error:
+        if error.name != "apsw":
+            raise
+        fail(FAILED, "FAILED", "the shell needs the package apsw", 'pip install "quoit[sql]"')
+    server = Server(url, False, careful=True)
+    server.call("SQL.PULL", name, 0)
+    try:
+        connection = connect(server.client, name, isolation_level=None)
+    except ValueError as error:
+        fail(USAGE, "USAGE", str(error))
+    with closing(connection):
+        lines = SqlShell(connection, name)
+        # A script must not go on after an error, and perhaps commit half of a transaction.
+        lines.bail = bool(sql) or not lines.interactive
+        try:
+            for statements in sql or ():
+                lines.process_complete_line(statements)
+            if not sql:
+                lines.cmdloop(f"{name} in quoit; .help lists the commands\n")
+        except (sqlite3.Error, redis.RedisError, SqlShell.Error, OSError, ValueError) as error:
+            if sql:
+                fail(FAILED, "FAILED", str(error))
+            raise typer.Exit(FAILED) from None  # The shell has printed it.
+
+
 @app.command(name="import")
 def import_(
     name: Name,
@@ -34,7 +74,7 @@ def import_(
     json: AsJson = False,
 ) -> None:
     """Store a SQLite file as a database. It appears at one moment, when all of it has arrived."""
-    server = Server(url, json)
+    server = Server(url, json, careful=True)
     exists = f"the key {name!r} exists already; nothing was changed"
     # This also refuses a key of another type before anything is sent.
     if server.call("SQL.PULL", name, 0)[0] and not replace:
@@ -65,7 +105,7 @@ def export(
 ) -> None:
     """Write one snapshot of a database to a SQLite file, while others go on using it."""
     _check_target(file, replace, json)
-    server = Server(url, json)
+    server = Server(url, json, careful=True)
     missing = f"there is no database {name!r}"
     length = server.call("STRLEN", name)
     if length and server.call("GETRANGE", name, 0, len(MAGIC) - 1) != MAGIC:
@@ -115,4 +155,6 @@ def _report(kind: str, name: str, file: Path, length: int, json: bool) -> None:
 
 def main(argv: list[str]) -> int:
     """Run the command and return its exit code."""
+    if argv and argv[0] not in ("shell", "import", "export", "-h", "--help"):
+        argv = ["shell", *argv]
     return run_app(app, argv, "sql")

@@ -7,9 +7,10 @@ from quoit.base import limits
 from quoit.base.slots import slot_for
 from quoit.data.collections.database import Database, pages_in
 from quoit.data.commands.parse import integer_or_none
-from quoit.data.errors import NO_SUCH_KEY, SYNTAX, CommandError, TransactionRefused, wrong_arity
+from quoit.data.errors import NO_SUCH_KEY, SYNTAX, CommandError, wrong_arity
 from quoit.data.keys import physical_key
 from quoit.data.record import CHUNK_BYTES
+from quoit.data.scripts.contracts import Refused
 from quoit.data.table import Context, command
 from quoit.data.view import View
 from quoit.data.writers import WAIT_MS_MAX, Writers
@@ -29,7 +30,7 @@ _NO_LEVEL = "TRYAGAIN nodes may still run an older release; finish the upgrade f
 _SNAPSHOT = "SNAPSHOT the database has changed since this version; begin the transaction again"
 _TOO_MANY = f"ERR more than {limits.SQL_PAGES_MAX} pages in one command, nothing was changed"
 _SPANS = (
-    "EXECABORT a transaction that writes a SQL database cannot use keys of other shards, nothing was "
+    "CROSSSLOT a transaction that writes a SQL database cannot use keys of other shards, nothing was "
     "changed; give all keys the hash tag of the database"
 )
 _OTHER_SLOT = (
@@ -55,8 +56,9 @@ def _owner(text: bytes) -> bytes:
 def _writers(context: Context) -> Writers:
     """The shard's writers. Raises an error if databases cannot be written here."""
     if context.writers is None:
-        # The record would get another version when it returns to its shard (View.adopt).
-        raise TransactionRefused(_SPANS)
+        # The record would get another version when it returns to its shard (View.adopt). Like the
+        # refusal of a contract, this ends the whole MULTI.
+        raise Refused(_SPANS)
     if context.level < SQL_LEVEL:
         raise CommandError(_NO_LEVEL)
     return context.writers
@@ -183,7 +185,7 @@ def _pages(args: list[bytes], length: int) -> dict[int, bytes]:
     -6,
     write=True,
     since="7.4.0",
-    flags=("denyoom", "noscript"),
+    flags=("denyoom",),
     complexity="O(N) with N the number of pages",
     summary="Writes pages of a SQLite database if it still has a version.",
 )
@@ -214,7 +216,6 @@ def commit(view: View, args: list[bytes], context: Context) -> bytes:
     last_key=3,
     key_step=2,
     since="7.4.0",
-    flags=("noscript",),
     summary="Replaces a SQLite database by one that was uploaded under another key.",
 )
 def swap(view: View, args: list[bytes], context: Context) -> bytes:

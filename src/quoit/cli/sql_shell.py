@@ -1,0 +1,85 @@
+"""The shell of `quoit sql`. It is that of apsw, but statements run through quoit's driver.
+
+apsw's shell works on a database in memory, which only holds each result while it is printed. So all formats
+of `.mode` work. Commands that would see only this database are left out."""
+
+from typing import Any
+
+import apsw
+from apsw.shell import Shell
+
+from quoit.client.sql import text
+from quoit.client.sql.connection import Connection
+
+__all__ = ["SqlShell"]
+
+_COMMAND = "command_"
+_OFFERED = frozenset((
+    "bail", "colour", "echo", "encoding", "exit", "header", "help", "indices", "mode", "nullvalue", "output",
+    "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
+))  # fmt: skip
+_OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
+
+
+class SqlShell(Shell):
+    """A shell for a connection that begins no transactions by itself."""
+
+    def __init__(self, connection: Connection, name: str) -> None:
+        self.connection = connection
+        super().__init__(db=apsw.Connection(":memory:"))
+        self.dbfilename = name
+        self.prompt = f"{name}> "
+        self.history_file = "~/.quoit_sql_history"
+
+    def __dir__(self) -> list[str]:
+        # `.help` and completion find the commands here.
+        return [
+            name
+            for name in super().__dir__()
+            if not name.startswith(_COMMAND) or name.removeprefix(_COMMAND) in _OFFERED
+        ]
+
+    def process_command(self, command: str) -> None:
+        """Run a line that begins with a dot."""
+        name = "".join(command[1:].split()[:1])
+        if name not in _OFFERED:
+            raise self.Error(
+                f"there is no command .{name}; .help lists them, and `quoit sql import` and `export` move files"
+            )
+        super().process_command(command)  # type: ignore[no-untyped-call]
+
+    def process_sql(self, sql: str, bindings: Any = None, *_: Any, **__: Any) -> None:
+        """Run statements and print their rows."""
+        for statement in text.split(sql):
+            if text.stripped(statement):
+                if self.echo:
+                    self.write(self.stderr, statement.strip() + "\n")
+                cursor = self.connection.execute(statement, bindings or ())
+                if cursor.description:
+                    self._print([column[0] for column in cursor.description], cursor.fetchall())
+
+    def _print(self, names: list[str], rows: list[Any]) -> None:
+        columns = [f"c{place}" for place in range(len(names))]
+        quoted = ['"' + name.replace('"', '""') + '"' for name in names]
+        shown = ", ".join(f"{one} as {name}" for one, name in zip(columns, quoted, strict=True))
+        self.db.execute(f"drop table if exists result; create table result({', '.join(columns)})")
+        self.db.executemany(f"insert into result values ({', '.join('?' * len(names))})", rows)
+        super().process_sql(f"select {shown} from result", internal=True)
+
+    def _list(self, column: str, condition: str, patterns: list[str]) -> None:
+        for pattern in patterns or ["%"]:
+            query = f"select {column} {_OWN_OBJECTS} and {condition}"
+            for (line,) in self.connection.execute(query, (pattern,)):
+                self.write(self.stdout, line + "\n")
+
+    def command_tables(self, cmd: list[str]) -> None:
+        """tables ?PATTERN?: Lists the tables and views, or those that match a pattern of LIKE"""
+        self._list("name", "type in ('table', 'view') order by name", cmd)
+
+    def command_indices(self, cmd: list[str]) -> None:
+        """indices ?TABLE?: Lists the indexes, or those of a table"""
+        self._list("name", "type = 'index' order by name", cmd)
+
+    def command_schema(self, cmd: list[str]) -> None:
+        """schema ?TABLE?: Shows the statements that create the database, or a table"""
+        self._list("sql || ';'", "sql is not null order by rowid", cmd)

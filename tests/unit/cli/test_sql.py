@@ -1,0 +1,129 @@
+"""`quoit sql`, and the transfers behind it."""
+
+import io
+import random
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from quoit.cli.main import dispatch
+from quoit.client.sql import transfer
+from quoit.client.sql.transfer import ANY_VERSION, PAGE_BYTES, download, upload
+
+
+@pytest.fixture
+def sql(quoit_memory):
+    return lambda *words: dispatch(["sql", *map(str, words), "--url", quoit_memory.url])
+
+
+@pytest.fixture
+def small_pieces(monkeypatch):
+    monkeypatch.setattr(transfer, "PIECE_BYTES", 8 * PAGE_BYTES)
+    monkeypatch.setattr(transfer, "_PIECE_PAGES", 8)
+
+
+def make(path, *pragmas):
+    """A connection to a new database, which stays open so that its WAL has content."""
+    connection = sqlite3.connect(path, isolation_level=None)
+    for pragma in ("synchronous = off", *pragmas):
+        connection.execute(f"pragma {pragma}")
+    connection.execute("create table t(x)")
+    connection.execute("insert into t values (zeroblob(100000)), ('Ada')")
+    return closing(connection)
+
+
+@pytest.mark.parametrize(
+    "pragmas", [(), ("page_size = 512",), ("page_size = 65536", "journal_mode = wal"), ("journal_mode = wal",)]
+)  # fmt: skip
+def test_a_file_goes_in_and_out(sql, tmp_path, pragmas):
+    with make(tmp_path / "in.db", *pragmas) as source:
+        assert sql("import", "shop", tmp_path / "in.db") == 0
+        assert sql("export", "shop", tmp_path / "out.db") == 0
+        with closing(sqlite3.connect(tmp_path / "out.db")) as copy:
+            assert list(copy.iterdump()) == list(source.iterdump())
+            form = "select * from pragma_page_size, pragma_journal_mode"
+            assert copy.execute(form).fetchone() == (PAGE_BYTES, "delete")
+
+
+def test_nothing_is_overwritten_unasked_or_by_a_bad_file(sql, tmp_path, quoit_memory):
+    client, good, bad = quoit_memory.client(), tmp_path / "good.db", tmp_path / "bad.db"
+    with make(good):
+        client.set("shop", "old")
+    assert sql("import", "shop", good) == sql("export", "shop", good) == 5
+    for content in (b"", b"text" * 5000, good.read_bytes()[:8192]):
+        bad.write_bytes(content)
+        assert sql("import", "shop", bad, "--replace") == 2
+    assert sql("import", "shop", tmp_path) == sql("import", "shop", tmp_path / "none") == 5
+    assert sql("import", "new", tmp_path) == sql("import", "new", tmp_path / "none") == 2
+    assert sql("export", "shop", bad, "--replace") == sql("export", "none", bad, "--replace") == 4
+    assert (client.get("shop"), sorted(tmp_path.iterdir())) == (b"old", [bad, good])
+    assert sql("import", "shop", good, "--replace") == 0
+    assert (client.get("shop"), client.keys(), client.ttl("shop")) == (
+        good.read_bytes(),
+        [b"shop"],
+        -1,
+    )
+
+
+@pytest.mark.parametrize("name", ["shop", "{a}b", "a}b", "{}", "a{"])
+def test_an_interrupted_upload_leaves_the_old_database(quoit_memory, small_pieces, name):
+    client = quoit_memory.client()
+    upload(client, name, 0, [b"old"])
+
+    def interrupt(done):
+        (scratch,) = client.keys("*:upload:*")
+        assert client.ttl(scratch) > 0
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        upload(client, name, ANY_VERSION, [b"new" * 50_000], interrupt)
+    assert upload(client, name, 0, [b"new"]) is None
+    assert (client.get(name), client.dbsize()) == (b"old", 1)
+
+
+def test_an_upload_with_a_gap_replaces_nothing(quoit_memory, small_pieces):
+    client = quoit_memory.client()
+    with pytest.raises(transfer.TransferError):
+        upload(client, "shop", 0, [b"new" * 50_000], lambda done: client.flushall())
+    assert client.dbsize() == 0
+
+
+@pytest.mark.parametrize("changed", [1, 5, 70])
+def test_a_download_is_one_version_while_others_commit(quoit_memory, small_pieces, changed):
+    client, rng = quoit_memory.client(decode_responses=changed == 5), random.Random(changed)
+    raw = quoit_memory.client()
+    call = raw.execute_command
+    version = upload(raw, "shop", 0, [rng.randbytes(100 * PAGE_BYTES)])
+    states = {version: raw.get("shop")}
+
+    def commit(done):
+        news = call("SQL.BEGIN", "shop", 0, "writer")
+        if isinstance(news, int):
+            call("SQL.END", "shop", "writer")
+            return
+        count = rng.randrange(90, 110)
+        numbers = rng.sample(range(count), changed)
+        pages = [word for one in numbers for word in (one, rng.randbytes(PAGE_BYTES))]
+        new = call("SQL.COMMIT", "shop", news[0], "writer", 0, count * PAGE_BYTES, *pages)
+        states[new] = raw.get("shop")
+
+    file = io.BytesIO()
+    version = download(client, "shop", file, commit)
+    assert len(states) > 5 and file.getvalue() == states[version]
+    assert isinstance(call("SQL.BEGIN", "shop", 0, "next"), list)
+
+
+def test_the_shell_runs_statements_and_stops_at_an_error(sql, capsys, monkeypatch):
+    pytest.importorskip("apsw")
+    assert sql("shop", "create table t(a, b); insert into t values (1, 'Ada')", ".tables") == 0
+    assert capsys.readouterr().out == "t\n"
+    script = "begin;\ninsert into t values (2, null);\nselect nothing_;\ncommit;\n"
+    monkeypatch.setattr("sys.stdin", io.StringIO(script))
+    assert sql("shop") == sql("shop", ".open other") == 1
+    assert "no such column" in capsys.readouterr().err
+    assert sql("shop", ".mode csv", ".header on", "select *, a from t", ".schema t") == 0
+    assert capsys.readouterr().out.splitlines() == ["a,b,a", "1,Ada,1", "CREATE TABLE t(a, b);"]
+    assert sql("shop", ".help") == 0
+    shown = "".join(capsys.readouterr())
+    assert ".tables" in shown and ".restore" not in shown
