@@ -44,7 +44,7 @@ class SqlShell(Shell):
         name = "".join(command[1:].split()[:1])
         if name not in _OFFERED:
             raise self.Error(
-                f"there is no command .{name}; .help lists them, and `quoit sql import` and `export` move files"
+                f"there is no command .{name}; .help lists them; `quoit sql import` and `export` move files"
             )
         super().process_command(command)  # type: ignore[no-untyped-call]
 

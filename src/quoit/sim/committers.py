@@ -3,8 +3,8 @@
 A committer keeps the pages of one version. It pulls what has changed, reads the pages that it then lacks, and
 commits new ones. If the outcome of a commit is unknown, it sends the commit again under the same number. Half
 of the commits do not ask for the writer's lock, because the versions alone must protect the data. Now and
-then a committer replaces the whole file with SET or SQL.SWAP, which are in no list of commits, or gives it a
-new version without changing it. checkers/chain.py judges what the committers see."""
+then a committer uses SET, SETRANGE or SQL.SWAP, which are in no list of commits. checkers/chain.py judges what
+the committers see."""
 
 from collections.abc import Callable
 from typing import Any
@@ -28,6 +28,12 @@ _ATTEMPTS_MAX = 8
 _WAITS_US = (20_000, 100_000, 400_000, 1_500_000)
 """How long an attempt to commit may take. It is drawn for each."""
 _THINK_US_MIN = 20_000
+_PATCH = b"""
+if redis.call('SQL.PULL', KEYS[1], 0)[1] ~= tonumber(ARGV[1]) then return {false} end
+redis.call('SETRANGE', KEYS[1], ARGV[2], ARGV[3])
+return {redis.call('SQL.PULL', KEYS[1], 0)[1]}
+"""
+"""A SETRANGE on a known version, so that the checker knows the state that it makes."""
 
 
 def committers(workload: Workload, members: Members, fail: Callable[[str], None]) -> list[Client]:
@@ -147,18 +153,15 @@ class _Committer(Caller):
 
     def _write(self, old: State) -> None:
         rng, key = self.rng, self.chain.key
-        kind = rng.choices(("commit", "end", "set", "swap", "touch"), (80, 8, 4, 4, 4))[0]
-        if kind == "end" or (kind == "touch" and not old):
+        kind = rng.choices(("commit", "end", "set", "swap", "patch"), (76, 8, 4, 4, 8))[0]
+        if kind == "end" or (kind == "patch" and not old):
             self._end_turn()
-            return
-        if kind == "touch":
-            # The last byte of each page is zero already.
-            touch = [b"SETRANGE", key, b"%d" % (CHUNK_BYTES - 1), b"\0"]
-            self._ask(self._end_turn, touch)
             return
         self.counter += 1
         count = min(max(len(old) + rng.choice((-2, 0, 0, 0, 1, 2)), 1), _PAGES_MAX)
         changed = (rng.randrange(count), rng.randrange(count))
+        if kind == "patch":
+            count, changed = len(old), (len(old) - 1,) * 2
         state = tuple(
             old[at]
             if at < len(old) and at not in changed
@@ -172,15 +175,18 @@ class _Committer(Caller):
         elif kind == "swap":
             other = key + self.owner
             swap = [b"SQL.SWAP", key, b"%d" % self.version, other]
-            self._ask(self._swapped(state), [b"SET", other, whole], swap)
+            self._ask(self._replaced(state), [b"SET", other, whole], swap)
+        elif kind == "patch":
+            words = [b"%d" % self.version, b"%d" % (len(whole) - CHUNK_BYTES), whole[-CHUNK_BYTES:]]
+            self._ask(self._replaced(state), [b"EVAL", _PATCH, b"1", key, *words])
         else:
             self.attempts, self.began_us = 0, self.place.now_us
             self._attempt(state)
 
-    def _swapped(self, state: State) -> Callable[[Any], None]:
+    def _replaced(self, state: State) -> Callable[[Any], None]:
         def then(replies: Any) -> None:
             # A leader may learn of the cluster's level later than the client's node.
-            self._note(state, None if isinstance(replies[1], str) else replies[1])
+            self._note(state, None if isinstance(replies[-1], str) else replies[-1])
             self._end_turn()
 
         return then

@@ -34,7 +34,8 @@ def make(path, *pragmas):
 
 
 @pytest.mark.parametrize(
-    "pragmas", [(), ("page_size = 512",), ("page_size = 65536", "journal_mode = wal"), ("journal_mode = wal",)]
+    "pragmas",
+    [(), ("page_size = 512",), ("page_size = 65536", "journal_mode = wal"), ("journal_mode = wal",)]
 )  # fmt: skip
 def test_a_file_goes_in_and_out(sql, tmp_path, pragmas):
     with make(tmp_path / "in.db", *pragmas) as source:

@@ -85,7 +85,7 @@ def test_other_writes_end_the_list(call, commands):
         call(*command.split())
     now, _, numbers, _ = call("SQL.PULL", "db", first)
     assert numbers is None and commit(call, second, 3, {1: b"c"}) is None
-    third = commit(call, now, 3, {2: b"d"})
+    third = commit(call, now, 4, {2: b"d"})
     assert third > second
     assert [call("SQL.PULL", "db", one)[2] for one in (first, second, now)] == [None, None, [2]]
 
