@@ -2,9 +2,18 @@
 
 import pytest
 
+from quoit.data.commands.sql import SQL_LEVEL
 from quoit.data.writers import WAIT_MS_MAX
 
 PAGE = b"p" * 4096
+
+
+@pytest.fixture
+def cluster(new_cluster):
+    cluster = new_cluster()
+    while any(cluster.member(node).commands.level < SQL_LEVEL for node in (1, 2, 3)):
+        cluster.run(0.1)
+    return cluster
 
 
 @pytest.mark.parametrize("ending", ["SQL.END db a", "SQL.COMMIT db 0 a 0 4096"])
@@ -56,6 +65,9 @@ def test_a_commit_ends_what_others_have_cached(cluster):
     line, writer = cluster.line(2), cluster.line(1)
     line("HELLO 3")
     line("CLIENT TRACKING ON")
+    # A node empties the caches of its clients when it begins to hear of changes.
+    while line.take(1) is not ...:
+        pass
     line("SQL.PULL db 0")
     writer("SQL.COMMIT db 0 a 0 4096")
     assert line.take() == [b"invalidate", [b"db"]]

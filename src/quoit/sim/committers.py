@@ -101,6 +101,13 @@ class _Committer(Caller):
         """See Caller."""
         return error.startswith(b"-SNAPSHOT")
 
+    def fill(self, ticket: int, reply: bytes) -> None:
+        """See Caller. A leader may learn of the cluster's level later than the client's node."""
+        if ticket == self.ticket and reply.startswith(b"-TRYAGAIN nodes may still run"):
+            self._end(FAIL, None)
+        else:
+            super().fill(ticket, reply)
+
     def ended(self, outcome: str, value: object) -> None:
         """See Caller."""
         if outcome == OK:
@@ -185,7 +192,7 @@ class _Committer(Caller):
 
     def _replaced(self, state: State) -> Callable[[Any], None]:
         def then(replies: Any) -> None:
-            # A leader may learn of the cluster's level later than the client's node.
+            # An error means that the leader does not know the level yet.
             self._note(state, None if isinstance(replies[-1], str) else replies[-1])
             self._end_turn()
 
