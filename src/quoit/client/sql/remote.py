@@ -10,15 +10,14 @@ from typing import Any, NamedTuple
 
 import redis
 
-from quoit.client.sql.transfer import upload
+from quoit.base.limits import SQL_PAGES_MAX
+from quoit.client.sql.transfer import PAGE_BYTES, upload
 
 __all__ = ["PAGE", "News", "Remote", "Task", "pages_in"]
 
-PAGE = 4096
-_ENTRY_PAGES = 4096
-"""So many pages (16 MB) fit into one command."""
+PAGE = PAGE_BYTES
 _SCRIPT_PAGES = 2048
-"""The same for a script, since Lua passes fewer than 8,000 arguments to a function."""
+"""How many pages a script can commit, since Lua passes fewer than 8,000 arguments to a function."""
 
 _SCRIPT = """
 local at = 1
@@ -97,8 +96,8 @@ class Remote:
             raise
 
     def fits(self, pages: int, tasks: Sequence[Task]) -> bool:
-        """Whether `commit` can take so many pages. Otherwise `replace` has to."""
-        return pages <= (_SCRIPT_PAGES if tasks else _ENTRY_PAGES)
+        """Whether `commit` can write or remove so many pages. Otherwise `replace` has to."""
+        return pages <= (_SCRIPT_PAGES if tasks else SQL_PAGES_MAX)
 
     def commit(
         self, version: int, length: int, pages: dict[int, bytes], tasks: Sequence[Task]

@@ -74,6 +74,7 @@ class Session:
     _unfinished  a call has begun, and has neither ended in order nor been cleaned up after
     _explicit    the program had a transaction open when that call began, or has opened one in it
     _committing  the store may have got the commit of that call
+    _has_temporary  there may be temporary tables. Their changes stay if the store refuses a commit
     """
 
     def __init__(self, find: Callable[[], Shared], timeout_s: float, cached_statements: int) -> None:
@@ -87,6 +88,7 @@ class Session:
         self._snapshot: Snapshot | None = None
         self._writer: Writer | None = None
         self._epoch = -1
+        self._has_temporary = False
         self._failure: Callable[[], Exception] | None = None
         self._unfinished = self._explicit = self._committing = False
 
@@ -156,7 +158,9 @@ class Session:
             self._give_back()
             return Result((), [], 0, self.sqlite.last_insert_rowid())
         until_s = time.monotonic() + self.timeout_s
-        alone = not self._explicit and word not in _CONTROL
+        if word == "CREATE" and {"TEMP", "TEMPORARY"} & {*map(str.upper, text.words(sql))}:
+            self._has_temporary = True
+        alone = not (self._explicit or word in _CONTROL or self._has_temporary)
         while True:
             try:
                 outcome = self._attempt(sql, word, bindings, until_s, alone=alone)
@@ -292,7 +296,7 @@ class Session:
             self._file.show(committed, snapshot.length, writable=False)
         else:
             below = writer.below
-            self._file.show(lambda n: below.get(n) or committed(n), writer.length, writable=True)
+            self._file.show(lambda n: below.get(n) or committed(n), writer.old_length, writable=True)
         self._snapshot = snapshot
         if self._epoch != snapshot.epoch:
             self._file.stale = True

@@ -41,7 +41,8 @@ class Writer:
     snapshot  the committed version on which it has begun
     parent    the writer on whose pages it has begun before they were committed
     below     all such pages
-    pages, length, tasks  what it commits. Before that, `length` is that of the file with which it begins
+    old_length  the length of the file with them
+    pages, length, tasks  what it commits
     sender    the writer whose thread sends its commit
     version   the database's version after its commit
     error     why that has failed
@@ -52,7 +53,7 @@ class Writer:
         self.parent: Writer | None = None
         self.below: dict[int, bytes] = {}
         self.pages: dict[int, bytes] = {}
-        self.length = 0
+        self.old_length = self.length = 0
         self.tasks: Sequence[Task] = ()
         self.sender: Writer | None = None
         self.version: int | None = None
@@ -97,14 +98,14 @@ class Shared:
         with self._lock:
             if pending:
                 writer.snapshot = self.cache.snapshot()
-                writer.parent, writer.length = pending[-1], pending[-1].length
+                writer.parent, writer.old_length = pending[-1], pending[-1].length
                 writer.below = _merged(pending)
                 return True
         while not self._ask(min(_ASK_S, until_s - time.monotonic())):
             if time.monotonic() >= until_s:
                 return False
         writer.snapshot = self.cache.snapshot()
-        writer.length = writer.snapshot.length
+        writer.old_length = writer.snapshot.length
         return True
 
     def prolong(self) -> None:
@@ -173,7 +174,8 @@ class Shared:
             # The parent's commit has given the lock back, and other processes may have waited for it.
             if first.parent is not None and not (self._ask(0.0) and self.cache.version == base):
                 raise Conflict
-            if self.remote.fits(len(pages), first.tasks):
+            cut = max(0, pages_in(first.old_length) - pages_in(length)) if pages else 0
+            if self.remote.fits(len(pages) + cut, first.tasks):
                 version = self.remote.commit(base, length, pages, first.tasks)
                 if pages:
                     self._asked_s = 0.0

@@ -75,8 +75,8 @@ class Queued(DataAccessCommands, PubSubCommands):
 
 def _keys(words: list[bytes]) -> list[bytes]:
     # Programs that never use this need not load the command table.
-    from quoit.data.commands import COMMANDS
-    from quoit.data.table import keys_of
+    import quoit.data.commands  # noqa: F401
+    from quoit.data.table import COMMANDS, keys_of
 
     name = _shown(words[0])
     if name in ("PUBLISH", "SPUBLISH"):

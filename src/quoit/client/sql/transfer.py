@@ -42,11 +42,13 @@ def upload(
     version: int,
     pages: Iterable[bytes],
     progress: Progress | None = None,
+    swap: Callable[[bytes], int | None] | None = None,
 ) -> int | None:
     """Replace a database at one moment, and return its new version. Returns None and changes nothing if it
     no longer has `version`. `pages` are the bytes of the file, in parts of any length.
 
-    They gather under another key, which begins with `name`. It expires if this process dies."""
+    They gather under another key, which begins with `name`. It expires if this process dies. If there is a
+    function `swap`, it gets that key, and has to send SQL.SWAP."""
     scratch = _scratch_key(client.get_encoder().encode(name))
     uploaded = length = 0
     try:
@@ -55,7 +57,7 @@ def upload(
             length += len(piece)
             if progress is not None:
                 progress(length)
-        new: int | None = client.execute_command("SQL.SWAP", name, version, scratch)
+        new = swap(scratch) if swap else client.execute_command("SQL.SWAP", name, version, scratch)
     except BaseException:
         with suppress(redis.RedisError):
             client.unlink(scratch)

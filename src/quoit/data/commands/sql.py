@@ -183,7 +183,7 @@ def _pages(args: list[bytes], length: int) -> dict[int, bytes]:
     -6,
     write=True,
     since="7.4.0",
-    flags=("denyoom", "noscript"),
+    flags=("denyoom",),
     complexity="O(N) with N the number of pages",
     summary="Writes pages of a SQLite database if it still has a version.",
 )
@@ -214,7 +214,6 @@ def commit(view: View, args: list[bytes], context: Context) -> bytes:
     last_key=3,
     key_step=2,
     since="7.4.0",
-    flags=("noscript",),
     summary="Replaces a SQLite database by one that was uploaded under another key.",
 )
 def swap(view: View, args: list[bytes], context: Context) -> bytes:

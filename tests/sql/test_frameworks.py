@@ -1,0 +1,124 @@
+"""SQLAlchemy, Alembic and Django. `make sql-test` runs their own tests."""
+
+import os
+import sqlite3
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+import redis
+import sqlalchemy
+from alembic.migration import MigrationContext
+from alembic.operations import Operations
+from sqlalchemy import Column, Integer, create_engine, exc, make_url, text
+
+from quoit.client.sql.sqlalchemy import Dialect
+from quoit.sql import Connection
+from tests.sql.conftest import Connect, column, lose_lock
+
+_PROJECT = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
+sqlalchemy.dialects.registry.register(
+    "quoit", *_PROJECT["entry-points"]["sqlalchemy.dialects"]["quoit"].split(":")
+)
+
+
+@pytest.mark.parametrize(
+    ("address", "store"),
+    [
+        ("quoit://a,b,c/shop", "redis://a,b,c"),
+        ("quoit://ada:p%40ss@a,b:7000/shop?wait=3&timeout=1", "redis://ada:p%40ss@a:7000,b:7000?wait=3"),
+        ("quoit:///shop?store=file:./data", "file:./data"),
+        ("quoit:///shop?store=rediss://a:1,b:2/3", "rediss://a:1,b:2/3"),
+    ],
+)  # fmt: skip
+def test_urls(address: str, store: str) -> None:
+    assert Dialect().create_connect_args(make_url(address))[0] == [store, "shop"]
+
+
+@pytest.mark.parametrize("address", ["quoit://a", "quoit:///shop", "quoit://a/shop?store=memory:"])
+def test_a_wrong_url_gets_the_right_forms(address: str) -> None:
+    with pytest.raises(exc.ArgumentError, match="write quoit://"):
+        create_engine(address)
+
+
+def test_alembic_migrates(url: str, con: Connection) -> None:
+    con.executescript("insert into t values(1)")
+    with create_engine(f"quoit:///shop?store={url}").begin() as connection:
+        operations = Operations(MigrationContext.configure(connection))
+        operations.add_column("t", Column("y", Integer, server_default="5"))
+        with operations.batch_alter_table("t") as batch:
+            batch.alter_column("y", new_column_name="z", nullable=False)
+    assert column(con, "select z from t") == [5]
+
+
+def test_sqlalchemy_commits_tasks_and_goes_on_after_a_refusal(
+    url: str, con: Connection, db: redis.Redis, process: Connect
+) -> None:
+    engine = create_engine(f"quoit:///shop?store={url}", pool_size=1)
+    with pytest.raises(exc.OperationalError, match="locked"), engine.connect() as connection:
+        with connection.begin_nested():
+            connection.execute(text("insert into t values(1)"))
+            connection.connection.redis.rpush("{shop}mails", 1)
+        lose_lock(con)
+        process().execute("insert into t values(2)")
+        connection.commit()
+    with engine.begin() as connection:
+        connection.execute(text("insert into t values(3)"))
+        connection.connection.redis.rpush("{shop}mails", 3)
+    assert (column(con), db.lrange("{shop}mails", 0, -1)) == ([2, 3], [b"3"])
+
+
+def test_a_transaction_mode_begins_before_the_first_read(url: str, process: Connect) -> None:
+    with create_engine(f"quoit:///shop?store={url}&transaction_mode=immediate").begin():  # noqa: SIM117
+        with pytest.raises(sqlite3.OperationalError, match="locked"):
+            process(timeout=0).execute("create table t(x)")
+
+
+_DJANGO = """
+import contextlib, django, quoit
+from django.conf import settings
+settings.configure(
+    DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": "memory:/shop"}},
+    INSTALLED_APPS=["django.contrib.contenttypes"],
+)
+django.setup()
+from django.contrib.contenttypes.models import ContentType
+from django.db import connection, transaction
+
+def add(name):
+    ContentType.objects.create(app_label="new", model=name)
+    connection.redis.rpush("{shop}mails", name)
+
+db = quoit.connect("memory:")
+connection.creation.create_test_db(verbosity=0, serialize=False)
+assert db.keys() == [b"{shop}test"]
+with transaction.atomic():
+    add("kept")
+    with contextlib.suppress(KeyError), transaction.atomic():
+        add("undone")
+        raise KeyError
+assert [one.model for one in ContentType.objects.filter(app_label="new")] == ["kept"]
+assert db.lrange("{shop}mails", 0, -1) == [b"kept"]
+
+def lost(*arguments):
+    del remote.commit
+    raise quoit.OutcomeUnknown
+
+ran, remote = [], connection.connection._session.shared.remote
+remote.commit = lost
+with contextlib.suppress(quoit.OutcomeUnknown), transaction.atomic():
+    add("unknown")
+    transaction.on_commit(lambda: ran.append(1))
+with transaction.atomic():
+    add("next")
+assert not ran
+connection.creation.destroy_test_db("memory:/shop", verbosity=0)
+assert db.keys() == [b"{shop}mails"]
+"""
+
+
+def test_django_migrates_a_test_database_and_commits_tasks() -> None:
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+    subprocess.run([sys.executable, "-c", _DJANGO], env=environment, check=True)

@@ -1,0 +1,437 @@
+"""Snapshots, conflicts, shared commits, interruptions, and what would break a commit."""
+
+import itertools
+import os
+import random
+import sqlite3
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+import quoit.sql
+from quoit.client.simulated import SimulatedCluster
+from quoit.client.sql import remote
+from quoit.sql import Connection
+from tests.arch.test_imports import loaded_by
+from tests.real.nodes import until
+from tests.sql.conftest import Connect, column, lose_lock, remote_of
+
+_LOCKED = {"expected_exception": sqlite3.OperationalError, "match": "database is locked"}
+_FILL = """with recursive n(i) as (select 1 union all select i + 1 from n where i < ?)
+    insert into big select i, randomblob(3000) from n"""
+
+
+def fill(con: Connection, pages: int) -> None:
+    con.execute("create table if not exists big(id, data)")
+    con.execute(_FILL, (pages,))
+    con.commit()
+
+
+def test_a_second_writer_waits_and_a_reader_does_not(con: Connection, process: Connect) -> None:
+    con.execute("insert into t values(1)")
+    other = process(timeout=0.01)
+    assert column(other) == []
+    with pytest.raises(**_LOCKED):
+        other.execute("insert into t values(2)")
+    con.commit()
+    other.execute("insert into t values(2)")
+    assert column(con) == [1, 2]
+
+
+@pytest.mark.parametrize("end", ["rollback", "close"])
+def test_a_writer_that_gives_up_frees_the_lock(con: Connection, process: Connect, end: str) -> None:
+    con.execute("insert into t values(1)")
+    getattr(con, end)()
+    assert column(process(timeout=0), "insert into t values(2) returning x") == [2]
+
+
+def test_a_transaction_keeps_its_snapshot_and_cannot_write_on_an_old_one(
+    con: Connection, url: str, process: Connect
+) -> None:
+    con.execute("create table u(x)")
+    con.execute("pragma shrink_memory")
+    con.execute("begin")
+    assert column(con, "select x from u") == []
+    process().execute("insert into t values(1)")
+    assert column(quoit.sql.connect(url, "shop")) == [1]
+    assert column(con) == []
+    with pytest.raises(**_LOCKED):
+        con.execute("insert into t values(2)")
+    con.commit()
+    assert column(con) == [1]
+
+
+def test_a_page_that_nobody_has_any_more_fails_the_transaction(process: Connect) -> None:
+    writer, reader = process(), process(cache_mb=0.01)
+    fill(writer, 20)
+    reader.execute("begin")
+    assert column(reader, "select id from big where rowid = 1") == [1]
+    writer.execute("update big set id = -id")
+    with pytest.raises(**_LOCKED):
+        reader.execute("pragma integrity_check")
+    reader.rollback()
+    assert column(reader, "select sum(id) from big") == [-210]
+
+
+def test_a_refused_commit_does_not_succeed_when_it_is_repeated(
+    con: Connection, process: Connect
+) -> None:
+    con.execute("insert into t values(1)")
+    lose_lock(con)
+    process().execute("insert into t values(2)")
+    with pytest.raises(**_LOCKED):
+        con.commit()
+    for call in con.commit, lambda: con.execute("insert into t values(3)"):
+        with pytest.raises(sqlite3.OperationalError, match="roll it back"):
+            call()
+    con.rollback()
+    assert column(con) == [2]
+
+
+def test_sqlite_forgets_a_schema_that_was_not_committed(con: Connection, process: Connect) -> None:
+    con.executescript("begin; create table mine(x)")
+    lose_lock(con)
+    process().execute("create table theirs(x)")
+    with pytest.raises(**_LOCKED):
+        con.commit()
+    con.rollback()
+    with pytest.raises(sqlite3.OperationalError, match="no such table"):
+        con.execute("insert into mine values(1)")
+
+
+@pytest.mark.parametrize("setup", ["page_size=1024", "page_size=16384", "journal_mode=wal"])
+def test_set_replaces_a_database_even_by_one_with_the_same_counters(
+    db: redis.Redis, process: Connect, tmp_path: Path, setup: str
+) -> None:
+    con = process()
+    for name in "ab":
+        plain = sqlite3.connect(tmp_path / name)
+        plain.executescript(
+            f"pragma {setup}; create table {name}(x); insert into {name} values('{name}')"
+        )
+        plain.close()
+        db.set("shop", (tmp_path / name).read_bytes())
+        assert column(con, f"select x from {name}") == [name]
+    fill(con, 10)
+    (tmp_path / "out").write_bytes(db.get("shop"))
+    plain = sqlite3.connect(tmp_path / "out")
+    assert column(plain, "pragma integrity_check") == ["ok"]
+    assert column(plain, "select count(*) from big") == [10]
+    db.delete("shop")
+    assert column(con, "select name from sqlite_master") == []
+
+
+def test_other_values_are_not_overwritten(db: redis.Redis, process: Connect) -> None:
+    db.set("shop", "x")
+    with pytest.raises(sqlite3.DatabaseError, match="not a database"):
+        process().execute("create table t(x)")
+    assert db.getdel("shop") == b"x"
+    db.rpush("shop", "x")
+    with pytest.raises(sqlite3.OperationalError, match="WRONGTYPE"):
+        process().execute("create table t(x)")
+
+
+def three_statements_behind_a_commit(
+    con: Connection, url: str, meanwhile: Any, monkeypatch: pytest.MonkeyPatch
+) -> tuple[list[Connection], list[Any], list[int]]:
+    """Three threads insert a row each. The first commit waits until the others have begun on its pages.
+    Returns their connections, their futures, and the versions on which commits were based."""
+    options = {"isolation_level": None, "check_same_thread": False}
+    cons = [quoit.sql.connect(url, "shop", 120, **options) for _ in range(3)]
+    shared, commit, sent = con._open().shared, remote_of(con).commit, []
+
+    def late(version: int, *rest: Any) -> Any:
+        sent.append(version)
+        if len(sent) == 1:
+            until(lambda: len(shared._pending) == 3)
+            meanwhile(cons)
+        return commit(version, *rest)
+
+    monkeypatch.setattr(remote_of(con), "commit", late)
+    with ThreadPoolExecutor(3) as threads:
+        futures = []
+        for number, one in enumerate(cons):
+            futures.append(threads.submit(one.execute, "insert into t values(?)", (number,)))
+            until(lambda: sent)
+    return cons, futures, sent
+
+
+def test_statements_of_threads_share_a_commit_and_nobody_sees_them_before(
+    con: Connection, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def meanwhile(cons: list[Connection]) -> None:
+        other = quoit.sql.connect(url, "shop", 0.01)
+        assert column(other) == []
+        with pytest.raises(**_LOCKED):
+            other.execute("begin immediate")
+
+    _, futures, sent = three_statements_behind_a_commit(con, url, meanwhile, monkeypatch)
+    assert [future.exception() for future in futures] == [None] * 3
+    assert (column(con), len(sent)) == ([0, 1, 2], 2)
+
+
+def test_statements_run_again_if_their_shared_commit_is_refused(
+    con: Connection, url: str, process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def meanwhile(cons: list[Connection]) -> None:
+        lose_lock(con)
+        process().execute("insert into t values(9)")
+
+    cons, futures, _ = three_statements_behind_a_commit(con, url, meanwhile, monkeypatch)
+    assert [future.exception() for future in futures] == [None] * 3
+    assert [column(one) for one in cons] == [[0, 1, 2, 9]] * 3
+
+
+def test_sqlite_drops_its_cache_after_a_shared_commit_has_failed(
+    con: Connection, url: str, process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def meanwhile(cons: list[Connection]) -> None:
+        for one in cons:
+            one._session.timeout_s = 0
+        lose_lock(con)
+        # The file's counter becomes the one that the third thread has cached.
+        process().executemany("insert into t values(?)", [(7,), (8,), (9,)])
+        monkeypatch.setattr("quoit.client.sql.session.time", type("Late", (), {"monotonic": late}))
+
+    def late() -> float:
+        return float("inf")
+
+    cons, futures, _ = three_statements_behind_a_commit(con, url, meanwhile, monkeypatch)
+    assert [str(future.exception()) for future in futures] == ["database is locked"] * 3
+    assert [column(one) for one in cons] == [[7, 8, 9]] * 3
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "pragma journal_mode = wal", "/**/ PRAGMA main.\"journal_mode\"('off')", "pragma page_size = 512",
+        "pragma locking_mode = exclusive", "pragma temp.cache_spill = 1", "explain pragma cache_spill = on",
+        "pragma temp_store = file", "attach ':memory:' as other", "vacuum into 'copy.db'",
+    ],
+)  # fmt: skip
+def test_what_would_break_commits_is_refused(con: Connection, process: Connect, sql: str) -> None:
+    with pytest.raises(sqlite3.NotSupportedError):
+        con.execute(sql)
+    con.executescript("pragma synchronous = off; pragma cache_size = 1; begin")
+    con.execute("create table big(id, data)")
+    con.execute(_FILL, (50,))
+    con.rollback()
+    with con:
+        con.execute("insert into t values(1)")
+    assert column(process(), "select name from sqlite_master where type = 'table'") == ["t"]
+    assert column(process()) == [1]
+
+
+def test_vacuum_shrinks_the_value(con: Connection, db: redis.Redis, process: Connect) -> None:
+    fill(con, 50)
+    other = process()
+    assert column(other, "select count(*) from big") == [50]
+    con.executescript("delete from big where id > 1; vacuum")
+    assert db.strlen("shop") == 4 * 4096
+    fill(other, 5)
+    assert column(con, "pragma integrity_check") == ["ok"]
+
+
+def test_the_cache_has_a_bound(process: Connect) -> None:
+    con = process(cache_mb=0.1)
+    fill(con, 100)
+    con.execute("pragma shrink_memory")
+    assert column(con, "select sum(length(data)) from big") == [300_000]
+    assert len(con._open().shared.cache) == 25
+
+
+@pytest.mark.parametrize("pages", [20, pytest.param(5000, marks=pytest.mark.long)])
+def test_a_large_transaction_commits_with_its_task_or_not_at_all(
+    con: Connection, db: redis.Redis, process: Connect, monkeypatch: pytest.MonkeyPatch, pages: int
+) -> None:
+    if pages < 5000:
+        monkeypatch.setattr(remote, "SQL_PAGES_MAX", 10)
+        monkeypatch.setattr(remote, "_SCRIPT_PAGES", 10)
+    fill(con, pages)
+    db.set("{shop}mails", "no list")
+    with pytest.raises(sqlite3.OperationalError, match="WRONGTYPE"), con:
+        con.redis.lpush("{shop}mails", "a")
+        con.execute(_FILL, (pages,))
+    db.delete("{shop}mails")
+    with con:
+        con.redis.lpush("{shop}mails", "b")
+        con.execute(_FILL, (pages,))
+    other = process(timeout=0)
+    assert column(other, "select count(*) from big") == [2 * pages]
+    assert (db.lrange("{shop}mails", 0, -1), db.dbsize(), db.ttl("shop")) == ([b"b"], 2, -1)
+    other.executescript("delete from big; vacuum")
+    assert column(con, "pragma integrity_check") == ["ok"]
+
+
+class TimeLimit(Exception):
+    pass
+
+
+@pytest.mark.parametrize("kind", [KeyboardInterrupt, TimeLimit])
+@pytest.mark.parametrize("step", [13, pytest.param(1, marks=pytest.mark.long)])
+def test_an_exception_at_any_call_never_gives_a_wrong_answer(
+    con: Connection, db: redis.Redis, process: Connect, kind: type[BaseException], step: int
+) -> None:
+    """Python runs signal handlers when a function begins or has returned. The program here is careless: it
+    catches the exception, and commits again."""
+    other, left = process(), 0
+
+    def interrupt(frame: Any, event: str, argument: object) -> None:
+        nonlocal left
+        code = frame.f_code
+        is_driver = "client/sql/" in code.co_filename and code.co_name != "__del__"
+        # These wait for the end of `uninterrupted`.
+        is_held = any(one.f_code.co_name == "uninterrupted" for one in _stack(frame))
+        if is_driver and not is_held and event in ("call", "c_return", "return"):
+            left -= 1
+            if left == 0:
+                raise kind
+
+    for number in itertools.count(1, step):
+        left, queued, answer = number, False, "committed"
+        con.redis.rpush("{shop}tasks", number)
+        try:
+            sys.setprofile(interrupt)
+            con.execute("insert into t values(?)", (number,))
+            queued = True
+            con.commit()
+            sys.setprofile(None)
+            assert left > 0, "the exception was swallowed"
+        except kind:
+            try:
+                con.commit() if queued else con.rollback()
+                answer = "committed" if queued else "refused"
+            except quoit.OutcomeUnknown:
+                answer = "unknown"
+            except sqlite3.OperationalError:
+                answer = "refused"
+            con.rollback()
+        rows = column(other)
+        assert answer in ("unknown", "committed" if number in rows else "refused"), number
+        assert rows == column(con) == [*map(int, db.lrange("{shop}tasks", 0, -1))]
+        if left > 0:
+            break
+    assert number > 100
+
+
+def _stack(frame: Any) -> Any:
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
+
+
+def test_a_connection_that_is_dropped_lets_the_next_writer_in(con: Connection, url: str) -> None:
+    quoit.sql.connect(url, "shop").execute("insert into t values(1)")
+    with con:
+        con.execute("insert into t values(2)")
+    assert column(con) == [2]
+
+
+@pytest.mark.real
+@pytest.mark.long
+def test_a_forked_child_writes_but_cannot_commit_its_parents_transaction(tmp_path: Path) -> None:
+    con = quoit.sql.connect(f"file:{tmp_path}/data?idle_s=1", "shop", 120)
+    con.execute("create table t(x)")
+    con.execute("insert into t values('parent')")
+    if (child := os.fork()) == 0:
+        code = 1
+        try:
+            with pytest.raises(sqlite3.OperationalError, match="roll it back"):
+                con.commit()
+            con.rollback()
+            con.isolation_level = None
+            con.execute("insert into t values('child')")
+            code = 0
+        finally:
+            os._exit(code)
+    con.commit()
+    assert os.waitpid(child, 0)[1] == 0
+    assert column(con) == ["child", "parent"]
+
+
+def test_threads_of_several_processes_lose_no_update(url: str, con: Connection) -> None:
+    con.executescript("insert into t values(0)")
+    clients = [quoit.connect(url), quoit.connect(url)]
+    start = threading.Barrier(6)
+
+    def count(number: int) -> None:
+        own = quoit.sql.connect(clients[number % 2], "shop", 120, isolation_level=None)
+        start.wait()
+        for _ in range(20):
+            own.execute("update t set x = x + 1")
+
+    with ThreadPoolExecutor(6) as threads:
+        list(threads.map(count, range(6)))
+    assert column(con) == [120]
+
+
+def test_a_lost_reply_is_an_unknown_outcome() -> None:
+    cluster = SimulatedCluster()
+    con = quoit.sql.connect(cluster.client(), "shop")
+    con.execute("create table t(x)")
+    con.execute("insert into t values(1)")
+    con._open().shared.prolong = lambda: None
+    cluster.lose_reply()
+    for _ in range(2):
+        with pytest.raises(quoit.OutcomeUnknown):
+            con.commit()
+    con.rollback()
+    assert column(con) == [1]
+
+
+@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 12))])
+def test_rows_and_tasks_survive_the_deaths_of_simulated_leaders(seed: int) -> None:
+    cluster, dice = SimulatedCluster(3, seed), random.Random(seed)
+    cons = [quoit.sql.connect(cluster.client(), "shop", 0) for _ in range(3)]
+    cons[0].execute("create table t(x)")
+    acknowledged: list[int] = []
+    begun: dict[Connection, int] = {}
+    for step in range(40):
+        con = dice.choice(cons)
+        dead = cluster.leader("shop") if step % 8 == 7 else 0
+        if dead:
+            cluster.after(dice.random() * 0.004, cluster.kill, dead)
+        try:
+            if con in begun:
+                con.commit()
+                acknowledged.append(begun.pop(con))
+            else:
+                con.execute("insert into t values(?)", (step,))
+                con.redis.rpush("{shop}tasks", step)
+                begun[con] = step
+        except sqlite3.OperationalError:
+            begun.pop(con, None)
+            con.rollback()
+        if dead:
+            cluster.run(0.01)
+            cluster.restart(dead)
+    assert acknowledged
+    for con in cons:
+        con.rollback()
+        assert column(con, "select x from t order by rowid") == acknowledged
+    assert [*map(int, cluster.client().lrange("{shop}tasks", 0, -1))] == acknowledged
+
+
+def test_only_sql_needs_apsw_and_the_error_says_how_to_get_it() -> None:
+    code = """
+import sys, quoit, quoit.client.sql.transfer
+assert "apsw" not in sys.modules
+sys.modules["apsw"] = None
+try:
+    quoit.sql
+except ImportError as error:
+    print(error)
+"""
+    assert '"quoit[sql]"' in loaded_by(code)
+
+
+@pytest.mark.parametrize("option", [{"decode_responses": True}, {"max_age": 1}])
+def test_a_client_that_would_spoil_pages_is_refused(option: dict[str, Any]) -> None:
+    with pytest.raises(ValueError, match=next(iter(option))):
+        quoit.sql.connect(quoit.connect("redis://127.0.0.1:1", **option), "shop")
