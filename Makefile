@@ -7,7 +7,7 @@ export PYTHONPATH := $(CURDIR)/src
 # Tests start hundreds of processes. They share compiled bytecode, which this variable would prevent.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo reference test seeds fuzz test-long test-repeat compat docs-test lint unit redis-py-test package-test sim sim-mutants chaos bench profile clean format
+.PHONY: demo reference test seeds fuzz test-long test-repeat compat sql-test docs-test lint unit redis-py-test package-test sim sim-mutants chaos bench profile clean format
 
 define make-venv
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
@@ -98,6 +98,12 @@ compat:
 	NODE_MODULES="$(CURDIR)/$(COMPAT)/node/node_modules" \
 	  PYTHONPATH="$(CURDIR)/src:$(CURDIR)" $(COMPAT)/bin/python -m pytest -m long tests/compat
 	PYTHONPATH="$(CURDIR)/$(COMPAT)/arq:$(CURDIR)/src:$(CURDIR)" $(COMPAT)/bin/python -m pytest -m long -k arq tests/compat
+
+# Run tests of Django and SQLAlchemy with sqlite3 and with quoit, and compare. ONLY=django or sqlalchemy runs one suite,
+# and STORE=memory or nodes one kind of store.
+sql-test: $(VENV)/.dev
+	PYTHONPATH="$(CURDIR)/src:$(CURDIR)" $(BIN)/python scripts/sql_test.py $(VENV)/sql-test \
+	  $(if $(ONLY),--only $(ONLY)) $(if $(STORE),--store $(STORE))
 
 # Build the wheel and the sdist, and use the wheel in an empty environment.
 package-test: $(VENV)/.dev

@@ -42,7 +42,7 @@ def process(url: str) -> Connect:
 def con(url: str) -> quoit.sql.Connection:
     """A connection with the defaults of sqlite3, and an empty table `t`."""
     connection = quoit.sql.connect(url, "shop", check_same_thread=False)
-    connection.execute("create table t(x unique)")
+    connection.execute("create table t(x integer unique)")
     return connection
 
 

@@ -119,6 +119,7 @@ assert db.keys() == [b"{shop}mails"]
 """
 
 
+@pytest.mark.long
 def test_django_migrates_a_test_database_and_commits_tasks() -> None:
     environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
     subprocess.run([sys.executable, "-c", _DJANGO], env=environment, check=True)

@@ -312,6 +312,8 @@ def test_an_exception_at_any_call_never_gives_a_wrong_answer(
             except sqlite3.OperationalError:
                 answer = "refused"
             con.rollback()
+        finally:
+            sys.setprofile(None)
         rows = column(other)
         assert answer in ("unknown", "committed" if number in rows else "refused"), number
         assert rows == column(con) == [*map(int, db.lrange("{shop}tasks", 0, -1))]

@@ -40,7 +40,8 @@ class Cursor:
         changes_rows = self._start(sql) in CHANGES
         connection = self.connection
         result = connection._run(sql, values.bindings(parameters), begins=changes_rows)
-        self.lastrowid = result.rowid
+        if text.stripped(sql):
+            self.lastrowid = result.rowid
         if changes_rows:
             self.rowcount = result.changes
         if result.columns:
