@@ -115,9 +115,8 @@ class Session:
         """Roll back, and close SQLite."""
         if self.in_transaction:
             self.execute("ROLLBACK")
-        with self._mutex:
-            self._leave()
-            self.sqlite.close()
+        self._call(self._give_back)
+        self.sqlite.close()
 
     def _call(self, work: Callable[[], _T]) -> _T:
         if self.shared.process != os.getpid():
