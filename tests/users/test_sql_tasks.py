@@ -1,0 +1,21 @@
+"""A transaction of SQL with Redis commands needs the rights for all of them."""
+
+import sqlite3
+
+import pytest
+
+import quoit.sql
+
+
+@pytest.mark.parametrize("rules", ["~shop +@all", "~* +@all -rpush", "~* +@all -eval"])
+def test_a_row_is_not_committed_without_the_right_to_its_task(cluster, rules):
+    cluster.add("ada", rules)
+    con = quoit.sql.connect(cluster.client(username="ada", password="any"), "shop")
+    con.execute("create table t(x)")
+    with pytest.raises(sqlite3.OperationalError, match="permission"), con:
+        con.execute("insert into t values(1)")
+        con.redis.rpush("{shop}mails", 1)
+    with con:
+        con.execute("insert into t values(2)")
+    assert quoit.sql.connect(cluster.client(), "shop").execute("select x from t").fetchall() == [(2,)]
+    assert not cluster.client().exists("{shop}mails")
