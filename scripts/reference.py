@@ -61,7 +61,7 @@ GROUPS = {
 DESCRIBED_GROUPS = {"server", "cluster"}
 DESCRIBED = {
     "CLIENT", "CONTRACTS", "DELEX", "DELIFEQ", "HGETDEL", "HGETEX", "HSETEX", "PUBLISH", "PUBSUB", "TOUCH",
-    "WAIT", "WAITAOF",
+    "WAIT", "WAITAOF", "SQL.BEGIN", "SQL.COMMIT", "SQL.END", "SQL.PULL", "SQL.READ", "SQL.SWAP",
 }  # fmt: skip
 """Commands that Redis 7.4 lacks, or that mean something special here. The page describes these and those of
 DESCRIBED_GROUPS. It only names the others, because they do what they do in Redis."""

@@ -218,3 +218,25 @@ def _back_up_during_trouble(cluster, db, bank, archive):
         thread.join()
     assert not failures
     return floors
+
+
+@pytest.mark.long
+def test_a_restored_sql_database_never_repeats_a_version(tmp_path, backup):
+    def commit(db, version, text):
+        length, page = 1 << 30, text.ljust(4096, b".")
+        return db.execute_command("SQL.COMMIT", "shop", version, "me", 0, length, 70_000, page)
+
+    place, url = tmp_path / "backups", f"file:{tmp_path}/data"
+    with closing(quoit.connect(url)) as db:
+        first = commit(db, 0, b"first")
+        assert backup("create", place, "--url", url)[0] == 0
+        kept = commit(db, first, b"kept")
+        feed = [(one.key, one.type, one.value) for one in quoit.changes(db, block=False)]
+        assert feed == [(b"shop", "string", None)] * 2
+        assert backup("create", place, "--url", url)[0] == 0
+        later = commit(db, kept, b"later")
+    assert backup("restore", place, tmp_path / "then")[0] == 0
+    with closing(quoit.connect(f"file:{tmp_path}/then")) as db:
+        assert db.execute_command("SQL.READ", "shop", kept, 70_000)[0].startswith(b"kept")
+        assert commit(db, kept, b"another") > later
+        assert db.execute_command("SQL.PULL", "shop", later)[2] is None

@@ -3,8 +3,8 @@
 A committer keeps the pages of one version. It pulls what has changed, reads the pages that it then lacks, and
 commits new ones. If the outcome of a commit is unknown, it sends the commit again under the same number. Half
 of the commits do not ask for the writer's lock, because the versions alone must protect the data. Now and
-then a committer uses SET, SETRANGE or SQL.SWAP, which are in no list of commits. checkers/chain.py judges what
-the committers see."""
+then a committer uses SET, SETRANGE or SQL.SWAP, which are in no list of commits. checkers/chain.py judges
+what the committers see."""
 
 from collections.abc import Callable
 from typing import Any
