@@ -56,9 +56,9 @@ def shell(
         lines.bail = bool(sql) or not lines.interactive
         try:
             for statements in sql or ():
-                lines.process_complete_line(statements)
+                lines.process_complete_line(statements)  # type: ignore[no-untyped-call]
             if not sql:
-                lines.cmdloop(f"{name} in quoit; .help lists the commands\n")
+                lines.cmdloop(f"{name}: .help lists the commands\n")  # type: ignore[no-untyped-call]
         except (sqlite3.Error, redis.RedisError, SqlShell.Error, OSError, ValueError) as error:
             if sql:
                 fail(FAILED, "FAILED", str(error))

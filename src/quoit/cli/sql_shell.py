@@ -27,7 +27,7 @@ class SqlShell(Shell):
     def __init__(self, connection: Connection, name: str) -> None:
         self.connection = connection
         super().__init__(db=apsw.Connection(":memory:"))
-        self.dbfilename = name
+        self.dbfilename = name  # type: ignore[assignment]
         self.prompt = f"{name}> "
         self.history_file = "~/.quoit_sql_history"
 
@@ -53,7 +53,7 @@ class SqlShell(Shell):
         for statement in text.split(sql):
             if text.stripped(statement):
                 if self.echo:
-                    self.write(self.stderr, statement.strip() + "\n")
+                    self.write(self.stderr, statement.strip() + "\n")  # type: ignore[no-untyped-call]
                 cursor = self.connection.execute(statement, bindings or ())
                 if cursor.description:
                     self._print([column[0] for column in cursor.description], cursor.fetchall())
@@ -70,7 +70,7 @@ class SqlShell(Shell):
         for pattern in patterns or ["%"]:
             query = f"select {column} {_OWN_OBJECTS} and {condition}"
             for (line,) in self.connection.execute(query, (pattern,)):
-                self.write(self.stdout, line + "\n")
+                self.write(self.stdout, line + "\n")  # type: ignore[no-untyped-call]
 
     def command_tables(self, cmd: list[str]) -> None:
         """tables ?PATTERN?: Lists the tables and views, or those that match a pattern of LIKE"""
