@@ -1,6 +1,8 @@
 """The connection of a command such as `quoit kv` to the client port of a node."""
 
 import os
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Annotated, Any, NoReturn
 from urllib.parse import quote, urlsplit
 
@@ -8,7 +10,7 @@ import redis
 import typer
 
 import quoit
-from quoit.cli.clients import call, connect_url, is_verified
+from quoit.cli.clients import call, connect_carefully, connect_url, is_verified
 from quoit.cli.credentials import known
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.shared import (
@@ -55,9 +57,11 @@ def _shown(url: str) -> str:
 class Server:
     """A connection to one node. An error ends the command with the matching exit code. With `data_dir`, it
     goes to the socket in that directory, which needs no password. So it does if the password that it has
-    found in a node's directory no longer works."""
+    found in a node's directory no longer works. A `careful` one goes on with another node if its own dies."""
 
-    def __init__(self, url: str, as_json: bool, data_dir: str = "") -> None:
+    def __init__(
+        self, url: str, as_json: bool, data_dir: str = "", *, careful: bool = False
+    ) -> None:
         self.as_json = as_json
         node = _node_in(expanded(data_dir)) if data_dir else ""
         if data_dir and not node:
@@ -69,7 +73,8 @@ class Server:
             )
         self.url = url = node or url
         try:
-            self.client = quoit.connect(url) if data_dir else connect_url(url)
+            connect = connect_carefully if careful else connect_url
+            self.client = quoit.connect(url) if data_dir else connect(url)
         except ValueError as error:
             # The reason may quote a part of the password.
             why = f": {error}" if _shown(url) == url else ""
@@ -80,12 +85,21 @@ class Server:
 
     def call(self, *words: Any) -> Any:
         """The reply to one command."""
+        with self.failing():
+            try:
+                return call(self.client, *words)
+            except redis.AuthenticationError:
+                if not (node := self._own_node()):
+                    raise
+        self.url, self.client = node, quoit.connect(node)
+        return self.call(*words)
+
+    @contextmanager
+    def failing(self) -> Iterator[None]:
+        """Inside this block, an error of `client` ends the command."""
         try:
-            return call(self.client, *words)
+            yield
         except redis.AuthenticationError:
-            if node := self._own_node():
-                self.url, self.client = node, quoit.connect(node)
-                return self.call(*words)
             fail(AUTH, "UNAUTHENTICATED", "wrong or missing password",
                  f"{HOW_TO_GIVE}, or give --url redis://:PASSWORD@HOST:PORT/DB",
                  as_json=self.as_json)  # fmt: skip

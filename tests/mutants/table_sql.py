@@ -1,0 +1,136 @@
+"""The mutants of SQLite databases. `Mutant` in patch.py explains the fields."""
+
+from typing import Any
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["SQL_MUTANTS"]
+
+_DATABASE = "quoit.data.collections.database"
+_COMMANDS = "quoit.data.commands.sql"
+
+_COMMITS: dict[str, Any] = {
+    "safety_us": 5_000_000, "clients": 1, "pipeliners": 0, "readers": 0, "collectors": 0, "transactors": 0,
+    "commanders": 0, "bulk": False, "repeaters": 0, "cachers": 0, "waiters": 0, "subscribers": 0,
+    "old_readers": 0, "committers": 6, "think_us": 20_000, "large_values": 0.0, "limits_divisor": 1,
+    "key_bytes": 0, "fault_gap_us": 250_000, "fault_length_us": 600_000, "shards": 2,
+    "mixed_settings": False, "sealed": True, "faults": ["kill", "pair", "jitter"], "weights": [],
+}  # fmt: skip
+
+SQL_MUTANTS = [
+    Mutant(
+        id="xSQL1",
+        what="a commit does not compare versions",
+        module=_COMMANDS,
+        function="commit",
+        old="if database.version == since:",
+        new="if True:",
+        checks="SQL",
+        options=_COMMITS,
+    ),
+    Mutant(
+        id="xSQL2",
+        what="a commit that comes again has no receipt",
+        module="quoit.shard.replica",
+        function="Replica._receipts",
+        old="and reply[:1] != NOTHING",
+        new='and reply[:1] != NOTHING and item.spec.name != "SQL.COMMIT"',
+        checks="SQL",
+        options=_COMMITS,
+    ),
+    Mutant(
+        id="xSQL3",
+        what="a pull omits a change",
+        module=_DATABASE,
+        function="Database.changed_since",
+        old="found.update(dict.fromkeys(numbers))",
+        new="found = dict.fromkeys(numbers)",
+        checks="SQL",
+        options=_COMMITS,
+    ),
+    Mutant(
+        id="xSQL4",
+        what="a change by SETRANGE is overlooked",
+        module=_DATABASE,
+        function="Database._head",
+        old="if version == self.version and name == self._name():",
+        new="if name == self._name():",
+        checks="SQL",
+        options=_COMMITS,
+    ),
+    Mutant(
+        id="xSQL5",
+        what="a read returns a page that has changed since its version",
+        module=_COMMANDS,
+        function="read",
+        old="if changed is None or not set(changed).isdisjoint(numbers):",
+        new="if changed is None:",
+        checks="SQL",
+        options=_COMMITS,
+    ),
+    Mutant(
+        id="xSQL6",
+        what="a swap does not compare versions",
+        module=_COMMANDS,
+        function="swap",
+        old="if since not in (None, database.version):",
+        new="if False:",
+        checks="SQL",
+        options=_COMMITS,
+    ),
+    Mutant(
+        id="xSQLd1",
+        what="SQLite keeps its cache after a shared commit has failed",
+        module="quoit.client.sql.file",
+        function="File.xRead",
+        old='if self.stale and',
+        new='if False and',
+        checks="test",
+        test="tests/sql/test_transactions.py::"
+        + "test_sqlite_drops_its_cache_after_a_shared_commit_has_failed",
+    ),
+    Mutant(
+        id="xSQLd2",
+        what="SQLite keeps the schema of a database that was replaced",
+        module="quoit.client.sql.session",
+        function="Session._show",
+        old='writable_schema=reset',
+        new='writable_schema=off',
+        checks="test",
+        test="tests/sql/test_transactions.py::"
+        + "test_set_replaces_a_database_even_by_one_with_the_same_counters",
+    ),
+    Mutant(
+        id="xSQLd3",
+        what="a transaction begins on pages that are not committed",
+        module="quoit.client.sql.shared",
+        function="Shared.begin",
+        old='(alone and not pending[0].tasks)',
+        new='True',
+        checks="test",
+        test="tests/sql/test_transactions.py::"
+        + "test_statements_of_threads_share_a_commit_and_nobody_sees_them_before",
+    ),
+    Mutant(
+        id="xSQLd4",
+        what="a second COMMIT reports success for a refused transaction",
+        module="quoit.client.sql.session",
+        function="Session._abort",
+        old='if self._explicit and self._failure is None:',
+        new='if False:',
+        checks="test",
+        test="tests/sql/test_transactions.py::"
+        + "test_a_refused_commit_does_not_succeed_when_it_is_repeated",
+    ),
+    Mutant(
+        id="xSQLd5",
+        what="a task survives the rollback of its savepoint",
+        module="quoit.client.sql.tasks",
+        function="Tasks.roll_back_to",
+        old='del self.queued[self._savepoints[place][1] :]',
+        new='pass',
+        checks="test",
+        test="tests/sql/test_tasks.py::"
+        + "test_a_savepoint_takes_its_tasks_back",
+    ),
+]
