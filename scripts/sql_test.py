@@ -114,7 +114,9 @@ def sqlalchemy(work: Path, store: str, log: Path) -> Outcome:
     ran = [case for case in cases if case.find("skipped") is None]
     failed = [case for case in ran if {"failure", "error"} & {part.tag for part in case}]
     # The name of a class ends with those of the dialect and the driver.
-    names = {f"{re.split('_sqlite', one.get('classname', ''))[0]}.{one.get('name')}" for one in failed}
+    names = {
+        f"{re.split('_sqlite', one.get('classname', ''))[0]}.{one.get('name')}" for one in failed
+    }
     return len(ran), sorted(names)
 
 

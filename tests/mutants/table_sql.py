@@ -83,8 +83,8 @@ SQL_MUTANTS = [
         what="SQLite keeps its cache after a shared commit has failed",
         module="quoit.client.sql.file",
         function="File.xRead",
-        old='if self.stale and',
-        new='if False and',
+        old="if self.stale and",
+        new="if False and",
         checks="test",
         test="tests/sql/test_transactions.py::"
         + "test_sqlite_drops_its_cache_after_a_shared_commit_has_failed",
@@ -94,8 +94,8 @@ SQL_MUTANTS = [
         what="SQLite keeps the schema of a database that was replaced",
         module="quoit.client.sql.session",
         function="Session._show",
-        old='writable_schema=reset',
-        new='writable_schema=off',
+        old="writable_schema=reset",
+        new="writable_schema=off",
         checks="test",
         test="tests/sql/test_transactions.py::"
         + "test_set_replaces_a_database_even_by_one_with_the_same_counters",
@@ -105,8 +105,8 @@ SQL_MUTANTS = [
         what="a transaction begins on pages that are not committed",
         module="quoit.client.sql.shared",
         function="Shared.begin",
-        old='(alone and not pending[0].tasks)',
-        new='True',
+        old="(alone and not pending[0].tasks)",
+        new="True",
         checks="test",
         test="tests/sql/test_transactions.py::"
         + "test_statements_of_threads_share_a_commit_and_nobody_sees_them_before",
@@ -116,8 +116,8 @@ SQL_MUTANTS = [
         what="a second COMMIT reports success for a refused transaction",
         module="quoit.client.sql.session",
         function="Session._abort",
-        old='if self._explicit and self._failure is None:',
-        new='if False:',
+        old="if self._explicit and self._failure is None:",
+        new="if False:",
         checks="test",
         test="tests/sql/test_transactions.py::"
         + "test_a_refused_commit_does_not_succeed_when_it_is_repeated",
@@ -127,10 +127,9 @@ SQL_MUTANTS = [
         what="a task survives the rollback of its savepoint",
         module="quoit.client.sql.tasks",
         function="Tasks.roll_back_to",
-        old='del self.queued[self._savepoints[place][1] :]',
-        new='pass',
+        old="del self.queued[self._savepoints[place][1] :]",
+        new="pass",
         checks="test",
-        test="tests/sql/test_tasks.py::"
-        + "test_a_savepoint_takes_its_tasks_back",
+        test="tests/sql/test_tasks.py::" + "test_a_savepoint_takes_its_tasks_back",
     ),
 ]

@@ -37,7 +37,9 @@ def write(url: str, who: int, done: Any, over: Any, results: Any) -> None:
                 began_s = time.monotonic()
                 con.execute("begin immediate")
                 waits.append(time.monotonic() - began_s)
-                (money,) = con.execute("select money from accounts where id = ?", (giver,)).fetchone()
+                (money,) = con.execute(
+                    "select money from accounts where id = ?", (giver,)
+                ).fetchone()
                 con.execute("update accounts set money = ? where id = ?", (money - 1, giver))
                 con.execute("update accounts set money = money + 1 where id = ?", (taker,))
                 con.execute("insert into transfers values(?)", (name,))
@@ -53,9 +55,16 @@ def write(url: str, who: int, done: Any, over: Any, results: Any) -> None:
 
 def report(waits: dict[int, list[float]]) -> None:
     median_s = statistics.median(wait for own in waits.values() for wait in own)
-    print(f"the median wait is {median_s * 1000:.0f} ms; each writer's waits, as multiples of that:")
+    print(
+        f"the median wait is {median_s * 1000:.0f} ms; each writer's waits, as multiples of that:"
+    )
     for who, own in sorted(waits.items()):
-        figures = statistics.median(own), statistics.mean(own), sorted(own)[len(own) * 9 // 10], max(own)
+        figures = (
+            statistics.median(own),
+            statistics.mean(own),
+            sorted(own)[len(own) * 9 // 10],
+            max(own),
+        )
         text = "median {:.2f}, mean {:.2f}, 90 % {:.2f}, longest {:.1f}"
         print(f"{who}: {len(own)} turns,", text.format(*(one / median_s for one in figures)))
 
@@ -72,7 +81,9 @@ def test_no_transfer_is_lost_doubled_or_apart_from_its_task(tmp_path: Path) -> N
     with Cluster(tmp_path).started() as cluster:
         url = "redis://" + ",".join(node["resp"] for node in cluster.nodes)
         con = quoit.sql.connect(url, "bank", PATIENCE_S)
-        con.executescript("create table accounts(id primary key, money); create table transfers(name)")
+        con.executescript(
+            "create table accounts(id primary key, money); create table transfers(name)"
+        )
         with con:
             con.executemany("insert into accounts values(?, 100)", [(n,) for n in range(20)])
         writers = [
@@ -86,7 +97,8 @@ def test_no_transfer_is_lost_doubled_or_apart_from_its_task(tmp_path: Path) -> N
                 progress()
                 cluster.kill(cluster.leading())
                 total = sure(
-                    lambda: column(con, "select sum(money) from accounts"), (sqlite3.OperationalError,)
+                    lambda: column(con, "select sum(money) from accounts"),
+                    (sqlite3.OperationalError,),
                 )
                 assert total == [2000]
                 cluster.revive()
@@ -107,7 +119,9 @@ def test_no_transfer_is_lost_doubled_or_apart_from_its_task(tmp_path: Path) -> N
     for _, outcomes, _ in found:
         for name, outcome in outcomes.items():
             named[outcome].add(name)
-    print(f"\n{KILLS} leaders were killed:", {outcome: len(names) for outcome, names in named.items()})
+    print(
+        f"\n{KILLS} leaders were killed:", {outcome: len(names) for outcome, names in named.items()}
+    )
     report({who: waits for who, _, waits in found})
     assert len(rows) == len(set(rows))
     assert named["committed"] <= set(rows) <= named["committed"] | named["unknown"]

@@ -144,7 +144,13 @@ def test_rows_and_cursors(url: str) -> None:
         yield type(row), row.keys(), row["ID"], row[1:], dict(row), outcome(lambda: row["z"])
         con.row_factory = lambda cursor, row: (cursor.description[0][0], row)
         cursor = con.execute("values(1), (2), (3), (4), (5)")
-        yield cursor.fetchone(), cursor.fetchmany(), cursor.fetchmany(2), list(cursor), cursor.fetchone()
+        yield (
+            cursor.fetchone(),
+            cursor.fetchmany(),
+            cursor.fetchmany(2),
+            list(cursor),
+            cursor.fetchone(),
+        )
         cursor.close()
         yield outcome(cursor.fetchall), outcome(lambda: cursor.execute("select 1"))
         with ThreadPoolExecutor(1) as other:

@@ -8,6 +8,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -192,14 +193,13 @@ def test_sqlite_drops_its_cache_after_a_shared_commit_has_failed(
     con: Connection, url: str, process: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def meanwhile(cons: list[Connection]) -> None:
-        for one in cons:
-            one._session.timeout_s = 0
         lose_lock(con)
         # The file's counter becomes the one that the third thread has cached.
         process().executemany("insert into t values(?)", [(7,), (8,), (9,)])
-        monkeypatch.setattr("quoit.client.sql.session.time", type("Late", (), {"monotonic": late}))
+        monkeypatch.setattr("quoit.client.sql.session.time", SimpleNamespace(monotonic=late))
 
     def late() -> float:
+        """There is no time to run the statements again."""
         return float("inf")
 
     cons, futures, _ = three_statements_behind_a_commit(con, url, meanwhile, monkeypatch)
@@ -387,7 +387,9 @@ def test_a_lost_reply_is_an_unknown_outcome() -> None:
     assert column(con) == [1]
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 12))])
+@pytest.mark.parametrize(
+    "seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 12))]
+)
 def test_rows_and_tasks_survive_the_deaths_of_simulated_leaders(seed: int) -> None:
     cluster, dice = SimulatedCluster(3, seed), random.Random(seed)
     cons = [quoit.sql.connect(cluster.client(), "shop", 0) for _ in range(3)]

@@ -17,5 +17,7 @@ def test_a_row_is_not_committed_without_the_right_to_its_task(cluster, rules):
         con.redis.rpush("{shop}mails", 1)
     with con:
         con.execute("insert into t values(2)")
-    assert quoit.sql.connect(cluster.client(), "shop").execute("select x from t").fetchall() == [(2,)]
+    assert quoit.sql.connect(cluster.client(), "shop").execute("select x from t").fetchall() == [
+        (2,)
+    ]
     assert not cluster.client().exists("{shop}mails")

@@ -257,7 +257,9 @@ class Connection:
 
     def create_collation(self, name: str, callback: Callable[[str, str], int] | None, /) -> None:
         """Let SQL sort with `callback`, or remove the collation if that is None."""
-        guarded = None if callback is None else values.guarded(callback, "collation raised exception")
+        guarded = (
+            None if callback is None else values.guarded(callback, "collation raised exception")
+        )
         self._open().sqlite.create_collation(name, guarded)
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:

@@ -1,17 +1,38 @@
 """The names of a database module (PEP 249). Exceptions, Row, adapters and converters are those of sqlite3."""
 
 from sqlite3 import (
-    PARSE_COLNAMES, PARSE_DECLTYPES, Binary, DatabaseError, DataError, Date, DateFromTicks, Error,
-    IntegrityError, InterfaceError, InternalError, NotSupportedError, OperationalError, PrepareProtocol,
-    ProgrammingError, Row, Time, TimeFromTicks, Timestamp, TimestampFromTicks, Warning, complete_statement,
-    register_adapter, register_converter,
+    PARSE_COLNAMES,
+    PARSE_DECLTYPES,
+    Binary,
+    DatabaseError,
+    DataError,
+    Date,
+    DateFromTicks,
+    Error,
+    IntegrityError,
+    InterfaceError,
+    InternalError,
+    NotSupportedError,
+    OperationalError,
+    PrepareProtocol,
+    ProgrammingError,
+    Row,
+    Time,
+    TimeFromTicks,
+    Timestamp,
+    TimestampFromTicks,
+    Warning,
+    complete_statement,
+    register_adapter,
+    register_converter,
 )  # fmt: skip
 
 try:
     import apsw
 except ModuleNotFoundError as error:
     raise ModuleNotFoundError(
-        'SQL in quoit needs the package apsw; install it with: pip install "quoit[sql]"', name="apsw"
+        'SQL in quoit needs the package apsw; install it with: pip install "quoit[sql]"',
+        name="apsw",
     ) from error
 
 from quoit.client.errors import OutcomeUnknown

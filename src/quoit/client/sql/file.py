@@ -35,6 +35,10 @@ class File:
     _source  returns the snapshot's pages, of which there are `_count`
     """
 
+    # These two cannot fail, so apsw would drop the exception of a signal handler. No handler runs in C.
+    xSectorSize = PAGE.__int__
+    xDeviceCharacteristics = apsw.SQLITE_IOCAP_POWERSAFE_OVERWRITE.__int__
+
     def __init__(self) -> None:
         self.stale = False
         self.denied = 0
@@ -118,12 +122,6 @@ class File:
     def xCheckReservedLock(self) -> bool:
         return False
 
-    def xSectorSize(self) -> int:
-        return PAGE
-
-    def xDeviceCharacteristics(self) -> int:
-        return apsw.SQLITE_IOCAP_POWERSAFE_OVERWRITE
-
     def xFileControl(self, operation: int, pointer: int) -> bool:
         return False
 
@@ -138,7 +136,9 @@ class _FileSystem(apsw.VFS):
         self.numbers = itertools.count()
 
     def xOpen(self, name: Any, flags: Any) -> Any:
-        file = self.opening.pop(name.filename() if isinstance(name, apsw.URIFilename) else name, None)
+        file = self.opening.pop(
+            name.filename() if isinstance(name, apsw.URIFilename) else name, None
+        )
         if file is None:
             raise apsw.CantOpenError("a database in quoit cannot use other files")
         return file

@@ -77,7 +77,9 @@ class Session:
     _has_temporary  there may be temporary tables. Their changes stay if the store refuses a commit
     """
 
-    def __init__(self, find: Callable[[], Shared], timeout_s: float, cached_statements: int) -> None:
+    def __init__(
+        self, find: Callable[[], Shared], timeout_s: float, cached_statements: int
+    ) -> None:
         self.shared = find()
         self.timeout_s = timeout_s
         self._find = find
@@ -295,7 +297,9 @@ class Session:
             self._file.show(committed, snapshot.length, writable=False)
         else:
             below = writer.below
-            self._file.show(lambda n: below.get(n) or committed(n), writer.old_length, writable=True)
+            self._file.show(
+                lambda n: below.get(n) or committed(n), writer.old_length, writable=True
+            )
         self._snapshot = snapshot
         if self._epoch != snapshot.epoch:
             self._file.stale = True

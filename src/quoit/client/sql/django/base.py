@@ -48,8 +48,10 @@ class _Client(client.DatabaseClient):  # type: ignore[misc]
     @classmethod
     def settings_to_cmd_args_env(
         cls, settings_dict: dict[str, Any], parameters: list[str]
-    ) -> tuple[list[str], None]:
-        return [cls.executable_name, "sql", *split(settings_dict["NAME"]), *parameters], None
+    ) -> tuple[list[str], dict[str, str]]:
+        url, name = split(settings_dict["NAME"])
+        # Everybody on the machine could read a password among the arguments.
+        return [cls.executable_name, "sql", "shell", name, *parameters], {"QUOIT_URL": url}
 
 
 class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]

@@ -34,7 +34,9 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
         store, name = split(setting)
         with Pool.client(store) as client:
             if not keepdb and client.exists(name):
-                question = f"The test database {name} exists. Type 'yes' to delete it, or 'no' to cancel: "
+                question = (
+                    f"The test database {name} exists. Type 'yes' to delete it, or 'no' to cancel: "
+                )
                 if not autoclobber and input(question) != "yes":
                     self.log("Tests cancelled.")
                     sys.exit(1)
