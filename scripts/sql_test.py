@@ -54,7 +54,8 @@ def _temporary(config, engine):
 class Requirements(requirements.SuiteRequirements):
     schemas = property(lambda self: exclusions.closed())  # They need ATTACH.
 
-for name in ("savepoints", "autocommit", "views", "temp_table_names", "ctes", "window_functions", "json_type"):
+for name in ("savepoints", "autocommit", "views", "temp_table_names", "ctes", "window_functions",
+             "json_type"):
     setattr(Requirements, name, property(lambda self: exclusions.open()))
 """,
 }
@@ -151,7 +152,7 @@ def main() -> int:
             new = [test for test in failed if test not in known]
             print(
                 f"{name}, {kind}: {count} tests ran in {time.monotonic() - began_s:.0f} s, and {len(failed)} "
-                f"failed, {len(new)} of them only here. With sqlite3, {expected} ran and {len(known)} failed.",
+                f"failed, {len(new)} only here. With sqlite3, {expected} ran and {len(known)} failed.",
                 *new, sep="\n  ", flush=True,
             )  # fmt: skip
             if new or not count:

@@ -15,7 +15,9 @@ import quoit.sql
 _SCRIPT = """
     create table t(id integer primary key, x unique, note text check(note != 'no'));
     create table log(what); -- a comment; with a semicolon
-    create trigger noted after insert on t begin insert into log values('a;b'); insert into log values(2); end;
+    create trigger noted after insert on t begin
+        insert into log values('a;b'); insert into log values(2);
+    end;
     create table child(t references t deferrable initially deferred);
     pragma foreign_keys = on
 """
@@ -92,7 +94,8 @@ def test_statements(url: str, level: str | None) -> None:
         "insert into t(x) values(1)", "insert or ignore into t(x) values(1)", "end",
         "insert or fail into t(x) values(7), (1)", "insert or rollback into t(x) values(8), (1)",
         "replace into t(x) values(2) returning id, x as y", "insert into t(note) values('no')",
-        "insert into t(id) values('a')", "commit", "with n(v) as (values(50)) insert into t(x) select v from n",
+        "insert into t(id) values('a')", "commit",
+        "with n(v) as (values(50)) insert into t(x) select v from n",
         "select nothing_ from t", "selec", "select 1; select 2", "", "-- nothing", "select ?",
         "savepoint a", "delete from t where x = 1", "savepoint b", "delete from t", "rollback to b",
         "release a", "release a", "begin", "begin", "insert into child values(99)", "commit",
