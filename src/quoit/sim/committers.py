@@ -3,8 +3,8 @@
 A committer keeps the pages of one version. It pulls what has changed, reads the pages that it then lacks, and
 commits new ones. If the outcome of a commit is unknown, it sends the commit again under the same number. Half
 of the commits do not ask for the writer's lock, because the versions alone must protect the data. Now and
-then a committer uses SET, SETRANGE or SQL.SWAP, which are in no list of commits. checkers/chain.py judges what
-the committers see."""
+then a committer uses SET, SETRANGE or SQL.SWAP, which are in no list of commits. checkers/chain.py judges
+what the committers see."""
 
 from collections.abc import Callable
 from typing import Any
@@ -101,6 +101,13 @@ class _Committer(Caller):
         """See Caller."""
         return error.startswith(b"-SNAPSHOT")
 
+    def fill(self, ticket: int, reply: bytes) -> None:
+        """See Caller. A leader may learn of the cluster's level later than the client's node."""
+        if ticket == self.ticket and reply.startswith(b"-TRYAGAIN nodes may still run"):
+            self._end(FAIL, None)
+        else:
+            super().fill(ticket, reply)
+
     def ended(self, outcome: str, value: object) -> None:
         """See Caller."""
         if outcome == OK:
@@ -185,7 +192,7 @@ class _Committer(Caller):
 
     def _replaced(self, state: State) -> Callable[[Any], None]:
         def then(replies: Any) -> None:
-            # A leader may learn of the cluster's level later than the client's node.
+            # An error means that the leader does not know the level yet.
             self._note(state, None if isinstance(replies[-1], str) else replies[-1])
             self._end_turn()
 
