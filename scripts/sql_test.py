@@ -41,7 +41,8 @@ SQLALCHEMY_FILES = {
     "test_suite.py": "from sqlalchemy.testing.suite import *\n",
     "conftest.py": """
 from sqlalchemy.dialects import registry
-registry.register("quoit", "quoit.client.sql.sqlalchemy", "Dialect")
+for name in ("quoit", "quoit.quoit"):  # The suite adds the name of the driver.
+    registry.register(name, "quoit.client.sql.sqlalchemy", "Dialect")
 from sqlalchemy.testing.plugin.pytestplugin import *
 """,
     "wanted.py": """

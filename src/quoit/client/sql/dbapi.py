@@ -1,6 +1,6 @@
 """The names of a database module (PEP 249). Exceptions, Row, adapters and converters are those of sqlite3."""
 
-from sqlite3 import (
+from sqlite3.dbapi2 import (
     PARSE_COLNAMES,
     PARSE_DECLTYPES,
     Binary,

@@ -47,6 +47,8 @@ class Queued(DataAccessCommands, PubSubCommands):
     """The methods of redis.Redis that write. They return None, because their commands run when the
     transaction commits. If one of them fails then, neither the others nor the transaction take effect."""
 
+    _event_dispatcher: Any = None
+
     def __init__(self, remote: Remote, queue: Callable[[Task], None]) -> None:
         self._name = remote.name
         self._encoder = remote.client.get_encoder()
