@@ -1,5 +1,6 @@
 """Connections to the database `shop` in a store of the test's own."""
 
+import itertools
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -14,11 +15,12 @@ from tests.real.nodes import patience, unused_ports
 __all__ = ["patience", "unused_ports"]
 
 Connect = Callable[..., quoit.sql.Connection]
+_numbers = itertools.count()
 
 
 @pytest.fixture
-def url(request: pytest.FixtureRequest) -> Iterator[str]:
-    name = f"sql{abs(hash(request.node.nodeid))}"
+def url() -> Iterator[str]:
+    name = f"sql{next(_numbers)}"
     yield f"memory:{name}"
     store.forget(name)
 
