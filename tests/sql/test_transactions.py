@@ -7,7 +7,6 @@ import sqlite3
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -168,10 +167,13 @@ def test_statements_of_threads_share_a_commit_and_nobody_sees_them_before(
     con: Connection, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def meanwhile(cons: list[Connection]) -> None:
-        with closing(quoit.sql.connect(url, "shop", 0.01)) as other:
-            assert column(other) == []
+        other = quoit.sql.connect(url, "shop", 0.01)
+        assert column(other) == []
+        try:
             with pytest.raises(**_LOCKED):
                 other.execute("begin immediate")
+        finally:
+            other._open()._leave()  # If it got its turn, the threads must not wait for it.
 
     _, futures, sent = three_statements_behind_a_commit(con, url, meanwhile, monkeypatch)
     assert [future.exception() for future in futures] == [None] * 3
