@@ -41,7 +41,8 @@ SQLALCHEMY_FILES = {
     "test_suite.py": "from sqlalchemy.testing.suite import *\n",
     "conftest.py": """
 from sqlalchemy.dialects import registry
-registry.register("quoit", "quoit.client.sql.sqlalchemy", "Dialect")
+for name in ("quoit", "quoit.quoit"):  # The suite adds the name of the driver.
+    registry.register(name, "quoit.client.sql.sqlalchemy", "Dialect")
 from sqlalchemy.testing.plugin.pytestplugin import *
 """,
     "wanted.py": """
@@ -54,7 +55,8 @@ def _temporary(config, engine):
 class Requirements(requirements.SuiteRequirements):
     schemas = property(lambda self: exclusions.closed())  # They need ATTACH.
 
-for name in ("savepoints", "autocommit", "views", "temp_table_names", "ctes", "window_functions", "json_type"):
+for name in ("savepoints", "autocommit", "views", "temp_table_names", "ctes", "window_functions",
+             "json_type"):
     setattr(Requirements, name, property(lambda self: exclusions.open()))
 """,
 }
@@ -114,7 +116,9 @@ def sqlalchemy(work: Path, store: str, log: Path) -> Outcome:
     ran = [case for case in cases if case.find("skipped") is None]
     failed = [case for case in ran if {"failure", "error"} & {part.tag for part in case}]
     # The name of a class ends with those of the dialect and the driver.
-    names = {f"{re.split('_sqlite', one.get('classname', ''))[0]}.{one.get('name')}" for one in failed}
+    names = {
+        f"{re.split('_sqlite', one.get('classname', ''))[0]}.{one.get('name')}" for one in failed
+    }
     return len(ran), sorted(names)
 
 
@@ -149,7 +153,7 @@ def main() -> int:
             new = [test for test in failed if test not in known]
             print(
                 f"{name}, {kind}: {count} tests ran in {time.monotonic() - began_s:.0f} s, and {len(failed)} "
-                f"failed, {len(new)} of them only here. With sqlite3, {expected} ran and {len(known)} failed.",
+                f"failed, {len(new)} only here. With sqlite3, {expected} ran and {len(known)} failed.",
                 *new, sep="\n  ", flush=True,
             )  # fmt: skip
             if new or not count:
