@@ -59,6 +59,8 @@ def test_commands_are_in_the_same_categories(ask, shared):
 
 def _random_command(rng, spec):
     args = spec.name.encode().split(b"|")
+    if spec.name == "READONLY":
+        return args  # Only quoit's takes arguments.
     size = abs(spec.arity) + (rng.randrange(4) if spec.arity < 0 else 0)
     return args + [rng.choice(WORDS) for _ in range(size - len(args))]
 

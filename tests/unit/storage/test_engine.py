@@ -116,6 +116,15 @@ def test_enough_room_is_kept_to_merge_all_new_tables(tmp_path):
         return disk - table_bytes(tmp_path)
 
     engine = RocksEngine(str(tmp_path), free, lambda: next(seconds))
+
+    def is_quiet():
+        """RocksDB's threads compact and delete tables, too. What is free must not depend on their speed."""
+        number = engine._db.property_int_value
+        compacts = number("rocksdb.num-running-compactions") or (
+            number("rocksdb.compaction-pending") and not engine._holds
+        )
+        return not compacts and table_bytes(tmp_path) == number("rocksdb.live-sst-files-size")
+
     keys = [b"m%05d" % number for number in range(300)]
     random.Random(1).shuffle(keys)
     written = 0
@@ -125,8 +134,10 @@ def test_enough_room_is_kept_to_merge_all_new_tables(tmp_path):
         engine.write([([], {key: os.urandom(100_000) for key in new})])
         engine.flush()
         written += 20
+        until(is_quiet)
         if engine.wants_compaction:
             engine.compact()
+            until(is_quiet)
     assert written * 100_000 > disk * 2 // 3
     engine.write([([], dict.fromkeys(keys[:written:2]))])
     engine.flush()
