@@ -354,6 +354,7 @@ class Disk:
         """Forget the log entries that the engine has durably and no follower needs. If the disk is full,
         followers that get a snapshot have to do without them."""
         holding = self.log.holding(_SEGMENTS_KEPT)
+        aged = self.log.aged(self.compaction.config.log_tail_bytes)
         most = limits.LOG_SEGMENTS_MAX if self.has_room else _SEGMENTS_KEPT
         crowding = self.log.holding(most)
         self.stuck = [shard for shard in holding if shard not in replicas]
@@ -364,6 +365,7 @@ class Disk:
                 replica,
                 tail=useful and replica.id not in holding,
                 copies=replica.id not in crowding,
+                aged=aged.get(replica.id, 0),
             )
             if update is not None:
                 self.updates.append(update)

@@ -546,6 +546,13 @@ class Log:
                     held[shard] = None
         return list(held)
 
+    def aged(self, size_bytes: int) -> dict[ShardId, Index]:
+        """Shard -> its last entry in the segments that at least `size_bytes` of log have followed."""
+        found: dict[ShardId, Index] = {}
+        for number in sorted(self._highest)[: -size_bytes // self._segment_bytes - 1]:
+            found.update(self._highest[number])
+        return found
+
     def move(self, shard: ShardId, bytes_max: int) -> ShardUpdate | None:
         """An update that writes the shard's entries again, into the newest segment. None if there are no
         entries, or more than `bytes_max`, or if one cannot be read. Blocks. The update must come first in the

@@ -44,6 +44,10 @@ class VolatileLog:
         """See Log. There are no segments."""
         return []
 
+    def aged(self, size_bytes: int) -> dict[ShardId, Index]:
+        """See Log. There are no segments."""
+        return {}
+
     def move(self, shard: ShardId, bytes_max: int) -> ShardUpdate | None:
         """See Log. There are no segments."""
         return None

@@ -98,6 +98,16 @@ def test_an_idle_shard_does_not_keep_the_segments_of_a_busy_one():
     assert cluster.nodes[1].disk.log.segments <= 6
 
 
+def test_an_idle_shard_keeps_no_tail_that_is_older_than_the_limit_for_tails():
+    cluster = Cluster(size=1, shards=4, flush_log_bytes=200_000, log_tail_bytes=1 << 19)
+    client = Client(cluster, 1)
+    segments = []
+    for number in range(100):
+        client.ask("SET", f"{{busy}}{number}", "v" * 60_000)
+        segments.append(cluster.nodes[1].disk.log.segments)
+    assert max(segments) <= 3
+
+
 def test_a_shard_without_a_quorum_does_not_keep_the_segments_of_the_others():
     cluster = Cluster(
         size=5, shards=8, flush_log_bytes=60_000, log_tail_entries=5, segment_bytes=1 << 18
