@@ -2,6 +2,7 @@
 and a pool class, such as Django's cache.
 """
 
+import os
 from typing import Any, TypeVar
 
 import msgspec
@@ -85,6 +86,9 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
     place = msgspec.structs.replace(place, options=_without(place.options, "max_age"))
     if age_ms and place.kind == places.NODES:
         options["max_age"] = age_ms / 1000
+    if place.kind == places.DIRECTORY:
+        # The pool may open further connections after the process has changed its working directory.
+        place = msgspec.structs.replace(place, name=os.path.abspath(place.name))
     if place.kind != places.NODES:
         return place, {
             name: value
