@@ -104,16 +104,17 @@ assert db.lrange("{shop}mails", 0, -1) == [b"kept"]
 
 def lost(*arguments):
     del remote.commit
-    raise quoit.OutcomeUnknown
+    raise kind
 
 ran, remote = [], connection.connection._session.shared.remote
-remote.commit = lost
-with contextlib.suppress(quoit.OutcomeUnknown), transaction.atomic():
-    add("unknown")
-    transaction.on_commit(lambda: ran.append(1))
-with transaction.atomic():
-    add("next")
-assert not ran
+for kind in quoit.OutcomeUnknown, KeyboardInterrupt:
+    remote.commit = lost
+    with contextlib.suppress(kind), transaction.atomic():
+        add("unknown")
+        transaction.on_commit(lambda: ran.append(1))
+    with transaction.atomic():
+        add(kind.__name__)
+    assert not ran
 connection.creation.destroy_test_db("memory:/shop", verbosity=0)
 assert db.keys() == [b"{shop}mails"]
 """

@@ -1,13 +1,14 @@
 """`con.redis`: a row and its task are never apart."""
 
 import sqlite3
+from concurrent.futures import ThreadPoolExecutor, wait
 from typing import Any
 
 import pytest
 import redis
 
 from quoit.sql import Connection
-from tests.sql.conftest import Connect, column, lose_lock
+from tests.sql.conftest import Connect, column, lose_lock, remote_of
 
 MAILS = "{shop}mails"
 
@@ -58,6 +59,35 @@ def test_tasks_commit_without_a_changed_page(
         con.redis.rpush(MAILS, 1)
     process(timeout=0).redis.rpush(MAILS, 2)
     assert mails(db) == [1, 2]
+
+
+@pytest.mark.parametrize("step", ["task", "row", "commit"])
+def test_threads_share_a_connection_while_it_commits(
+    con: Connection, db: redis.Redis, monkeypatch: pytest.MonkeyPatch, step: str
+) -> None:
+    steps = {
+        "task": lambda: con.redis.rpush(MAILS, 2),
+        "row": lambda: con.execute("insert into t values(2)"),
+        "commit": con.commit,
+    }
+    commit, futures = remote_of(con).commit, []
+
+    def slow(*arguments: Any) -> Any:
+        if not futures:
+            futures.append(thread.submit(steps[step]))
+            wait(futures, 0.05)
+        return commit(*arguments)
+
+    monkeypatch.setattr(remote_of(con), "commit", slow)
+    order(con, 1)
+    with ThreadPoolExecutor(1) as thread:
+        con.commit()
+    futures[0].result()
+    assert con.in_transaction == (step != "commit")
+    con.rollback()
+    with con:
+        order(con, 3)
+    assert column(con) == mails(db) == [1, 3]
 
 
 def test_a_savepoint_takes_its_tasks_back(con: Connection, db: redis.Redis) -> None:

@@ -210,6 +210,87 @@ def test_sqlite_drops_its_cache_after_a_shared_commit_has_failed(
     assert [column(one) for one in cons] == [[7, 8, 9]] * 3
 
 
+def statement_behind_an_applied_commit(
+    url: str, meanwhile: Any, sql: str, monkeypatch: pytest.MonkeyPatch, setup: str = ""
+) -> Connection:
+    """The store has applied the insertion of 1, but the reply is late. After `meanwhile`, another thread runs
+    `sql` on the pages of that commit. Returns the connection of this thread."""
+    options = {"isolation_level": None, "check_same_thread": False}
+    first, second = (quoit.sql.connect(url, "shop", 120, **options) for _ in range(2))
+    second.executescript(setup)
+    shared, commit, futures = first._open().shared, remote_of(first).commit, []
+
+    def late(*arguments: Any) -> Any:
+        version = commit(*arguments)
+        if not futures:
+            meanwhile()
+            futures.append(thread.submit(second.execute, sql))
+            until(lambda: shared._sleepers)
+        return version
+
+    monkeypatch.setattr(remote_of(first), "commit", late)
+    with ThreadPoolExecutor(1) as thread:
+        first.execute("insert into t values(1)")
+    futures[0].result()
+    return second
+
+
+def test_a_statement_behind_a_commit_sees_what_another_process_has_committed_since(
+    con: Connection, url: str, process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def meanwhile() -> None:
+        process().execute("insert into t values(5)")
+
+    statement_behind_an_applied_commit(url, meanwhile, "delete from t where x = 5", monkeypatch)
+    assert column(con) == [1]
+
+
+def test_a_statement_behind_a_commit_reports_nothing_about_pages_of_two_versions(
+    con: Connection, url: str, process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def meanwhile() -> None:
+        process().execute("insert into u values(zeroblob(50000))")
+        assert column(con) == [1]
+
+    con.execute("create table u(x)")
+    statement_behind_an_applied_commit(url, meanwhile, "update u set x = hex(x) > ''", monkeypatch)
+    assert column(con, "select x from u") == [1]
+
+
+@pytest.mark.parametrize("table", ["temp table z", 'table "temp".z', "table [TEMP].z"])
+def test_a_change_of_a_temporary_table_does_not_run_again(
+    con: Connection, url: str, process: Connect, monkeypatch: pytest.MonkeyPatch, table: str
+) -> None:
+    def meanwhile() -> None:
+        process().execute("insert into t values(5)")
+
+    sql, setup = "insert into z values(1)", f"create {table}(x)"
+    second = statement_behind_an_applied_commit(url, meanwhile, sql, monkeypatch, setup)
+    assert column(second, "select x from z") == [1]
+
+
+def test_a_signal_handler_does_not_wait_for_the_commit_that_it_has_interrupted(
+    con: Connection, url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    other = quoit.sql.connect(url, "shop", 0, isolation_level=None)
+    shared, commit = con._open().shared, remote_of(con).commit
+    wait = shared._wait
+
+    def never_for_ever(is_ready: Any, until_s: float = float("inf")) -> bool:
+        assert is_ready() or until_s < float("inf")
+        return wait(is_ready, until_s)
+
+    def handler(*arguments: Any) -> Any:
+        with pytest.raises(**_LOCKED):
+            other.execute("insert into t values(2)")
+        return commit(*arguments)
+
+    monkeypatch.setattr(shared, "_wait", never_for_ever)
+    monkeypatch.setattr(remote_of(con), "commit", handler)
+    con.executescript("insert into t values(1)")
+    assert column(con) == [1]
+
+
 @pytest.mark.parametrize(
     "sql",
     [
@@ -340,10 +421,15 @@ def test_a_connection_that_is_dropped_lets_the_next_writer_in(con: Connection, u
 
 @pytest.mark.real
 @pytest.mark.long
-def test_a_forked_child_writes_but_cannot_commit_its_parents_transaction(tmp_path: Path) -> None:
-    con = quoit.sql.connect(f"file:{tmp_path}/data?idle_s=1", "shop", 120)
+def test_a_forked_child_writes_but_cannot_commit_its_parents_transaction(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    con = quoit.sql.connect("file:./data?idle_s=1", "shop", 120)
     con.execute("create table t(x)")
     con.execute("insert into t values('parent')")
+    (tmp_path / "elsewhere").mkdir()
+    monkeypatch.chdir(tmp_path / "elsewhere")
     if (child := os.fork()) == 0:
         code = 1
         try:
@@ -442,3 +528,8 @@ except ImportError as error:
 def test_a_client_that_would_spoil_pages_is_refused(option: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match=next(iter(option))):
         quoit.sql.connect(quoit.connect("redis://127.0.0.1:1", **option), "shop")
+
+
+def test_a_client_that_could_commit_twice_is_refused() -> None:
+    with pytest.raises(ValueError, match=r"quoit\.connect"):
+        quoit.sql.connect(redis.Redis("127.0.0.1", 1), "shop")

@@ -156,8 +156,8 @@ class Connection:
         self._detect_types = detect_types
         self._thread = threading.get_ident() if check_same_thread else None
         self._trace: Callable[[str], object] | None = None
-        find = partial(shared_for, url, name.encode() if isinstance(name, str) else name)
-        session = Session(find, timeout, cached_statements)
+        shared = shared_for(url, name.encode() if isinstance(name, str) else name)
+        session = Session(shared, timeout, cached_statements)
         if cache_mb is not None:
             session.shared.cache.pages_max = max(1, int(cache_mb * (1 << 20)) // PAGE)
         self._session: Session | None = session
@@ -212,13 +212,11 @@ class Connection:
     def commit(self) -> None:
         """Commit the open transaction. After OperationalError nothing of it was applied, and after
         OutcomeUnknown all of it or nothing. In both cases, call `rollback` next."""
-        if self.in_transaction:
-            self._run("COMMIT")
+        self._end("COMMIT")
 
     def rollback(self) -> None:
         """Roll back the open transaction."""
-        if self.in_transaction:
-            self._run("ROLLBACK")
+        self._end("ROLLBACK")
 
     def close(self) -> None:
         """Roll back the open transaction, and close the connection."""
@@ -290,23 +288,31 @@ class Connection:
 
     def _run(self, sql: str, bindings: Any = (), *, begins: bool = False) -> Result:
         session = self._open()
-        if begins and self._isolation_level is not None and not session.in_transaction:
-            self._run(f"BEGIN {self._isolation_level}")
-        if self._trace is not None:
-            self._trace(sql)
-        return session.execute(sql, bindings)
+        with session.turn():
+            if begins and self._isolation_level is not None and not session.in_transaction:
+                self._run(f"BEGIN {self._isolation_level}")
+            if self._trace is not None:
+                self._trace(sql)
+            return session.execute(sql, bindings)
+
+    def _end(self, sql: str) -> None:
+        session = self._open()
+        with session.turn():
+            if session.in_transaction:
+                self._run(sql)
 
     def _queue(self, task: Task) -> None:
         session = self._open()
-        if session.in_transaction:
-            session.queue(task)
-            return
-        self._run("BEGIN IMMEDIATE")
-        if self._isolation_level is not None:
-            session.queue(task)
-        else:
-            with self:
+        with session.turn():
+            if session.in_transaction:
                 session.queue(task)
+                return
+            self._run("BEGIN IMMEDIATE")
+            if self._isolation_level is not None:
+                session.queue(task)
+            else:
+                with self:
+                    session.queue(task)
 
 
 class _Aggregate:

@@ -12,6 +12,7 @@ import sqlite3
 import threading
 import time
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -67,6 +68,8 @@ class _Locked(Exception):
 class Session:
     """One connection of SQLite. Its methods raise the exceptions of sqlite3, and OutcomeUnknown.
 
+    _turn        see `turn`
+    _mutex       is held during a call
     _snapshot    what SQLite sees, or None between transactions
     _writer      the transaction's place among the writers, if it writes
     _epoch       the cache's epoch for which SQLite's own caches are valid, or -1
@@ -77,14 +80,12 @@ class Session:
     _has_temporary  there may be temporary tables. Their changes stay if the store refuses a commit
     """
 
-    def __init__(
-        self, find: Callable[[], Shared], timeout_s: float, cached_statements: int
-    ) -> None:
-        self.shared = find()
+    def __init__(self, shared: Shared, timeout_s: float, cached_statements: int) -> None:
+        self.shared = shared
         self.timeout_s = timeout_s
-        self._find = find
         self._file = File()
         self.sqlite = open_sqlite(self._file, cached_statements)
+        self._turn = threading.RLock()
         self._mutex: Any = threading.RLock()
         self._tasks = Tasks()
         self._snapshot: Snapshot | None = None
@@ -104,6 +105,13 @@ class Session:
         failed = self._failure is not None or (self._unfinished and self._explicit)
         return failed or self.sqlite.in_transaction
 
+    def turn(self) -> AbstractContextManager[object]:
+        """A lock that keeps other threads out between a look at `in_transaction` and the calls that depend
+        on it."""
+        if self.shared.process != os.getpid():
+            self._forked()
+        return self._turn
+
     def execute(self, sql: str, bindings: Any = ()) -> Result:
         """Run one statement."""
         sql = text.stripped(sql)
@@ -115,17 +123,17 @@ class Session:
 
     def close(self) -> None:
         """Roll back, and close SQLite."""
-        if self.in_transaction:
-            self.execute("ROLLBACK")
-        self._call(self._give_back)
-        self.sqlite.close()
+        with self.turn():
+            if self.in_transaction:
+                self.execute("ROLLBACK")
+            self._call(self._give_back)
+            self.sqlite.close()
 
     def _call(self, work: Callable[[], _T]) -> _T:
-        if self.shared.process != os.getpid():
-            self._forked()
+        turn = self.turn()
         if self._mutex._is_owned():
             raise sqlite3.ProgrammingError("the connection is in the middle of another statement")
-        with self._mutex:
+        with turn, self._mutex:
             if self._unfinished:
                 self._abort()
             self._explicit, self._committing = self.sqlite.in_transaction, False
@@ -159,7 +167,7 @@ class Session:
             self._give_back()
             return Result((), [], 0, self.sqlite.last_insert_rowid())
         until_s = time.monotonic() + self.timeout_s
-        if word == "CREATE" and {"TEMP", "TEMPORARY"} & {*map(str.upper, text.words(sql))}:
+        if word == "CREATE" and {b"temp", b"temporary"} & {*map(text.name_in, text.words(sql))}:
             self._has_temporary = True
         alone = not (self._explicit or word in _CONTROL or self._has_temporary)
         while True:
@@ -358,11 +366,11 @@ class Session:
 
     def _forked(self) -> None:
         """Begin anew in a child process. An open transaction belongs to the parent."""
-        self._mutex = threading.RLock()
+        self._turn, self._mutex = threading.RLock(), threading.RLock()
         self._writer = None
         self._explicit, self._committing = self.in_transaction, False
         self._abort()
-        self.shared = self._find()
+        self.shared = self.shared.in_child()
 
 
 def _authorize(action: int, name: str | None, value: str | None, *_: object) -> int:

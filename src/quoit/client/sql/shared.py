@@ -5,6 +5,9 @@ its pages, if that statement commits by itself: its caller learns nothing before
 Such statements then go to the store together. A transaction has to wait, because it would show the pages to
 its program.
 
+Other processes may have written since the store applied that commit. So even a statement that has changed
+nothing on its pages goes with the next commit, which finds that out.
+
 An exception of the program can come between any two steps. `leave` cleans up after all of them.
 """
 
@@ -15,6 +18,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from queue import Empty, SimpleQueue
 
 import redis
@@ -38,6 +42,7 @@ _KEPT = 8
 class Writer:
     """One transaction that writes.
 
+    thread    the thread that has begun it
     snapshot  the committed version on which it has begun
     parent    the writer on whose pages it has begun before they were committed
     below     all such pages
@@ -49,6 +54,7 @@ class Writer:
     """
 
     def __init__(self) -> None:
+        self.thread = threading.get_ident()
         self.snapshot = Snapshot(0, 0, 0)
         self.parent: Writer | None = None
         self.below: dict[int, bytes] = {}
@@ -67,14 +73,16 @@ class Writer:
 class Shared:
     """One database in one process.
 
+    key        tells it from the other databases of the process
     _turns     the writers that want to run statements. The first one may
     _pending   the writers whose commits are not decided. Each has begun on the one before it
     _sleepers  a queue for each waiting thread, which gets an item after each change
     _asked_s   when the process last asked for the writer's lock, or 0 if it has given it back since
     """
 
-    def __init__(self, remote: Remote) -> None:
+    def __init__(self, remote: Remote, key: object) -> None:
         self.remote = remote
+        self.key = key
         self.cache = Cache(remote)
         self.process = os.getpid()
         self._turns: list[Writer] = []
@@ -83,13 +91,19 @@ class Shared:
         self._asked_s = 0.0
         self._lock = threading.RLock()
 
+    def in_child(self) -> "Shared":
+        """The same database for a forked process, even if that has another working directory."""
+        return _find(self.key, lambda: self.remote.client, self.remote.name)
+
     def begin(self, writer: Writer, until_s: float, *, alone: bool) -> bool:
         """Wait until `writer` may run statements, and give it a snapshot. It is `alone` if it is a statement
         that commits by itself. Returns False if the time is over."""
         turns, pending = self._turns, self._pending
 
         def may_begin() -> bool:
-            return turns[0] is writer and (not pending or (alone and not pending[0].tasks))
+            # A signal handler would wait for ever for the commit that it has interrupted.
+            shares = alone and not any(one.tasks or one.thread == writer.thread for one in pending)
+            return turns[0] is writer and (shares or not pending)
 
         with self._lock:
             turns.append(writer)
@@ -116,16 +130,13 @@ class Shared:
     def commit(
         self, writer: Writer, pages: dict[int, bytes], length: int, tasks: Sequence[Task]
     ) -> None:
-        """Commit, or if there is nothing to commit, wait until what `writer` has read is committed. Raises
-        Conflict or an error of redis-py."""
+        """Commit, or if there is nothing to commit, make sure that `writer` has read the latest committed
+        version. Raises Conflict or an error of redis-py."""
         parent = writer.parent
         if not (pages or tasks):
-            if parent is not None:
-                self._pass_turn(writer)
-                self._wait(parent.is_decided)
-                if parent.error is not None:
-                    raise Conflict
-            return
+            if parent is None:
+                return
+            length = writer.old_length
         writer.pages, writer.length, writer.tasks = pages, length, tasks
         with self._lock:
             if parent is not None and parent.error is not None:
@@ -175,7 +186,9 @@ class Shared:
             if first.parent is not None and not (self._ask(0.0) and self.cache.version == base):
                 raise Conflict
             cut = max(0, pages_in(first.old_length) - pages_in(length)) if pages else 0
-            if self.remote.fits(len(pages) + cut, first.tasks):
+            if not (pages or first.tasks):
+                version: int | None = base
+            elif self.remote.fits(len(pages) + cut, first.tasks):
                 version = self.remote.commit(base, length, pages, first.tasks)
                 if pages:
                     self._asked_s = 0.0
@@ -210,11 +223,12 @@ class Shared:
         self._wake()
 
     def _fail(self, first: Writer, error: Exception) -> None:
-        """Fail `first` and all who have begun on its pages. Those that were sent get `error`."""
+        """Fail `first` and all who have begun on its pages. Those whose changes were sent get `error`."""
         place = self._pending.index(first)
         self.cache.distrust()
         for writer in self._pending[place:]:
-            writer.error = Conflict() if writer.sender is None else error
+            was_sent = writer.sender is not None and (writer.pages or writer.tasks)
+            writer.error = error if was_sent else Conflict()
         del self._pending[place:]
         self._wake()
 
@@ -268,15 +282,27 @@ _recent: deque[Shared] = deque(maxlen=_KEPT)
 def shared_for(store: str | redis.Redis, name: bytes) -> Shared:
     """This process's Shared for a database of the store with this address, or of this client."""
     directory = os.getcwd() if isinstance(store, str) and store.startswith("file:") else ""
-    key = os.getpid(), store if isinstance(store, str) else id(store), directory, name
-    shared = _open.get(key)
+    if isinstance(store, str):
+        return _find((store, directory, name), partial(Pool.client, store), name)
+    return _find((id(store), name), lambda: store, name)
+
+
+def _find(key: object, connect: Callable[[], redis.Redis], name: bytes) -> Shared:
+    shared = _open.get((os.getpid(), key))
     if shared is None:
-        client = Pool.client(store) if isinstance(store, str) else store
-        options = client.get_connection_kwargs()
-        if options.get("decode_responses") or options.get("max_age"):
-            raise ValueError("a client for SQL can have neither decode_responses nor max_age")
         # If threads still get two, they are merely like two processes.
-        shared = _open.setdefault(key, Shared(Remote(client, name)))
+        new = Shared(Remote(_checked(connect()), name), key)
+        shared = _open.setdefault((os.getpid(), key), new)
     if shared not in list(_recent):
         _recent.append(shared)
     return shared
+
+
+def _checked(client: redis.Redis) -> redis.Redis:
+    if not isinstance(getattr(client, "connection_pool", None), Pool):
+        # redis-py repeats a commit whose reply is lost. The store would refuse what it has applied.
+        raise ValueError("SQL needs an address, or a client from quoit.connect")
+    options = client.get_connection_kwargs()
+    if options.get("decode_responses") or options.get("max_age"):
+        raise ValueError("a client for SQL can have neither decode_responses nor max_age")
+    return client

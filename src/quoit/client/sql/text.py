@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import apsw
 
-__all__ = ["keyword", "savepoint_in", "split", "stripped", "words"]
+__all__ = ["keyword", "name_in", "savepoint_in", "split", "stripped", "words"]
 
 _COMMENT = r"--[^\n]*|/\*.*?(?:\*/|\Z)"
 _QUOTED = r"""(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]"""
@@ -34,8 +34,13 @@ def words(sql: str) -> list[str]:
 
 
 def savepoint_in(sql: str) -> bytes:
-    """The name in SAVEPOINT, RELEASE or ROLLBACK TO. Names that SQLite takes for the same are equal."""
-    name = words(sql)[-1]
+    """The name in SAVEPOINT, RELEASE or ROLLBACK TO."""
+    return name_in(words(sql)[-1])
+
+
+def name_in(word: str) -> bytes:
+    """A word without its quotes. Names that SQLite takes for the same are equal."""
+    name = word
     if name[0] == "[":
         name = name[1:-1]
     elif name[0] in "'\"`":

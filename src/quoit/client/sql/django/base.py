@@ -8,6 +8,7 @@ import itertools
 from collections.abc import Iterable, Mapping
 from typing import Any, Self
 
+from django.db import Error
 from django.db.backends.sqlite3 import base, client
 from django.db.backends.sqlite3._functions import register
 from django.utils.asyncio import async_unsafe
@@ -99,8 +100,11 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     def _commit(self) -> None:
         try:
             super()._commit()
-        except dbapi.OutcomeUnknown:
-            # Django rolls back only after its own errors. It would run the hooks after the next commit.
+        except Error:
+            raise
+        except BaseException:
+            # Django rolls back only after its own errors. After an unknown outcome or an interruption, the
+            # connection would refuse everything, and the hooks would run after the next commit.
             self.connection.rollback()
             self.run_on_commit: list[Any] = []
             raise
