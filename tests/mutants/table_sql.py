@@ -105,7 +105,7 @@ SQL_MUTANTS = [
         what="a transaction begins on pages that are not committed",
         module="quoit.client.sql.shared",
         function="Shared.begin",
-        old="(alone and not pending[0].tasks)",
+        old="(shares or not pending)",
         new="True",
         checks="test",
         test="tests/sql/test_transactions.py::"
@@ -131,5 +131,16 @@ SQL_MUTANTS = [
         new="pass",
         checks="test",
         test="tests/sql/test_tasks.py::" + "test_a_savepoint_takes_its_tasks_back",
+    ),
+    Mutant(
+        id="xSQLd6",
+        what="a statement that changes nothing behind a commit is not compared with the store",
+        module="quoit.client.sql.shared",
+        function="Shared.commit",
+        old="length = writer.old_length",
+        new="return self._wait(parent.is_decided)",
+        checks="test",
+        test="tests/sql/test_transactions.py::"
+        + "test_a_statement_behind_a_commit_sees_what_another_process_has_committed_since",
     ),
 ]
