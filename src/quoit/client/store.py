@@ -178,8 +178,9 @@ class Store:
             meta_shard=False,
         )  # fmt: skip
         log = cast(Log, VolatileLog())
+        rng = random.Random()
         self.member = Member(
-            config, self.clock, random.Random(), self.engine, log, Recovery({}), _trace
+            config.skipping(rng), self.clock, rng, self.engine, log, Recovery({}), _trace
         )
         self.node = self.member.node
         self.commands = self.member.commands

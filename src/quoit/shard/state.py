@@ -15,7 +15,7 @@ class ShardState(msgspec.Struct, array_like=True):
     stamp_ms: int = 0
     """The latest time stamp in any applied entry."""
     seq: int = 0
-    """Counts writes. The version of a key is the value at its last write."""
+    """Counts writes, with gaps (NodeConfig.skipping). The version of a key is the value at its last write."""
     counts: dict[int, int] = {}
     """How many keys there are, and how many of them expire (data/tally.py)."""
     members: Members | None = None

@@ -1,0 +1,50 @@
+"""A process keeps its cache while its store is replaced by another one, which has had as many writes."""
+
+import shutil
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+import quoit
+import quoit.sql
+from quoit.client import store
+from tests.real.nodes import Cluster, client_at, port_of, sure
+from tests.sql.conftest import column
+
+
+def file_with(value: str) -> bytes:
+    with closing(sqlite3.connect(":memory:")) as plain:
+        plain.executescript(f"create table t(x); insert into t values ('{value}')")
+        return plain.serialize()
+
+
+@pytest.mark.parametrize("write", [("SET", "shop"), ("SETRANGE", "shop", 0)], ids=lambda one: one[0])
+def test_a_new_store_in_memory_has_other_versions(url, write):
+    versions = set()
+    for _ in range(3):
+        store.forget(url.removeprefix("memory:"))
+        call = quoit.connect(url).execute_command
+        call(*write, file_with("old"))
+        versions.add(call("SQL.PULL", "shop", 0)[0])
+    assert len(versions) == 3
+
+
+@pytest.mark.real
+@pytest.mark.long
+@pytest.mark.usefixtures("patience", "unused_ports")
+def test_no_page_of_a_lost_past_is_read_or_committed(tmp_path):
+    with Cluster(tmp_path / "cluster").started(nodes=1) as cluster:
+        (node,) = cluster.nodes
+        client = client_at(port_of(node))
+        con = quoit.sql.connect(f"redis://{node['resp']}", "shop", isolation_level=None)
+        sure(lambda: client.set("other", 1))
+        cluster.kill(node)
+        shutil.copytree(node["data"], tmp_path / "copy", ignore=shutil.ignore_patterns("*sock*"))
+        for value in ("old", "new"):
+            cluster.revive()
+            client_at(port_of(node)).set("shop", file_with(value))
+            assert column(con) == [value]
+            cluster.kill(node)
+            shutil.rmtree(node["data"])
+            shutil.copytree(tmp_path / "copy", node["data"])
