@@ -19,7 +19,9 @@ def file_with(value: str) -> bytes:
         return plain.serialize()
 
 
-@pytest.mark.parametrize("write", [("SET", "shop"), ("SETRANGE", "shop", 0)], ids=lambda one: one[0])
+@pytest.mark.parametrize(
+    "write", [("SET", "shop"), ("SETRANGE", "shop", 0)], ids=lambda one: one[0]
+)
 def test_a_new_store_in_memory_has_other_versions(url, write):
     versions = set()
     for _ in range(3):

@@ -121,6 +121,11 @@ def test_bad_arguments_change_nothing(call, line):
     assert call("SQL.BEGIN", "db", version, "next") == [version, PAGE, [], []]
 
 
+def test_no_queue_keeps_a_name_that_no_key_can_have(call):
+    with pytest.raises(redis.ResponseError, match="key is too long"):
+        call("SQL.BEGIN", "x" * (limits.KEY_BYTES_MAX + 1), 0, "me")
+
+
 def test_a_swap_keeps_the_expiry_of_the_database(call):
     version = commit(call, 0, 1, {0: b"old"})
     commit(call, 0, 2, {1: b"new"}, key="{db}up")

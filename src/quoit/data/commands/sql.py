@@ -7,7 +7,7 @@ from quoit.base import limits
 from quoit.base.slots import slot_for
 from quoit.data.collections.database import Database, pages_in
 from quoit.data.commands.parse import integer_or_none
-from quoit.data.errors import NO_SUCH_KEY, SYNTAX, CommandError, wrong_arity
+from quoit.data.errors import KEY_TOO_LONG, NO_SUCH_KEY, SYNTAX, CommandError, wrong_arity
 from quoit.data.keys import physical_key
 from quoit.data.record import CHUNK_BYTES
 from quoit.data.scripts.contracts import Refused
@@ -132,6 +132,9 @@ def _wait_s(args: list[bytes]) -> float | None:
 def begin(view: View, args: list[bytes], context: Context) -> bytes:
     """SQL.BEGIN key version owner [WAIT milliseconds]: like SQL.PULL, or how many writers come first."""
     since, owner, wait_s = _number(args[2], "the version"), _owner(args[3]), _wait_s(args)
+    if len(args[1]) > limits.KEY_BYTES_MAX:
+        # The queue would keep it in memory.
+        raise CommandError(KEY_TOO_LONG)
     writers = _writers(context)
     database = Database(view, context.db, args[1])
     physical = physical_key(context.db, args[1])
