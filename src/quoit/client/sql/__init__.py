@@ -11,6 +11,7 @@ shared.py      lets the threads of a process take turns, and share commits
 cache.py       the pages that a process knows, and snapshots of them
 remote.py      the commands that the store gets
 transfer.py    uploads and downloads whole databases
+patience.py    waits until a new cluster takes SQL commands
 sqlalchemy.py  the dialect for SQLAlchemy
 django/        the backend for Django
 """

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import redis
 
 from quoit.base.limits import SQL_PAGES_MAX
+from quoit.client.sql.patience import patiently
 from quoit.client.sql.transfer import PAGE_BYTES, upload
 
 __all__ = ["PAGE", "News", "Remote", "Task", "pages_in"]
@@ -84,7 +85,7 @@ class Remote:
 
     def end(self) -> None:
         """Give back the lock, or the place in its queue."""
-        self._call("SQL.END", self.name, self._owner)
+        self.client.execute_command("SQL.END", self.name, self._owner)
 
     def read(self, version: int, numbers: Sequence[int]) -> list[bytes] | None:
         """These pages of a version, or None if the store no longer has all of them."""
@@ -132,4 +133,4 @@ class Remote:
         return None if version is None else int(version)
 
     def _call(self, *words: Any) -> Any:
-        return self.client.execute_command(*words)
+        return patiently(self.client.execute_command, *words)

@@ -10,6 +10,7 @@ from typing import IO, Any
 import redis
 
 from quoit.base.slots import slot_of
+from quoit.client.sql.patience import patiently
 
 __all__ = ["ANY_VERSION", "PAGE_BYTES", "PIECE_BYTES", "TransferError", "download", "upload"]
 
@@ -51,13 +52,17 @@ def upload(
     function `swap`, it gets that key, and has to send SQL.SWAP."""
     scratch = _scratch_key(client.get_encoder().encode(name))
     uploaded = length = 0
+    new: int | None
     try:
         for piece in _pieces(pages):
-            uploaded = _append(client, scratch, uploaded, length, piece)
+            uploaded = patiently(_append, client, scratch, uploaded, length, piece)
             length += len(piece)
             if progress is not None:
                 progress(length)
-        new = swap(scratch) if swap else client.execute_command("SQL.SWAP", name, version, scratch)
+        if swap is None:
+            new = patiently(client.execute_command, "SQL.SWAP", name, version, scratch)
+        else:
+            new = swap(scratch)
     except BaseException:
         with suppress(redis.RedisError):
             client.unlink(scratch)
