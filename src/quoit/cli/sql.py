@@ -1,6 +1,7 @@
 """`quoit sql` opens a shell on a SQLite database in a store, and imports and exports such databases."""
 
 import os
+import shutil
 import sqlite3
 import tempfile
 from contextlib import closing
@@ -17,6 +18,7 @@ from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
 from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, USAGE, fail, new_app, print_json, run_app
 from quoit.cli.sqlite_file import MAGIC, Unsuitable, steady
 from quoit.client.sql.transfer import ANY_VERSION, PIECE_BYTES, download, upload
+from quoit.runtime.paths import expanded
 
 __all__ = ["main"]
 
@@ -63,6 +65,8 @@ def shell(
             if sql:
                 fail(FAILED, "FAILED", str(error))
             raise typer.Exit(FAILED) from None  # The shell has printed it.
+        if connection.in_transaction:
+            fail(FAILED, "FAILED", "the last transaction has no COMMIT, and was rolled back")
 
 
 @app.command(name="import")
@@ -74,6 +78,7 @@ def import_(
     json: AsJson = False,
 ) -> None:
     """Store a SQLite file as a database. It appears at one moment, when all of it has arrived."""
+    file = Path(expanded(str(file)))
     server = Server(url, json, careful=True)
     exists = f"the key {name!r} exists already; nothing was changed"
     # This also refuses a key of another type before anything is sent.
@@ -104,6 +109,10 @@ def export(
     json: AsJson = False,
 ) -> None:
     """Write one snapshot of a database to a SQLite file, while others go on using it."""
+    file = Path(expanded(str(file)))
+    if file.is_symlink():
+        # SQLite looks for the journal beside the file itself.
+        file = Path(os.path.realpath(file))
     _check_target(file, replace, json)
     server = Server(url, json, careful=True)
     missing = f"there is no database {name!r}"
@@ -128,6 +137,8 @@ def export(
                 os.fsync(target.fileno())
             if not version:
                 fail(NOT_FOUND, "NOT_FOUND", missing, as_json=json)
+            if file.exists():
+                shutil.copymode(file, partial_file)
             partial_file.replace(file)
     except OSError as error:
         fail(FAILED, "FAILED", f"cannot write {file}: {error.strerror or error}", as_json=json)

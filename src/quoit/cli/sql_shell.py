@@ -10,6 +10,7 @@ from apsw.shell import Shell
 
 from quoit.client.sql import text
 from quoit.client.sql.connection import Connection
+from quoit.runtime.paths import expanded
 
 __all__ = ["SqlShell"]
 
@@ -30,6 +31,19 @@ class SqlShell(Shell):
         self.dbfilename = name  # type: ignore[assignment]
         self.prompt = f"{name}> "
         self.history_file = "~/.quoit_sql_history"
+        self._ends = False
+
+    def get_line(self, prompt: str = "") -> str | None:
+        """The next line, or None at the end. As in `sqlite3`, a script may begin with a byte order mark, and
+        its last statement needs no semicolon."""
+        line: str | None = super().get_line(prompt)  # type: ignore[no-untyped-call]
+        if self.interactive:
+            return line
+        if line is not None:
+            return line.removeprefix("\ufeff") if self.input_line_number == 1 else line
+        # If a semicolon does not complete the statement, the next call ends it with an error.
+        self._ends = prompt == self.moreprompt and not self._ends
+        return ";" if self._ends else None
 
     def __dir__(self) -> list[str]:
         # `.help` and completion find the commands here.
@@ -71,6 +85,14 @@ class SqlShell(Shell):
             query = f"select {column} {_OWN_OBJECTS} and {condition}"
             for (line,) in self.connection.execute(query, (pattern,)):
                 self.write(self.stdout, line + "\n")  # type: ignore[no-untyped-call]
+
+    def command_read(self, cmd: list[str]) -> None:
+        """read FILE: Runs the statements and commands in a file"""
+        super().command_read([expanded(one) for one in cmd])  # type: ignore[no-untyped-call]
+
+    def command_output(self, cmd: list[str]) -> None:
+        """output FILE: Writes results to a file, or with `stdout` to the screen again"""
+        super().command_output([expanded(one) for one in cmd])  # type: ignore[no-untyped-call]
 
     def command_tables(self, cmd: list[str]) -> None:
         """tables ?PATTERN?: Lists the tables and views, or those that match a pattern of LIKE"""

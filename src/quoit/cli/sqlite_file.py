@@ -1,5 +1,6 @@
 """Opens a SQLite file for `quoit sql import`, in the form that a store needs: pages of 4 KiB and no WAL."""
 
+import shutil
 import sqlite3
 import tempfile
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ from quoit.client.sql.transfer import PAGE_BYTES
 __all__ = ["MAGIC", "Unsuitable", "steady"]
 
 MAGIC = b"SQLite format 3\0"
+_CANNOT_WRITE = ("SQLITE_CANTOPEN", "SQLITE_READONLY")
 
 
 class Unsuitable(Exception):
@@ -29,18 +31,24 @@ def steady(path: Path) -> Iterator[IO[bytes]]:
     with ExitStack() as stack:
         # Closing any descriptor of a file ends SQLite's locks on it, so this one stays open as long.
         file = stack.enter_context(path.open("rb", buffering=0))
-        if file.read(len(MAGIC)) != MAGIC:
-            raise Unsuitable("it is not a SQLite file")
+        if (head := file.read(len(MAGIC))) != MAGIC:
+            raise Unsuitable("it is not a SQLite file" if head else "it is empty")
+        path = path.resolve()
         try:
-            address = f"{path.resolve().as_uri()}?mode=ro"
-            source = stack.enter_context(closing(sqlite3.connect(address, uri=True)))
-            source.execute("begin")
-            source.execute("select count(*) from sqlite_master").fetchall()
+            try:
+                source = _reading(stack, f"{path.as_uri()}?mode=ro")
+            except sqlite3.OperationalError as error:
+                if not error.sqlite_errorname.startswith(_CANNOT_WRITE):
+                    raise
+                # SQLite has to undo the work of a crashed program, or to index a WAL in a read-only place.
+                path = _copy_with_journals(path, _temporary(stack))
+                file = stack.enter_context(path.open("rb", buffering=0))
+                source = _reading(stack, path.as_uri())
             if (
                 _pragma(source, "page_size") != PAGE_BYTES
                 or _pragma(source, "journal_mode") == "wal"
             ):
-                copy = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="quoit-")), "db")
+                copy = _temporary(stack)
                 _convert(source, copy)
                 source.rollback()
                 file = stack.enter_context(copy.open("rb", buffering=0))
@@ -48,6 +56,34 @@ def steady(path: Path) -> Iterator[IO[bytes]]:
             raise Unsuitable(f"SQLite says: {error}") from None
         file.seek(0)
         yield file
+
+
+def _temporary(stack: ExitStack) -> Path:
+    return Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="quoit-")), "db")
+
+
+def _reading(stack: ExitStack, address: str) -> sqlite3.Connection:
+    """A connection whose transaction has begun to read."""
+    connection = stack.enter_context(closing(sqlite3.connect(address, uri=True)))
+    connection.execute("begin")
+    connection.execute("select count(*) from sqlite_master").fetchall()
+    return connection
+
+
+def _copy_with_journals(path: Path, copy: Path) -> Path:
+    """Copy a database without SQLite's locks. Raises Unsuitable if somebody writes it meanwhile."""
+
+    def states() -> dict[str, tuple[int, int]]:
+        files = {end: Path(f"{path}{end}") for end in ("", "-wal", "-journal")}
+        found = {end: file.stat() for end, file in files.items() if file.exists()}
+        return {end: (one.st_size, one.st_mtime_ns) for end, one in found.items()}
+
+    before = states()
+    for end in before:
+        shutil.copyfile(f"{path}{end}", f"{copy}{end}")
+    if states() != before:
+        raise Unsuitable("it has changed while it was read; stop the program that writes it")
+    return copy
 
 
 def _pragma(connection: sqlite3.Connection, text: str) -> object:

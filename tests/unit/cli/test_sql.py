@@ -2,6 +2,7 @@
 
 import io
 import random
+import shutil
 import sqlite3
 from contextlib import closing
 
@@ -128,3 +129,73 @@ def test_the_shell_runs_statements_and_stops_at_an_error(sql, capsys, monkeypatc
     assert sql("shop", ".help") == 0
     shown = "".join(capsys.readouterr())
     assert ".tables" in shown and ".restore" not in shown
+
+
+def test_paths_may_begin_with_a_tilde(sql, tmp_path, monkeypatch):
+    monkeypatch.setenv("HOME", str(tmp_path))
+    with make(tmp_path / "in.db"):
+        assert sql("import", "shop", "~/in.db") == sql("export", "shop", "~/out.db") == 0
+    assert (tmp_path / "out.db").read_bytes() == (tmp_path / "in.db").read_bytes()
+
+
+def test_a_replaced_file_stays_private_and_linked(sql, tmp_path):
+    private, link = tmp_path / "private.db", tmp_path / "link.db"
+    private.touch(0o600)
+    link.symlink_to(private)
+    with make(tmp_path / "in.db"):
+        assert sql("import", "shop", tmp_path / "in.db") == 0
+    (tmp_path / "private.db-wal").write_bytes(b"commits")
+    assert sql("export", "shop", link, "--replace") == 5
+    (tmp_path / "private.db-wal").unlink()
+    assert sql("export", "shop", link, "--replace") == 0
+    assert link.is_symlink() and private.read_bytes() == (tmp_path / "in.db").read_bytes()
+    assert private.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("has_wal", [False, True])
+def test_a_wal_file_is_imported_where_sqlite_cannot_create_its_index(sql, tmp_path, has_wal):
+    with make(tmp_path / "live.db", "journal_mode = wal") as live:
+        if has_wal:
+            shutil.copy(tmp_path / "live.db-wal", tmp_path / "in.db-wal")
+        else:
+            live.execute("pragma wal_checkpoint")
+        shutil.copy(tmp_path / "live.db", tmp_path / "in.db")
+    # Like a read-only directory, this also stops root.
+    (tmp_path / "in.db-shm").symlink_to(tmp_path / "none" / "shm")
+    assert sql("import", "shop", tmp_path / "in.db") == 0
+    assert sql("export", "shop", tmp_path / "out.db") == 0
+    with closing(sqlite3.connect(tmp_path / "out.db")) as copy:
+        assert copy.execute("select count(*) from t").fetchone() == (2,)
+
+
+def test_the_half_transaction_of_a_crashed_program_is_not_imported(sql, tmp_path):
+    with make(tmp_path / "live.db", "cache_size = 1", "synchronous = normal") as live:
+        live.execute("begin")
+        live.executemany("insert into t values (zeroblob(9000))", [()] * 50)
+        for end in ("", "-journal"):
+            shutil.copy(tmp_path / f"live.db{end}", tmp_path / f"in.db{end}")
+    assert sql("import", "shop", tmp_path / "in.db") == 0
+    assert sql("export", "shop", tmp_path / "out.db") == 0
+    with closing(sqlite3.connect(tmp_path / "out.db")) as copy:
+        assert copy.execute("select count(*) from t").fetchone() == (2,)
+    assert (tmp_path / "in.db-journal").exists()
+
+
+@pytest.mark.parametrize(
+    "script",
+    ["select 5", "select 5 -- five\n", "\ufeff.mode list\r\n\r\nselect\r\n5;\r\n", "select\n5\n\n"],
+)
+def test_the_shell_reads_scripts_as_people_save_them(sql, capsys, monkeypatch, tmp_path, script):
+    pytest.importorskip("apsw")
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (tmp_path / "script.sql").write_bytes(script.encode())
+    monkeypatch.setattr("sys.stdin", io.StringIO(script))
+    assert sql("shop") == sql("shop", ".read ~/script.sql") == 0
+    assert capsys.readouterr().out == "5\n5\n"
+
+
+def test_a_script_that_does_not_commit_has_failed(sql, capsys, monkeypatch):
+    pytest.importorskip("apsw")
+    monkeypatch.setattr("sys.stdin", io.StringIO("begin;\ncreate table t(x);\n"))
+    assert sql("shop") == sql("shop", "begin", "create table t(x)") == 1
+    assert capsys.readouterr().err.count("rolled back") == 2
