@@ -180,7 +180,7 @@ class Store:
         log = cast(Log, VolatileLog())
         rng = random.Random()
         self.member = Member(
-            config.skipping(rng), self.clock, rng, self.engine, log, Recovery({}), _trace
+            config.skipping(rng.randrange), self.clock, rng, self.engine, log, Recovery({}), _trace
         )
         self.node = self.member.node
         self.commands = self.member.commands
