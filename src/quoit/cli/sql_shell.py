@@ -3,9 +3,12 @@
 apsw's shell works on a database in memory, which only holds each result while it is printed. So all formats
 of `.mode` work. Commands that would see only this database are left out."""
 
+import sqlite3
+from contextlib import suppress
 from typing import Any
 
 import apsw
+import redis
 from apsw.shell import Shell
 
 from quoit.client.sql import text
@@ -20,6 +23,10 @@ _OFFERED = frozenset((
     "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
 ))  # fmt: skip
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
+_NAMES = (
+    "select name from sqlite_master union select c.name from sqlite_master t, pragma_table_info(t.name) c "
+    "where t.type = 'table'"
+)
 
 
 class SqlShell(Shell):
@@ -71,6 +78,13 @@ class SqlShell(Shell):
                 cursor = self.connection.execute(statement, bindings or ())
                 if cursor.description:
                     self._print([column[0] for column in cursor.description], cursor.fetchall())
+
+    def complete_sql(self, line: str, token: str, beg: int, end: int) -> list[str]:
+        """The keywords, and the names in the database, that begin with `token`."""
+        words = {word.upper() if token.isupper() else word.lower() for word in apsw.keywords}
+        with suppress(sqlite3.Error, redis.RedisError):
+            words.update(name for (name,) in self.connection.execute(_NAMES))
+        return sorted(word for word in words if word.lower().startswith(token.lower()))
 
     def _print(self, names: list[str], rows: list[Any]) -> None:
         columns = [f"c{place}" for place in range(len(names))]

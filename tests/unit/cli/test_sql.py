@@ -199,3 +199,16 @@ def test_a_script_that_does_not_commit_has_failed(sql, capsys, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO("begin;\ncreate table t(x);\n"))
     assert sql("shop") == sql("shop", "begin", "create table t(x)") == 1
     assert capsys.readouterr().err.count("rolled back") == 2
+
+
+def test_the_tab_key_completes_names_of_the_database(quoit_memory):
+    pytest.importorskip("apsw")
+    from quoit.cli.sql_shell import SqlShell
+    from quoit.client.sql.connection import connect
+
+    with closing(connect(quoit_memory.client(), "shop", isolation_level=None)) as connection:
+        connection.execute("create table Sellers(self)")
+        connection.execute("create view broken as select * from none_")
+        assert SqlShell(connection, "shop").complete_sql("sel", "sel", 0, 3) == [
+            "Sellers", "select", "self",
+        ]  # fmt: skip
