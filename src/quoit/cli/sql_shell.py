@@ -3,13 +3,17 @@
 apsw's shell works on a database in memory, which only holds each result while it is printed. So all formats
 of `.mode` work. Commands that would see only this database are left out."""
 
+import sqlite3
+from contextlib import suppress
 from typing import Any
 
 import apsw
+import redis
 from apsw.shell import Shell
 
 from quoit.client.sql import text
 from quoit.client.sql.connection import Connection
+from quoit.runtime.paths import expanded
 
 __all__ = ["SqlShell"]
 
@@ -19,6 +23,10 @@ _OFFERED = frozenset((
     "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
 ))  # fmt: skip
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
+_NAMES = (
+    "select name from sqlite_master union select c.name from sqlite_master t, pragma_table_info(t.name) c "
+    "where t.type = 'table'"
+)
 
 
 class SqlShell(Shell):
@@ -30,6 +38,19 @@ class SqlShell(Shell):
         self.dbfilename = name  # type: ignore[assignment]
         self.prompt = f"{name}> "
         self.history_file = "~/.quoit_sql_history"
+        self._ends = False
+
+    def get_line(self, prompt: str = "") -> str | None:
+        """The next line, or None at the end. As in `sqlite3`, a script may begin with a byte order mark, and
+        its last statement needs no semicolon."""
+        line: str | None = super().get_line(prompt)  # type: ignore[no-untyped-call]
+        if self.interactive:
+            return line
+        if line is not None:
+            return line.removeprefix("\ufeff") if self.input_line_number == 1 else line
+        # If a semicolon does not complete the statement, the next call ends it with an error.
+        self._ends = prompt == self.moreprompt and not self._ends
+        return ";" if self._ends else None
 
     def __dir__(self) -> list[str]:
         # `.help` and completion find the commands here.
@@ -58,6 +79,13 @@ class SqlShell(Shell):
                 if cursor.description:
                     self._print([column[0] for column in cursor.description], cursor.fetchall())
 
+    def complete_sql(self, line: str, token: str, beg: int, end: int) -> list[str]:
+        """The keywords, and the names in the database, that begin with `token`."""
+        words = {word.upper() if token.isupper() else word.lower() for word in apsw.keywords}
+        with suppress(sqlite3.Error, redis.RedisError):
+            words.update(name for (name,) in self.connection.execute(_NAMES))
+        return sorted(word for word in words if word.lower().startswith(token.lower()))
+
     def _print(self, names: list[str], rows: list[Any]) -> None:
         columns = [f"c{place}" for place in range(len(names))]
         quoted = ['"' + name.replace('"', '""') + '"' for name in names]
@@ -71,6 +99,14 @@ class SqlShell(Shell):
             query = f"select {column} {_OWN_OBJECTS} and {condition}"
             for (line,) in self.connection.execute(query, (pattern,)):
                 self.write(self.stdout, line + "\n")  # type: ignore[no-untyped-call]
+
+    def command_read(self, cmd: list[str]) -> None:
+        """read FILE: Runs the statements and commands in a file"""
+        super().command_read([expanded(one) for one in cmd])  # type: ignore[no-untyped-call]
+
+    def command_output(self, cmd: list[str]) -> None:
+        """output FILE: Writes results to a file, or with `stdout` to the screen again"""
+        super().command_output([expanded(one) for one in cmd])  # type: ignore[no-untyped-call]
 
     def command_tables(self, cmd: list[str]) -> None:
         """tables ?PATTERN?: Lists the tables and views, or those that match a pattern of LIKE"""
