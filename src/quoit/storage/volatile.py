@@ -1,7 +1,7 @@
 """A log that stores nothing, for a node whose data exist only as long as its process."""
 
 from quoit.base.errors import DiskFault
-from quoit.base.ids import ShardId
+from quoit.base.ids import Index, ShardId
 from quoit.quorum.agreement import Entry
 from quoit.storage.api import ShardRecovery, ShardUpdate
 from quoit.storage.log import Write
