@@ -75,4 +75,4 @@ def _mixed(options: Options, config: NodeConfig, life: int) -> NodeConfig:
         hold_level=life == 1 and rng.random() < 0.2,
         upgraded_us=rng.choice((0, 0, config.upgraded_us)),
         way_back_us=rng.choice((0, 2_000_000, 10_000_000)),
-    )
+    ).skipping(rng.randrange)
