@@ -383,6 +383,7 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
     count = len(under_way)
     busy = set(under_way)
     leaving = {node.id for node in state.nodes if node.state == DECOMMISSIONING}
+    outdated = 0
     for step in left:
         if step.shard in busy:
             continue
@@ -412,7 +413,8 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         if request.kind == "remove-replica" and not _can_lose(
             state, seen, request.node, report.members
         ):
-            if left == [step] and not under_way and _is_outdated(report.members, seen):
+            outdated += _is_outdated(report.members, seen)
+            if outdated == len(left) and not under_way:
                 reason = f"{_SUPERSEDED}: shard {step.shard} has lost another replica since the plan was made"
                 out.propose(state, cancel_job(state, seen, state.jobs[-1].id, reason))
                 return
@@ -425,8 +427,8 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
 
 
 def _is_outdated(members: Members, seen: Observed) -> bool:
-    """Whether a replica that the last step of a job should remove has to stay for good. An operation of an
-    earlier job may have removed another one after this job was planned."""
+    """Whether a replica that one of the last steps of a job should remove has to stay for good. An operation
+    of an earlier job may have removed another one after this job was planned."""
     return seen.connected.issuperset(members.voters)
 
 

@@ -546,3 +546,19 @@ def test_it_is_undecided_whether_a_job_begins_until_the_present_nodes_were_judge
     assert "no plan" in undecided(live, look(live))
     by_hand = after(live, SetSettings(replace(live.settings, rebalance=False)))
     assert undecided(by_hand, look(by_hand)) == ""
+
+
+def test_a_job_ends_if_all_its_steps_would_remove_replicas_that_have_to_stay():
+    """Operations of an earlier job have removed the third replicas after this one was planned."""
+    state = record(nodes=3, on=3)
+    state = after(state, SetSettings(Settings(replication_factor=2)))
+    state = after(state, begin_plan(state, look(state)))
+    steps = state.running().steps
+    assert len(steps) > 1 and not any(step.add for step in steps)
+    seen = look(state)
+    for step in steps:
+        other = next(one for one in state_before(state, step.shard) if one != step.remove)
+        seen = seen_as(seen, step.shard, members=Members((other, step.remove)), leader=other)
+    found = decide(state, seen)
+    assert {one.shard for one in found.requests} <= {META_SHARD}
+    assert after(state, found.change).running() is None
