@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 import msgspec
 
+from quoit.base import limits
 from quoit.data.table import COMMANDS, keys_of
 from quoit.node.node import Node
 from quoit.sim.history import FAIL, OK, UNKNOWN, classify_error
@@ -193,7 +194,8 @@ class Commander(Client):
             self.loaded = reply[:1] == b"$"
         elif command[0] == b"DUMP" and not request.transaction and reply[:1] == b"$":
             payload = reply.partition(b"\r\n")[2][:-2]
-            if payload:
+            # A transaction has up to four commands, and a gateway refuses one that would fill half a frame.
+            if 0 < len(payload) <= limits.FRAME_BYTES_MAX // 8:
                 self.series[-1].mixer.keep(command[1], payload)
         self._end(ticket, outcome, reply)
 
