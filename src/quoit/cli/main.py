@@ -1,6 +1,7 @@
 """The `quoit` command. It imports only the module of the subcommand that runs, so that `quoit version` and
 `quoit --help` answer at once. Each module builds its own typer application."""
 
+import gc
 import os
 import sys
 from importlib import import_module
@@ -65,6 +66,8 @@ def _open_streams() -> None:
 
 def run() -> None:
     """Run the command line of this process and exit. docs/reference/cli.md lists the exit codes."""
+    # Imports make many objects and hardly any garbage. Frequent collections would only delay the start.
+    gc.set_threshold(50_000)
     _open_streams()
     for stream in (sys.stdout, sys.stderr):
         # A character that the locale cannot print must not end a command.

@@ -1,5 +1,6 @@
 """`python -m quoit.client DIRECTORY IDLE_S` starts the server of a directory in the background."""
 
+import gc
 import os
 import signal
 import sys
@@ -17,6 +18,7 @@ if __name__ == "__main__":
     # structlog would import rich for its colours, which takes a quarter of the start-up time.
     modules: dict[str, Any] = sys.modules
     modules["rich"] = None
+    gc.set_threshold(50_000)  # Imports make hardly any garbage.
     from quoit.client.directory_server import main
 
     os._exit(main(Path(sys.argv[1]), float(sys.argv[2])))
