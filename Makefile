@@ -7,7 +7,7 @@ export PYTHONPATH := $(CURDIR)/src
 # Tests start hundreds of processes. They share compiled bytecode, which this variable would prevent.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo reference test seeds fuzz test-long test-repeat compat console-test sql-test docs-test lint unit redis-py-test package-test sim sim-mutants chaos kubernetes-test bench profile clean format
+.PHONY: demo reference test test-slow seeds fuzz test-long test-repeat compat console-test sql-test docs-test lint unit redis-py-test package-test sim sim-mutants chaos kubernetes-test bench profile clean format
 
 define make-venv
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' \
@@ -34,13 +34,17 @@ demo: $(VENV)/.run
 
 test: lint unit
 
-# Run the random simulated clusters of `make test`, and 20 more. A change to src/ can give each seed another run.
+# Run the random simulated clusters of CI, and 20 more. A change to src/ can give each seed another run.
 seeds: $(VENV)/.dev
 	$(BIN)/python -m pytest -n 2 --dist worksteal tests/sim/test_runs.py
 	$(BIN)/python -m quoit sim --jobs 2 --seeds 1..20
 
 unit: $(VENV)/.dev
-	$(BIN)/python -m pytest -n 2 --dist worksteal tests
+	$(BIN)/python -m pytest -n 2 --dist worksteal -m "not slow and not long" tests
+
+# Run the tests that `make test` leaves out to stay within five minutes of processor time. CI runs both.
+test-slow: $(VENV)/.dev
+	$(BIN)/python -m pytest -n 2 --dist worksteal -m "slow and not long" tests
 
 # Send random commands to quoit's handlers and to a real server, and compare the replies. COMMANDS is their number in
 # each test, and SEED=1 chooses other commands.
@@ -48,7 +52,7 @@ COMMANDS ?= 500000
 fuzz: $(VENV)/.dev
 	COMMANDS=$(COMMANDS) $(BIN)/python -m pytest -n 2 -k "random or large" tests/compare
 
-# Run what takes too long for `make test`: long scenarios, new random examples, and more simulated clusters.
+# Run what takes too long for CI: long scenarios, new random examples, and more simulated clusters.
 test-long: $(VENV)/.dev
 	$(BIN)/python -m pytest -n 2 -m long tests
 	EXPLORE=1 $(BIN)/python -m pytest -n 2 --dist loadfile tests/property tests/fuzz tests/agreement

@@ -1,4 +1,4 @@
-"""How much of a random test `make test` runs. `make test-long` runs all of it."""
+"""How much of a random test CI runs. `make test-long` runs all of it."""
 
 import os
 

@@ -46,6 +46,7 @@ STEP = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None, derandomize=True)
 @given(steps=st.lists(STEP, max_size=60))
 def test_a_log_behaves_as_a_list_that_is_never_forgotten(
@@ -109,6 +110,7 @@ def test_compacted_entries_cannot_be_touched() -> None:
             broken()
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None, derandomize=True)
 @given(
     terms=st.lists(st.integers(1, 6), max_size=12).map(sorted),

@@ -55,6 +55,7 @@ def test_a_job_runs_once_across_ten_processes(tmp_path: Path) -> None:
     assert quoit.connect(url).get("reports") == b"1"
 
 
+@pytest.mark.slow
 def test_the_suite_that_kills_the_database_passes() -> None:
     plugins = ["-p", "quoit.client.testing", "-p", "no:cacheprovider"]
     done = subprocess.run(

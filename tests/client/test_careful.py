@@ -94,12 +94,14 @@ def test_a_write_that_was_refused_by_a_node_without_the_others_goes_to_another_n
     assert connect(both(first, second)).incr("n") == 1
 
 
+@pytest.mark.slow
 def test_a_write_that_was_not_sent_completely_goes_to_another_node(connect: Connect) -> None:
     first, second = FakeNode(STOP_READING), FakeNode()
     assert connect(both(first, second)).set("k", LARGE) is True
     assert (first.names, second.names) == ([], [b"SET"])
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("one_time_out")
 def test_the_rest_of_a_write_does_not_arrive_after_it_was_sent_elsewhere(connect: Connect) -> None:
     first, second = FakeNode(STAND_STILL), FakeNode()

@@ -37,7 +37,7 @@ def directory(tmp_path_factory: pytest.TempPathFactory) -> str:
     params=[
         "memory",
         "directory",
-        pytest.param("cluster", marks=[pytest.mark.real, pytest.mark.slow]),
+        pytest.param("cluster", marks=pytest.mark.real),
     ]
 )
 def url(request: pytest.FixtureRequest) -> str:

@@ -33,7 +33,7 @@ from tests.real.nodes import (
     until,
 )
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = pytest.mark.real
 
 _new = multiprocessing.get_context("spawn")
 
@@ -76,6 +76,7 @@ def _run(program: str, *words: str | Path) -> str:
     ).stdout  # fmt: skip
 
 
+@pytest.mark.slow
 def test_processes_share_a_directory(directory: Path) -> None:
     program = "import quoit, sys; print(quoit.connect(sys.argv[1]).incr('visits'))"
     assert _run(program, f"file:{directory}") == "1\n"
@@ -83,6 +84,7 @@ def test_processes_share_a_directory(directory: Path) -> None:
     assert _client(directory, decode_responses=True).get("visits") == "2"
 
 
+@pytest.mark.slow
 def test_an_asyncio_client_starts_the_server_as_well(directory: Path) -> None:
     async def work() -> int:
         async with quoit.connect_async(f"file:{directory}") as client:
@@ -176,10 +178,12 @@ print([os.waitpid(child, 0)[1] for child in children], int(client.get("counter")
 """
 
 
+@pytest.mark.slow
 def test_forked_children_can_go_on_with_their_parents_client(directory: Path) -> None:
     assert _run(FORKS, f"file:{directory}") == "[0, 0, 0, 0] 126\n"
 
 
+@pytest.mark.slow
 def test_the_server_outlives_the_client_that_started_it_and_its_terminal(directory: Path) -> None:
     program = (
         # A shell that started the tests in the background lets them ignore Ctrl-C, and so their children.
@@ -210,6 +214,7 @@ def test_the_server_keeps_no_descriptor_of_the_client(directory: Path) -> None:
     os.close(reading)
 
 
+@pytest.mark.slow
 def test_a_deleted_directory_becomes_a_fresh_store(directory: Path) -> None:
     client = _client(directory)
     client.set("key", "value")
@@ -265,6 +270,7 @@ def test_a_path_may_be_longer_than_a_sockets_address(directory: Path) -> None:
     _kill(_server(client))
 
 
+@pytest.mark.slow
 def test_a_server_that_ends_because_it_is_idle_loses_no_client(directory: Path) -> None:
     servers = set()
     written = 0
@@ -279,6 +285,7 @@ def test_a_server_that_ends_because_it_is_idle_loses_no_client(directory: Path) 
         time.sleep(written % 25 / 100)
 
 
+@pytest.mark.slow
 def test_the_next_server_recognizes_writes_from_its_first_connection_on(directory: Path) -> None:
     """Otherwise a write that was under way when the last one was killed has an unknown outcome."""
 
@@ -294,6 +301,7 @@ def test_the_next_server_recognizes_writes_from_its_first_connection_on(director
     assert is_counted()
 
 
+@pytest.mark.slow
 def test_short_visits_keep_a_server_alive(directory: Path) -> None:
     def stays_for_all_visits() -> bool:
         servers = set()
@@ -307,6 +315,7 @@ def test_short_visits_keep_a_server_alive(directory: Path) -> None:
     until(stays_for_all_visits, "a server that stays")
 
 
+@pytest.mark.slow
 def test_a_server_of_another_version_serves_until_it_ends(directory: Path) -> None:
     program = (
         "import sys; from pathlib import Path; import quoit.base.version; "
@@ -341,6 +350,7 @@ def test_the_directory_of_a_clusters_node_needs_quoit_serve(directory: Path) -> 
         _client(directory).ping()
 
 
+@pytest.mark.slow
 def test_quoit_serve_takes_over_the_directory_and_its_clients(directory: Path) -> None:
     client = _client(directory)
     client.set("key", "value")

@@ -75,6 +75,7 @@ def test_no_reply_reaches_another_caller_after_an_interruption(connect: Connect,
     disturb(connect(url, decode_responses=True), lambda all: chance.sample(all, 10))
 
 
+@pytest.mark.slow
 def test_a_client_can_be_closed_in_the_middle_of_a_command(url: str) -> None:
     """Another thread does that, or the garbage collector, if it finds the client before its pipelines."""
     db = quoit.connect(url, decode_responses=True)
@@ -121,6 +122,7 @@ assert os.waitpid(child, 0)[1] == 0 and not wrong
 """
 
 
+@pytest.mark.slow
 def test_a_process_that_python_did_not_fork_gets_its_own_replies(url: str) -> None:
     """uWSGI forks in this way."""
     subprocess.run([sys.executable, "-c", _FORKED, url], check=True, timeout=120)

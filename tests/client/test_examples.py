@@ -5,9 +5,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parents[2]
 
 
+@pytest.mark.slow
 def test_the_page_about_repeated_writes_shows_what_its_example_prints() -> None:
     page = (ROOT / "docs/how-to/errors.md").read_text()
     shown = page.partition("$ python examples/repeated_writes.py\n")[2].partition("```")[0]

@@ -305,6 +305,7 @@ interpreters.run_string(interpreters.create(), program % sys.path)
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.version_info >= (3, 13), reason="the module has another name")
 def test_a_subinterpreter_can_use_a_store() -> None:
     """mod_wsgi runs programs in subinterpreters. They cannot set signal handlers."""
@@ -420,6 +421,7 @@ assert statuses == [0], statuses
 """
 
 
+@pytest.mark.slow
 def test_a_child_process_gets_the_signal_handlers_of_the_program() -> None:
     """Another thread forks while the main thread runs a command. In this process, other tests may have
     interrupted an import, and Python forks no more after that."""
@@ -456,6 +458,7 @@ assert os.waitpid(process, 0)[1] == 0
 """
 
 
+@pytest.mark.slow
 def test_a_child_process_that_python_did_not_fork_cannot_write() -> None:
     """Its writes would go to a copy that nobody else sees. uWSGI forks in this way."""
     # Why: other threads of this process could hold Python's locks, and the child would wait for ever.
@@ -496,6 +499,7 @@ print("fine")
 """
 
 
+@pytest.mark.slow
 def test_ctrl_c_leaves_the_store_as_it_is() -> None:
     done = subprocess.run(
         [sys.executable, "-c", _IMPATIENT], capture_output=True, text=True, timeout=PATIENCE_S

@@ -63,6 +63,7 @@ def test_a_node_that_stands_still_costs_less_than_the_time_out_of_a_command(
     assert time.monotonic() - began < PATIENCE_S
 
 
+@pytest.mark.slow
 def test_the_short_time_out_of_a_login_is_for_no_other_command(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -159,6 +160,7 @@ def test_addresses_of_version_6_work(connect: Connect, closed_port: int) -> None
     assert connect(f"redis://127.0.0.1:{closed_port},{node.address}").set("k", "v") is True
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl for a certificate")
 @pytest.mark.usefixtures("few_attempts")
 def test_nodes_with_tls_are_reached_if_their_certificate_is_right(

@@ -196,6 +196,7 @@ def _interrupted(*args: object) -> None:
     raise SoftTimeLimit
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("kind", ["single", "pipeline", "transaction"])
 def test_an_interrupted_command_does_not_make_the_two_sides_count_differently(

@@ -36,6 +36,7 @@ def _set(cluster: ProcessCluster, value: int) -> None:
             continue
 
 
+@pytest.mark.slow
 def test_real_nodes_can_be_killed_paused_and_cut_off(quoit_processes: ProcessCluster) -> None:
     cluster = quoit_processes
     killed = cluster.leader("a")
@@ -89,6 +90,7 @@ def test_a_frozen_node_does_not_run_old_writes_when_it_wakes_up(
     assert fresh.get("a") == b"3"
 
 
+@pytest.mark.slow
 def test_the_next_test_gets_all_nodes_again(quoit_processes: ProcessCluster) -> None:
     quoit_processes.kill(1)
     quoit_processes.pause(2)

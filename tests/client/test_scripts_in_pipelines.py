@@ -3,6 +3,7 @@
 import pytest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transaction", [False, True])
 def test_the_next_leader_knows_the_scripts_of_a_pipeline(quoit_cluster, transaction):
     db = quoit_cluster.client()

@@ -34,6 +34,7 @@ def test_a_node_comes_back_with_its_data(quoit_cluster: SimulatedCluster) -> Non
     assert quoit_cluster.client(2).get("a") == b"b"
 
 
+@pytest.mark.slow
 def test_time_passes_only_when_somebody_waits(quoit_cluster: SimulatedCluster) -> None:
     db = quoit_cluster.client(decode_responses=True)
     db.set("session", "Ada", ex=3600)
@@ -56,6 +57,7 @@ def test_a_write_that_the_dying_leader_had_is_reported_as_unknown(
         db.incr("a")
 
 
+@pytest.mark.slow
 def test_a_planned_fault_happens_on_time(quoit_cluster: SimulatedCluster) -> None:
     times: list[float] = []
     quoit_cluster.after(20, lambda: times.append(quoit_cluster.now))
@@ -101,6 +103,7 @@ def test_a_write_leaves_a_node_that_cannot_learn_its_outcome(
     assert db.incr("n") == 2
 
 
+@pytest.mark.slow
 def test_the_minority_of_a_partition_accepts_no_writes(quoit_cluster: SimulatedCluster) -> None:
     lonely = quoit_cluster.leader("a")
     quoit_cluster.partition(lonely)
@@ -136,6 +139,7 @@ def _story(seed: int) -> list[object]:
     return told
 
 
+@pytest.mark.slow
 def test_a_seed_is_one_run() -> None:
     assert _story(5) == _story(5)
     assert _story(5) != _story(6)
@@ -158,6 +162,7 @@ def test_a_large_value_arrives_whole(quoit_cluster: SimulatedCluster) -> None:
     assert db.get("a") == value
 
 
+@pytest.mark.slow
 def test_threads_share_the_cluster(quoit_cluster: SimulatedCluster) -> None:
     db = quoit_cluster.client()
     with ThreadPoolExecutor(4) as threads:
@@ -187,6 +192,7 @@ def test_a_marker_chooses_the_size_and_the_seed(quoit_cluster: SimulatedCluster)
     assert (len(quoit_cluster.served), quoit_cluster.seed) == (5, 7)
 
 
+@pytest.mark.slow
 def test_the_seed_is_shown_when_a_test_fails(pytester: pytest.Pytester) -> None:
     pytester.makepyfile("def test_it(quoit_cluster): assert quoit_cluster.seed == 1")
     options = ("-p", "quoit.client.testing", "-p", "no:cacheprovider")
@@ -196,6 +202,7 @@ def test_the_seed_is_shown_when_a_test_fails(pytester: pytest.Pytester) -> None:
     result.stdout.fnmatch_lines(["*Repeat this run with --quoit-seed 9"])
 
 
+@pytest.mark.slow
 def test_the_plugin_costs_pytest_nothing_at_its_start() -> None:
     code = (
         "import sys, pytest; before = set(sys.modules); import quoit.cli.testing; "

@@ -8,6 +8,7 @@ import pytest
 import quoit
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("connect", [quoit.connect, quoit.connect_async])
 def test_a_later_connection_goes_to_the_same_store(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, connect: Any

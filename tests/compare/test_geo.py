@@ -142,6 +142,7 @@ POOLS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)

@@ -33,6 +33,7 @@ def test_script(shard, real_port, proto):
         compare(shard, real, args, judge)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [1, 30, 400])
 def test_a_growing_counter_has_the_same_string_all_the_time(shard, real_port, step):
     rng = random.Random(step)
@@ -73,6 +74,7 @@ DEL k | PFADD k | PFCOUNT k k k
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)

@@ -115,6 +115,7 @@ def test_memory_usage_counts_pages(shard):
     assert 100_000 < int(shard.run(b"MEMORY", b"USAGE", b"k")[1:]) < 200_000
 
 
+@pytest.mark.slow
 def test_a_payload_that_somebody_made_up_is_refused_or_harmless(shard):
     """Random changes of real payloads, with the right checksum."""
     rng = random.Random(1)

@@ -98,6 +98,7 @@ POOLS = {
 }  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("proto", [2, 3])
 def test_random_commands(shard, real_port, proto):
     real = Connection(real_port, proto)

@@ -12,7 +12,7 @@ import redis
 
 from quoit.cli.cluster import LocalCluster
 
-pytestmark = [pytest.mark.long, pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.long, pytest.mark.real]
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAMS = {
     "aiocache_values": "aiocache",

@@ -14,7 +14,7 @@ from redis.sentinel import Sentinel
 
 from quoit.cli.cluster import LocalCluster
 
-pytestmark = [pytest.mark.long, pytest.mark.real, pytest.mark.slow]
+pytestmark = [pytest.mark.long, pytest.mark.real]
 PROGRAMS = Path(__file__).parent / "programs"
 NAMES = ("bullmq_jobs", "express_sessions", "ioredis_commands", "socketio_messages")
 

@@ -81,6 +81,7 @@ def test_a_contract_sees_collections_that_a_batch_keeps_open():
     assert found == [b":1001\r\n", b":1002\r\n"] * 2 + [b"-REFUSED no\r\n", b":1002\r\n"]
 
 
+@pytest.mark.slow
 def test_a_removal_with_a_contract_is_not_done_in_parts(monkeypatch):
     cluster = Cluster()
     client = Client(cluster, cluster.leader())

@@ -14,6 +14,7 @@ def multi(line, *commands):
     return [line.take(30) for _ in range(len(commands) + 2)][-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "cluster", [1, *[pytest.param(n, marks=pytest.mark.long) for n in range(2, 21)]], indirect=True
 )
@@ -43,6 +44,7 @@ def test_stock_is_never_below_zero_while_leaders_are_killed(cluster):
     assert sum(node.member.node.counters["transactions"] for node in cluster.served.values())
 
 
+@pytest.mark.slow
 def test_commands_on_several_shards_are_refused_as_a_whole(cluster):
     line = cluster.line()
     line("FUNCTION", "LOAD", STOCK)
@@ -59,6 +61,7 @@ def test_commands_on_several_shards_are_refused_as_a_whole(cluster):
     assert sum(row[4] for row in line("CONTRACTS")) >= 3 + 2 * len(others)
 
 
+@pytest.mark.slow
 def test_what_a_contract_writes_in_other_shards_belongs_to_the_write(cluster):
     line, waiting = cluster.line(1), cluster.line(2)
     rule = "redis.call('INCR', 'count') if redis.call('LLEN', key) > 1 then return {err='REFUSED full'} end"
@@ -74,6 +77,7 @@ def test_what_a_contract_writes_in_other_shards_belongs_to_the_write(cluster):
     assert line("GET count") == b"18"
 
 
+@pytest.mark.slow
 def test_nothing_of_a_refused_write_is_published(cluster):
     line, listener = cluster.line(1), cluster.line(2)
     line("FUNCTION", "LOAD", STOCK)

@@ -4,12 +4,15 @@ keeps is bounded."""
 import random
 from itertools import pairwise
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from quoit.data.table import COMMANDS
 from tests.seeds import example_count
 from tests.unit.gateways.harness import Client, Place, encode
+
+pytestmark = pytest.mark.slow
 
 KEPT_MAX = 300_000
 LIMITS = {"bulk_bytes_max": 50_000, "request_bytes_max": 100_000, "inline_bytes_max": 1000}

@@ -1,5 +1,6 @@
 """Batches run on top of batches that are not applied yet give what they give one after another."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -73,6 +74,7 @@ class Leader:
         self.engine.write(effects.groups())
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(command, min_size=1, max_size=4), max_size=12), st.integers(1, 4))
 def test_replies_and_data_do_not_depend_on_what_is_applied_yet(batches, depth):
     one, many = Leader(0), Leader(depth)

@@ -170,6 +170,7 @@ class World:
             assert back == members[max(rank - 4, 0) : rank + 1][::-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed",
     [pytest.param(seed, marks=[pytest.mark.long] if seed >= 8 else []) for seed in range(24)],
@@ -229,6 +230,7 @@ def test_pages_stay_full_while_entries_are_appended():
     assert 83 <= len(pages) <= 95
 
 
+@pytest.mark.slow
 def test_every_member_is_drawn_equally_often():
     engine = MemoryEngine()
     view = View(engine.get, engine.scan, 0, 16383)

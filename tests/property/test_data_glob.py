@@ -1,5 +1,6 @@
 """The glob matcher against the recursive definition (exponential, but obviously right)."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -35,6 +36,7 @@ PATTERN = st.lists(PARTS, max_size=7).map(b"".join)
 SUBJECT = st.text("abc*", max_size=9).map(str.encode)
 
 
+@pytest.mark.slow
 @settings(max_examples=example_count(150, 400), deadline=None)
 @given(PATTERN, SUBJECT)
 def test_matches_like_its_definition(pattern, subject):

@@ -3,6 +3,7 @@ ends up with the same engine; the key counts are right."""
 
 from collections.abc import Iterator
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -15,6 +16,8 @@ from quoit.data.tally import EXPIRING, EXPIRY_S
 from quoit.data.view import View
 from quoit.wire import resp
 from tests.seeds import example_count
+
+pytestmark = pytest.mark.slow
 
 QUICK = settings(
     max_examples=example_count(60, 120), deadline=None, suppress_health_check=[HealthCheck.too_slow]

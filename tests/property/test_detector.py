@@ -3,6 +3,7 @@ grows without bound, and the same inputs give the same outputs."""
 
 import random
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -10,6 +11,8 @@ from quoit.detector.detector import Detector
 from quoit.detector.messages import Ping, PingAck, PingRequest
 from quoit.detector.peer import EventKind, PeerState
 from quoit.detector.settings import DetectorSettings
+
+pytestmark = pytest.mark.slow
 
 PEERS = (2, 3, 4, 5)
 BEFORE = {

@@ -78,6 +78,7 @@ def item(step):
     return Item(None, 0, COMMANDS[step[0]], list(step), 0, PROTO)
 
 
+@pytest.mark.slow
 @settings(max_examples=example_count(40, 100))
 @given(st.lists(st.lists(command | transaction, min_size=1, max_size=8), max_size=8))
 def test_an_entry_never_exceeds_its_limit_and_a_refused_command_changes_nothing(batches):

@@ -4,6 +4,7 @@ that is not flagged as damaged lack anything that was synced, and a flagged one 
 import random
 from contextlib import suppress
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -105,6 +106,7 @@ class Life:
             model.entries = list(known.entries)
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(seed=st.integers(0, 1 << 32))
 def test_a_replica_that_is_not_flagged_lacks_nothing_and_a_flagged_one_knows_what_it_owes(

@@ -5,6 +5,7 @@ import random
 from contextlib import suppress
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -15,6 +16,8 @@ from quoit.sim.disk import SimDisk
 from quoit.storage.api import Recovery, ShardUpdate
 from quoit.storage.log import Log
 from tests.seeds import example_count
+
+pytestmark = pytest.mark.slow
 
 SEGMENT_BYTES = 4096
 SHARDS = 3

@@ -11,6 +11,7 @@ from collections import Counter
 from fractions import Fraction
 from math import ceil
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -26,7 +27,7 @@ FACTOR = 3
 
 
 def examples(count):
-    """`make test` tries half of them. Each one takes up to a tenth of a second."""
+    """CI tries half of them. Each one takes up to a tenth of a second."""
     return settings(max_examples=example_count(count // 4, count), deadline=None)
 
 
@@ -108,6 +109,7 @@ def test_a_node_that_leaves_costs_at_most_a_tenth_more_than_the_minimum(count, s
     assert copies(before, after) <= copies_least(before, left, FACTOR) * 1.1
 
 
+@pytest.mark.slow
 @given(st.integers(4, 40), st.lists(st.booleans(), max_size=8), st.randoms(use_true_random=False))
 @examples(25)
 def test_chains_of_joins_and_leaves_stay_balanced(count, steps, rng):
@@ -163,6 +165,7 @@ def lives(draw):
     return stages
 
 
+@pytest.mark.slow
 @given(st.integers(1, 24), lives(), st.randoms(use_true_random=False))
 @examples(60)
 def test_any_life_keeps_slots_zones_bounds_and_moves_little(count, stages, rng):
@@ -191,6 +194,7 @@ def test_any_life_keeps_slots_zones_bounds_and_moves_little(count, stages, rng):
         assert before.rebalance(mixed, factor) == shard_map
 
 
+@pytest.mark.slow
 @given(lives(), st.integers(1, 40))
 @examples(100)
 def test_shares_are_fair(stages, count):
@@ -247,6 +251,7 @@ def test_large_clusters_keep_the_budget():
         assert max(held.values()) / (count * FACTOR / size) <= 1.15
 
 
+@pytest.mark.slow
 def test_every_process_computes_the_same_map():
     program = (
         "from quoit.placement.ring import NodeInfo\n"

@@ -16,6 +16,8 @@ from quoit.cluster.membership import Request
 from tests.unit.node import harness
 from tests.unit.node.harness import Client, Cluster
 
+pytestmark = pytest.mark.slow
+
 FAILED = b"*-1\r\n"
 REFUSED = (b"-CLUSTERDOWN", b"-BUSY")
 
@@ -220,7 +222,7 @@ def step(cluster, rng):
 
 
 def runs(usual):
-    """All pairs of a seed and a protocol for `make test-long`, and the usual one for `make test`."""
+    """All pairs of a seed and a protocol for `make test-long`, and the usual one for CI."""
     return [
         pytest.param(*run, marks=[] if run == usual else [pytest.mark.long])
         for run in itertools.product(range(12), ("raft", "paxos"))

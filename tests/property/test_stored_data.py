@@ -15,6 +15,7 @@ SEEDS = range(FIRST, FIRST + (600 if EXPLORE else 10))
 BATCHES = 150
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page_bytes", [24, 120, 512])
 def test_a_shard_stores_what_its_keys_need(page_bytes: int) -> None:
     with tiny_pages(page_bytes):

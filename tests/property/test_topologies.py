@@ -16,6 +16,7 @@ from typing import NamedTuple
 from xml.etree import ElementTree
 
 import msgspec
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -94,6 +95,7 @@ def assert_rules(shard_map, nodes, factor):
         assert shares.leaders.low[node] <= leads[node] <= shares.leaders.high[node]
 
 
+@pytest.mark.slow
 @given(topologies(), st.randoms(use_true_random=False))
 @thorough
 def test_any_topology_and_any_change_of_it(topology, rng):
@@ -149,6 +151,7 @@ def assert_never_below(before, after, steps, nodes, factor):
     assert holds == {shard.id: set(shard.replicas) for shard in after.shards}
 
 
+@pytest.mark.slow
 @given(topologies())
 @settings(
     max_examples=max(example_count(5, 10), EXAMPLES // 20),

@@ -20,7 +20,7 @@ from quoit.gateways.admin.nodes import Joins
 from quoit.wire.handshake import join_proof
 from tests.real.nodes import PATIENCE_S, sure, until
 
-pytestmark = [pytest.mark.real, pytest.mark.slow, pytest.mark.long]
+pytestmark = [pytest.mark.real, pytest.mark.long]
 
 
 class Machines:

@@ -23,6 +23,8 @@ from quoit.data.keys import physical_key
 from quoit.data.record import decode_record
 from quoit.storage.memory import MemoryEngine
 
+pytestmark = pytest.mark.slow
+
 LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
 
 

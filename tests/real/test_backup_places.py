@@ -28,6 +28,8 @@ from tests.real.nodes import until
 from tests.real.test_command import Serving
 from tests.real.test_command import quoit as command
 
+pytestmark = pytest.mark.slow
+
 KEY = "k" * 32
 HOUR_S = 3600
 

@@ -16,6 +16,8 @@ from quoit.backup.restore import restore
 from quoit.backup.source import Source
 from tests.real.nodes import PATIENCE_S, Cluster, sure, until
 
+pytestmark = pytest.mark.slow
+
 KILLS = 20
 
 CONSUMER = """

@@ -127,6 +127,7 @@ def test_a_single_node_serves_and_keeps_its_data_over_a_restart(tmp_path: Path) 
         assert client_at(node.resp).get("hello") == b"world"
 
 
+@pytest.mark.slow
 def test_a_password_is_asked_for(tmp_path: Path) -> None:
     word = tmp_path / "word"
     word.write_text("correct horse\n")
@@ -144,6 +145,7 @@ def test_a_password_is_asked_for(tmp_path: Path) -> None:
         assert "correct horse" not in node.output.read_text()
 
 
+@pytest.mark.slow
 def test_an_open_door_is_refused_before_anything_is_touched(tmp_path: Path) -> None:
     done = quoit_process("serve", "--admin-host", "0.0.0.0", "--data-dir", str(tmp_path / "data"))
     assert done.returncode == 2
@@ -185,6 +187,7 @@ def test_another_clusters_directory_is_refused(tmp_path: Path) -> None:
     assert "another" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_second_signal_ends_a_node_at_once(tmp_path: Path) -> None:
     with Serving(tmp_path) as node:
         # While the process stands still, it cannot end between the two.
@@ -193,6 +196,7 @@ def test_a_second_signal_ends_a_node_at_once(tmp_path: Path) -> None:
         assert node.process.wait(PATIENCE_S) == 1, "it stopped in order"
 
 
+@pytest.mark.slow
 def test_systemd_is_told(tmp_path: Path) -> None:
     path = str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
@@ -232,6 +236,7 @@ def _started(place: Path, *words: str) -> Any:
     return _local(place, "start", "--nodes", "3", "--base-port", base, *words)["nodes"]
 
 
+@pytest.mark.slow
 def test_a_local_cluster_is_started_shown_broken_mended_and_stopped(tmp_path: Path) -> None:
     place = tmp_path / "c"
     try:
@@ -404,6 +409,7 @@ def test_the_demo_tells_its_story_allows_experiments_and_leaves_nothing(tmp_path
             assert line.rpartition(" ")[2] not in alive
 
 
+@pytest.mark.slow
 def test_bench_prints_what_it_measured(tmp_path: Path) -> None:
     with Serving(tmp_path) as node:
         url = f"redis://127.0.0.1:{node.resp}/0"

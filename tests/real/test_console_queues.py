@@ -7,7 +7,7 @@ import pytest
 from tests.real.console import Browser
 from tests.real.nodes import Cluster, client_at, port_of
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
 def test_queues_are_read_within_bounds_and_rights(tmp_path):

@@ -24,6 +24,8 @@ from quoit.copying.store import Store
 from tests.compare.real import FAR_S, commands, serve
 from tests.real.nodes import PATIENCE_S, Cluster, Repeating, client_at, port_of, sure, until
 
+pytestmark = pytest.mark.slow
+
 SETTING = "notify-keyspace-events"
 LIBRARY = "#!lua name=shop\nredis.register_function('price', function() return %d end)"
 CONTRACT = """#!lua name=rules

@@ -20,7 +20,7 @@ from quoit.cli.ports import choose
 from tests.real.test_command import Serving, quoit
 from tests.upgrade.releases import unpack
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 PATIENCE_S = 120.0
 

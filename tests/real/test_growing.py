@@ -19,7 +19,7 @@ from tests.real.nodes import (
     until,
 )
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = pytest.mark.real
 
 
 @pytest.mark.long

@@ -8,7 +8,7 @@ import pytest
 from tests.real.load import Load, check_all
 from tests.real.nodes import Cluster, port_of
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = pytest.mark.real
 
 STEP = 100
 """Operations between two faults."""

@@ -27,7 +27,7 @@ from tests.real.nodes import (
     sure,
 )
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = pytest.mark.real
 
 TAKE = """
 local taken = tonumber(redis.call('GET', KEYS[1]) or '0')

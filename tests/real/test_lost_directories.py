@@ -20,7 +20,7 @@ from tests.real.nodes import (
     until,
 )
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = pytest.mark.real
 
 
 @pytest.fixture(params=["raft", "paxos"])

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from benchmarks.replace_node import PatientCluster, measure
 
-pytestmark = [pytest.mark.real, pytest.mark.slow]
+pytestmark = pytest.mark.real
 
 
 class ShortLogs(PatientCluster):

@@ -15,7 +15,7 @@ from tests.real.test_command import Serving, quoit, quoit_process
 
 __all__ = ["patience"]
 
-pytestmark = [pytest.mark.real, pytest.mark.usefixtures("patience")]
+pytestmark = [pytest.mark.real, pytest.mark.usefixtures("patience"), pytest.mark.slow]
 
 WORD = "xyzzyplugh"
 

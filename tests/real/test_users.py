@@ -11,7 +11,7 @@ from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.main import dispatch
 from tests.real.nodes import PATIENCE_S, Cluster, log_of, port_of
 
-pytestmark = pytest.mark.real
+pytestmark = [pytest.mark.real, pytest.mark.slow]
 
 
 def test_users_from_the_first_one_to_a_forgotten_password(tmp_path, capsys, monkeypatch):

@@ -22,7 +22,7 @@ COMMITS = [
     pytest.param(commit, marks=[pytest.mark.long] if commit in RELEASED[1:-1] else [])
     for commit in RECORDED
 ]
-"""`make test` opens the directories of the oldest and the newest release."""
+"""CI opens the directories of the oldest and the newest release."""
 pytestmark = [
     pytest.mark.parametrize("commit", COMMITS),
     pytest.mark.parametrize("protocol", PROTOCOLS),

@@ -9,6 +9,8 @@ from benchmarks.detection import Conditions, simulate
 from quoit.detector.peer import PeerState
 from quoit.detector.settings import DetectorSettings
 
+pytestmark = pytest.mark.slow
+
 TICK = 50_000
 DEFAULTS = DetectorSettings(tick_us=TICK)
 BLIND = {"score_max": 0, "pause_us": 1 << 60}

@@ -19,6 +19,7 @@ def run(name: str, **changes: object) -> scenario.Result:
     return scenario.run_scenario(story, options)
 
 
+@pytest.mark.slow
 def test_a_node_that_was_declared_dead_stays_so_when_it_returns() -> None:
     result = run("dead-and-returned", think_us=240_000)
     assert result.failure is None, result.failure
@@ -75,6 +76,7 @@ def state(world: World, observer: int, peer: int) -> PeerState:
     return node.liveness.state_of(peer)
 
 
+@pytest.mark.slow
 def test_a_cut_between_two_nodes_kills_none_while_a_third_reaches_both() -> None:
     world, _ = told([{"at": 3, "do": "cut", "a": 1, "b": 2}], 20)
     assert {state(world, 1, 2), state(world, 2, 1)} == {PeerState.SUSPECT}

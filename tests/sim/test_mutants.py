@@ -30,6 +30,7 @@ def test_a_patch_changes_what_runs_and_only_inside() -> None:
     assert "return False" not in inspect.getsource(election.refuses_votes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=pytest.mark.long if name in LONG else []) for name in QUICK]
 )

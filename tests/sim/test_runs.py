@@ -24,6 +24,7 @@ def test_the_seeds_have_all_faults_and_sizes() -> None:
     assert {one.nodes - one.observers for one in map(draw, LATER_SEEDS)} >= {5, 6}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [seed for seed in SEEDS if seed != REPEATED_SEED])
 def test_seed_passes(seed: int) -> None:
     """`make seeds` runs 20 more, and `make test-long` hundreds."""
@@ -66,6 +67,7 @@ def test_same_seed_same_run() -> None:
     assert done.stdout.strip() == first.trace_hash
 
 
+@pytest.mark.slow
 def test_other_seeds_are_other_runs() -> None:
     one, other, again = (
         run(Options(seed=seed, clients=1, safety_us=100_000)).trace_hash for seed in (1, 2, 1)
@@ -73,6 +75,7 @@ def test_other_seeds_are_other_runs() -> None:
     assert one == again != other
 
 
+@pytest.mark.slow
 def test_command_reports_a_seed(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seed", "3"]) == 0
     shown = capsys.readouterr().out

@@ -69,6 +69,7 @@ def test_a_step_can_stand_for_several() -> None:
     assert all(step.keys() == {"at", "do", "node", "restart"} for step in steps)
 
 
+@pytest.mark.slow
 def test_a_file_of_ones_own_runs(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "mine.toml"
     path.write_text(GOOD)
@@ -94,6 +95,7 @@ def test_the_command_line_chooses_the_protocol_only_where_a_variant_does_not(
     assert protocols == [plain, ("raft", "majority"), ("paxos", "all")]
 
 
+@pytest.mark.slow
 def test_a_condition_that_does_not_hold_fails_the_run(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

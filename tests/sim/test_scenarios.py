@@ -68,7 +68,7 @@ LIGHTER = [
     "sync-fails-once",
     "taken-before-given",
 ]
-"""`make test` runs these with a quarter of the commands, and `make test-long` as their files say. Before you
+"""CI runs these with a quarter of the commands, and `make test-long` as their files say. Before you
 add one, check that it still catches its mutants with so few commands."""
 ELSEWHERE = ["dead-and-returned", "dead-and-readmitted", "leader-deaf", "ten-times-too-much"]
 """Other tests run these: two in test_liveness.py, one in test_mutants.py, and one below."""
@@ -83,6 +83,7 @@ def check(name: str, slower: int = 1, **changes: object) -> None:
         assert result.failure is None, result.failure
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [name for name in scenario.names() if name not in [*LONG, *ELSEWHERE]]
 )
@@ -90,6 +91,7 @@ def test_scenario(name: str) -> None:
     check(name, slower=4 if name in LIGHTER else 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slower", [4, pytest.param(1, marks=pytest.mark.long)])
 def test_a_paxos_replica_is_added_again(slower: int) -> None:
     check("added-again", slower, consensus="paxos")
@@ -109,6 +111,7 @@ def test_every_scenario_can_be_read() -> None:
         assert story.runs(seed=1)
 
 
+@pytest.mark.slow
 def test_ten_times_too_much_load_costs_little_speed() -> None:
     story = scenario.load("ten-times-too-much")
     speeds = []
@@ -120,6 +123,7 @@ def test_ten_times_too_much_load_costs_little_speed() -> None:
     assert speeds[1] > 0.8 * speeds[0]
 
 
+@pytest.mark.slow
 def test_without_a_limit_for_waiting_commands_too_much_load_leaves_outcomes_unknown() -> None:
     """Otherwise the scenario would prove nothing."""
     story = scenario.load("ten-times-too-much")

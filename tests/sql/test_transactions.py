@@ -476,6 +476,7 @@ def test_a_lost_reply_is_an_unknown_outcome() -> None:
     assert column(con) == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in range(2, 12))]
 )
@@ -511,6 +512,7 @@ def test_rows_and_tasks_survive_the_deaths_of_simulated_leaders(seed: int) -> No
     assert [*map(int, cluster.client().lrange("{shop}tasks", 0, -1))] == acknowledged
 
 
+@pytest.mark.slow
 def test_only_sql_needs_apsw_and_the_error_says_how_to_get_it() -> None:
     code = """
 import sys, quoit, quoit.client.sql.transfer

@@ -144,6 +144,7 @@ class Story:
         log.publish(made)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 600), marks=pytest.mark.long)])
 def test_all_releases_use_one_log(releases, monkeypatch, seeds):
     for seed in seeds:

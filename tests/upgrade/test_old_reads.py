@@ -1,10 +1,13 @@
 """Reads that accept old data, while some nodes run a release that does not know them."""
 
+import pytest
+
 from tests.unit.node.harness import Client
 from tests.unit.node.test_old_reads import ONE, at_once, reader
 from tests.upgrade.releases import cluster_of
 
 
+@pytest.mark.slow
 def test_an_older_leader_answers_all_reads_until_it_is_upgraded(old, new):
     cluster = cluster_of({1: old, 2: old, 3: old}, way_back_us=1 << 50)
     upgraded = cluster.follower()

@@ -16,7 +16,6 @@ from tests.upgrade.releases import PROJECT, RELEASED
 
 pytestmark = [
     pytest.mark.real,
-    pytest.mark.slow,
     pytest.mark.usefixtures("unused_ports", "patience"),
 ]
 
@@ -153,6 +152,7 @@ def check_that_no_node_can_go_back(cluster, old_root, protocol):
     cluster.replace("n3", newer)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "old_commit", [RELEASED[0], pytest.param(RELEASED[-1], marks=pytest.mark.long)], indirect=True
 )

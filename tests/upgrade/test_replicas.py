@@ -45,6 +45,7 @@ LARGE = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("older", [1, 2])
 def test_replicas_of_two_releases_stay_equal(old, new, older):
     """`older` of three nodes run the old release."""

@@ -4,6 +4,8 @@ import pytest
 
 from tests.upgrade.releases import RELEASED, cluster_of
 
+pytestmark = pytest.mark.slow
+
 SUM = (
     "local s = 0 for _, k in ipairs(redis.call('SMEMBERS', 'all')) do s = s + redis.call('GET', k) end "
     "return s"

@@ -40,6 +40,7 @@ def test_a_user_gets_the_changes_of_the_keys_that_it_may_read(cluster):
     assert shop("MULTI") == b"OK" and shop(READ).startswith("NOPERM")
 
 
+@pytest.mark.slow
 def test_rights_that_change_during_a_wait_count(cluster):
     cluster.add("shop", "~shop:* ~lost:* +@all")
     admin, shop, leaving = cluster.line(), cluster.line(2, "shop"), cluster.line(2, "shop")
@@ -80,6 +81,7 @@ def add(change):
     return change.commit(lambda tx: tx.incrby("sum", int(change.value)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{"protocol": 2}, {"protocol": 3, "decode_responses": True}])
 def test_two_consumers_with_one_name_commit_each_change_once(cluster, options):
     db = cluster.client(**options)
@@ -96,6 +98,7 @@ def test_two_consumers_with_one_name_commit_each_change_once(cluster, options):
     assert [add(change) for change in one] == [False] and int(db.get("sum")) == 111
 
 
+@pytest.mark.slow
 def test_progress_is_committed_only_behind_committed_changes(cluster):
     db = cluster.client()
     assert not list(quoit.changes(db, "a", name="n", start="$", block=False))

@@ -48,6 +48,7 @@ def commands(rng, count):
     yield ["SORT_RO", "l", "ALPHA", "GET", "*"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [2, pytest.param(150, marks=pytest.mark.long)])
 def test_an_allowed_command_touches_only_the_keys_that_were_checked(
     quoit_memory, monkeypatch, count

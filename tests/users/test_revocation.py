@@ -62,6 +62,7 @@ def test_a_blocked_command_ends_only_if_it_is_forbidden(cluster):
     assert second.take() == [b"b", b"2"]
 
 
+@pytest.mark.slow
 def test_a_command_behind_a_blocked_one_does_not_run_later(cluster):
     cluster.add("shop", "+@all ~a ~b")
     shop = cluster.line(2, "shop")

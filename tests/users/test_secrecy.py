@@ -45,6 +45,7 @@ def random_commands(rng, count):
                 yield args + [rng.choice(rng.choice(pools)) for _ in range(size - len(args))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, pytest.param(30, marks=pytest.mark.long)])
 def test_no_command_of_the_table_shows_or_changes_other_keys(cluster, count):
     admin = fill(cluster)
@@ -89,6 +90,7 @@ def pages(line, *options, in_multi=False):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_multi", [False, True])
 @pytest.mark.parametrize("db", [0, 3])
 def test_pages_and_cursors_of_scan_are_the_same_with_and_without_other_keys(cluster, db, in_multi):
@@ -156,6 +158,7 @@ def test_a_scan_in_a_transaction_passes_over_a_limited_number_of_keys(cluster, m
     assert not set(positions) & {int(cursor) for cursor, _ in found}
 
 
+@pytest.mark.slow
 def test_a_script_has_the_rights_of_its_user_in_every_shard(cluster):
     fill(cluster)
     library = "#!lua name=l\nredis.register_function('f', function(k, a) return redis.call('get', a[1]) end)"
@@ -190,6 +193,7 @@ def test_a_malformed_command_does_not_pass_because_it_shows_no_keys(cluster):
     assert cluster.line(1, "shop")("ZUNIONSTORE bank:4 x bank:4").startswith("NOPERM")
 
 
+@pytest.mark.slow
 def test_notifications_and_caches_name_only_the_users_keys(cluster):
     admin = fill(cluster)
     admin("CONFIG SET notify-keyspace-events KEA")

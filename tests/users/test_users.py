@@ -12,6 +12,7 @@ from quoit.data.users import User
 from quoit.gateways.passwords import RIGHT, TOO_MANY, WRONG, Passwords, at_once, hashed_modifiers
 
 
+@pytest.mark.slow
 def test_a_user_exists_on_every_node_when_setuser_has_answered_and_after_restarts(cluster):
     assert cluster.line(1)("ACL SETUSER shop on >sesame ~shop:* +@all -@admin") == b"OK"
     for node in (2, 3):
@@ -38,6 +39,7 @@ def test_the_record_has_neither_the_password_nor_its_sha256(cluster):
     assert b"sesame" not in record and hashlib.sha256(b"sesame").hexdigest().encode() not in record
 
 
+@pytest.mark.slow
 def test_a_removed_password_stops_working_at_once(cluster):
     admin = cluster.line()
     admin("ACL SETUSER shop on >old >new >old")
@@ -285,6 +287,7 @@ def test_a_rule_for_keys_without_a_pattern_has_the_empty_one(cluster):
     assert cluster.line()("ACL SETUSER odd %").endswith("Syntax error")
 
 
+@pytest.mark.slow
 def test_the_default_for_channels_is_not_sent_to_a_leader_that_may_be_older(cluster, monkeypatch):
     monkeypatch.setattr("quoit.cluster.users.ALL_CHANNELS_LEVEL", 1000)
     assert cluster.line()("CONFIG SET acl-pubsub-default allchannels").startswith("TRYAGAIN")

@@ -23,6 +23,7 @@ def quoit(served: Served, *words: str, node: int = 4) -> int:
     return dispatch([*words, "--admin", served.admins[node]])
 
 
+@pytest.mark.slow
 def test_all_nodes_are_listed_whoever_is_asked(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -47,6 +48,7 @@ def test_a_drained_node_is_live_again(served: Served, capsys: pytest.CaptureFixt
     assert ask(served.admins[3], "/v1/nodes")[1]["record"]["state"] == "live"
 
 
+@pytest.mark.slow
 def test_zone_and_weight_are_set(served: Served, capsys: pytest.CaptureFixture[str]) -> None:
     assert quoit(served, "node", "set", "n5", "--zone", "z", "--weight", "1.5") == 0
     assert "zone z, weight 1.5" in capsys.readouterr().out
@@ -91,6 +93,7 @@ def test_a_token_is_made_and_only_its_digest_is_kept(
     assert ask(served.admins[2], f"/v1/nodes/{told['id']}/remove", {}, 10.0)["state"] == "removed"
 
 
+@pytest.mark.slow
 def test_a_plan_is_shown_carried_out_and_gone_back_on(
     served: Served, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
@@ -119,6 +122,7 @@ def test_a_plan_is_shown_carried_out_and_gone_back_on(
     assert "job" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_decommission_is_refused_if_too_few_would_be_left_else_followed_to_its_end(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -132,6 +136,7 @@ def test_a_decommission_is_refused_if_too_few_would_be_left_else_followed_to_its
     assert "n3" not in [one["record"]["name"] for one in nodes]
 
 
+@pytest.mark.slow
 def test_nobody_answers(capsys: pytest.CaptureFixture[str]) -> None:
     assert dispatch(["node", "ls", "--admin", "127.0.0.1:1"]) == 3
     assert "quoit serve" in capsys.readouterr().err

@@ -26,6 +26,7 @@ def quoit(served: Served, *words: str, node: int = 4) -> int:
     return dispatch([*words, "--admin", served.admins[node]])
 
 
+@pytest.mark.slow
 def test_a_node_may_be_asked_to_decommission_itself(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -41,6 +42,7 @@ def test_a_node_may_be_asked_to_decommission_itself(
     assert "n2 (number 2): removed" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_job_that_waits_says_for_what_and_can_be_cancelled(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -79,6 +81,7 @@ def test_who_stops_looking_is_told_how_to_look_again(
     assert ask(served.admins[1], "/v1/jobs")[0]["state"] == "running"
 
 
+@pytest.mark.slow
 def test_waiting_without_a_number_ends_when_the_cluster_has_nothing_left_to_do(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -156,6 +159,7 @@ def test_a_decommission_says_why_it_waits(
     ]
 
 
+@pytest.mark.slow
 def test_a_decommission_need_not_be_waited_for(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -163,6 +167,7 @@ def test_a_decommission_need_not_be_waited_for(
     assert "quoit job ls" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_node_that_is_called_back_has_not_left(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -185,6 +190,7 @@ def test_a_node_that_is_called_back_has_not_left(
     assert capsys.readouterr().out == "n1 is live\n"
 
 
+@pytest.mark.slow
 def test_setting_nothing_is_a_wrong_use(served: Served, capsys: pytest.CaptureFixture[str]) -> None:
     assert quoit(served, "node", "set", "n1") == 2
     assert "--zone Z --weight W" in capsys.readouterr().err

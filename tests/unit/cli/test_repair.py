@@ -79,6 +79,7 @@ def test_a_loss_is_named_and_has_to_be_accepted(
     assert "the log is sound" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_files_from_before_a_repair_do_not_contain_later_writes(directory: Path) -> None:
     """Whoever puts them back and repairs them again must not see what happened after the first repair."""
     log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)

@@ -50,6 +50,7 @@ def post(admin: str, path: str, body: bytes, **headers: str) -> tuple[int, Any]:
     return answer.status, json.loads(answer.read())
 
 
+@pytest.mark.slow
 def test_a_replica_moves_whichever_node_is_asked(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -67,6 +68,7 @@ def test_a_replica_moves_whichever_node_is_asked(
         assert Client(served.cluster, source).ask("GET", "a") == b"$1\r\n1\r\n"
 
 
+@pytest.mark.slow
 def test_adding_removing_and_leading(served: Served, capsys: pytest.CaptureFixture[str]) -> None:
     admin = served.admins[4]
     assert quoit("add-replica", "1", "n5", admin=admin) == 0
@@ -116,6 +118,7 @@ def test_refusals_have_a_reason_and_an_exit_code(
     assert served.voters(0) == {1, 2, 3}
 
 
+@pytest.mark.slow
 def test_merging_and_splitting_end_when_the_new_slots_are_known(
     served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -89,6 +89,7 @@ def test_who_leaves_and_leads_hands_over_first(cluster):
     assert old not in report(cluster).members.everyone
 
 
+@pytest.mark.slow
 def test_shards_are_measured(cluster):
     client = Client(cluster, 1)
     for number in range(300):
@@ -103,6 +104,7 @@ def test_shards_are_measured(cluster):
     assert report(cluster).ops > 100
 
 
+@pytest.mark.slow
 def test_a_replica_costs_its_live_data_and_not_the_log(cluster):
     """Every key was written a hundred times, and the log still has all of that."""
     client = Client(cluster, 1)

@@ -61,6 +61,7 @@ def live(seed, steps):
         assert reply is not None and int(reply.split(b"\r\n")[1]) >= step
 
 
+@pytest.mark.slow
 def test_a_cluster_keeps_its_data_while_nodes_come_and_go():
     live(1, 25)
 

@@ -125,6 +125,7 @@ def said(site):
     return sentence(msgspec.to_builtins(site.cluster.members[1].status()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("consensus", "quorum"), [("raft", "majority"), ("paxos", "majority"), ("paxos", "all")]
 )
@@ -210,6 +211,7 @@ def test_a_node_does_not_send_lead_zones_to_a_leader_that_may_drop_them():
         Site(size=3).settings(lead_zones="n1")
 
 
+@pytest.mark.slow
 def test_leaders_are_in_the_lead_zones_while_a_voter_there_is_live():
     site = sealed_site(size=3, shards=3)
 

@@ -96,6 +96,7 @@ def voters(cluster, number=1):
             for shard in cluster.nodes[number].shards.router.all_shards}  # fmt: skip
 
 
+@pytest.mark.slow
 def test_a_node_that_joins_gets_replicas_and_no_command_is_lost(cluster):
     client = fill(cluster)
     record = Record(cluster)
@@ -124,6 +125,7 @@ def test_a_node_that_joins_gets_replicas_and_no_command_is_lost(cluster):
     }
 
 
+@pytest.mark.slow
 def test_another_leader_of_the_record_goes_on(cluster):
     fill(cluster)
     record = Record(cluster)
@@ -141,6 +143,7 @@ def test_another_leader_of_the_record_goes_on(cluster):
     assert sum(4 in held for held in voters(cluster).values()) == 3
 
 
+@pytest.mark.slow
 def test_what_an_interrupted_copy_has_sent_is_counted(cluster, monkeypatch):
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 1_000)
     fill(cluster)
@@ -167,6 +170,7 @@ def test_what_an_interrupted_copy_has_sent_is_counted(cluster, monkeypatch):
     assert job.bytes_min + 2_000 < sent(cluster) <= job.moved < sent(cluster) + 1_000
 
 
+@pytest.mark.slow
 def test_a_node_that_joins_and_is_never_there_does_not_stay_in_the_record(cluster):
     record = Record(cluster, dead_after_s=30)
     record.change(Join(NodeRecord(id=4, name="n4", peer_port=1)))
@@ -192,6 +196,7 @@ def test_a_dead_node_is_rebuilt_elsewhere(cluster):
     assert client.ask("GET", "key7") is not None
 
 
+@pytest.mark.slow
 def test_a_drained_node_keeps_its_replicas_and_leads_nothing(cluster):
     record = Record(cluster)
     cluster.pass_s(12)
@@ -216,6 +221,7 @@ def test_a_new_rate_for_moves_is_in_force_as_soon_as_a_node_shows_it(cluster):
         assert record.state.settings.rebalance_bytes_per_s == rate
 
 
+@pytest.mark.slow
 def test_a_slow_disk_and_a_late_loop_are_reported(cluster):
     Record(cluster)
     cluster.pass_ms(2_000)
@@ -237,6 +243,7 @@ def test_the_record_has_the_version_that_each_node_says_it_runs():
     record.until(lambda: [node.version for node in record.state.nodes] == ["1.2"] * 3)
 
 
+@pytest.mark.slow
 def test_a_removed_node_can_be_taken_back_with_the_data_that_a_shard_needs(small):
     client = fill(small, 5)
     record = Record(small, split=False, replication_factor=2)
@@ -257,6 +264,7 @@ def test_a_removed_node_can_be_taken_back_with_the_data_that_a_shard_needs(small
     assert client.ask("GET", "key1") == b"$100\r\n" + b"x" * 100 + b"\r\n"
 
 
+@pytest.mark.slow
 def test_nodes_that_return_are_live_for_everybody_even_if_the_record_never_called_them_dead(small):
     record = Record(small, dead_after_s=5)
     keepers = small.nodes[1].replicas[META_SHARD].core.members.voters
@@ -272,6 +280,7 @@ def test_nodes_that_return_are_live_for_everybody_even_if_the_record_never_calle
     assert {node.state for node in record.state.nodes} == {"live"}
 
 
+@pytest.mark.slow
 def test_a_restarted_node_does_not_let_a_dead_one_go_before_it_knows_who_has_the_data(small):
     record = Record(small, split=False, replication_factor=2)
     first = set(voters(small)[0])
@@ -313,6 +322,7 @@ def forget_new_fields(cluster, number, monkeypatch):
     monkeypatch.setattr(reports, "report", old)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", [False, True], ids=["new", "old-release"])
 def test_a_node_that_leaves_during_a_split_is_not_removed_with_the_new_shard(
     small, monkeypatch, old
@@ -361,6 +371,7 @@ def bury(record, number):
     record.change(SetState(number, "removed"))
 
 
+@pytest.mark.slow
 def test_a_dead_node_that_was_removed_by_hand_is_replaced(cluster):
     record = Record(cluster, dead_after_s=20)
     bury(record, 3)

@@ -5,6 +5,8 @@ import pytest
 
 from tests.unit.cluster.site import Refused, Site
 
+pytestmark = pytest.mark.slow
+
 SOON_S = 8
 """How soon the clusters of these tests declare a node dead. The default is ten minutes."""
 

@@ -58,6 +58,7 @@ def test_a_node_without_a_substitute_keeps_its_replicas_and_a_joining_one_takes_
     model.check_placement()
 
 
+@pytest.mark.slow
 def test_unreachable_is_not_dead_until_the_time_is_over_then_it_is_rebuilt_elsewhere():
     model = Model(4, nodes=4, shards=8, dead_after_s=60)
     model.until_settled()
@@ -80,6 +81,7 @@ def test_a_leader_that_sees_few_nodes_declares_nobody_dead():
     assert all(node.state == "live" for node in model.state.nodes)
 
 
+@pytest.mark.slow
 def test_no_more_moves_at_once_than_allowed_one_for_each_pair_of_nodes():
     model = Model(6, nodes=4, shards=32, rebalance_moves=3)
     model.until_settled()
@@ -161,6 +163,7 @@ def test_what_an_earlier_leader_says_late_is_not_believed():
     assert (seen.members, seen.index, seen.leader) == now
 
 
+@pytest.mark.slow
 def test_a_cancelled_job_stays_as_it_is_and_is_not_begun_again():
     model = Model(9, nodes=3, shards=16)
     model.until_settled()
@@ -366,6 +369,7 @@ def test_the_middle_of_the_load():
     assert middle([1] * 10 + [5] * 80 + [9] * 10) == 0
 
 
+@pytest.mark.slow
 def test_calm_neighbours_merge_until_each_node_still_leads_one(monkeypatch):
     monkeypatch.setattr("tests.unit.cluster.model.TICK_US", 1_000_000)  # Four hours pass.
     model = Model(8, nodes=4, shards=6)

@@ -78,6 +78,7 @@ def test_a_command_on_one_member_touches_a_few_pages(shard, command):
     assert max(shard.cost(command)) <= PAGES
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pop", "shorten"),
     [("LPOP list", "LTRIM list -800 -1"), ("ZPOPMIN zset", "ZREMRANGEBYRANK zset 0 -801")],
@@ -129,6 +130,7 @@ def test_drawing_nothing_reads_no_pages(command):
     assert not shard.engine.read
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["set", "hash", "zset", "list", "stream"])
 def test_the_size_of_a_large_value_is_estimated_from_a_few_pages(key, monkeypatch):
     """Browsers ask for the size of each key that they show."""

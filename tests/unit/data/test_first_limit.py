@@ -9,6 +9,7 @@ LIMIT = 10
 STEP = 1000
 
 
+@pytest.mark.slow
 def test_entries_can_be_added_while_the_old_ones_do_not_fit_into_a_batch(
     shard: Shard, monkeypatch: pytest.MonkeyPatch
 ) -> None:

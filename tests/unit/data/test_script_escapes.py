@@ -39,6 +39,7 @@ for source in sys.argv[1:]:
 """
 
 
+@pytest.mark.slow
 def test_the_time_limit_ends_them() -> None:
     """They run in another process, because nothing could interrupt them in this one."""
     done = subprocess.run(

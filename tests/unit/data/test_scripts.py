@@ -471,6 +471,7 @@ def test_a_script_that_takes_long_to_compile_is_refused(shard, monkeypatch, part
     assert b"too many branches" in reply
 
 
+@pytest.mark.slow
 def test_our_pattern_matching_is_that_of_lua():
     """The functions that take over when a search could last, with everything sent to them."""
     from lupa import lua51

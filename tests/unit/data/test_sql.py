@@ -38,6 +38,7 @@ def test_a_pull_brings_what_has_changed(call):
     assert call("GET", "db") == page(b"x") + page(b"b")
 
 
+@pytest.mark.slow
 def test_the_list_reaches_back_a_thousand_commits_and_no_further(call):
     versions = [0]
     for number in range(1100):
@@ -46,6 +47,7 @@ def test_the_list_reaches_back_a_thousand_commits_and_no_further(call):
     assert call("SQL.PULL", "db", versions[10])[2] is None
 
 
+@pytest.mark.slow
 def test_commits_of_any_length_are_like_writes_to_a_file(call):
     rng, model = random.Random(1), bytearray(b"s" * 5000)
     call("SET", "db", bytes(model))

@@ -215,6 +215,7 @@ def test_own_pause_does_not_hasten_a_death() -> None:
     assert bench.told() == [(2, EventKind.DEAD)]
 
 
+@pytest.mark.slow
 def test_who_is_alone_buries_nobody_and_counts_afresh() -> None:
     bench = Bench(dead_after_us=20 * SECOND)
     bench.answering.clear()

@@ -1,5 +1,6 @@
 """The local health score: what it takes from it, and what gives it back."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -99,6 +100,7 @@ steps = st.tuples(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(steps, max_size=50))
 def test_the_score_stays_within_bounds_and_returns_to_zero(steps: list[tuple[str, int]]) -> None:

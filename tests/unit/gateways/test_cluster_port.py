@@ -153,6 +153,7 @@ def test_a_scan_misses_no_key_if_its_node_starts_again_and_leads_others() -> Non
     assert set(found) == set(KEYS)
 
 
+@pytest.mark.slow
 def test_nothing_is_counted_while_a_shard_has_no_leader() -> None:
     """The others would answer without its keys, and the sum would be too small."""
     cluster = Cluster()

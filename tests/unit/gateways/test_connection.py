@@ -259,6 +259,7 @@ def test_input_that_was_postponed_before_a_freeze_is_not_run(
     assert client.transport.aborted and place.client().run("EXISTS", "late") == b":0\r\n"
 
 
+@pytest.mark.slow
 def test_a_bug_in_postponed_input_ends_the_connection(
     postponed: tuple[Place, Client, Callable[[], None]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -359,6 +360,7 @@ def test_what_the_node_raises_stops_it(
     assert client.transport.aborted and client.taken() == b""
 
 
+@pytest.mark.slow
 def test_a_bug_in_a_connection_ends_that_connection_only(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -490,6 +492,7 @@ def test_a_transaction_without_a_reply_still_selects_its_database(client: Client
     assert client.run("EXEC") == b"" and client.connection.session.db == 1
 
 
+@pytest.mark.slow
 def test_transaction_is_bounded(client: Client) -> None:
     client.run("MULTI")
     value = b"x" * (15 << 20)
@@ -521,6 +524,7 @@ def test_waiting_for_replicas_is_answered_at_once(client: Client) -> None:
         assert client.run("WAITAOF", *args).startswith(b"-ERR ")
 
 
+@pytest.mark.slow
 def test_every_own_command_survives_odd_arguments(place: Place) -> None:
     """No argument list may raise: the gateway would lose the connection."""
     odd = [b"", b"\xff\xfe", b"-1", b"99999999999999999999", b"HELP", b"GET", b"*" * 200, b"ID"]

@@ -62,6 +62,7 @@ def client(request: pytest.FixtureRequest, server: Server) -> Iterator[redis.Red
         yield client
 
 
+@pytest.mark.slow
 def test_values(client: redis.Redis) -> None:
     assert client.set("a", 1) and client.incr("a") == 2 and client.get("a") == b"2"
     big = bytes(range(256)) * 12_000

@@ -1,10 +1,13 @@
 """How often the nodes without a replica hear who leads a shard."""
 
+import pytest
+
 from quoit.node.services.announcements import Leading
 from tests.unit.node.harness import Cluster
 from tests.unit.node.letters import letters
 
 
+@pytest.mark.slow
 def test_a_change_is_repeated_often_and_what_stays_the_same_is_not():
     cluster = Cluster(4, founders=(1, 2, 3))
     heard = []

@@ -70,6 +70,7 @@ def seconds(client, key, command="TTL"):
     return int(client.ask(command, key)[1:])
 
 
+@pytest.mark.slow
 def test_a_transaction_deletes_no_living_key(scene):
     _, client, ahead, right = scene
     client.ask("SET", ahead, "v", "EX", "1800")
@@ -79,6 +80,7 @@ def test_a_transaction_deletes_no_living_key(scene):
     assert client.ask("MGET", ahead, right) == b"*2\r\n" + 2 * b"$1\r\nv\r\n"
 
 
+@pytest.mark.slow
 def test_keys_that_a_transaction_writes_live_as_long_as_they_should(scene):
     cluster, client, ahead, right = scene
     assert client.transact(f"SET {ahead} v EX 1800", f"SET {right} v EX 1800") == b"*2\r\n" + 2 * OK
@@ -91,6 +93,7 @@ def test_keys_that_a_transaction_writes_live_as_long_as_they_should(scene):
     assert client.ask("EXISTS", ahead, right) == b":0\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [2, 500])
 def test_keys_that_move_between_shards_live_as_long_as_before(scene, fields):
     _, client, ahead, right = scene
@@ -115,6 +118,7 @@ def test_reads_over_both_shards_see_the_right_times(scene):
     assert all(1795 <= int(one[1:]) <= 1800 for one in reply[1:3])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wrong", [0, 1], ids=["taker-ahead", "giver-ahead"])
 def test_a_merge_changes_no_time_to_live(wrong):
     cluster = Cluster()

@@ -108,6 +108,7 @@ def test_an_idle_shard_keeps_no_tail_that_is_older_than_the_limit_for_tails():
     assert max(segments) <= 3
 
 
+@pytest.mark.slow
 def test_a_shard_without_a_quorum_does_not_keep_the_segments_of_the_others():
     cluster = Cluster(
         size=5, shards=8, flush_log_bytes=60_000, log_tail_entries=5, segment_bytes=1 << 18
@@ -231,6 +232,7 @@ def catching_up(log_tail_bytes):
     return cluster, node, core, begun
 
 
+@pytest.mark.slow
 def test_the_log_is_kept_for_a_follower_that_is_catching_up():
     cluster, node, core, begun = catching_up(1 << 20)
     assert core.first_index <= begun + 1
@@ -296,6 +298,7 @@ def copied_under_writes(
     return cluster, node
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["returns", "joins"])
 @pytest.mark.parametrize("segment_bytes", [1 << 20, 4_096])
 def test_a_follower_catches_up_while_clients_write(monkeypatch, how, segment_bytes):
@@ -311,6 +314,7 @@ def test_a_follower_catches_up_while_clients_write(monkeypatch, how, segment_byt
     assert not cluster.nodes[cluster.leader()].replicas[0].pending_snapshots
 
 
+@pytest.mark.slow
 def test_clients_may_write_faster_than_a_snapshot_is_sent(monkeypatch):
     """The log is then larger than the copy, and another copy would take just as long."""
     cluster, node = copied_under_writes(monkeypatch, "joins", writes=4)
@@ -318,6 +322,7 @@ def test_clients_may_write_faster_than_a_snapshot_is_sent(monkeypatch):
     assert sum(one.counters["snapshots_sent"] for one in cluster.nodes.values()) == 1
 
 
+@pytest.mark.slow
 def test_a_leader_that_is_elected_again_goes_on_with_its_snapshot(monkeypatch):
     """On a busy machine, a leader may lose its leadership for a moment more often than a large shard can be
     copied."""
@@ -362,6 +367,7 @@ def test_not_all_small_entries_are_kept_for_a_copy(monkeypatch):
     assert 10 < replica.core.last_index - replica.core.first_index < 20
 
 
+@pytest.mark.slow
 def test_the_log_for_a_copy_has_a_limit_on_the_disk(monkeypatch):
     monkeypatch.setattr(limits, "LOG_SEGMENTS_MAX", 6)
     cluster, _ = copied_under_writes(monkeypatch, "returns", segment_bytes=4_096)
@@ -369,6 +375,7 @@ def test_the_log_for_a_copy_has_a_limit_on_the_disk(monkeypatch):
     assert sum(node.counters["snapshots_sent"] for node in cluster.nodes.values()) > 1
 
 
+@pytest.mark.slow
 def test_a_full_disk_gets_back_what_the_log_keeps_for_a_copy(monkeypatch):
     cluster, _ = copied_under_writes(monkeypatch, "returns", 4_096, 3, 10_000)
     leader = cluster.leader()
@@ -382,6 +389,7 @@ def test_a_full_disk_gets_back_what_the_log_keeps_for_a_copy(monkeypatch):
     assert log.segments <= 8
 
 
+@pytest.mark.slow
 def test_the_log_survives_a_short_disconnection_during_a_copy(monkeypatch):
     """The transfer goes on where it was, so the entries after it are still needed."""
     cluster, node = copied_under_writes(monkeypatch, "joins")

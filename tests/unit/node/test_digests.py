@@ -40,6 +40,7 @@ def test_equal_replicas_are_compared_and_go_on(size):
     assert counted(cluster, "digests_differ") == 0
 
 
+@pytest.mark.slow
 def test_writes_during_the_digest_make_no_difference():
     cluster = a_cluster()
     client = Client(cluster, cluster.follower())

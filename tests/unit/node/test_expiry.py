@@ -53,6 +53,7 @@ def test_many_due_keys_go_in_bounded_steps():
     assert cluster.members[1].expiry.waiting == 0
 
 
+@pytest.mark.slow
 def test_keys_are_deleted_as_fast_as_clients_write_them():
     cluster = Cluster(size=1)
     client = Client(cluster, 1)
@@ -64,6 +65,7 @@ def test_keys_are_deleted_as_fast_as_clients_write_them():
     assert held(cluster, b"x")[1] <= 4_000
 
 
+@pytest.mark.slow
 def test_keys_are_deleted_as_fast_as_a_busy_node_accepts_them():
     """Each turn takes 50 ms, because clients send as much as the node can do."""
     cluster = Cluster(size=1)

@@ -88,6 +88,7 @@ def test_changes_say_what_became_of_each_key():
     assert [one["type"] for one in other] == ["string", "flush"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("forgets", [False, True])
 def test_a_node_without_replicas_follows_a_split_a_merge_and_a_new_leader(forgets, monkeypatch):
     monkeypatch.setattr(history, "_PART_BYTES", 300)
@@ -285,6 +286,7 @@ def test_random_histories_come_whole_and_once(seed, monkeypatch):
         assert sorted(seen, key=lambda one: one[0]) == sorted(written, key=lambda one: one[0])
 
 
+@pytest.mark.slow
 def test_changes_come_from_old_segments_across_a_split_a_merge_and_restarts(monkeypatch):
     cluster = small()
     consumer = Consumer(cluster, after="+")

@@ -97,6 +97,7 @@ def test_the_leader_never_has_much_on_its_way_to_another_node():
     assert [reader.replies[ticket] for ticket, _ in asked] == [reply for _, reply in asked]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("lease", "kind"),
     [
@@ -154,6 +155,7 @@ def test_what_a_client_that_left_wanted_to_read_is_not_read(place):
     assert Client(cluster, reader.number).ask("GET", "a") == bulk(b"2")
 
 
+@pytest.mark.slow
 def test_a_leader_may_change_while_a_client_does_not_read():
     cluster, reader = made("follower")
     reader.reads = False

@@ -124,6 +124,7 @@ def test_a_read_whose_reply_is_lost_is_asked_again(cluster):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("left", [False, True])
 def test_a_read_is_not_asked_again_for_ever(cluster, left):
     """Not even if its reply is what breaks the connection; least of all for a client that left."""
@@ -141,6 +142,7 @@ def test_a_read_is_not_asked_again_for_ever(cluster, left):
     )
 
 
+@pytest.mark.slow
 def test_a_command_that_is_refused_again_and_again_is_not_sent_for_ever(cluster):
     """Nodes that never agree on who leads, as this one hears them."""
     entry, leader = cluster.follower(), cluster.leader()

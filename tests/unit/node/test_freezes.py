@@ -1,6 +1,8 @@
 """A node that was frozen runs no command from before: its client has given up, and perhaps written something
 newer."""
 
+import pytest
+
 from quoit.base import limits
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.services.participant import End
@@ -48,6 +50,7 @@ def test_a_frozen_leader_drops_commands_that_wait_behind_a_batch():
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_frozen_leader_drops_commands_that_wait_for_a_lock():
     cluster = Cluster(size=2, shards=2)
     writer = Client(cluster, cluster.leader(0))
@@ -69,6 +72,7 @@ def test_a_frozen_leader_drops_commands_that_wait_for_a_lock():
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_command_waits_no_longer_for_a_lock_than_its_clients_node_waits_for_it():
     cluster = Cluster(shards=2)
     locked, free = key_in(cluster, 1), key_in(cluster, 1, "free")

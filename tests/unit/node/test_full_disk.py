@@ -14,6 +14,7 @@ def fill(cluster, *numbers):
     cluster.pass_ms(50)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shards", [1, 4])
 def test_a_cluster_whose_disks_are_all_full_can_still_delete(shards):
     cluster = Cluster(shards=shards)
@@ -54,6 +55,7 @@ def test_a_follower_whose_disk_is_full_leaves_out_entries_and_gets_them_later():
     assert core.commit_index == leader.commit_index
 
 
+@pytest.mark.slow
 def test_a_follower_that_takes_no_entries_does_not_get_them_all_again_and_again():
     """It may be full for days, and its leader has other things to send."""
     cluster = Cluster(segment_bytes=1 << 18)
@@ -122,6 +124,7 @@ def test_large_changes_on_full_disks_do_not_prevent_deletions():
     assert client.ask("DEL", *"abcd") == b":4\r\n"
 
 
+@pytest.mark.slow
 def test_a_full_cluster_answers_until_nothing_more_can_be_deleted():
     cluster = Cluster(shards=4)
     client = Client(cluster, cluster.leader())
@@ -193,6 +196,7 @@ def test_large_values_on_a_small_disk_wait_only_until_the_engine_is_flushed():
     assert cluster.nodes[1].counters["flushes"] > flushes
 
 
+@pytest.mark.slow
 def test_no_node_leads_while_its_disk_is_full_and_others_have_room():
     """Neither its preferred leader gets a shard back, nor does one keep what it has won in an election."""
     cluster = Cluster(give_back_after_us=100_000)

@@ -153,6 +153,7 @@ def lose_history(cluster, *numbers):
         assert not disk.log.old.reader(0).runs
 
 
+@pytest.mark.slow
 def test_a_node_without_replicas_gives_every_moment_across_a_split_and_a_merge(archive):
     cluster = Cluster(4)
     outsider = next(number for number, node in cluster.nodes.items() if not node.replicas)

@@ -2,6 +2,8 @@
 
 from itertools import pairwise
 
+import pytest
+
 from quoit.cluster.membership import Request
 from tests.unit.node.harness import Client, Cluster
 
@@ -9,6 +11,7 @@ OK = b"+OK\r\n"
 ALL = {1, 2, 3}
 
 
+@pytest.mark.slow
 def test_a_node_whose_disk_hangs_leads_nothing_until_the_disk_answers():
     cluster = Cluster(shards=4)
     number = cluster.leader(0)
@@ -141,6 +144,7 @@ def test_a_preferred_leader_gets_its_shard_back():
     assert cluster.leader() == preferred
 
 
+@pytest.mark.slow
 def test_one_shard_is_given_back_at_a_time():
     cluster = Cluster(shards=8, give_back_after_us=500_000)
     preferred = cluster.leader(0)
@@ -162,6 +166,7 @@ def test_one_shard_is_given_back_at_a_time():
     assert max(after - before for before, after in pairwise(counts)) <= 2
 
 
+@pytest.mark.slow
 def test_a_follower_that_does_not_keep_up_is_not_given_the_shard_back():
     cluster = Cluster(give_back_after_us=500_000)
     preferred = cluster.leader()
@@ -186,6 +191,7 @@ def test_a_follower_that_does_not_keep_up_is_not_given_the_shard_back():
     assert cluster.leader() == preferred
 
 
+@pytest.mark.slow
 def test_a_shard_is_not_given_back_while_its_leader_copies_it():
     """Its next leader would have to begin the copy anew."""
     cluster = Cluster(

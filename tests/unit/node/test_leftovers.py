@@ -44,6 +44,7 @@ def test_a_node_that_was_removed_before_a_split_gets_no_replica_of_the_child(clu
     check(cluster)
 
 
+@pytest.mark.slow
 def test_such_a_replica_of_an_older_release_is_removed(cluster, monkeypatch):
     with monkeypatch.context() as old:
         old.setattr(Shards, "_drop_child", lambda self, place: None)

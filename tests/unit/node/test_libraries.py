@@ -90,6 +90,7 @@ def test_nothing_is_locked_to_load_a_library_that_is_loaded(options):
     assert client.replies[last] == b"$1\r\nb\r\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader_wait_us", [100_000, 5_000_000])
 def test_a_library_is_loaded_nowhere_while_a_shard_is_away(leader_wait_us):
     cluster = Cluster(shards=4, replication_factor=1, leader_wait_us=leader_wait_us)

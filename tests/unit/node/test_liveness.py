@@ -104,6 +104,7 @@ def test_a_node_that_dies_is_suspect_unreachable_and_dead(cluster):
     ]
 
 
+@pytest.mark.slow
 def test_the_dead_stay_dead_until_readmitted(cluster):
     victim, leader = kill(cluster)
     told = listen(cluster, leader)
@@ -143,6 +144,7 @@ def test_what_the_cluster_holds_for_dead_is_dead_here_even_if_unknown(cluster):
     assert member.liveness.dead() == [2]
 
 
+@pytest.mark.slow
 def test_a_node_that_becomes_known_is_watched(cluster):
     member = cluster.members[1]
     member.peers.add(PeerAddress(4, "n4"))
@@ -152,6 +154,7 @@ def test_a_node_that_becomes_known_is_watched(cluster):
     assert member.status().peers[3].state == "unreachable"
 
 
+@pytest.mark.slow
 def test_a_slow_disk_counts_while_it_writes_and_when_it_is_done(cluster):
     leader = cluster.leader()
     liveness = cluster.members[leader].liveness
@@ -167,6 +170,7 @@ def test_a_slow_disk_counts_while_it_writes_and_when_it_is_done(cluster):
     assert liveness.health == 0
 
 
+@pytest.mark.slow
 def test_lag_is_the_latest_tick_and_forgotten_after_a_while(cluster):
     member = cluster.members[1]
     assert member.status().event_loop_lag_us == 0
@@ -180,6 +184,7 @@ def test_lag_is_the_latest_tick_and_forgotten_after_a_while(cluster):
     assert (member.status().event_loop_lag_us, member.status().local_health) == (0, 0)
 
 
+@pytest.mark.slow
 def test_a_node_alone_says_so_and_declares_nobody_dead(cluster):
     for other in (2, 3):
         cluster.disconnect(1, other)

@@ -121,6 +121,7 @@ def test_a_majority_that_lost_its_engines_gets_the_data_from_the_replica_that_ha
     assert Client(cluster, lost[0]).ask("DBSIZE") == b":40\r\n"
 
 
+@pytest.mark.slow
 def test_engines_that_all_were_lost_can_be_put_back():
     cluster = Cluster(**SHORT)
     fill(cluster)

@@ -141,6 +141,7 @@ def test_no_living_replica_is_given_up_while_another_one_is_dead(cluster):
     assert set(voters(cluster)[dead]) == {cluster.leader(), dead}
 
 
+@pytest.mark.slow
 def test_a_replica_that_is_away_for_a_moment_is_not_given_up_while_another_one_is_dead(cluster):
     dead, away = (one for one in (1, 2, 3) if one != cluster.leader())
     silence(cluster, dead)
@@ -214,6 +215,7 @@ def test_a_leader_that_is_removed_hands_over_to_a_replica_that_can_be_reached():
     assert cluster.leader() == heir
 
 
+@pytest.mark.slow
 def test_a_node_that_cannot_take_over_does_not_block_other_operations_for_ever():
     """Its disk hangs. The operator then wants to remove its replica."""
     cluster = Cluster(3)
@@ -230,6 +232,7 @@ def test_a_node_that_cannot_take_over_does_not_block_other_operations_for_ever()
     finish(cluster, begin(cluster, "remove-replica", hangs))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["full", "hangs"])
 def test_a_node_that_can_store_nothing_gets_no_replica_and_another_one_can_have_it(cluster, fault):
     if fault == "full":
@@ -349,6 +352,7 @@ def test_a_removed_node_can_be_added_again(cluster):
         assert 0 not in cluster.nodes[4].replicas
 
 
+@pytest.mark.slow
 def test_a_replica_that_was_added_again_does_not_vote_before_it_has_caught_up():
     """Its log is empty, so its vote could elect a voter that lacks acknowledged writes."""
     cluster = Cluster(4, founders=(1, 2, 3))

@@ -105,6 +105,7 @@ class Story:
         self.note()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2, 6))
 def test_members_change_among_faults(seed):
     story = Story(seed)

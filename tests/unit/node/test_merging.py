@@ -78,6 +78,7 @@ def behind_a_merge(cluster, offers):
     return first, behind
 
 
+@pytest.mark.slow
 def test_a_node_that_missed_the_end_of_a_merge_gets_the_takers_snapshot(offers):
     """The giver's replica there ends only after the taker's leader has reported, and the taker needs this
     node to have a leader."""
@@ -105,6 +106,7 @@ def test_a_giver_that_ends_leaves_the_takers_arriving_snapshot_alone(offers):
     assert values(cluster, behind) == {"new"}
 
 
+@pytest.mark.slow
 def test_a_giver_that_moves_does_not_overwrite_the_takers_arriving_snapshot():
     cluster = Cluster(5, founders=(1, 2, 3), **SMALL_LOG)
     write(cluster, "old")
@@ -148,6 +150,7 @@ def test_a_shard_that_ends_leaves_what_its_taker_has_given_on(monkeypatch):
     assert values(cluster, 1) == {"v"}
 
 
+@pytest.mark.slow
 def test_a_split_that_ended_meanwhile_does_not_come_back_after_a_restart():
     """A node applies a split when the new shard has already been merged back. If the new shard began again
     at the next start, its end would delete the data of the shard that has its slots."""
@@ -178,6 +181,7 @@ def test_a_split_that_ended_meanwhile_does_not_come_back_after_a_restart():
     assert values(cluster, behind) == {"new"}
 
 
+@pytest.mark.slow
 def test_a_snapshot_that_begins_again_leaves_a_shard_that_was_split_off_alone():
     """The first transfer has already freed the upper slots, and their new owner has its data."""
     cluster = Cluster(snapshot_chunk_records=5, **SMALL_LOG)
@@ -211,6 +215,7 @@ def test_a_snapshot_that_begins_again_leaves_a_shard_that_was_split_off_alone():
         assert list(ours.records()) == list(theirs.records())
 
 
+@pytest.mark.slow
 def test_entries_that_waited_for_slots_are_not_applied_on_top_of_a_newer_snapshot():
     """Node 3 holds back a merge and the writes after it, because it has not heard that the giver has lost its
     slots. When the giver ends there, a snapshot that makes these entries obsolete is arriving."""
@@ -283,6 +288,7 @@ def test_a_replica_that_waits_for_slots_leaves_most_entries_in_the_log(monkeypat
     assert values(cluster, 3) == {"new"}
 
 
+@pytest.mark.slow
 def test_a_replica_that_waits_for_slots_takes_over_no_leadership():
     cluster = Cluster()
     write(cluster, "old")
@@ -317,6 +323,7 @@ def test_a_shard_with_a_leader_outlives_a_wrong_record():
     assert values(cluster, 1) == {"v"}
 
 
+@pytest.mark.slow
 def test_a_node_that_missed_a_split_and_the_merge_after_it_keeps_new_values():
     """It applies both at once. The log of the shard that existed in between must not change its data."""
     cluster = Cluster()
@@ -337,6 +344,7 @@ def test_a_node_that_missed_a_split_and_the_merge_after_it_keeps_new_values():
     assert values(cluster, away) == {"new"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("full_first", [True, False])
 def test_nodes_with_full_disks_do_not_stop_because_of_a_merge(offers, full_first):
     """All data of a shard go into one entry, which has no room in their logs."""

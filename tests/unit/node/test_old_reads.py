@@ -212,6 +212,7 @@ def test_a_learner_answers_too():
     assert client.ask("GET", "a").startswith(b"-CLUSTERDOWN this node has no data")
 
 
+@pytest.mark.slow
 def test_a_node_that_has_missed_a_split_does_not_take_the_parent_for_current(cluster):
     assert slot_of(b"a") >= HALF > slot_of(b"b")
     client, leader = reader(cluster, age_ms=500), cluster.leader()

@@ -150,6 +150,7 @@ def test_entries_are_not_gone_while_their_compaction_is_written():
     assert replies[0].startswith(b"-TRYAGAIN")
 
 
+@pytest.mark.slow
 def test_a_backup_has_no_gap_after_compactions_a_merge_and_restarts(archive):
     cluster = small()
     split(cluster)

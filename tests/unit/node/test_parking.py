@@ -37,6 +37,7 @@ def send_one_of_each(client):
     ]
 
 
+@pytest.mark.slow
 def test_commands_wait_for_a_leader_and_are_then_run():
     cluster, client = without_a_leader()
     first, second = client.send("INCR", "n"), client.send("GET", "n")
@@ -102,6 +103,7 @@ def test_clients_learn_within_two_seconds_that_no_leader_can_be_elected():
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_after_a_long_time_without_a_leader_commands_wait_less():
     cluster = Cluster()
     client = Client(cluster, cluster.follower())
@@ -280,6 +282,7 @@ def test_the_bytes_that_wait_are_given_back(kind):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_storm_leaves_nothing_behind():
     """Leaders come and go under load: every command is answered once, and all counters return to 0."""
     cluster = Cluster(shards=4, leader_wait_us=700_000, outcome_wait_us=600_000)

@@ -5,6 +5,7 @@ import pytest
 from tests.unit.node.random_orders import check
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 2])
 def test_no_write_is_lost_in_a_random_order(seed):
     check(seed, steps=30)

@@ -117,6 +117,7 @@ def test_a_repeated_write_does_not_run_after_its_receipt_may_be_forgotten(monkey
     assert client.ask("GET", "n") == b"$1\r\n1\r\n"
 
 
+@pytest.mark.slow
 def test_receipts_do_not_make_a_merge_too_large():
     cluster = Cluster()
     split(cluster)

@@ -21,6 +21,7 @@ def power_cut(cluster, kept=0):
     cluster.settle()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2, 6))
 def test_what_was_acknowledged_survives_the_loss_of_power_everywhere(seed):
     """Writes go on, held at random; then all nodes lose power, and engines keep what they please."""
@@ -149,6 +150,7 @@ def test_an_engine_that_is_ahead_of_or_behind_the_log_is_taken_as_it_is(kept):
     assert states[0] == states[1] == states[2]
 
 
+@pytest.mark.slow
 def test_a_node_whose_engine_lost_what_it_had_flushed_leads_and_serves_nothing():
     """Its log goes on from data that are gone: it needs a leader's."""
     cluster = Cluster(flush_log_bytes=1_000, log_tail_entries=2)

@@ -19,6 +19,7 @@ LOWER = next(key for key in keys() if slot_of(key.encode()) < HALF)
 UPPER = next(key for key in keys() if slot_of(key.encode()) >= HALF)
 
 
+@pytest.mark.slow
 def test_a_shard_that_begins_again_in_a_restart_is_bound_by_what_its_node_acknowledged():
     """Node 3 hears late how shard 0 took slots and gave them to shard 2. By then it has a replica of shard 2,
     which has to end and to begin again. A power cut comes in between."""
@@ -75,6 +76,7 @@ def test_a_shard_that_begins_again_in_a_restart_is_bound_by_what_its_node_acknow
     assert Client(cluster, 2).ask("GET", UPPER) == b"$3\r\nnew\r\n"
 
 
+@pytest.mark.slow
 def test_a_node_whose_engine_flushes_slowly_needs_no_copy_of_a_new_shard():
     """The others lead the shard before this node's replica can begin, and announce it."""
     cluster = Cluster()
@@ -111,6 +113,7 @@ def interrupt(source, target, frame):
     return None if late else frame
 
 
+@pytest.mark.slow
 def test_a_merge_does_not_wait_until_a_new_replica_has_its_copy():
     """Otherwise nobody would serve the slots that one shard has given and the other has not taken."""
     cluster = Cluster(4, founders=(1, 2, 3), **SMALL_LOG)
@@ -134,6 +137,7 @@ def test_a_merge_does_not_wait_until_a_new_replica_has_its_copy():
     assert values(cluster, 4) == {"new"}
 
 
+@pytest.mark.slow
 def test_a_leader_that_restarts_before_a_split_learns_of_it_from_a_node_that_needs_a_copy():
     """Node 3 cannot take back the slots of the new shard, and node 2 can commit nothing without node 3."""
     cluster = Cluster(**SMALL_LOG)
@@ -178,6 +182,7 @@ def test_the_log_of_a_shard_that_ended_just_before_a_restart_is_removed():
     assert cluster.nodes[3].disk.log.move(1, 1 << 20) is None
 
 
+@pytest.mark.slow
 def test_what_a_busy_shard_should_take_is_not_sent_all_the_time(monkeypatch):
     cluster = Cluster()
     big = [key for key in keys() if slot_of(key.encode()) >= HALF][:10]
@@ -204,6 +209,7 @@ def test_what_a_busy_shard_should_take_is_not_sent_all_the_time(monkeypatch):
     assert cluster.nodes[1].replicas[0].state.taken == (1,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("found_out", ["before", "after"])
 def test_no_slots_wait_for_a_leader_that_cannot_apply_a_merge_yet(monkeypatch, found_out):
     """Node 1 leads shard 0, and its replica of shard 1 waits for a copy. That may become so only after shard
@@ -245,6 +251,7 @@ def test_no_slots_wait_for_a_leader_that_cannot_apply_a_merge_yet(monkeypatch, f
     assert Client(cluster, 1).ask("MGET", LOWER, UPPER) == b"*2\r\n$3\r\nnew\r\n$3\r\nnew\r\n"
 
 
+@pytest.mark.slow
 def test_a_node_that_missed_a_split_gets_the_new_shard_however_late_the_old_one_is_copied():
     """Until the copy begins, the old shard's replica there has the slots of the new shard."""
     cluster = Cluster(**SMALL_LOG)

@@ -59,6 +59,7 @@ def merged_behind_its_back(cluster):
     return leader, node
 
 
+@pytest.mark.slow
 def test_held_entries_are_not_applied_on_top_of_a_newer_snapshot(monkeypatch):
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 600)
     cluster = Cluster(flush_log_bytes=1_000, log_tail_entries=2)
@@ -103,6 +104,7 @@ def test_held_entries_are_not_applied_on_top_of_a_newer_snapshot(monkeypatch):
     assert all(b"third" in raw for raw in stored)
 
 
+@pytest.mark.slow
 def test_a_snapshot_whose_slots_are_taken_does_not_begin_again_with_each_heartbeat():
     """Each attempt sends up to 1 MiB."""
     cluster = Cluster(flush_log_bytes=1_000, log_tail_entries=2)

@@ -152,6 +152,7 @@ def test_one_chunk_is_under_way_at_a_time(behind):
     assert cluster.nodes[leader].counters["snapshots_sent"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [SnapshotChunk, SnapshotAck])
 @pytest.mark.parametrize("number", [0, 2])
 def test_what_is_lost_is_sent_again_and_nothing_else(behind, kind, number):
@@ -173,6 +174,7 @@ def test_what_is_lost_is_sent_again_and_nothing_else(behind, kind, number):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 def test_the_wait_before_a_chunk_is_sent_again_doubles(behind):
     cluster, node = behind
     watch = Watch(cluster, lambda source, one: isinstance(one, SnapshotChunk))
@@ -254,6 +256,7 @@ def test_a_chunk_that_comes_twice_does_no_harm(behind):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 def test_a_transfer_goes_on_after_a_lost_connection(behind):
     cluster, node = behind
     leader = cluster.leader()
@@ -272,6 +275,7 @@ def test_a_transfer_goes_on_after_a_lost_connection(behind):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 def test_both_ends_forget_a_transfer_that_does_not_move_for_a_minute(behind):
     cluster, node = behind
     leader = cluster.leader()
@@ -290,6 +294,7 @@ def test_both_ends_forget_a_transfer_that_does_not_move_for_a_minute(behind):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 def test_two_transfers_move_at_a_time_and_a_lost_peer_makes_place(monkeypatch):
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 300)
     cluster = Cluster(shards=4, flush_log_bytes=2_000, log_tail_entries=2)
@@ -323,6 +328,7 @@ def test_two_transfers_move_at_a_time_and_a_lost_peer_makes_place(monkeypatch):
     assert not begun.sending and not begun.queue
 
 
+@pytest.mark.slow
 def test_nodes_do_not_wait_for_one_whose_disk_is_full():
     """It takes no chunk, and all of its shards need a snapshot."""
     cluster = Cluster(5, shards=4, replication_factor=5, flush_log_bytes=1_500, log_tail_entries=2)
@@ -366,6 +372,7 @@ def test_a_node_that_has_lost_its_leadership_does_not_send_in_its_successors_ter
     assert snapshots_of.sending[0, node].term == term
 
 
+@pytest.mark.slow
 def test_what_is_sent_is_bounded_by_the_rate(behind):
     cluster, node = behind
     snapshots_of = cluster.members[cluster.leader()].snapshots
@@ -387,6 +394,7 @@ def test_what_is_sent_is_bounded_by_the_rate(behind):
     assert_same(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["data", "state", "records", "total", "check"])
 def test_a_damaged_chunk_is_found_and_the_transfer_begins_again(behind, part):
     cluster, node = behind
@@ -428,6 +436,7 @@ def test_the_checksum_covers_whose_chunk_it_is_and_its_place():
     assert len(found) == len(changed) + 1
 
 
+@pytest.mark.slow
 def test_a_chunk_that_is_missing_in_the_sum_is_found(behind):
     """Each chunk sound, and yet not what was read: the total tells."""
     cluster, node = behind
@@ -633,6 +642,7 @@ def test_watch_over_a_snapshot_fails_rather_than_misses_a_change():
     assert client.transact("SET absent mine") == b"*-1\r\n"
 
 
+@pytest.mark.slow
 def test_a_follower_whose_flush_takes_long_is_not_sent_everything_again(behind):
     cluster, node = behind
     cluster.still = {node}
@@ -648,6 +658,7 @@ def test_a_follower_whose_flush_takes_long_is_not_sent_everything_again(behind):
     assert not any(one.snapshots.sending for one in cluster.members.values())
 
 
+@pytest.mark.slow
 def test_late_frames_cause_no_second_copy(monkeypatch):
     """Heartbeats and answers from before a new replica had its data arrive once more behind them."""
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 500)

@@ -110,6 +110,7 @@ def test_large_collections_replace_each_other_in_one_transaction(cluster, client
         assert not list(node.disk.engine.scan(b"s", b"t"))
 
 
+@pytest.mark.slow
 def test_expiry_times_and_counts_are_kept(cluster, client):
     a, b = key_in(cluster, 0), key_in(cluster, 1)
     client.ask("SET", a, "v", "PX", "5000")
@@ -211,6 +212,7 @@ def test_a_pipeline_keeps_its_order_around_a_transaction(cluster, client):
     assert settled(cluster)
 
 
+@pytest.mark.slow
 def test_many_transactions_on_the_same_keys_all_succeed(cluster):
     a, b, c = (key_in(cluster, shard) for shard in (0, 1, 2))
     clients = [Client(cluster, number % 3 + 1) for number in range(12)]

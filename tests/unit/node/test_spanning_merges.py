@@ -92,6 +92,7 @@ def test_a_shard_does_not_give_its_slots_away_while_it_is_a_transactions_home(cl
     assert Client(cluster, 1).ask("GET", other) == b"$3\r\nnew\r\n"
 
 
+@pytest.mark.slow
 def test_a_transaction_without_keys_finds_another_home(cluster):
     client = Client(cluster, cluster.leader(GIVER))
     client.ask("SET", "a", "v")
@@ -102,6 +103,7 @@ def test_a_transaction_without_keys_finds_another_home(cluster):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_decision_is_forgotten_although_a_participant_was_merged_before_it_confirmed(cluster):
     given, other = key_in(cluster, GIVER), key_in(cluster, OTHER)
     client = Client(cluster, cluster.leader(OTHER))

@@ -68,6 +68,7 @@ def test_both_halves_keep_their_keys(cluster):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_clients_write_on_while_the_shard_splits(cluster):
     clients = [Client(cluster, number) for number in (1, 2, 3)]
     members = cluster.members
@@ -91,6 +92,7 @@ def test_clients_write_on_while_the_shard_splits(cluster):
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_a_pipeline_keeps_its_order_across_a_split(cluster):
     for entry in (1, 2, 3):
         client = Client(cluster, entry)
@@ -110,6 +112,7 @@ def test_a_pipeline_keeps_its_order_across_a_split(cluster):
         assert lengths == [length for number in range(1, 61) for length in (number, number)]
 
 
+@pytest.mark.slow
 def test_a_split_survives_a_restart_of_every_node(cluster):
     client = Client(cluster, 1)
     for key in keys():
@@ -164,6 +167,7 @@ def test_slots_that_a_shard_gave_away_wait_for_their_owner():
     assert router.all_shards == [0, 1]
 
 
+@pytest.mark.slow
 def test_a_watch_over_both_halves_does_not_miss_a_change(cluster):
     client = Client(cluster, 2)
     client.ask("MSET", "k1", "1", "k2", "2", "k3", "3", "k4", "4")
@@ -194,6 +198,7 @@ def merge(cluster, giver=1, taker=0):
     cluster.pass_ms(300)
 
 
+@pytest.mark.slow
 def test_a_new_leader_has_what_its_shard_gave_away(monkeypatch):
     """It got its records from a snapshot, and their taker has not taken them yet."""
     cluster = Cluster(flush_log_bytes=1_000, log_tail_entries=2)
@@ -293,6 +298,7 @@ def test_a_node_that_missed_two_splits_finds_all_shards(cluster):
     assert Client(cluster, away).ask("MGET", *keys()) == b"*40\r\n" + 40 * b"$1\r\nv\r\n"
 
 
+@pytest.mark.slow
 def test_a_command_on_all_keys_waits_for_a_new_map_and_then_gives_up(cluster):
     """If it asked again at once, the messages would never end."""
     split(cluster)
@@ -321,6 +327,7 @@ def test_a_command_on_all_keys_waits_for_a_new_map_and_then_gives_up(cluster):
     assert gone not in client.replies
 
 
+@pytest.mark.slow
 def test_no_crash_leaves_a_child_beside_a_parent_that_has_its_slots(cluster):
     """The parent would apply old entries again, on top of what the child has written since. The engine may
     keep any number of writes, because it sometimes flushes by itself."""
@@ -402,6 +409,7 @@ def test_a_lock_that_comes_after_the_end_of_its_split_has_no_effect():
     assert all(set(node.replicas) == {0} for node in cluster.nodes.values())
 
 
+@pytest.mark.slow
 def test_a_voter_that_missed_a_split_helps_the_new_shard_to_a_leader():
     """Another voter has died for good, so there is no majority without it. It may restart in between."""
     cluster = Cluster(flush_log_bytes=1000, log_tail_entries=0, log_tail_bytes=100)
@@ -455,6 +463,7 @@ def begin_late(cluster, away):
     assert cluster.nodes[away].replicas[1].core.incomplete
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_recorded", [False, pytest.param(True, marks=pytest.mark.only("raft"))])
 def test_a_power_cut_after_its_vote_does_not_silence_a_voter_that_missed_a_split(is_recorded):
     """The log has the vote, but the engine does not know the replica yet. Perhaps the node's copy of the
@@ -482,6 +491,7 @@ def test_a_power_cut_after_its_vote_does_not_silence_a_voter_that_missed_a_split
     assert Client(cluster, away).ask("MGET", *keys()).count(b"w" * 100) == 40
 
 
+@pytest.mark.slow
 def test_a_voter_that_missed_a_split_counts_while_it_gets_its_copy():
     """Another voter dies for good in that time."""
     cluster = Cluster(flush_log_bytes=1000, log_tail_entries=0, log_tail_bytes=100)
@@ -494,6 +504,7 @@ def test_a_voter_that_missed_a_split_counts_while_it_gets_its_copy():
     assert Client(cluster, away).ask("MGET", *keys()).count(b"w" * 100) == 40
 
 
+@pytest.mark.slow
 def test_no_voter_leaves_while_writes_would_wait_for_the_copy_of_another_one():
     cluster = Cluster(flush_log_bytes=1000, log_tail_entries=0, log_tail_bytes=100)
     away, leader = miss_split(cluster)

@@ -106,6 +106,7 @@ def test_a_cache_is_emptied_when_another_node_leads(cluster, cache):
     assert cache.news() == [[b"a"]]
 
 
+@pytest.mark.slow
 def test_a_cache_is_emptied_when_the_same_node_leads_again():
     """The node of the cache has no replica, and so it does not see that there was no leader for a while.
     Meanwhile a write was committed that the leader had begun before."""
@@ -136,6 +137,7 @@ def test_a_cache_is_emptied_when_the_same_node_leads_again():
     assert cache.read("a") == b"$1\r\n1\r\n"
 
 
+@pytest.mark.slow
 def test_a_cache_is_emptied_when_the_leader_falls_silent():
     """It takes longer until the connection breaks, and a node without a replica misses no heartbeats."""
     cluster = Cluster(size=4)

@@ -76,6 +76,7 @@ def test_a_search_for_keys_changes_nothing(runs):
     assert settled(cluster)
 
 
+@pytest.mark.slow
 def test_a_script_that_loops_until_a_missing_key_exists_finds_it():
     cluster = Cluster(shards=4)
     client = Client(cluster, cluster.leader())
@@ -120,6 +121,7 @@ def test_a_transaction_looks_through_all_keys():
     assert settled(cluster)
 
 
+@pytest.mark.slow
 def test_keys_in_a_script_shows_all_shards_at_one_moment():
     cluster = Cluster(shards=4)
     cluster.turns_max = 5_000
@@ -136,6 +138,7 @@ def test_keys_in_a_script_shows_all_shards_at_one_moment():
     assert settled(cluster)
 
 
+@pytest.mark.slow
 def test_a_script_that_needs_too_much_is_refused_clearly(monkeypatch):
     monkeypatch.setattr(limits, "LENT_BYTES_MAX", 20_000)
     cluster = Cluster(shards=4)
@@ -152,6 +155,7 @@ def test_a_script_that_needs_too_much_is_refused_clearly(monkeypatch):
     assert settled(cluster)
 
 
+@pytest.mark.slow
 def test_consumers_of_one_list_do_not_keep_each_other_from_working():
     cluster = Cluster(shards=4)
     cluster.turns_max = 5_000
@@ -277,6 +281,7 @@ def test_a_script_reads_large_values_that_match_two_patterns():
     assert settled(cluster)
 
 
+@pytest.mark.slow
 def test_wrong_guesses_about_keys_that_match_lock_the_database_no_further_time(monkeypatch):
     monkeypatch.setattr(limits, "LENT_BYTES_MAX", 40_000)
     cluster = Cluster(shards=2)

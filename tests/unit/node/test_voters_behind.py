@@ -1,6 +1,7 @@
 """The checks of a rolling restart count only the voters that have caught up."""
 
 import msgspec
+import pytest
 
 from quoit.cli.status import sentence
 from quoit.gateways.admin.health import leaderless, losses, readiness
@@ -70,6 +71,7 @@ def test_a_change_of_the_leader_does_not_change_the_answers():
         cluster.pass_ms(50)
 
 
+@pytest.mark.slow
 def test_a_busy_follower_counts_and_causes_no_announcements_but_a_stuck_one_does_not_count():
     cluster = Cluster()
     cluster.pass_s(6)

@@ -268,6 +268,7 @@ def test_consumers_of_a_group_share_the_entries(cluster):
     assert all(replies.count(b"%d-1" % number) == 1 for number in (1, 2, 3))
 
 
+@pytest.mark.slow
 def test_keys_in_several_shards():
     cluster = Cluster(shards=4)
     one, other = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
@@ -444,6 +445,7 @@ def test_commands_whose_time_is_over_wake_nobody(cluster, words):
     assert (total(cluster, "batch_commands"), total(cluster, "reads_local")) == before
 
 
+@pytest.mark.slow
 def test_waits_that_have_ended_are_forgotten(cluster):
     client = Client(cluster, cluster.leader())
     for _ in range(200):
@@ -653,6 +655,7 @@ def test_an_element_goes_back_if_the_wait_ends_while_the_leader_changes(
     assert cluster.idle()
 
 
+@pytest.mark.slow
 def test_an_element_goes_back_although_the_leader_that_took_it_for_its_client_is_cut_off(cluster):
     old = cluster.leader()
     client, other = Client(cluster, old), Client(cluster, cluster.follower())

@@ -161,6 +161,7 @@ def test_a_transaction_loads_a_library_on_all_shards(cluster):
     assert client.transact("FUNCTION LIST") == b"*1\r\n*0\r\n"
 
 
+@pytest.mark.slow
 def test_a_database_never_looks_empty_because_it_has_moved(cluster):
     client = Client(cluster, cluster.follower())
     client.session.db = next(db for db in range(1, 16) if home_slot(db) >= HALF)

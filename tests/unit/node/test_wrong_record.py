@@ -72,6 +72,7 @@ def test_a_version_that_is_too_high_does_not_spread(number, has_users):
     assert {one.cluster.state.version for one in cluster.members.values()} == {good.version}
 
 
+@pytest.mark.slow
 def test_a_damaged_copy_is_replaced_although_it_has_the_right_version():
     cluster = Remembering(4, replication_factor=3, shards=4)
     cluster.pass_ms(3_000)

@@ -16,6 +16,8 @@ from quoit.runtime.salvage import log_has_all, read_log
 from quoit.runtime.spares import read_own
 from tests.unit.runtime.test_driver import OK, Client, options, run
 
+pytestmark = pytest.mark.slow
+
 KEYS = 600
 BLOCK = 4096
 

@@ -105,6 +105,7 @@ def run(main, *args):
     asyncio.run(main(*args))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("engine", ["memory", "rocks"])
 def test_a_node_starts_serves_stops_and_remembers(tmp_path, engine):
     async def life(expected):
@@ -230,6 +231,7 @@ def test_a_bug_stops_the_node(tmp_path, monkeypatch, where, error):
     run(main)
 
 
+@pytest.mark.slow
 def test_a_reply_that_cannot_be_handed_over_stops_the_node(tmp_path):
     """Connections deal with their own bugs; what they let through concerns the node."""
 
@@ -309,6 +311,7 @@ def test_clients_are_accepted_until_the_node_stops(tmp_path):
     run(main)
 
 
+@pytest.mark.slow
 def test_a_node_that_stops_answers_what_its_clients_have_sent(tmp_path):
     async def main():
         driver, port = await _serving(tmp_path)
@@ -341,6 +344,7 @@ def accepted(monkeypatch):
     return found
 
 
+@pytest.mark.slow
 def test_three_nodes_forward_agree_and_survive_one(tmp_path):
     async def main():
         ports = free_ports(3)

@@ -70,6 +70,7 @@ async def erased(driver, since_ms):
     assert not driver.failed.done()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "consensus"),
     [(1, "raft"), (3, "raft"), pytest.param(3, "paxos", marks=pytest.mark.long)],
@@ -164,6 +165,7 @@ def applied(driver):
     return sorted((shard, one.state.applied_index) for shard, one in driver.node.replicas.items())
 
 
+@pytest.mark.slow
 def test_a_round_that_was_interrupted_is_repeated_by_the_next_process(tmp_path, later):
     word = secrets.token_urlsafe(36)
 

@@ -64,6 +64,7 @@ def peer_ports(tmp_path, number):
     return {node.id: node.peer_port for node in view(tmp_path, number).nodes}
 
 
+@pytest.mark.slow
 def test_who_joins_by_one_node_is_known_to_all_and_founds_nothing(tmp_path):
     async def main():
         ports = free_ports(4)
@@ -106,6 +107,7 @@ def test_who_joins_by_one_node_is_known_to_all_and_founds_nothing(tmp_path):
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_nodes_that_all_moved_find_each_other_by_one_of_them(tmp_path):
     async def main():
         ports = free_ports(6)
@@ -131,6 +133,7 @@ def test_nodes_that_all_moved_find_each_other_by_one_of_them(tmp_path):
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_joined_node_takes_a_shard_over_and_keeps_it_over_a_restart(tmp_path):
     async def main():
         ports = free_ports(2)

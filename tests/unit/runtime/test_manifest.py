@@ -89,6 +89,7 @@ def test_a_record_of_a_recycled_log_is_found_as_the_engine_might_not_come_back(m
         check_manifest(manifest.parent)
 
 
+@pytest.mark.slow
 def test_the_engine_comes_back_from_all_other_damage_of_the_last_record(manifest, tmp_path):
     data = manifest.read_bytes()
     last = records(data)[-1]

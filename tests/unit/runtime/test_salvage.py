@@ -167,6 +167,7 @@ def try_blocks(tmp_path: Path, stored: tuple[Path, Records], chosen: list[tuple[
         shutil.rmtree(place)
 
 
+@pytest.mark.slow
 def test_a_bad_block_costs_only_what_was_in_it(
     tmp_path: Path, stored: tuple[Path, Records]
 ) -> None:
@@ -220,6 +221,7 @@ def test_an_unreadable_table_does_not_keep_others_from_being_copied(
     engine.close()
 
 
+@pytest.mark.slow
 def test_a_table_without_index_and_copy_costs_what_it_may_have_had(
     tmp_path: Path, stored: tuple[Path, Records]
 ) -> None:

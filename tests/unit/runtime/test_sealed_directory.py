@@ -90,6 +90,7 @@ def test_workers_that_know_nothing_of_keys_do_not_begin_an_empty_store(sealed):
         check_directory(ServeConfig(data_dir=str(sealed), workers=2))
 
 
+@pytest.mark.slow
 def test_stores_without_a_key_do_not_import_cryptography():
     code = "import sys, quoit.client.directory_server, quoit.client.memory; print(*sys.modules)"
     modules = subprocess.check_output([sys.executable, "-c", code], text=True).split()

@@ -108,6 +108,7 @@ async def test_one_port_serves_both_kinds_until_plain_is_turned_off(tmp_path):
         assert driver.encryption.status().plain_clients == 0
 
 
+@pytest.mark.slow
 @in_loop
 async def test_clients_send_large_values_and_long_pipelines(tmp_path):
     value = bytes(range(256)) * 4096
@@ -130,6 +131,7 @@ async def test_clients_send_large_values_and_long_pipelines(tmp_path):
             assert await db.incr("count") == 1501
 
 
+@pytest.mark.slow
 @in_loop
 async def test_a_pipeline_may_be_larger_than_what_the_node_holds_for_a_client(tmp_path):
     value = b"x" * 100_000
@@ -213,6 +215,7 @@ async def test_a_peer_needs_the_certificate_of_the_node_that_it_claims_to_be(tmp
         assert rejected == ["the peer's certificate is not that of node 2"]
 
 
+@pytest.mark.slow
 @in_loop
 async def test_nodes_meet_while_the_secret_is_changed(tmp_path):
     ports = free_ports(2)

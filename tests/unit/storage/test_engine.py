@@ -107,6 +107,7 @@ def test_half_of_the_data_of_a_full_disk_can_be_deleted(tmp_path):
     engine.close()
 
 
+@pytest.mark.slow
 def test_enough_room_is_kept_to_merge_all_new_tables(tmp_path):
     """They can only be merged together, and before that no deleted record gives its room back."""
     disk = 30_000_000

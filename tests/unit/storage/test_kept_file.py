@@ -30,6 +30,7 @@ def written() -> SimDisk:
     return disk
 
 
+@pytest.mark.slow
 def test_no_flipped_bit_is_believed_or_loses_the_content() -> None:
     size = len(read_file(written(), "record.json") or b"")
     for bit in range(8 * size):

@@ -42,6 +42,7 @@ def wipe_marks(disk: SimDisk) -> None:
     file.sync()
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_of_a_synced_record_is_found() -> None:
     _, writes = three_writes()
     for which, made in enumerate(writes):

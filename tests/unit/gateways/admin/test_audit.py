@@ -19,6 +19,7 @@ from tests.unit.runtime.test_driver import Client, options
 from tests.unit.runtime.test_erasure import until
 
 
+@pytest.mark.slow
 def test_changes_are_audited_and_peers_notice_a_log_that_was_cut_short(tmp_path, capsys):
     ports = choose(3, 0)
     peers, admins = [one[0] for one in ports], [one[1] for one in ports]

@@ -101,6 +101,7 @@ def test_a_node_that_keeps_only_the_record_is_not_removed(served: Served) -> Non
     assert ask(served.admins[2], "/v1/nodes/n5/remove", {}, 10.0)["state"] == "removed"
 
 
+@pytest.mark.slow
 def test_a_dead_node_is_not_removed_while_a_shard_needs_what_it_has(served: Served) -> None:
     for source, to in (("n1", "n4"), ("n2", "n5")):
         words = ("shard", "move", "0", source, to, "--admin", served.admins[3])

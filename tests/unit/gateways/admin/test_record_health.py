@@ -57,6 +57,7 @@ def test_a_lost_record_is_told_by_every_node(cluster: Cluster, number: int) -> N
     )  # fmt: skip
 
 
+@pytest.mark.slow
 def test_a_node_that_the_record_needs_is_not_ready_for_maintenance(cluster: Cluster) -> None:
     cluster.stop(1)
     cluster.pass_ms(3_000)
@@ -77,6 +78,7 @@ def test_a_lost_leader_is_not_remembered_by_nodes_without_a_replica(cluster: Clu
     assert [shard.leader for shard in status.shards] == [0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "settings"),
     [
