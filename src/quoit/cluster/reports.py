@@ -12,6 +12,7 @@ import msgspec
 
 from quoit.cluster.membership import Membership
 from quoit.cluster.messages import Load, NodeReport, OperationRequest, ShardReport
+from quoit.data.keys import shard_ranges
 from quoit.data.tally import keys_of_databases
 from quoit.node.config import NodeConfig
 from quoit.node.disk import Disk
@@ -115,7 +116,10 @@ class Reports(Service):
 
     def _sample(self, replica: Replica, now_us: int) -> None:
         size = count = 0
-        for key, value in islice(replica.records(), _SAMPLE):
+        ranges = shard_ranges(replica.state.slot_low, replica.state.slot_high)
+        # A scan would first move the engine's whole buffer, for which clients would wait.
+        pairs = (pair for low, high in ranges for pair in self.disk.engine.walk(low, high))
+        for key, value in islice(pairs, _SAMPLE):
             size += len(key) + len(value)
             count += 1
         self.samples[replica.id] = Sample(size / count if count else 0.0, now_us, _keys(replica))

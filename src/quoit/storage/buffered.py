@@ -31,6 +31,9 @@ _INDEX = 0x78
 _INDEX_LOW, _INDEX_HIGH = b"x", b"y"
 _RECORDS_MAX = 100_000
 _DELETIONS_MAX = 10_000
+_PIECE_BYTES = 512 * 1024
+"""One call of `settle` moves about this many bytes more than were written since the last one."""
+_STEP_RECORDS = 32
 
 Items = dict[bytes, bytes | None]
 
@@ -90,6 +93,7 @@ class BufferedEngine:
     _dropped              generations whose pages were deleted, as in storage.api.dropped_range
     _frozen               the items that `settle` is moving, or None; _moving iterates over them. The next
                           _moving_data of them are not records of the node
+    _seen_bytes           what _buffered_bytes was at the last call of `settle`
     _data_keys, _frozen_keys  ordered views of _data and _frozen
     _index_start          the engine has no index entry below this key
     """
@@ -97,7 +101,7 @@ class BufferedEngine:
     __slots__ = (
         "_buffer_bytes", "_buffered_bytes", "_cached", "_data", "_data_keys", "_deletions", "_dropped",
         "_engine", "_frozen", "_frozen_keys", "_index", "_index_start", "_moving", "_moving_data", "_rest",
-        "_use", "ahead", "cache", "hits", "misses", "unused",
+        "_seen_bytes", "_use", "ahead", "cache", "hits", "misses", "unused",
     )  # fmt: skip
 
     def __init__(self, engine: Engine, cache_bytes: int, buffer_bytes: int) -> None:
@@ -111,7 +115,7 @@ class BufferedEngine:
         self._index: Items = {}
         self._index_start = _INDEX_LOW
         self._rest: Items = {}
-        self._buffered_bytes = 0
+        self._buffered_bytes = self._seen_bytes = 0
         self._deletions = 0
         self._dropped: list[bytes] = []
         self._frozen: Items | None = None
@@ -272,11 +276,19 @@ class BufferedEngine:
         """See Engine."""
         if self._frozen is None:
             self._freeze()
-        last = self._moving_data < records
-        # The node's own records come last, so that their applied index never exceeds the data. They move
-        # together, because a split changes the records of two shards.
-        piece = dict(self._moving) if last else dict(islice(self._moving, records))
-        self._moving_data -= records
+        piece: Items = {}
+        room = _PIECE_BYTES + self._buffered_bytes - self._seen_bytes
+        self._seen_bytes = self._buffered_bytes
+        while room > 0 and (count := min(records - len(piece), self._moving_data, _STEP_RECORDS)):
+            step = dict(islice(self._moving, count))
+            self._moving_data -= count
+            room -= sum(map(len, filter(None, step.values())))
+            piece.update(step)
+        last = not self._moving_data and len(piece) < records
+        if last:
+            # The node's own records come last, so that their applied index never exceeds the data. They move
+            # together, because a split changes the records of two shards.
+            piece.update(self._moving)
         if piece:
             self._engine.write([([], piece)])
         if last:
@@ -301,7 +313,7 @@ class BufferedEngine:
         self._moving_data = len(frozen)
         frozen.update(self._rest)
         self._rest = {}
-        self._buffered_bytes = self._deletions = 0
+        self._buffered_bytes = self._seen_bytes = self._deletions = 0
         self._frozen = frozen
         self._frozen_keys = SortedLayer(frozen)
         self._moving = iter(frozen.items())

@@ -45,6 +45,7 @@ __all__ = ["RocksEngine", "gather_tables"]
 
 _MEMTABLE_BYTES = 32 * 1024 * 1024
 _CACHE_BYTES = 32 * 1024 * 1024
+_SYNC_BYTES = 512 * 1024
 _MANIFEST_BYTES = 1024 * 1024
 """RocksDB begins a new manifest at this size, because runtime/spares.py copies it again and again."""
 _DELETIONS_MIN = 20_000
@@ -118,6 +119,8 @@ class RocksEngine:
         options.set_write_buffer_size(_MEMTABLE_BYTES)
         options.set_max_write_buffer_number(3)
         options.set_max_background_jobs(2)
+        # Otherwise a whole table goes to the disk at once, and the log's next sync waits behind it.
+        options.set_bytes_per_sync(_SYNC_BYTES)
         options.set_keep_log_file_num(2)
         options.set_max_open_files(256)
         # Otherwise the end of a long scan, such as that of a snapshot, deletes the files that only the scan

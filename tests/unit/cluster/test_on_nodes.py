@@ -398,3 +398,15 @@ def test_a_node_without_the_record_can_change_a_large_one_that_changes_all_the_t
         cluster.pass_ms(50)
         assert outcomes[-1] == ""
         assert far.state.settings.split_ops == split_ops
+
+
+def test_a_sample_of_records_leaves_the_engines_buffer_alone(cluster, monkeypatch):
+    """A scan moves the whole buffer at once, and clients wait for that."""
+    fill(cluster, 20)
+    member = cluster.members[cluster.leader()]
+    engine, reports = member.disk.engine, member.rebalancer.reports
+    monkeypatch.setattr(engine, "walk", engine.scan)
+    monkeypatch.setattr(engine, "scan", None)
+    reports.samples.clear()
+    reports.measure(cluster.clock.now_us())
+    assert 100 < reports.samples[0].mean < 200

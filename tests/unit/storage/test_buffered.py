@@ -212,3 +212,27 @@ def test_deleted_records_leave_the_cache():
         engine.write([([], {b"m%d" % number: None, b"mkept": b"v"})])
     assert engine.counts()["cache_bytes"] == used
     assert engine.get(b"m5") is None and engine.get(b"mkept") == b"v"
+
+
+def pages(first, count):
+    return [([], {b"s%08d" % number: bytes(4096) for number in range(first, first + count)})]
+
+
+def test_large_records_are_settled_in_small_pieces():
+    inner, engine = made()
+    engine.write([*pages(0, 1000), ([], {STATE: b"1"})])
+    assert not engine.settle(2000)
+    assert 0 < sum(map(len, inner.data.values())) <= 1024 * 1024
+    while not engine.settle(2000):
+        assert STATE not in inner.data
+    assert len(inner.data) == 1001
+
+
+def test_settling_keeps_up_with_large_writes():
+    _, engine = made()
+    engine.write(pages(0, 4000))
+    written = 0
+    while not engine.settle(2000):
+        engine.write(pages(4000 + written, 1000))
+        written += 1000
+    assert written <= 4000
