@@ -52,6 +52,9 @@ class Reports(Service):
     load     the load in the last report
     """
 
+    gets_each_tick = True
+    """A missing tick would count as a delay."""
+
     def __init__(
         self,
         config: NodeConfig,
@@ -71,11 +74,6 @@ class Reports(Service):
         self.lag_us = 0
         self.load = Load()
         self.ticked_us = 0
-
-    @property
-    def may_rest(self) -> bool:
-        """A missing tick would count as a delay."""
-        return False
 
     def tick(self, now_us: int) -> None:
         """Measure how late the tick is, which shows how busy the event loop was."""

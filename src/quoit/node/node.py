@@ -40,8 +40,8 @@ _SCAN_US = 1_000_000
 """How often to look for deadlines at least."""
 _REST_AFTER_US = 1_000_000
 """A node rests if it has had nothing to do but heartbeats for so long."""
-_RESTING_TICKS = 9
-"""Most services of a resting node get only one tick in so many. Code that runs seldom is not in the
+_RESTING_TICK_US = 500_000
+"""Most services of a resting node get a tick only after so long. Code that runs seldom is not in the
 processor's caches, so it is expensive even to find out that there is nothing to do."""
 _ENTRY_HEAD_BYTES = 64
 """What the log needs for an entry besides its data, at most."""
@@ -83,6 +83,8 @@ class Node:
     left_out   for how many ticks in a row the services that may rest were left out
     _worked_us  when the node last did more than heartbeats
     _wakeful   the services that get each tick of the present rest; None if the node does not rest
+    _all_ticked_us  when all services last got a tick
+    _sleeps    whether the node rests and all its services may. Then ticks and heartbeats come less often
     _hurrying  the services that can be in a hurry
     _batched_max  when `batch_commands` among the counters has reached this, the turn runs no more commands
     """
@@ -136,7 +138,8 @@ class Node:
         self._ticked = True
         self._hurries = False
         self.left_out = 0
-        self._worked_us = self._ticked_us
+        self._worked_us = self._all_ticked_us = self._ticked_us
+        self._sleeps = False
         self._wakeful: list[Service] | None = None
         self._batched_max = 0
         self._observer = observer
@@ -248,17 +251,21 @@ class Node:
         if self._hurries or self.due or self.commands.pending or self.disk.write is not None:
             self._worked_us = now
         rests = now - self._worked_us >= _REST_AFTER_US and config.idle_tick_us > config.tick_us
-        if rests and self._wakeful is not None and self.left_out < _RESTING_TICKS - 1:
+        if rests and self._wakeful is not None and now - self._all_ticked_us < _RESTING_TICK_US:
             self.left_out += 1
             services = self._wakeful
         else:
             self.left_out = 0
+            self._all_ticked_us = now
             services = self._services
         for service in services:
             service.tick(now)
         self._hurries = any(map(_IN_A_HURRY, self._hurrying))
         if not self.left_out:
-            self._wakeful = [one for one in services if not one.may_rest] if rests else None
+            self._wakeful, self._sleeps = None, False
+            if rests:
+                self._wakeful = [one for one in services if one.gets_each_tick or not one.may_rest]
+                self._sleeps = all(one.gets_each_tick for one in self._wakeful)
 
     def _plan_tick(self) -> None:
         """Decide when the node needs its next tick."""
@@ -267,16 +274,23 @@ class Node:
         # Each turn moves a part of the engine's buffer before a flush, and a new shard may wait for that.
         settles = self.disk.compaction.settling
         if not (self._hurries or settles or commands.parked or commands.repeats):
-            latest_us = self._ticked_us + config.idle_tick_us
+            pause_us = config.longest_tick_us if self._sleeps else config.idle_tick_us
+            latest_us = self._ticked_us + pause_us
             self.next_tick_us = max(self.next_tick_us, min(self.deadline_us, latest_us))
 
     def _tick_cores(self, now: int) -> None:
         earliest_us = now + _SCAN_US
+        beat_us = 0
+        if self._sleeps and now - self._worked_us >= _REST_AFTER_US:
+            period_us = self.config.sleeping_heartbeat_us
+            beat_us = (now // period_us + 1) * period_us
         for replica in self.replicas.values():
             core = replica.core
             deadline_us = core.next_deadline_us()
             if now >= deadline_us:
                 core.tick(now)
+                if beat_us:
+                    core.beat_at(beat_us)
                 deadline_us = core.next_deadline_us()
             if deadline_us < earliest_us:
                 earliest_us = deadline_us

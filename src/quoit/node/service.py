@@ -21,9 +21,11 @@ class Service:
     number  the address of the service's messages on every node. A node drops messages for a service that it
             does not have, so that nodes of different versions can work together. A number is never given to
             another service. 0 means that the service gets no messages
+    gets_each_tick  whether no tick may be left out while the node rests, although they may come less often
     """
 
     number: ClassVar[int] = 0
+    gets_each_tick: ClassVar[bool] = False
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """A message for this service arrived from `peer`. Raises PeerFault if it is invalid."""

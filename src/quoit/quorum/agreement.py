@@ -265,6 +265,10 @@ class Agreement(Protocol):
         """Campaign at `at_us` if there is no leader."""
         ...
 
+    def beat_at(self, at_us: int) -> None:
+        """Leader: send the next heartbeat at this time. Call it only just after `tick`."""
+        ...
+
     def most_advanced(self, among: list[NodeId]) -> NodeId:
         """Leader: the node in `among` with the longest log; voters come first."""
         ...

@@ -12,10 +12,10 @@ from typing import Protocol
 __all__ = ["Beacon", "Line"]
 
 _SILENT_US = 100_000
-"""The event loop does not run for so long before the first message. An idle one runs every 60 ms."""
+"""The event loop does not run for so long before the first message. An idle one runs every 90 ms."""
 _LOOK_US = 130_000
-"""The first look comes when the event loop has not run for so long. This is a little more than two pauses of
-an idle loop, so that the thread wakes up only once for both."""
+"""The first look comes when the event loop has not run for so long. Even after the pause between the
+heartbeats of an idle node, that is well within an election time-out."""
 _AGAIN_US = 50_000
 _PATIENCE_US = 10_000_000
 """If one command takes longer than this, other nodes may take over. Scripts end earlier."""

@@ -160,3 +160,28 @@ def test_a_resting_leader_goes_on_announcing_itself_to_nodes_without_a_replica()
     for _ in range(50):
         cluster.pass_ms(60, tick_ms=60)
         assert not outside.announcements.is_silent(0)
+
+
+def beats_in(cluster, milliseconds):
+    """How many rounds the leader begins. Its lease has to hold all the time."""
+    core = cluster.nodes[cluster.leader()].replicas[0].core
+    before = core.rounds.current
+    for _ in range(milliseconds // 10):
+        cluster.pass_ms(10)
+        assert core.lease_valid(cluster.clock.us)
+    return core.rounds.current - before
+
+
+def test_a_leader_sends_fewer_heartbeats_only_while_it_has_nothing_to_do(resting):
+    cluster, _ = resting
+    cluster.pass_ms(6_300, tick_ms=30)
+    assert beats_in(cluster, 900) == 10
+    assert Client(cluster, cluster.leader()).ask("SET", "k", "v") == b"+OK\r\n"
+    cluster.pass_ms(100)
+    assert beats_in(cluster, 840) == 14
+
+
+def test_three_heartbeats_fit_into_a_short_election_time_out_also_at_rest():
+    cluster = Cluster(3, idle_tick_us=IDLE_US, election_timeout_us=180_000)
+    cluster.pass_ms(7_200, tick_ms=60)
+    assert beats_in(cluster, 600) == 10

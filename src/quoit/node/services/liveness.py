@@ -35,6 +35,8 @@ class Liveness(Service):
     """
 
     number = 3
+    gets_each_tick = True
+    """The detector would take a missing tick for a pause of this node."""
 
     def __init__(
         self,
@@ -86,11 +88,6 @@ class Liveness(Service):
     def replica_changed(self, shard: int, now_us: int) -> None:
         """Other peers may share a shard with this node now."""
         self._must_regroup = True
-
-    @property
-    def may_rest(self) -> bool:
-        """The detector would take a missing tick for a pause of this node."""
-        return False
 
     def tick(self, now_us: int) -> None:
         """Run the detector, and measure by how much this tick is late."""

@@ -86,6 +86,8 @@ class Tracking(Service):
     """
 
     number = 18
+    gets_each_tick = True
+    """Clients must forget their caches as soon as a peer is silent."""
 
     def __init__(self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher) -> None:
         self.clock = clock
@@ -266,11 +268,6 @@ class Tracking(Service):
     def in_a_hurry(self) -> bool:
         """See Service."""
         return bool(self._again) or self._has_moved
-
-    @property
-    def may_rest(self) -> bool:
-        """Clients must forget their caches as soon as a peer is silent."""
-        return False
 
     def tick(self, now_us: int) -> None:
         """Let clients forget everything if leaders have changed, and peers that were too slow."""
