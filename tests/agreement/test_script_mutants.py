@@ -158,7 +158,7 @@ CASES = [
     without(
         "paxos/member_zombie", "a-removed-replica-gets-promises",
         ELECTION, "_could_promise",
-        "if sender not in core.members.voters and commit <= core.commit_index:", "if False:",
+        "knows_members = not (core.incomplete or core.paused)", "knows_members = False",
     ),
 ]  # fmt: skip
 

@@ -168,3 +168,20 @@ def test_what_only_its_log_has_outlives_the_loss_of_its_engine():
         cluster.power_off(node, kept=1_000)
         cluster.start(node)
         cluster.pass_ms(10)
+
+
+def test_a_replica_that_lost_its_engine_elects_a_voter_that_came_later():
+    """All that it still knows is the first placement, which does not name that voter."""
+    cluster = Cluster(4, founders=(1, 2, 3), **SHORT)
+    move(cluster, cluster.follower(), 4)
+    fill(cluster)
+    dead = cluster.leader()
+    (lost,) = set(cluster.nodes[4].replicas[0].core.members.voters) - {dead, 4}
+    for node in (dead, lost, 4):
+        cluster.stop(node)
+    cluster.engines[lost] = type(cluster.engines[lost])(crashable=True)
+    cluster.start(lost)
+    cluster.start(4)
+    assert cluster.nodes[lost].replicas[0].core.incomplete
+    cluster.pass_s(2)
+    assert Client(cluster, 4).ask("DBSIZE") == b":40\r\n"
