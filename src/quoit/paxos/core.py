@@ -76,7 +76,7 @@ class Core(SharedCore):
         is_settled = not any(
             one.kind == CONFIG and one.index > self.applied_index for one in entries
         )
-        if self.alone and is_settled and not self.damaged:
+        if self.alone and is_settled and not (self.damaged or self.incomplete):
             # Nobody else can lead, or hold a lease that this replica supported.
             self.refuse_until_us = self.election_us = now_us
 

@@ -37,7 +37,7 @@ class Core(SharedCore):
         for entry in entries:
             if entry.kind == CONFIG and entry.index > self.commit_index:
                 self.add_config(entry)
-        if self.alone and len(self.configs) == 1 and not self.damaged:
+        if self.alone and len(self.configs) == 1 and not (self.damaged or self.incomplete):
             # Nobody else can lead, or hold a lease that this replica supported.
             self.refuse_until_us = self.election_us = now_us
 

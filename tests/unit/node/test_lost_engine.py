@@ -185,3 +185,22 @@ def test_a_replica_that_lost_its_engine_elects_a_voter_that_came_later():
     assert cluster.nodes[lost].replicas[0].core.incomplete
     cluster.pass_s(2)
     assert Client(cluster, 4).ask("DBSIZE") == b":40\r\n"
+
+
+def test_the_only_founder_still_supports_a_lease_after_it_lost_its_engine():
+    """The first placement names no other voter, but by now there are some."""
+    cluster = Cluster(3, founders=(1,), **SHORT)
+    for node in (2, 3):
+        finish(cluster, begin(cluster, "add-replica", node))
+    fill(cluster)
+    old = cluster.move_leader()
+    (other,) = {2, 3} - {old}
+    cluster.disconnect(old, other)
+    cluster.pass_ms(350)
+    lose_engine(cluster, 1)
+    cluster.disconnect(old, 1)
+    cores = [cluster.nodes[node].replicas[0].core for node in (old, other)]
+    for _ in range(25):
+        cores[1].campaign_soon(cluster.clock.us)
+        cluster.pass_ms(10)
+        assert not all(core.lease_valid(cluster.clock.us) for core in cores)
