@@ -19,7 +19,7 @@ _TEXT_BYTES_MAX = 5 * 1024
 _DIGITS = 17
 """Digits after the decimal point, before trailing zeros are removed."""
 
-_NUMBER = re.compile(rb"[+-]?(?:\d+\.?\d*|\.\d+)(?:[eE][+-]?\d{1,7})?\Z")
+_NUMBER = re.compile(rb"[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d{1,7})?\Z")
 _INFINITY = re.compile(rb"[+-]?inf(?:inity)?\Z", re.IGNORECASE)
 _exact = Context(prec=_TEXT_BYTES_MAX * 2, Emax=99_999_999, Emin=-99_999_999)
 

@@ -19,7 +19,7 @@ __all__ = ["sort"]
 
 _NO_NUMBERS = "ERR One or more scores can't be converted into double"
 _NUMBER = re.compile(
-    rb"\s*[+-]?(?:(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?|inf(?:inity)?)\Z", re.IGNORECASE
+    rb"\s*[+-]?(?:(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?|inf(?:inity)?)\Z", re.IGNORECASE
 )
 
 
