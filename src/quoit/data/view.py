@@ -950,8 +950,9 @@ class View:
         self, db: int, position: int = 0, pattern: bytes = b"*"
     ) -> Iterator[tuple[bytes, bytes]]:
         """(engine key, record) of the keys of `db` in this shard, in the order of their SCAN positions,
-        starting at `position`. Skips expired keys; a batch also deletes them. Some views leave out keys that
-        do not match `pattern` (shard/borrowed.py)."""
+        starting at `position`. An expired key comes with an empty record, so that the caller can stop among
+        millions of them; a batch also deletes it. Some views leave out keys that do not match `pattern`
+        (shard/borrowed.py)."""
         ranges = database_ranges(db, self.slot_low, self.slot_high)
         if not ranges or self._is_empty(db):
             return
@@ -964,13 +965,15 @@ class View:
                 deadline.spend(1)
             if raw[0] & EXPIRES and now_ms > expiry_of(raw):
                 self._expired(physical)
+                yield physical, b""
             else:
                 yield physical, raw
 
     def keys(self, db: int, pattern: bytes = b"*") -> Iterator[bytes]:
         """The keys of `db` in this shard, at least those that match `pattern`."""
-        for physical, _ in self.scan(db, 0, pattern):
-            yield physical[HEAD_BYTES:]
+        for physical, raw in self.scan(db, 0, pattern):
+            if raw:
+                yield physical[HEAD_BYTES:]
 
     def draw(self, below: int) -> int:
         """A pseudo-random number in [0, below) that depends only on the shard's time and a counter.

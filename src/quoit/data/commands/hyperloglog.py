@@ -20,6 +20,7 @@ The estimator comes from Otmar Ertl, "New cardinality estimation algorithms for 
 import re
 from math import inf, sqrt
 
+from quoit.data.deadline import WALK_WORK
 from quoit.data.errors import CommandError
 from quoit.data.record import STRING
 from quoit.data.table import Context, command
@@ -39,6 +40,8 @@ _SPARSE_RANK_MAX = 32
 _SHORT_RUN = 64
 _MERGED_RUNS = 5
 """Number of runs that are checked after a change for runs that can be joined."""
+_FEW_ELEMENTS = 8
+"""Searching a sparse counter for more elements than this takes longer than decoding all its registers."""
 
 _NOT_A_COUNTER = "WRONGTYPE Key is not a valid HyperLogLog string value."
 _CORRUPTED = "INVALIDOBJ Corrupted HLL object detected"
@@ -236,9 +239,10 @@ def _highest(left: bytes, right: bytes) -> bytes:
     return (one & mask | other & ~mask).to_bytes(_REGISTERS, "little")
 
 
-def _merged(counters: list[bytes]) -> bytes:
+def _merged(view: View, counters: list[bytes]) -> bytes:
     registers = bytes(_REGISTERS)
     for value in counters:
+        view.spend(WALK_WORK)
         registers = _highest(registers, _registers(value))
     return registers
 
@@ -285,6 +289,7 @@ def _estimate(registers: bytes) -> int:
     group="hyperloglog",
     since="2.8.9",
     flags=("denyoom", "fast"),
+    complexity="O(N) with N the number of elements",
     summary="Adds elements to a HyperLogLog counter.",
 )
 def pfadd(view: View, args: list[bytes], context: Context) -> bytes:
@@ -292,8 +297,16 @@ def pfadd(view: View, args: list[bytes], context: Context) -> bytes:
     old, expire_ms = _counter(view, context.db, args[1])
     value = _sparse(bytes(_REGISTERS)) if old is None else bytearray(old)
     changed = old is None
-    for element in args[2:]:
+    elements = args[2:]
+    is_worth_decoding = value[4] == 1 and len(elements) > _FEW_ELEMENTS
+    ranks = bytearray(_registers(bytes(value))) if is_worth_decoding else None
+    for element in elements:
+        view.spend(1 + (len(element) >> 6))
         register, rank = _place(element)
+        if ranks is not None:
+            if ranks[register] >= rank:
+                continue
+            ranks[register] = rank
         done: bool | None = None
         if value[4] == 1:
             try:
@@ -323,13 +336,13 @@ def pfadd(view: View, args: list[bytes], context: Context) -> bytes:
 )
 def pfcount(view: View, args: list[bytes], context: Context) -> bytes:
     """PFCOUNT key [key ...]."""
-    found = [_counter(view, context.db, key)[0] for key in args[1:]]
+    found = [_counter(view, context.db, key)[0] for key in dict.fromkeys(args[1:])]
     counters = [value for value in found if value is not None]
     if not counters:
         return resp.ZERO
     if len(args) == 2 and not counters[0][_HEAD_BYTES - 1] & 0x80:
         return resp.integer(int.from_bytes(counters[0][8:_HEAD_BYTES], "little"))
-    return resp.integer(_estimate(_merged(counters)))
+    return resp.integer(_estimate(_merged(view, counters)))
 
 
 @command(
@@ -345,9 +358,9 @@ def pfcount(view: View, args: list[bytes], context: Context) -> bytes:
 )
 def pfmerge(view: View, args: list[bytes], context: Context) -> bytes:
     """PFMERGE target [key ...]."""
-    found = [_counter(view, context.db, key) for key in args[1:]]
+    found = [_counter(view, context.db, key) for key in dict.fromkeys(args[1:])]
     counters = [value for value, _ in found if value is not None]
-    registers = _merged(counters)
+    registers = _merged(view, counters)
     merged = _dense(registers) if any(value[4] == 0 for value in counters) else _sparse(registers)
     view.put(context.db, args[1], STRING, bytes(merged), found[0][1])
     return resp.OK

@@ -30,7 +30,8 @@ __all__ = [
 
 _SCAN_COUNT_DEFAULT = 10
 _SCAN_COUNT_MAX = 10_000
-"""SCAN never examines more keys than this, whatever COUNT says, so that one call stays short."""
+"""SCAN never examines more keys than this, whatever COUNT says, so that one call stays short. Expired keys
+count for this limit, but not for COUNT."""
 _PASSED_KEYS = 5_000
 """A SCAN in a transaction ends early after at least this many keys of other users, and at most twice as
 many. The number is drawn, so that the user cannot tell whether one particular key was among them."""
@@ -142,7 +143,7 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
     db = context.db
     _require_home(view, db)
     found: list[bytes] = []
-    seen = 0
+    seen = expired = 0
     last = b""
     following = -1
     rights = context.rights
@@ -157,10 +158,13 @@ def scan(view: View, args: list[bytes], context: Context) -> bytes:
                 break
             continue
         head = physical[:HEAD_BYTES]
-        if seen >= count and head != last:
+        if ((raw and seen >= count) or seen + expired >= _SCAN_COUNT_MAX) and head != last:
             following = position_of(physical)
             break
         last = head
+        if not raw:
+            expired += 1
+            continue
         seen += 1
         if type_name is not None and TYPE_NAMES[raw[0] & TYPE] != type_name:
             continue
@@ -191,6 +195,7 @@ def _next_shard(view: View, db: int, start: int) -> int:
     first_key=0,
     fanout="any",
     group="generic",
+    complexity="O(1), or O(N) with N the number of keys that have just expired",
     summary="Returns a random key of the database, or null if it is empty.",
 )
 def randomkey(view: View, args: list[bytes], context: Context) -> bytes:
@@ -206,11 +211,12 @@ def randomkey(view: View, args: list[bytes], context: Context) -> bytes:
         raise CommandError(SLOTS_MOVED)  # The shard is merged with another one.
     start = low << 32
     place = start + view.draw((high - low + 1) << 32)
-    near = list(islice(view.scan(db, place), _RANDOM_CHOICES))
+    after = (one for one, raw in view.scan(db, place) if raw)
+    near = list(islice(after, _RANDOM_CHOICES))
     if len(near) < _RANDOM_CHOICES:
-        before = (pair for pair in view.scan(db, start) if position_of(pair[0]) < place)
+        before = (one for one, raw in view.scan(db, start) if raw and position_of(one) < place)
         near += islice(before, _RANDOM_CHOICES - len(near))
-    names = _visible((physical[HEAD_BYTES:] for physical, _ in near), context)
+    names = _visible((physical[HEAD_BYTES:] for physical in near), context)
     return resp.bulk(names[view.draw(len(names))]) if names else resp.null(context.proto)
 
 

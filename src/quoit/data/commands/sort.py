@@ -116,10 +116,9 @@ def _require(view: View, db: int, patterns: list[bytes], elements: list[bytes]) 
 
 def _named(view: View, db: int, pattern: bytes, element: bytes) -> bytes | None:
     """The value of the key or field that `pattern` names with `*` replaced by the element."""
-    if pattern == b"#":
-        return element
     if b"*" not in pattern:
-        return None
+        view.spend(1)
+        return element if pattern == b"#" else None
     key, field = _place(pattern, element)
     record = view.get(db, key)
     if record is None:

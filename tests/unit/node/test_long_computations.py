@@ -1,0 +1,84 @@
+"""Commands whose work lies in computing and not in reading keys are bounded, too."""
+
+import pytest
+
+from quoit.data.commands import hyperloglog, keyspace
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_deadlines import OVERDUE
+from tests.unit.node.test_long_commands import slow
+
+VISITORS = [f"visitor:{number}" for number in range(100)]
+
+
+@pytest.fixture
+def client():
+    return Client(Cluster(size=1), 1)
+
+
+def expire_together(client, count):
+    """Write keys, and let their time pass without a tick, so that the node still has all of them."""
+    for number in range(count):
+        client.send("SET", f"old:{number}", "v", "PX", "10")
+    client.cluster.run()
+    client.cluster.clock.us += 20_000
+
+
+def test_known_elements_do_not_search_a_sparse_counter(client, monkeypatch):
+    client.ask("PFADD", "counter", *VISITORS)
+    searches = []
+    search = hyperloglog._raise_sparse
+    monkeypatch.setattr(
+        hyperloglog, "_raise_sparse", lambda *args: searches.append(args) or search(*args)
+    )
+    assert client.ask("PFADD", "counter", *VISITORS * 10, *["new"] * 10) == b":1\r\n"
+    assert len(searches) == 1
+
+
+def test_many_elements_give_the_same_counter_as_single_ones(client):
+    for visitor in VISITORS:
+        client.send("PFADD", "singly", visitor)
+    client.ask("PFADD", "together", *VISITORS * 2)
+    assert client.ask("GET", "together") == client.ask("GET", "singly")
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["PFADD", "to", *VISITORS * 25],
+        ["PFCOUNT", *VISITORS],
+        ["PFMERGE", "to", *VISITORS],
+        ["SORT", "list", "ALPHA", "STORE", "to", *["GET", "#"] * 100],
+        ["SORT", "list", "ALPHA", "STORE", "to", *["GET", "nothing"] * 100],
+    ],
+    ids=lambda command: f"{command[0]} {command[-1]}",
+)
+def test_a_computation_that_takes_too_long_changes_nothing(client, command):
+    for visitor in VISITORS:
+        client.send("PFADD", visitor, "page")
+    client.ask("RPUSH", "list", *VISITORS)
+    slow(client.cluster, 2_000_000)
+    assert client.ask(*command).startswith(OVERDUE)
+    assert client.ask("EXISTS", "to") == b":0\r\n"
+
+
+def test_expired_keys_count_among_those_that_a_scan_looks_at(client, monkeypatch):
+    monkeypatch.setattr(keyspace, "_SCAN_COUNT_MAX", 20)
+    client.ask("MSET", "a", "1", "b", "2", "c", "3")
+    expire_together(client, 200)
+    cursor, found, size = b"0", [], 203
+    while True:
+        lines = client.ask("SCAN", cursor).split(b"\r\n")
+        cursor = lines[2]
+        found += lines[5::2]
+        before, size = size, int(client.ask("DBSIZE")[1:])
+        assert before - size <= 21
+        if cursor == b"0":
+            break
+    assert sorted(found) == [b"a", b"b", b"c"]
+    assert size == 3
+
+
+def test_randomkey_has_a_deadline_among_expired_keys(client):
+    expire_together(client, 2_000)
+    slow(client.cluster, 2_000_000)
+    assert client.ask("RANDOMKEY").startswith(OVERDUE)
