@@ -37,3 +37,21 @@ def test_more_are_refused_and_nothing_is_changed(shard: Shard, command: list[str
     before = dict(shard.engine)
     assert shard.run(*command).startswith(b"-ERR the values are too large")
     assert shard.engine == before
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["XREAD", "STREAMS", *["stream"] * 11, *["0"] * 11],
+        ["XREADGROUP", "GROUP", "group", "one", "STREAMS", *["stream"] * 11, *["0"] * 11],
+        ["XCLAIM", "stream", "group", "other", "0", *["1-1"] * 11],
+    ],
+    ids=lambda command: command[0],
+)
+def test_an_entry_that_is_named_too_often_is_refused(shard: Shard, command: list[str]) -> None:
+    shard.run("XADD", "stream", "1-1", "field", VALUE)
+    shard.run("XGROUP", "CREATE", "stream", "group", "0")
+    shard.run("XREADGROUP", "GROUP", "group", "one", "STREAMS", "stream", ">")
+    before = dict(shard.engine)
+    assert shard.run(*command).startswith(b"-ERR the values are too large")
+    assert shard.engine == before

@@ -10,7 +10,7 @@ from quoit.base import limits
 from quoit.data.errors import CommandError
 from quoit.wire import resp
 
-__all__ = ["bounded", "too_large", "values_reply"]
+__all__ = ["Room", "bounded", "too_large", "values_reply"]
 
 
 def too_large() -> CommandError:
@@ -19,6 +19,22 @@ def too_large() -> CommandError:
         f"ERR the values are too large together (at most {limits.TRANSACTION_REPLIES_BYTES_MAX >> 20} MiB), "
         "nothing was changed; ask for fewer at a time"
     )
+
+
+class Room:
+    """How many bytes a reply may still get, for commands that build it piece by piece."""
+
+    __slots__ = ("_left",)
+
+    def __init__(self) -> None:
+        self._left = limits.TRANSACTION_REPLIES_BYTES_MAX
+
+    def take(self, piece: bytes) -> bytes:
+        """Count the piece and return it. Raises CommandError if the pieces exceed the limit."""
+        self._left -= len(piece)
+        if self._left < 0:
+            raise too_large()
+        return piece
 
 
 def bounded(values: Iterable[bytes | None]) -> list[bytes | None]:

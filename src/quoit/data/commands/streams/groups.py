@@ -26,6 +26,7 @@ from quoit.data.commands.streams.reading import (
     parse_reading,
     stream_keys,
 )
+from quoit.data.commands.values import Room
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.table import COMMANDS, Context, command, subcommand_error
 from quoit.data.view import View
@@ -112,15 +113,18 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
         afters.append(None if text == b">" else parse_id(text))
     found: list[tuple[bytes, bytes]] = []
     is_known = all(group.consumer(reading.consumer) is not None for _, group in opened.values())
+    room = Room()
     for key, after in zip(reading.keys, afters, strict=True):
+        view.spend(1)
         stream, group = opened[key]
         group.join(reading.consumer)
         if after is None or after == MAX_ID:
             entries = _deliver_new(stream, group, reading)
             if entries:
-                found.append((key, entries_reply(entries)))
+                found.append((key, room.take(entries_reply(entries))))
         else:
-            found.append((key, _redeliver(stream, group, reading, after, context.proto)))
+            again = _redeliver(stream, group, reading, after, context.proto)
+            found.append((key, room.take(again)))
     waits = not found and reading.blocks
     if not (waits and context.may_wait and is_known):
         # Otherwise consumers that wait would wake one another by noting when they looked.
@@ -317,6 +321,7 @@ def xclaim(view: View, args: list[bytes], context: Context) -> bytes:
     group.last = max(group.last, claim.last)
     consumer = group.join(args[3])
     found: list[bytes] = []
+    room = Room()
     for id_ in ids:
         pending = group.get(id_)
         fields = stream.get(id_)
@@ -334,7 +339,7 @@ def xclaim(view: View, args: list[bytes], context: Context) -> bytes:
             deliveries = claim.deliveries
         group.assign(id_, args[3], claim.delivered_ms, deliveries)
         consumer.active_ms = view.now_ms
-        found.append(id_reply(id_) if claim.only_ids else entry_reply((id_, fields)))
+        found.append(id_reply(id_) if claim.only_ids else room.take(entry_reply((id_, fields))))
     group.save()
     stream.save()
     return resp.array(found)

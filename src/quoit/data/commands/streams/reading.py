@@ -16,6 +16,7 @@ from quoit.data.commands.streams.ids import (
     range_start,
     shift_id,
 )
+from quoit.data.commands.values import Room
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.table import Context, Handler, command
 from quoit.data.view import View
@@ -200,8 +201,11 @@ def xread(view: View, args: list[bytes], context: Context) -> bytes:
     entry."""
     reading = parse_reading(args, "xread")
     streams: list[tuple[bytes, Stream, bytes]] = []
+    opened: dict[bytes, Stream] = {}
     for key, text in zip(reading.keys, reading.ids, strict=True):
-        stream = Stream(view, context.db, key)
+        if key not in opened:
+            opened[key] = Stream(view, context.db, key)
+        stream = opened[key]
         if text == b">":
             raise CommandError(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
@@ -217,11 +221,13 @@ def xread(view: View, args: list[bytes], context: Context) -> bytes:
             after = parse_id(text)
         streams.append((key, stream, after))
     found: list[tuple[bytes, bytes]] = []
+    room = Room()
     for key, stream, after in streams:
+        view.spend(1)
         if after < stream.last:
             entries = list(islice(stream.walk(shift_id(after, 1), MAX_ID), reading.count))
             if entries:
-                found.append((key, entries_reply(entries)))
+                found.append((key, room.take(entries_reply(entries))))
     if not found and reading.blocks:
         # Later, `$` would stand for another ID.
         ids = [id_text(after) for _, _, after in streams]
