@@ -76,12 +76,15 @@ class Census:
         self.sizes: dict[int, int] = {}
         self.done = False
 
-    def step(self, records: int) -> None:
-        """Count the next few records."""
-        seen = 0
+    def step(self, records: int, bytes_max: int = 0) -> None:
+        """Count the next few records. With `bytes_max`, it also stops when it has read so many bytes."""
+        seen = size = 0
         for physical, raw in islice(self._pairs, records):
             seen += 1
             self._add(physical, raw, 1)
+            size += len(physical) + len(raw)
+            if 0 < bytes_max <= size:
+                return
         self.done = seen < records
 
     def note(self, effects: Effects, get: Callable[[bytes], bytes | None]) -> bool:

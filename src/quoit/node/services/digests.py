@@ -32,6 +32,8 @@ from quoit.quorum.majority import quorum_size
 __all__ = ["Digests"]
 
 _RECORDS_PER_TICK = 400
+_BYTES_PER_TICK = 4 << 20
+"""A tick ends earlier if the values are large. All replicas of a shard compute at the same time."""
 _LOOK_US_MAX = 1_000_000
 
 
@@ -130,11 +132,14 @@ class Digests(Service):
                         self.links.send(peer, self.number, DigestAsk(shard, index))
 
     def _continue(self, shard: int, running: _Running) -> None:
-        count = 0
+        count = size = 0
         for key, value in islice(running.pairs, _RECORDS_PER_TICK):
             count += 1
             running.hash.update(len(key).to_bytes(4, "big") + key)
             running.hash.update(len(value).to_bytes(4, "big") + value)
+            size += len(key) + len(value)
+            if size >= _BYTES_PER_TICK:
+                return
         if count == _RECORDS_PER_TICK:
             return
         del self.running[shard]

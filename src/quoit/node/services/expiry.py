@@ -31,6 +31,8 @@ _READS_PER_MS = 50
 _READS_MIN, _READS_MAX = 500, 2_500
 """A step reads this many keys for each millisecond that it comes late. So a node that is busy with clients,
 or has a slow disk, also deletes keys as fast as clients write them."""
+_STEP_BYTES = 16 << 20
+"""A step also ends when its records have this many bytes for each _READS_MIN keys that it may read."""
 _LOOKING_US_MIN = 2_000
 _LOOKING_SHARE = 10
 """A step looks for due keys for at most 2 ms, or a tenth of the time that it comes late. Deleting them takes
@@ -48,6 +50,8 @@ _ENTRIES_PER_SWEEP = 20
 """Few, because each entry's record may have to be read from the disk."""
 _ENTRIES_PER_SWEEP_MAX = 320
 """The next part of the sweep is larger and follows at once if most entries of the last one were left over."""
+_SWEEP_BYTES = 1 << 20
+"""A part of the sweep also ends when its records have this many bytes. It pauses for each such amount."""
 _REST_US = 5_000_000
 """The pause of the sweep after the end of the index. A key whose expiry time changes all the time leaves many
 deleted entries in the engine. If the index is short, each part of the sweep passes over all of them."""
@@ -124,19 +128,28 @@ class Expiry(Service):
         entries = islice(self.engine.scan(self.swept, _INDEX_HIGH), self.sweep_entries)
         found = [index_key for index_key, _ in entries]
         is_end = len(found) < self.sweep_entries
-        self.swept = _INDEX_LOW if is_end else found[-1] + b"\0"
-        stale: dict[bytes, bytes | None] = {
-            index_key: None for index_key in found if self._record_due(index_key) is None
-        }
+        stale: dict[bytes, bytes | None] = {}
+        size = 0
+        for index_key in found:
+            if size >= _SWEEP_BYTES:
+                is_end = False
+                break
+            raw = self._record_due(index_key)
+            if raw is None:
+                stale[index_key] = None
+            else:
+                size += len(raw)
+            self.swept = index_key + b"\0"
         if stale:
             self.engine.write([([], stale)])
-        if len(stale) > len(found) // 2:
+        if len(stale) > len(found) // 2 and size < _SWEEP_BYTES:
             self.sweep_entries = min(2 * self.sweep_entries, _ENTRIES_PER_SWEEP_MAX)
             self.sweep_us = now_us
         else:
             self.sweep_entries = _ENTRIES_PER_SWEEP
-            self.sweep_us = now_us + _SWEEP_US
+            self.sweep_us = now_us + _SWEEP_US * max(size // _SWEEP_BYTES, 1)
         if is_end:
+            self.swept = _INDEX_LOW
             self.sweep_us = now_us + _REST_US
 
     def _record_due(self, index_key: bytes) -> bytes | None:
@@ -170,6 +183,7 @@ class Expiry(Service):
         keys: dict[tuple[int, int], list[bytes]] = {}
         hashes: list[tuple[int, int, bytes]] = []
         looks = 0
+        room = _STEP_BYTES * most // _READS_MIN
         self.cursor, cursor = b"", self.cursor
         entries = self.engine.scan(cursor or _INDEX_LOW, high)
         for number, (index_key, _) in enumerate(entries, 1):
@@ -180,6 +194,7 @@ class Expiry(Service):
             if is_due or expire_ms + _GRACE_MS < wall_ms:
                 looks += 1
                 raw = self._record_due(index_key)
+                room -= len(raw or b"")
                 if raw is None:
                     stale[index_key] = None
                 elif raw and is_due and not self._is_locked(shard, (db, key)):
@@ -191,6 +206,7 @@ class Expiry(Service):
                         hashes.append((shard, db, key))
             if (
                 looks >= most
+                or room <= 0
                 or number >= _SKIPPED_PER_READ * most
                 or (not number % 32 and self.clock.now_us() >= until_us)
             ):

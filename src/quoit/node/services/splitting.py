@@ -33,6 +33,7 @@ from quoit.shard.splitting import Census, Split, encode_split
 __all__ = ["Splitting"]
 
 _RECORDS_PER_TICK = 2000
+_BYTES_PER_TICK = 16 << 20
 _LOCK_US = 300_000
 """If the shard cannot be locked in this time, its commands go on, and it is tried again after `_PAUSE_US`."""
 _PAUSE_US = 1_000_000
@@ -266,7 +267,7 @@ class Splitting(Service):
             # It is new, or the last one was spoilt by FLUSHDB.
             replica.census = Census(replica.slot_records())
         if not replica.census.done:
-            replica.census.step(_RECORDS_PER_TICK)
+            replica.census.step(_RECORDS_PER_TICK, _BYTES_PER_TICK)
         elif now_us >= split.since_us and not replica.core.members.learners:
             split.phase = FLUSHING
             split.since_us = now_us

@@ -1,0 +1,93 @@
+"""What a node does in the background reads few bytes in each tick, however large the values are."""
+
+import pytest
+
+from quoit.node.services import digests, expiry, splitting
+from quoit.storage.memory import MemoryEngine
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_splitting import HALF
+
+VALUE = b"v" * 10_000
+KEYS = 60
+MOST = 3 * len(VALUE)
+
+
+class Reads:
+    """Counts the large records that the engines return."""
+
+    def __init__(self, cluster, monkeypatch):
+        self.cluster = cluster
+        self.count = 0
+        scan = MemoryEngine.scan
+        monkeypatch.setattr(
+            MemoryEngine,
+            "scan",
+            lambda *args, **more: ((key, self.note(raw)) for key, raw in scan(*args, **more)),
+        )
+        engine = cluster.engines[1]
+        get = engine.get
+        monkeypatch.setattr(engine, "get", lambda key: self.note(get(key)))
+
+    def note(self, raw):
+        self.count += raw is not None and len(raw) >= len(VALUE)
+        return raw
+
+    def in_ticks(self, ticks):
+        counts = []
+        for _ in range(ticks):
+            self.count = 0
+            self.cluster.pass_ms(10)
+            counts.append(self.count)
+        return counts
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch):
+    monkeypatch.setattr(digests, "_BYTES_PER_TICK", MOST)
+    monkeypatch.setattr(splitting, "_BYTES_PER_TICK", MOST)
+    monkeypatch.setattr(expiry, "_SWEEP_BYTES", MOST)
+    monkeypatch.setattr(expiry, "_STEP_BYTES", MOST)
+
+
+def filled(*options, **settings):
+    client = Client(Cluster(size=1, **settings), 1)
+    for number in range(KEYS):
+        client.send("SET", f"k{number}", VALUE, *options)
+    client.cluster.run()
+    return client
+
+
+def test_a_digest_reads_few_large_values_in_each_tick(monkeypatch):
+    client = filled(digest_interval_us=500_000)
+    counts = Reads(client.cluster, monkeypatch).in_ticks(90)
+    assert (max(counts), sum(counts)) == (3, KEYS)
+    assert client.node.counters["digests_compared"] == 1
+
+
+def test_a_split_counts_few_large_values_in_each_tick(monkeypatch):
+    client = filled()
+    reads = Reads(client.cluster, monkeypatch)
+    client.cluster.members[1].splitting.begin(0, HALF, 1, 0)
+    counts = reads.in_ticks(60)
+    assert (max(counts), sum(counts)) == (3, KEYS)
+    assert set(client.node.replicas) == {0, 1}
+    assert client.ask("DBSIZE") == b":%d\r\n" % KEYS
+
+
+def test_the_sweep_reads_few_large_values_in_each_tick(monkeypatch):
+    client = filled("EX", "1000")
+    client.cluster.pass_s(2)  # The leader samples its records for the first report.
+    sweep = client.cluster.members[1].expiry
+    sweep.swept, sweep.sweep_us = b"x", 0
+    counts = Reads(client.cluster, monkeypatch).in_ticks(250)
+    assert (max(counts), sum(counts)) == (3, KEYS)
+
+
+def test_few_large_values_expire_in_each_tick():
+    client = filled("PX", "10")
+    size = KEYS
+    for _ in range(KEYS):
+        client.cluster.pass_ms(10)
+        before, size = size, int(client.ask("DBSIZE")[1:])
+        assert before - size <= 3
+    assert not size
