@@ -19,7 +19,7 @@ __all__ = ["sort"]
 
 _NO_NUMBERS = "ERR One or more scores can't be converted into double"
 _NUMBER = re.compile(
-    rb"\s*[+-]?(?:(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?|inf(?:inity)?)\Z", re.IGNORECASE
+    rb"\s*[+-]?(?:(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?|inf(?:inity)?)\Z", re.IGNORECASE
 )
 
 
@@ -116,10 +116,9 @@ def _require(view: View, db: int, patterns: list[bytes], elements: list[bytes]) 
 
 def _named(view: View, db: int, pattern: bytes, element: bytes) -> bytes | None:
     """The value of the key or field that `pattern` names with `*` replaced by the element."""
-    if pattern == b"#":
-        return element
     if b"*" not in pattern:
-        return None
+        view.spend(1)
+        return element if pattern == b"#" else None
     key, field = _place(pattern, element)
     record = view.get(db, key)
     if record is None:
