@@ -1,18 +1,13 @@
 """Each node's report to the leader of the meta shard: its load, and the shards that it leads.
 
-The size of a shard is an estimate: its number of keys, times the mean size of a sample of its records. A
-sample is taken at most once a minute. Plans use the size to compare shards, and no correctness depends on
-it.
+The size of a shard is estimated from a sample (shard/sample.py), which is renewed once a minute. Plans use
+the size to compare shards, and no correctness depends on it.
 """
 
 from bisect import bisect_left, bisect_right
-from itertools import islice
-
-import msgspec
 
 from quoit.cluster.membership import Membership
 from quoit.cluster.messages import Load, NodeReport, OperationRequest, ShardReport
-from quoit.data.keys import shard_ranges
 from quoit.data.tally import keys_of_databases
 from quoit.node.config import NodeConfig
 from quoit.node.disk import Disk
@@ -20,11 +15,11 @@ from quoit.node.service import Service
 from quoit.node.services.snapshots import Snapshots
 from quoit.node.shards import Shards
 from quoit.shard.replica import Replica
+from quoit.shard.sample import RECORDS, Sample, take_sample
 
 __all__ = ["Reports", "middle"]
 
 EVERY_US = 1_000_000
-_SAMPLE = 200
 _SAMPLE_US = 60_000_000
 _SMOOTHING = 8
 _SLOTS_MIN = 64
@@ -32,14 +27,6 @@ _SLOTS_MIN = 64
 _SAMPLES_AT_ONCE = 4
 """How many shards are sampled for one report, so that a node with many shards does not sample all in one
 turn."""
-
-
-class Sample(msgspec.Struct):
-    """The mean size of a shard's records, in bytes of key and value."""
-
-    mean: float
-    at_us: int
-    keys: int
 
 
 class Reports(Service):
@@ -99,7 +86,7 @@ class Reports(Service):
             self.ops[shard] = (replica.ops, now_us)
             if left and self._is_old(replica, now_us):
                 left -= 1
-                self._sample(replica, now_us)
+                self.samples[shard] = take_sample(replica, _keys(replica), now_us)
         for known in (self.ops, self.rates, self.samples):
             for shard in [shard for shard in known if shard not in serving]:
                 del known[shard]
@@ -109,18 +96,8 @@ class Reports(Service):
         if sample is None:
             return True
         # The mean of a few records says little about many new ones.
-        grown = sample.keys < _SAMPLE and _keys(replica) > 2 * sample.keys
+        grown = sample.keys < RECORDS and _keys(replica) > 2 * sample.keys
         return grown or now_us - sample.at_us >= _SAMPLE_US
-
-    def _sample(self, replica: Replica, now_us: int) -> None:
-        size = count = 0
-        ranges = shard_ranges(replica.state.slot_low, replica.state.slot_high)
-        # A scan would first move the engine's whole buffer, for which clients would wait.
-        pairs = (pair for low, high in ranges for pair in self.disk.engine.walk(low, high))
-        for key, value in islice(pairs, _SAMPLE):
-            size += len(key) + len(value)
-            count += 1
-        self.samples[replica.id] = Sample(size / count if count else 0.0, now_us, _keys(replica))
 
     def report(self, version: int) -> NodeReport:
         """The current report, for a node whose copy of the record has this version. Load, rates and samples
@@ -150,7 +127,7 @@ class Reports(Service):
         return ShardReport(
             replica.state.members or replica.core.members, replica.state.config_index,
             self.config.node_id, term, under_way, waits_for, failure, keys,
-            int(keys * sample.mean) if sample is not None else 0, self.rates.get(shard, 0.0),
+            sample.bytes_of(keys) if sample is not None else 0, self.rates.get(shard, 0.0),
             (replica.state.slot_low, replica.state.slot_high), replica.state.epoch,
             middle(sorted(replica.used_slots)),
         )  # fmt: skip

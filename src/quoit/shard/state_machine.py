@@ -165,7 +165,7 @@ class StateMachine:
         if self.census is None:
             self.census = Census(self.slot_records())
         if not self.census.done:
-            self.census.step(records)
+            self.census.step(records, limits.BATCH_BYTES_MAX)
             return
         self.state.counts = self.census.total()
         self.census = None

@@ -410,3 +410,32 @@ def test_a_sample_of_records_leaves_the_engines_buffer_alone(cluster, monkeypatc
     reports.samples.clear()
     reports.measure(cluster.clock.now_us())
     assert 100 < reports.samples[0].mean < 200
+
+
+def sizes(cluster):
+    """How many bytes the only shard has, and how many its leader reports."""
+    member = cluster.members[1]
+    replica, reports = member.shards.replicas[0], member.rebalancer.reports
+    reports.samples.clear()
+    reports.measure(cluster.clock.now_us())
+    return sum(len(key) + len(raw) for key, raw in replica.records()), reports.shard(replica).bytes
+
+
+@pytest.mark.slow
+def test_the_size_of_a_shard_includes_the_pages_of_its_collections():
+    cluster = Cluster(1)
+    client = Client(cluster, 1)
+    for number in range(250):
+        client.send("RPUSH", f"list{number}", *["x" * 2000] * 10)
+    cluster.run()
+    stored, reported = sizes(cluster)
+    assert reported == pytest.approx(stored, rel=0.1)
+
+
+def test_one_large_value_in_the_sample_does_not_stand_for_many():
+    cluster = Cluster(1)
+    client = Client(cluster, 1)
+    client.send("MSET", *[word for number in range(3000) for word in (f"key{number}", "x" * 50)])
+    client.ask("RPUSH", "{06S}list", *["x" * 2000] * 500)  # This is the first slot.
+    stored, reported = sizes(cluster)
+    assert reported == pytest.approx(stored, rel=0.1)

@@ -4,12 +4,11 @@ from collections.abc import Iterable
 from itertools import accumulate, chain
 from operator import itemgetter
 
-from quoit.data.collections import Hash, List, Map, SortedSet, Stream, Text
-from quoit.data.collections.pages import Collection
+from quoit.data.collections import Hash, List, Map, SortedSet, Text, open_collection
 from quoit.data.commands.parse import integer, integer_or_none
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.keys import HEAD_BYTES
-from quoit.data.record import HASH, LIST, PAGED, SET, SORTED_SET, STREAM, STRING, TYPE
+from quoit.data.record import LIST, PAGED, SET, SORTED_SET, STREAM, STRING, TYPE
 from quoit.data.table import COMMANDS, Context, command, subcommand_error
 from quoit.data.view import View
 from quoit.wire import resp
@@ -121,13 +120,6 @@ def object_(view: View, args: list[bytes], context: Context) -> bytes:
     raise CommandError(_NO_FREQUENCY)
 
 
-def _open(view: View, db: int, key: bytes, type_: int) -> Collection:
-    if type_ == SET:
-        return Map(view, db, key, SET)
-    classes = {HASH: Hash, LIST: List, SORTED_SET: SortedSet, STREAM: Stream, STRING: Text}
-    return classes[type_](view, db, key)
-
-
 @command(
     "MEMORY",
     -2,
@@ -159,7 +151,7 @@ def memory(view: View, args: list[bytes], context: Context) -> bytes:
         return resp.null(context.proto)
     size = HEAD_BYTES + len(args[2]) + _RECORD_HEAD_BYTES + len(record.payload)
     if record.type & PAGED:
-        pages_bytes = _open(view, context.db, args[2], record.type & TYPE).about_bytes()
+        pages_bytes = open_collection(view, context.db, args[2], record.type & TYPE).about_bytes()
         if pages_bytes <= _COUNTED_BYTES_MAX:
             pages = view.pages_of(context.db, args[2], record)
             pages_bytes = sum(len(address) + len(page) for address, page in pages)
