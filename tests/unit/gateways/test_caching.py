@@ -229,3 +229,15 @@ def test_a_client_may_hear_of_a_change_while_it_reads_a_large_reply(
     reader.send(encode("GET", "large"))
     writer.run("SET", "a", "1")
     assert not reader.transport.aborted and reader.taken().endswith(changed(b"a"))
+
+
+def test_a_key_is_not_forgotten_just_before_the_reply_that_contains_it(
+    reader: Client, writer: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The client would keep the value, and never hear of a change."""
+    monkeypatch.setattr("quoit.node.services.tracking._KEYS_MAX", 2)
+    reader.run("CLIENT", "TRACKING", "ON")
+    reader.run("MGET", "a", "b")
+    assert reader.run("MGET", "a", "c").endswith(b"*2\r\n_\r\n_\r\n")
+    writer.run("SET", "a", "1")
+    assert reader.taken() == changed(b"a")

@@ -245,3 +245,15 @@ def test_a_cluster_of_several_shards():
     cluster.run()
     assert cache.news() == [[key.encode()]]
     assert Tracking.number == 18
+
+
+def test_a_full_table_forgets_many_keys_at_once(cache, monkeypatch):
+    """To find its first key, a dict passes over all that were deleted before it."""
+    monkeypatch.setattr(tracking, "_KEYS_MAX", 10_000)
+    for number in range(11_000):
+        cache.tracking.note(cache, [b"%d" % number])
+        assert len(cache.tracking.readers) <= 10_000
+    news = cache.news()
+    assert len(news) <= 100
+    forgotten = [key for keys in news for key in keys]
+    assert forgotten + list(cache.tracking.readers) == [b"%d" % number for number in range(11_000)]

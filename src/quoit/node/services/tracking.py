@@ -11,6 +11,7 @@ replies to all commands that it has sent so far (gateways/resp/caching.py).
 """
 
 from collections.abc import Iterable, Sequence
+from itertools import islice
 from typing import Protocol
 
 import msgspec
@@ -29,6 +30,9 @@ __all__ = ["Cache", "Tracking"]
 
 _KEYS_MAX = 1_000_000
 """How many keys a node remembers for its clients. Beyond that, they have to forget the oldest ones."""
+_FORGOTTEN_PART = 500
+"""This part of them is forgotten at once. To find its first key, a dict passes over all that were deleted
+before it, which takes up to a millisecond."""
 _LATE_BYTES_MAX = 8 * 1024 * 1024
 """How many bytes may wait for a peer whose connection takes nothing more."""
 _CHECK_US = 1_000_000
@@ -125,18 +129,21 @@ class Tracking(Service):
             self.readers.clear()
             self._tell(False)
 
-    def note(self, cache: Cache, keys: Iterable[bytes]) -> None:
+    def note(self, cache: Cache, keys: Sequence[bytes]) -> None:
         """The client reads these keys."""
         readers, caches = self.readers, self.caches
+        excess = len(readers) + len(keys) - _KEYS_MAX
+        if excess > 0:
+            # Make room first. The client gets these names before the reply, so the keys of the reply must
+            # stay.
+            oldest = list(islice(readers, excess + _KEYS_MAX // _FORGOTTEN_PART))
+            for one, concerned in self._take_readers(oldest).items():
+                one.forget(concerned)
         alone = self._alone[cache]
         for key in keys:
             found = readers.get(key)
             if found is None:
                 readers[key] = alone
-                if len(readers) > _KEYS_MAX:
-                    oldest = next(iter(readers))
-                    for one in readers.pop(oldest):
-                        one.forget([oldest])
             elif type(found) is dict and len(found) < 2 * len(caches):
                 found[cache] = None
             elif found is not alone:
@@ -158,11 +165,7 @@ class Tracking(Service):
             for cache in list(self.caches):
                 cache.forget(None)
             return
-        found: dict[Cache, list[bytes]] = {}
-        for key in keys:
-            for cache in self.readers.pop(key, ()):
-                if cache in self.caches:
-                    found.setdefault(cache, []).append(key)
+        found = self._take_readers(keys)
         for cache, prefixes in self.caches.items():
             if prefixes is not None:
                 wanted = [key for key in keys if not prefixes or key.startswith(tuple(prefixes))]
@@ -171,6 +174,15 @@ class Tracking(Service):
                     self.commands.old_reads.changed(wanted)
         for cache, concerned in found.items():
             cache.forget(concerned)
+
+    def _take_readers(self, keys: list[bytes]) -> dict[Cache, list[bytes]]:
+        """Remove these keys from `readers`. Returns which of them each client has read."""
+        found: dict[Cache, list[bytes]] = {}
+        for key in keys:
+            for cache in self.readers.pop(key, ()):
+                if cache in self.caches:
+                    found.setdefault(cache, []).append(key)
+        return found
 
     # Leaders
 
