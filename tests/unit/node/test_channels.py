@@ -331,3 +331,23 @@ def test_a_script_publishes_once_although_its_reply_was_lost(cluster):
     cluster.pass_ms(100)
     assert client.replies[ticket] == b":1\r\n"
     assert subscriber.got == [(b"cnews", b"text")]
+
+
+@pytest.mark.parametrize("text", [b"x" * 100, b""])
+def test_subscribers_learn_that_a_slow_connection_has_dropped_the_last_messages(
+    cluster, monkeypatch, text
+):
+    monkeypatch.setattr("quoit.node.services.channels._LATE_BYTES_MAX", 250)
+    client = Subscriber(cluster, 2, b"cnews")
+    cluster.run()
+    cluster.nodes[1].on_busy(2, True)
+    for _ in range(20):
+        publish(cluster, 1, b"cnews", text)
+    cluster.pass_ms(20)
+    got = len(client.got)
+    assert 0 < got < 20
+    cluster.nodes[1].on_busy(2, False)
+    cluster.pass_ms(50)
+    assert (len(client.got), client.missed) == (got, 1)
+    publish(cluster, 1, b"cnews")
+    assert (len(client.got), client.missed) == (got + 1, 1)

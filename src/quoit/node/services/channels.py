@@ -78,7 +78,8 @@ class Heard(msgspec.Struct, frozen=True, array_like=True, tag=2):
 
 
 class Published(msgspec.Struct, frozen=True, array_like=True, tag=3):
-    """A message, and how many the sender has had for the receiver with it."""
+    """A message, and how many the sender has had for the receiver with it. One without a name is for no
+    subscriber, and only shows that earlier ones are missing."""
 
     number: int
     name: bytes
@@ -130,15 +131,17 @@ class _Peer:
     life, got  its process, and how many messages of that have come; -1 if this is unknown
     heard  the newest of this node's numbers that it has confirmed
     late   the bytes that were sent since its connection takes nothing more
+    lacks  whether the newest message for it was left out, so that it cannot know of the gap yet
     """
 
-    __slots__ = ("got", "heard", "late", "life", "names", "sent")
+    __slots__ = ("got", "heard", "lacks", "late", "life", "names", "sent")
 
     def __init__(self, sent: int) -> None:
         self.names: _Names | None = None
         self.sent = sent
         self.heard = self.late = self.life = 0
         self.got = -1
+        self.lacks = False
 
 
 class Channels(Service):
@@ -198,8 +201,10 @@ class Channels(Service):
             if wanted or peer.names is None:
                 receivers += wanted
                 peer.sent += 1
-                peer.late = peer.late + len(text) if number in self.links.busy else 0
-                if peer.late <= _LATE_BYTES_MAX and len(name) + len(text) <= _TEXT_BYTES_MAX:
+                size = len(name) + len(text)
+                peer.late = peer.late + size + _NAME_BYTES if number in self.links.busy else 0
+                peer.lacks = peer.late > _LATE_BYTES_MAX or size > _TEXT_BYTES_MAX
+                if not peer.lacks:
                     self.links.send(number, self.number, Published(peer.sent, name, text))
         return receivers
 
@@ -295,6 +300,7 @@ class Channels(Service):
         if connected:
             known = self._peer(peer)
             known.heard = 0
+            known.lacks = False  # The first message says how many there were.
             mark = self.links.guard.known.get(peer)
             if mark is not None and mark.life != known.life:
                 # Another process runs there now. If its release is an older one, it will never say anything.
@@ -348,9 +354,15 @@ class Channels(Service):
             confirmed()
 
     def tick(self, now_us: int) -> None:
-        """Confirm subscriptions although a peer does not answer."""
+        """Confirm subscriptions although a peer does not answer, and tell peers that messages were left out.
+        Perhaps no later message would show them the gap."""
         if self._waiting:
             self._confirm(now_us)
+        for number, peer in self._peers.items():
+            if peer.lacks and number in self.links.connected and number not in self.links.busy:
+                peer.lacks = False
+                peer.sent += 1
+                self.links.send(number, self.number, Published(peer.sent, b"", b""))
 
     @property
     def in_a_hurry(self) -> bool:
