@@ -232,10 +232,14 @@ class RespConnection:
         self._eof = True
         if not (self._slots or self._backlog):
             return False
+        self.stop_blocking()
+        return True
+
+    def stop_blocking(self) -> None:
+        """Let no command wait for an element any more, because the client has probably gone."""
         self.session.ended = True
         self.host.member.waiting.end(self.session)
         self.host.kick()
-        return True
 
     def data_received(self, data: bytes) -> None:
         gateway = self.gateway
@@ -662,7 +666,11 @@ class RespConnection:
             or bool(self._postponed)
             or self._waiting > settings.unanswered_max
             # Half of the room has to be free, so that commands do not go on one by one.
-            or self._waiting > self.host.commands.room() // 2
+            or (
+                self._waiting > self.host.commands.room() // 2
+                # A single command may block for ever, and only reading shows at once that the client is gone.
+                and bool(self._waiting > 1 or self._backlog or self._parser.waiting_bytes())
+            )
             or self._held > settings.held_bytes_max
         )
 
@@ -670,6 +678,12 @@ class RespConnection:
         if not self._reading_paused and self._phase < DRAINING and not self._eof:
             self._reading_paused = True
             self._transport.pause_reading()
+            self.gateway.watch_unheard(self)
+
+    @property
+    def is_unheard(self) -> bool:
+        """Whether the node does not read from the client, and so would not notice that it hangs up."""
+        return self._reading_paused
 
     def _continue(self) -> None:
         """Run the backlog and then resume reading, as far as nothing forces the client to wait."""

@@ -45,6 +45,8 @@ from quoit.runtime.keepalive import Keepalive
 __all__ = ["Commands", "Host", "RespGateway", "RespSettings", "settings_of_process"]
 
 _STATUS_MAX_AGE_S = 0.1
+_UNHEARD_S = 0.1
+"""How often to look whether blocked clients have hung up, if the node does not read from them."""
 _GONE = select.POLLRDHUP | select.POLLHUP | select.POLLERR
 _NEVER_NS = 1 << 63
 
@@ -245,6 +247,8 @@ class RespGateway:
     pause         lets commands wait, for CLIENT PAUSE
     monitors      the clients that watch the others, for MONITOR
     intake        lets input wait if the node reads too much at once
+    _unheard      the ids of the clients from which the node has stopped reading lately. While there are any,
+                  a timer is set for `_look_at_unheard`
     """
 
     def __init__(self, settings: RespSettings) -> None:
@@ -275,6 +279,7 @@ class RespGateway:
         self.events = SentinelEvents(self)
         self.pause = Pause(self)
         self.monitors = Monitors()
+        self._unheard: dict[int, None] = {}
         self._last_id = 0
         self._bytes_before = 0
         self._status: NodeStatus | None = None
@@ -340,6 +345,26 @@ class RespGateway:
             if client.descriptor() in gone:
                 client.session.given_up = True
                 client.leave()
+
+    def watch_unheard(self, client: RespConnection) -> None:
+        """The node has stopped reading from this client. If a blocking command is the reason, that may last
+        for ever, and the command would take an element for a client that has long gone."""
+        if self._unheard or self.events.later(_UNHEARD_S, self._look_at_unheard) is not None:
+            self._unheard[client.session.id] = None
+
+    def _look_at_unheard(self) -> None:
+        numbers, self._unheard = self._unheard, {}
+        blocked = []
+        for number in numbers:
+            client = self.clients.get(number)
+            if client is not None and client.is_unheard:
+                self.watch_unheard(client)
+                if client.session in client.host.member.waiting.of:
+                    blocked.append(client)
+        gone = _hung_up([client.descriptor() for client in blocked])
+        for client in blocked:
+            if client.descriptor() in gone:
+                client.stop_blocking()
 
     def run_id(self, status: NodeStatus) -> str:
         """40 hexadecimal digits that identify this run of this node."""

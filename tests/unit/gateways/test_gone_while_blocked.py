@@ -1,0 +1,79 @@
+"""A client that hangs up during a blocking command takes no element, even if the node had stopped reading
+from it."""
+
+import socket
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from tests.unit.gateways.harness import Client, encode
+from tests.unit.node.harness import Cluster
+
+
+class Host:
+    """A real node with a gateway. Its turns and timers run when the test says so."""
+
+    def __init__(self) -> None:
+        self.cluster = Cluster(size=1, pending_commands_min=10)
+        self.member = self.cluster.members[1]
+        self.commands = self.member.commands
+        self.timers: list[Callable[[], None]] = []
+        self.gateway = RespGateway(RespSettings())
+        self.gateway.events.later = self._later
+
+    def _later(self, seconds: float, call: Callable[[], None]) -> object:
+        self.timers.append(call)
+        return call
+
+    def client(self) -> Client:
+        this: Any = self
+        return Client(this, self.gateway, trusted=True)
+
+    def kick(self) -> None:
+        """The test runs the turns."""
+
+    def turn(self) -> None:
+        for _ in range(20):
+            self.cluster.run()
+            for connection in list(self.gateway.clients.values()):
+                connection.flush()
+
+    def wait(self) -> None:
+        """Run the timers that are set."""
+        timers, self.timers = self.timers, []
+        for call in timers:
+            call()
+        self.turn()
+
+
+@pytest.mark.parametrize("hangs_up", [True, False])
+def test_a_client_with_many_commands_behind_a_blocking_one_takes_nothing_after_it_has_gone(
+    hangs_up: bool,
+) -> None:
+    host = Host()
+    client, other = host.client(), host.client()
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        client.transport.socket = ours
+        client.raw(encode("BLPOP", "jobs", 0) + encode("GET", "a") * 30)
+        assert not client.transport.reading
+        host.wait()
+        if hangs_up:
+            theirs.close()
+        host.wait()
+        other.run("RPUSH", "jobs", "job")
+        assert other.run("LLEN", "jobs") == b":%d\r\n" % hangs_up
+        host.wait()
+    assert client.transport.reading and host.cluster.idle() and not host.timers
+
+
+@pytest.mark.parametrize("before", [b"", encode("SET", "a", 1)])
+def test_a_node_with_much_work_keeps_reading_from_a_client_that_only_blocks(before: bytes) -> None:
+    """Otherwise it would not hear at once that the client hangs up."""
+    host = Host()
+    host.commands.load.target = 0
+    client = host.client()
+    client.raw(before + encode("blpop", "jobs", 0))
+    assert client.connection.session in host.member.waiting.of and client.transport.reading
