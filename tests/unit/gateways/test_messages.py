@@ -1,6 +1,6 @@
 """PUBLISH and SUBSCRIBE among the other commands of a connection."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import pytest
 
@@ -132,3 +132,28 @@ def test_a_long_pattern_is_the_fault_of_the_client(place: Place) -> None:
     assert client.run("EXEC") == b"*1\r\n" + error
     assert client.run("PUBSUB", "NUMPAT") == b":0\r\n"
     assert not place.host.failures
+
+
+@pytest.mark.parametrize(
+    "before", [b"", encode("SET", "a", "1"), encode("CLIENT", "TRACKING", "ON")]
+)
+@pytest.mark.parametrize("after", [b"", encode("QUIT")])
+def test_a_pipeline_of_messages_for_many_subscribers_lets_others_have_their_turn(
+    place: Place, listener: Client, monkeypatch: pytest.MonkeyPatch, before: bytes, after: bytes
+) -> None:
+    # Each message takes as long as it would with thousands of subscribers.
+    monkeypatch.setattr(
+        "quoit.gateways.resp.intake.monotonic", lambda: 1 + 0.015 * len(listener.transport.writes)
+    )
+    passes: list[Callable[[], None]] = []
+    place.gateway.intake.soon = passes.append
+    client = place.client()
+    texts = [b"%d" % number for number in range(10)]
+    client.send(before + b"".join(encode("PUBLISH", "news", text) for text in texts) + after)
+    place.host.turn()
+    assert 0 < len(listener.transport.writes) <= 3
+    while passes:
+        passes.pop(0)()
+    assert listener.taken() == b"".join(PUSHED % text for text in texts)
+    assert client.taken() == b"+OK\r\n" * bool(before) + b":1\r\n" * 10 + b"+OK\r\n" * bool(after)
+    assert client.transport.closed if after else client.transport.reading

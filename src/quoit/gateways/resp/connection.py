@@ -112,6 +112,7 @@ class RespConnection:
     _wants_turn  whether one of them has asked for a turn of the node
     _ordered  (ticket, function): commands of the gateway that wait for the client's earlier ones
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE
+    _gave_way  whether the backlog and `_ordered` wait for the next pass of the event loop (intake.py)
     _blocking  the ticket of the latest blocking command that takes something, such as BLPOP
     _congested  whether the transport is above its high-water mark
     _unread   the reply bytes that the gateway counts for this client while it is congested
@@ -124,8 +125,8 @@ class RespConnection:
 
     __slots__ = (
         "_after", "_backlog", "_backlog_bytes", "_base", "_blocking", "_congested", "_counted",
-        "_crowded", "_eof", "_held", "_is_paused", "_later", "_linger_bytes", "_ordered", "_parser",
-        "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special", "_timed",
+        "_crowded", "_eof", "_gave_way", "_held", "_is_paused", "_later", "_linger_bytes", "_ordered",
+        "_parser", "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special", "_timed",
         "_transport", "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "former",
         "gateway", "guest", "host", "multi", "no_evict", "rights", "session", "skip", "subscriptions",
         "trusted", "user",
@@ -172,7 +173,7 @@ class RespConnection:
         self._phase = OPEN
         self._linger_bytes = 0
         self._eof = False
-        self._congested = self._crowded = self._is_paused = False
+        self._congested = self._crowded = self._is_paused = self._gave_way = False
         self._blocking = -1
         self._unread = 0
         self._counted = 0
@@ -448,13 +449,17 @@ class RespConnection:
                             reply = run_checked(self, spec, args, ticket, stops=stops)
                             reply = self._muted(reply, ticket)
                             special = self._special
-                            if self.completing:
+                            if self.completing or (
+                                spec.group == "pubsub" and commands and self._give_way()
+                            ):
                                 self._backlog, commands = commands, deque()  # This ends the loop.
                         elif spec.handler is None:
                             reply = answer_own(self, spec, args, ticket)
                             special = self._special
                             reply = self._muted(reply, ticket) if special else reply
-                            if self.completing:
+                            if self.completing or (
+                                spec.group == "pubsub" and commands and self._give_way()
+                            ):
                                 self._backlog, commands = commands, deque()
                         else:
                             reply = submit(session, ticket, spec, args)
@@ -477,7 +482,7 @@ class RespConnection:
                     ticket = self._base + len(slots)
                     if self._phase >= DRAINING:
                         break
-                    if self._must_wait():
+                    if commands and self._must_wait():
                         self._backlog = commands
                         break
             self._held += size
@@ -529,6 +534,15 @@ class RespConnection:
             if self._congested:
                 self._weigh()
         return True
+
+    def _give_way(self) -> bool:
+        """Whether the next commands have to wait, because this pass of the event loop has taken long."""
+        self._gave_way = self._gave_way or self.gateway.intake.give_way(self._next_pass)
+        return self._gave_way
+
+    def _next_pass(self) -> None:
+        self._gave_way = False
+        self.flush()
 
     def _crash(self, error: Exception) -> None:
         """Stop the node, because it has raised `error`."""
@@ -663,6 +677,7 @@ class RespConnection:
             self.session.blocked
             or self.completing
             or self._is_paused
+            or self._gave_way
             or bool(self._postponed)
             or self._waiting > settings.unanswered_max
             # Half of the room has to be free, so that commands do not go on one by one.
@@ -784,13 +799,21 @@ class RespConnection:
 
     def _run_ordered(self) -> None:
         at = 0
-        while self._ordered:
+        # A turn in between could send replies, and so move the slots.
+        was_running, self._running = self._running, True
+        while self._ordered and not self._gave_way:
             ticket, run = self._ordered[0]
             at = self._slots.index(None, at)
             if at != ticket - self._base:
-                return
+                break
             self._ordered.popleft()
             self.fill(ticket, run())
+            if self._ordered:
+                self._give_way()
+        self._running = was_running
+        if self._wants_turn:
+            self._wants_turn = False
+            self.kick()
 
     def may_block(self, ticket: int) -> None:
         """This command may wait for ever before it takes something, as BLPOP does. See `push`."""

@@ -2,6 +2,7 @@
 
 Many clients may send thousands of commands at the same time. If the node read all of them at once, it would
 send no heartbeats meanwhile. So after some time, the rest of what has arrived waits for the next pass.
+So does the rest of a pipeline that publishes, because each of its messages may have thousands of receivers.
 """
 
 from collections import deque
@@ -38,16 +39,24 @@ class Intake:
 
     def must_wait(self, reader: Reader) -> bool:
         """Whether `reader` has to keep its new input until `go_on` is called."""
-        if self.soon is None:
-            return False
-        now_s = monotonic()
-        if not self._until_s:
-            self._until_s = now_s + PASS_S
-            self.soon(self._next_pass)
-        if now_s < self._until_s and not self._waiting:
+        if self.soon is None or (self._has_time(self.soon) and not self._waiting):
             return False
         self._waiting.append(reader)
         return True
+
+    def give_way(self, go_on: Callable[[], None]) -> bool:
+        """Whether this pass has no time for more commands. Then the next one calls `go_on`."""
+        if self.soon is None or self._has_time(self.soon):
+            return False
+        self.soon(go_on)
+        return True
+
+    def _has_time(self, soon: Callable[[Callable[[], None]], object]) -> bool:
+        now_s = monotonic()
+        if not self._until_s:
+            self._until_s = now_s + PASS_S
+            soon(self._next_pass)
+        return now_s < self._until_s
 
     def _next_pass(self) -> None:
         self._until_s = 0.0
