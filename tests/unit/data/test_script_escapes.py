@@ -1,4 +1,4 @@
-"""Scripts that would spend minutes in one of Lua's functions in C, where the time limit cannot stop them."""
+"""Scripts that would crash the process, or escape the limits of time and memory in C or Python."""
 
 import subprocess
 import sys
@@ -68,3 +68,12 @@ def test_a_position_that_overflows_in_c_is_refused() -> None:
 )
 def test_these_functions_still_work(source: str, text: bytes) -> None:
     assert Shard().run("EVAL", source, 0) == b"$%d\r\n%b\r\n" % (len(text), text)
+
+
+@pytest.mark.parametrize("command", [("EVAL",), ("EVAL_RO",), ("SCRIPT", "LOAD")])
+def test_bytecode_is_not_accepted_as_a_script(command: tuple[str, ...]) -> None:
+    from lupa import lua51
+
+    code = lua51.LuaRuntime(encoding=None).eval(b"string.dump(loadstring('return 42'))")
+    reply = Shard().run(*command, code, *([] if "LOAD" in command else [0]))
+    assert reply.startswith(b"-ERR Error compiling script")

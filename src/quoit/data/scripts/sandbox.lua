@@ -168,15 +168,21 @@ function base.unpack(values, first, last)
   return unpack(values, first, last)
 end
 
-function base.loadstring(source, name)
+-- Lua's own loadstring also accepts bytecode, with which a script could read and write all memory of the process.
+local function compile(source, name)
   if byte(source) == 27 then
     return nil, 'bytecode is not allowed'
-  elseif #source > python.source_max then
+  end
+  return loadstring(source, name)
+end
+
+function base.loadstring(source, name)
+  if #source > python.source_max then
     return nil, 'the source is too long'
   elseif python.tangled(source) then
     return nil, 'the source has too many branches'
   end
-  local chunk, problem = loadstring(source, name)
+  local chunk, problem = compile(source, name)
   return chunk and setfenv(chunk, env), problem
 end
 
@@ -948,7 +954,7 @@ end
 -- Compile a script and store it under a name. Returns an error message or nil.
 local function define(name, source)
   python.begin()
-  local chunk, problem = loadstring(source, '@user_script')
+  local chunk, problem = compile(source, '@user_script')
   functions[name] = chunk
   return problem
 end
@@ -992,7 +998,7 @@ local loaded = {}
 -- Run the source of a library, which registers its functions. Returns an error message or nil.
 local function load_library(digest, source)
   start('@user_function', 2)
-  local chunk, problem = loadstring(source, '@user_function')
+  local chunk, problem = compile(source, '@user_function')
   problem = problem and 'Error compiling function: ' .. problem
   if chunk then
     env, loading = globals({}), {}
