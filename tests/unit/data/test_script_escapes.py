@@ -39,15 +39,20 @@ for source in sys.argv[1:]:
 """
 
 
-@pytest.mark.slow
-def test_the_time_limit_ends_them() -> None:
-    """They run in another process, because nothing could interrupt them in this one."""
+def run_apart(sources: list[str]) -> list[str]:
+    """The replies to scripts. They run in another process, because they might hang or crash this one."""
     done = subprocess.run(
-        [sys.executable, "-c", RUN, *ENDLESS],
+        [sys.executable, "-c", RUN, *sources],
         capture_output=True, text=True, cwd=Path(__file__).parents[3],
     )  # fmt: skip
     replies = done.stdout.splitlines()
-    assert not ENDLESS[len(replies) :], done.stderr
+    assert not sources[len(replies) :], done.stderr
+    return replies
+
+
+@pytest.mark.slow
+def test_the_time_limit_ends_them() -> None:
+    replies = run_apart(ENDLESS)
     assert all("nothing was changed" in reply for reply in replies), replies
 
 
@@ -77,3 +82,16 @@ def test_bytecode_is_not_accepted_as_a_script(command: tuple[str, ...]) -> None:
     code = lua51.LuaRuntime(encoding=None).eval(b"string.dump(loadstring('return 42'))")
     reply = Shard().run(*command, code, *([] if "LOAD" in command else [0]))
     assert reply.startswith(b"-ERR Error compiling script")
+
+
+@pytest.mark.slow
+def test_unpack_refuses_positions_that_overflow_in_c() -> None:
+    ranges = [
+        "2^32, 2^31 - 1",
+        "0/0, 2^31 - 1",
+        "2^31, 2^31 - 1",
+        "2^31 - 1, 2^31 - 1",
+        "0, -2^31 - 1",
+    ]
+    replies = run_apart([f"return unpack({{}}, {one})" for one in ranges])
+    assert all("out of bounds" in reply for reply in replies), replies

@@ -9,7 +9,7 @@
 local python, chunks, packing, bits = ...
 
 local byte, find, format, gsub, sub = string.byte, string.find, string.format, string.gsub, string.sub
-local concat, floor = table.concat, math.floor
+local concat, abs, floor = table.concat, math.abs, math.floor
 local pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring =
   pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring
 local collectgarbage, sethook, getinfo = collectgarbage, debug.sethook, debug.getinfo
@@ -157,13 +157,17 @@ function base.pairs(values)
   return pairs(values)
 end
 
--- Lua 5.1 crashes when the number of values overflows.
+local POSITION_MAX = 2 ^ 31 - 2
+
+-- Lua 5.1 crashes when the number of values overflows. It cuts both positions to 32 bits before it counts.
 function base.unpack(values, first, last)
   first, last = tonumber(first) or 1, tonumber(last) or #values
   if last - first >= 7999 then
     error('too many results to unpack', 2)
   elseif first == 1 and last == #values then
     return unpack(values) -- each further argument leaves room for one value less
+  elseif not (abs(first) <= POSITION_MAX and abs(last) <= POSITION_MAX) then
+    error("bad argument to 'unpack' (position out of bounds)", 2)
   end
   return unpack(values, first, last)
 end
