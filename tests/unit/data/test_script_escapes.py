@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from tests.unit.data.conftest import Shard
 
+from quoit.base import limits
+
 
 def with_holes(doublings: int) -> str:
     """Lua finds the length of a table by doubling an index, so a few elements can make it very long."""
@@ -95,3 +97,25 @@ def test_unpack_refuses_positions_that_overflow_in_c() -> None:
     ]
     replies = run_apart([f"return unpack({{}}, {one})" for one in ranges])
     assert all("out of bounds" in reply for reply in replies), replies
+
+
+def test_the_arguments_of_acl_check_cmd_count_as_memory() -> None:
+    source = """local text, args = ('x'):rep(1e6), {}
+        for i = 1, 70 do args[i] = text end
+        return redis.acl_check_cmd('del', unpack(args))"""
+    assert b"too much memory" in Shard().run("EVAL", source, 0)
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "register_function{function_name='f' .. i, callback=type, description=text}",
+        "register_contract{name='c' .. i, callback=type, keys=text}",
+    ],
+)
+def test_what_a_library_registers_counts_as_memory(
+    call: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "SCRIPT_MEMORY_BYTES_MAX", 4 << 20)
+    source = f"#!lua name=a\nlocal text = ('x'):rep(4000) for i = 1, 1100 do redis.{call} end"
+    assert b"too much memory" in Shard().run("FUNCTION", "LOAD", source)

@@ -775,13 +775,16 @@ function redis.acl_check_cmd(name, ...)
   if type(name) ~= 'string' or not python.knows(name) then
     fail('Invalid command passed to redis.acl_check_cmd()')
   end
-  local args = {...}
+  local args, size = {...}, 0
   for number = 1, select('#', ...) do
     local kind = type(args[number])
-    if kind ~= 'string' and kind ~= 'number' then
+    if kind == 'string' then
+      size = size + #args[number]
+    elseif kind ~= 'number' then
       fail('Lua redis lib command arguments must be strings or integers')
     end
   end
+  check_size(size)
   local allowed = python.allows(name, ...)
   check()
   return allowed
