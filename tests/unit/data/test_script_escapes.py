@@ -28,6 +28,11 @@ ENDLESS = [
     with_holes(28) + "table.foreachi(t, getmetatable)",
     with_holes(28) + "table.sort(t, rawequal)",
     with_holes(19) + "while true do table.foreachi(t, getmetatable) end",
+    "for _ in ('^'):rep(1e6):gmatch('^.*x') do end",
+    "local following = ('a'):rep(1500):gmatch('.*x') while true do following() end",
+    "return ('a'):rep(2e7):find('^[' .. ('b'):rep(4000) .. 'a]*')",
+    "local t, u, each = {}, {}, table.foreach "
+    "for _ = 1, 60 do t, u = {[t] = each, [u] = each}, {[t] = each, [u] = each} end each(t, each)",
 ]
 RUN = """
 import resource, sys, time
@@ -71,6 +76,13 @@ def test_a_position_that_overflows_in_c_is_refused() -> None:
         ("local t = {'a', 'b'} return table.remove(t, 1) .. table.remove(t) .. #t", b"ab0"),
         ("return tostring(select('#', table.remove({})))", b"0"),
         ("return table.foreachi({'a', 'b'}, function(n, v) return n == 2 and v or nil end)", b"b"),
+        ("return table.foreach({a = 'b'}, function(k, v) return k .. v end)", b"ab"),
+        ("return tostring(select('#', table.foreach({1}, function() end)))", b"0"),
+        ("return ('a^b'):gmatch('^.')()", b"^b"),
+        (
+            "local n = 0 for _ in ('ab '):rep(2e4):gmatch('%a%a+ ?') do n = n + 1 end return n .. ''",
+            b"20000",
+        ),
     ],
 )
 def test_these_functions_still_work(source: str, text: bytes) -> None:

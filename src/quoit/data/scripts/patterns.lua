@@ -88,6 +88,7 @@ end
 
 -- An upper bound of the steps of a search is size ^ power * factor. Items that can match in several ways multiply the
 -- number of attempts, unless no item after them can fail.
+local LONG_CLASS = 50 -- Lua reads a class from its start for each character that it tests.
 local weights, known = {}, 0
 
 local function steps(size, pattern)
@@ -98,16 +99,20 @@ local function steps(size, pattern)
     end
     local anchored = byte(pattern) == 94
     weight = {power = anchored and 0 or 1, factor = #pattern + 1}
-    local fails = false
+    local fails, is_slow = false, false
     local items = compile(pattern, anchored and 2 or 1)
     for number = #items, 1, -1 do
-      local kind = items[number][1]
+      local kind, set = items[number][1], items[number][2]
+      is_slow = is_slow or (kind == '*' or kind == '+') and #set.text > LONG_CLASS
       if kind == '?' and fails then
         weight.factor = weight.factor * 2
       elseif fails and (kind == '*' or kind == '+' or kind == '-') or kind == 'balance' or kind == 'back' then
         weight.power = weight.power + 1
       end
       fails = fails or not (kind == '(' or kind == ')' or kind == 'position' or kind == '*' or kind == '?')
+    end
+    if is_slow and weight.power == 0 then
+      weight.power = 1
     end
     if known == 200 then
       weights, known = {}, 0
@@ -315,10 +320,27 @@ function safe.match(subject, pattern, from)
   end
 end
 
+-- After the last match, each further call of Lua's own iterator searches the rest of the subject again.
+local function found(...)
+  if not ... then
+    check()
+  end
+  return ...
+end
+
 function safe.gmatch(subject, pattern)
   subject = text_of(subject)
+  if type(pattern) == 'string' and byte(pattern) == 94 then
+    pattern = '%' .. pattern -- In gmatch, `^` is no anchor.
+  end
   if quick(subject, pattern) then
-    return gmatch(subject, pattern)
+    local following = gmatch(subject, pattern)
+    if type(pattern) ~= 'string' or steps(#subject, pattern) <= 10 * MANY then
+      return following
+    end
+    return function()
+      return found(following())
+    end
   end
   local items, from = compile(pattern, 1), 1
   return function()

@@ -434,6 +434,13 @@ function tables.remove(values, position)
   return table.remove(values, position)
 end
 
+-- If `visit` is in C, too, Lua's own function can go through nested tables without ever running the hook.
+function tables.foreach(values, visit)
+  return table.foreach(values, type(visit) == 'function' and function(key, value)
+    return visit(key, value)
+  end or visit)
+end
+
 function tables.foreachi(values, visit)
   check_length(values)
   return table.foreachi(values, visit)
