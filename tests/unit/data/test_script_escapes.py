@@ -131,3 +131,8 @@ def test_what_a_library_registers_counts_as_memory(
     monkeypatch.setattr(limits, "SCRIPT_MEMORY_BYTES_MAX", 4 << 20)
     source = f"#!lua name=a\nlocal text = ('x'):rep(4000) for i = 1, 1100 do redis.{call} end"
     assert b"too much memory" in Shard().run("FUNCTION", "LOAD", source)
+
+
+def test_a_script_may_change_the_settings_of_cjson_often() -> None:
+    source = "for _ = 1, 200 do cjson.encode_number_precision(2) end return cjson.encode({1 / 3})"
+    assert Shard().run("EVAL", source, 0) == b"$6\r\n[0.33]\r\n"

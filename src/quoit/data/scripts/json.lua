@@ -353,7 +353,10 @@ end
 
 local function set(name, value)
   if value ~= nil then
-    settings = setmetatable({[name] = value}, {__index = settings})
+    if settings == DEFAULTS then
+      settings = setmetatable({}, {__index = DEFAULTS})
+    end
+    settings[name] = value
   end
   return settings[name]
 end
