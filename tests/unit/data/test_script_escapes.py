@@ -136,3 +136,54 @@ def test_what_a_library_registers_counts_as_memory(
 def test_a_script_may_change_the_settings_of_cjson_often() -> None:
     source = "for _ = 1, 200 do cjson.encode_number_precision(2) end return cjson.encode({1 / 3})"
     assert Shard().run("EVAL", source, 0) == b"$6\r\n[0.33]\r\n"
+
+
+@pytest.mark.slow
+def test_a_function_with_varargs_may_get_fewer_arguments_than_it_names() -> None:
+    """Lua overruns its stack only if the function's frame is at the end, so each script tries many depths."""
+    sources = []
+    for count in (5, 40):
+        names = ", ".join(f"p{number}" for number in range(count))
+        function = f"local function f({names}, ...) local m = math return select('#', ...) end "
+        for depth in range(1, 60):
+            others = ", ".join(f"v{number}" for number in range(depth))
+            source = (
+                f"{function} return coroutine.wrap(function() local {others} return (f()) end)()"
+            )
+            sources += [source, f"return loadstring([[{source}]])()"]
+    assert set(run_apart(sources)) == {":0"}
+
+
+VARARGS = [
+    "local function f(a, b, c, d, ...) return a, d, select('#', ...), ... end "
+    "return show(f()) .. show(f(1, 2, 3, 4)) .. show(f(1, nil, 3, 4, nil, 6, nil))",
+    "local t = {n = 7} function t:f(a, b, c, ...) return self.n, c, (...), #{...} end "
+    "return show(t:f(1, 2, 3, 4, 5))",
+    "local function f(a, b, c, d, ...) return d, arg.n, arg[1] end return show(f(1, 2, 3, 4, 5))",
+    "local function f(a, b, c, d, ...) if a then for _ = 1, 2 do end elseif b then end "
+    "local function g(x, ...) return ... end return g(...) end return show(f(1, 2, 3, 4, 5, 6)) .. show(...)",
+    "local function f(a, --[=[ ) ]] end ]=] b, -- (, end\r c, d --[[,]], ... --[[)]]) "
+    "return 'end\\'...', \"\\\\\", [[end ...]], ... end return show(f(1, 2, 3, 4, 5))",
+    "local function f(a, b, c, select, ...) local x = ... (show)() return x, ... .. 'y' end "
+    "return show(f(1, 2, 3, 4, 5))",
+    "local function f(a,\nb,\nc,\nd,\n...)\nerror(...) end "
+    "return select(2, pcall(f, 1, 2, 3, 4, 'x')):match(':%d+: x')",
+]  # fmt: skip
+SHOW = """local function show(...)
+    local parts = {...}
+    for i = 1, select('#', ...) do parts[i] = tostring(parts[i]) end
+    return '(' .. table.concat(parts, ' ') .. ')'
+end """
+
+
+@pytest.mark.parametrize("source", VARARGS)
+def test_functions_with_varargs_mean_the_same_as_in_plain_lua(source: str) -> None:
+    from lupa import lua51
+
+    text = lua51.LuaRuntime(encoding=None).execute(f"\n{SHOW}{source}".encode())
+    reply = b"$%d\r\n%b\r\n" % (len(text), text)
+    shard = Shard()
+    assert shard.run("EVAL", f"\n{SHOW}{source}", 0) == reply
+    library = f"#!lua name=a\n{SHOW} redis.register_function('f', function(_, _, ...) {source} end)"
+    shard.run("FUNCTION", "LOAD", library)
+    assert shard.run("FCALL", "f", 0) == reply

@@ -186,7 +186,8 @@ function base.loadstring(source, name)
   elseif python.tangled(source) then
     return nil, 'the source has too many branches'
   end
-  local chunk, problem = compile(source, name)
+  local trap = traps[1]
+  local chunk, problem = compile(given(python.rewritten(source)), name or source)
   return chunk and setfenv(chunk, env), problem
 end
 
@@ -295,6 +296,7 @@ libraries.cmsgpack = chunks.msgpack(libraries.struct)
 
 local strings = copy(string)
 strings.dump = nil
+setmetatable(strings, {__index = {['...'] = select}}) -- See varargs.py.
 for name, value in pairs(chunks.patterns(python.locate, python.pattern_max, 1e7, check)) do
   strings[name] = value
 end
