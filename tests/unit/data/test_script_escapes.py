@@ -1,4 +1,4 @@
-"""Scripts that would spend minutes in one of Lua's functions in C, where the time limit cannot stop them."""
+"""Scripts that would crash the process, or escape the limits of time and memory in C or Python."""
 
 import subprocess
 import sys
@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 from tests.unit.data.conftest import Shard
+
+from quoit.base import limits
 
 
 def with_holes(doublings: int) -> str:
@@ -26,6 +28,11 @@ ENDLESS = [
     with_holes(28) + "table.foreachi(t, getmetatable)",
     with_holes(28) + "table.sort(t, rawequal)",
     with_holes(19) + "while true do table.foreachi(t, getmetatable) end",
+    "for _ in ('^'):rep(1e6):gmatch('^.*x') do end",
+    "local following = ('a'):rep(1500):gmatch('.*x') while true do following() end",
+    "return ('a'):rep(2e7):find('^[' .. ('b'):rep(4000) .. 'a]*')",
+    "local t, u, each = {}, {}, table.foreach "
+    "for _ = 1, 60 do t, u = {[t] = each, [u] = each}, {[t] = each, [u] = each} end each(t, each)",
 ]
 RUN = """
 import resource, sys, time
@@ -39,15 +46,20 @@ for source in sys.argv[1:]:
 """
 
 
-@pytest.mark.slow
-def test_the_time_limit_ends_them() -> None:
-    """They run in another process, because nothing could interrupt them in this one."""
+def run_apart(sources: list[str]) -> list[str]:
+    """The replies to scripts. They run in another process, because they might hang or crash this one."""
     done = subprocess.run(
-        [sys.executable, "-c", RUN, *ENDLESS],
+        [sys.executable, "-c", RUN, *sources],
         capture_output=True, text=True, cwd=Path(__file__).parents[3],
     )  # fmt: skip
     replies = done.stdout.splitlines()
-    assert not ENDLESS[len(replies) :], done.stderr
+    assert not sources[len(replies) :], done.stderr
+    return replies
+
+
+@pytest.mark.slow
+def test_the_time_limit_ends_them() -> None:
+    replies = run_apart(ENDLESS)
     assert all("nothing was changed" in reply for reply in replies), replies
 
 
@@ -64,7 +76,114 @@ def test_a_position_that_overflows_in_c_is_refused() -> None:
         ("local t = {'a', 'b'} return table.remove(t, 1) .. table.remove(t) .. #t", b"ab0"),
         ("return tostring(select('#', table.remove({})))", b"0"),
         ("return table.foreachi({'a', 'b'}, function(n, v) return n == 2 and v or nil end)", b"b"),
+        ("return table.foreach({a = 'b'}, function(k, v) return k .. v end)", b"ab"),
+        ("return tostring(select('#', table.foreach({1}, function() end)))", b"0"),
+        ("return ('a^b'):gmatch('^.')()", b"^b"),
+        (
+            "local n = 0 for _ in ('ab '):rep(2e4):gmatch('%a%a+ ?') do n = n + 1 end return n .. ''",
+            b"20000",
+        ),
     ],
 )
 def test_these_functions_still_work(source: str, text: bytes) -> None:
     assert Shard().run("EVAL", source, 0) == b"$%d\r\n%b\r\n" % (len(text), text)
+
+
+@pytest.mark.parametrize("command", [("EVAL",), ("EVAL_RO",), ("SCRIPT", "LOAD")])
+def test_bytecode_is_not_accepted_as_a_script(command: tuple[str, ...]) -> None:
+    from lupa import lua51
+
+    code = lua51.LuaRuntime(encoding=None).eval(b"string.dump(loadstring('return 42'))")
+    reply = Shard().run(*command, code, *([] if "LOAD" in command else [0]))
+    assert reply.startswith(b"-ERR Error compiling script")
+
+
+@pytest.mark.slow
+def test_unpack_refuses_positions_that_overflow_in_c() -> None:
+    ranges = [
+        "2^32, 2^31 - 1",
+        "0/0, 2^31 - 1",
+        "2^31, 2^31 - 1",
+        "2^31 - 1, 2^31 - 1",
+        "0, -2^31 - 1",
+    ]
+    replies = run_apart([f"return unpack({{}}, {one})" for one in ranges])
+    assert all("out of bounds" in reply for reply in replies), replies
+
+
+def test_the_arguments_of_acl_check_cmd_count_as_memory() -> None:
+    source = """local text, args = ('x'):rep(1e6), {}
+        for i = 1, 70 do args[i] = text end
+        return redis.acl_check_cmd('del', unpack(args))"""
+    assert b"too much memory" in Shard().run("EVAL", source, 0)
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "register_function{function_name='f' .. i, callback=type, description=text}",
+        "register_contract{name='c' .. i, callback=type, keys=text}",
+    ],
+)
+def test_what_a_library_registers_counts_as_memory(
+    call: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "SCRIPT_MEMORY_BYTES_MAX", 4 << 20)
+    source = f"#!lua name=a\nlocal text = ('x'):rep(4000) for i = 1, 1100 do redis.{call} end"
+    assert b"too much memory" in Shard().run("FUNCTION", "LOAD", source)
+
+
+def test_a_script_may_change_the_settings_of_cjson_often() -> None:
+    source = "for _ = 1, 200 do cjson.encode_number_precision(2) end return cjson.encode({1 / 3})"
+    assert Shard().run("EVAL", source, 0) == b"$6\r\n[0.33]\r\n"
+
+
+@pytest.mark.slow
+def test_a_function_with_varargs_may_get_fewer_arguments_than_it_names() -> None:
+    """Lua overruns its stack only if the function's frame is at the end, so each script tries many depths."""
+    sources = []
+    for count in (5, 40):
+        names = ", ".join(f"p{number}" for number in range(count))
+        function = f"local function f({names}, ...) local m = math return select('#', ...) end "
+        for depth in range(1, 60):
+            others = ", ".join(f"v{number}" for number in range(depth))
+            source = (
+                f"{function} return coroutine.wrap(function() local {others} return (f()) end)()"
+            )
+            sources += [source, f"return loadstring([[{source}]])()"]
+    assert set(run_apart(sources)) == {":0"}
+
+
+VARARGS = [
+    "local function f(a, b, c, d, ...) return a, d, select('#', ...), ... end "
+    "return show(f()) .. show(f(1, 2, 3, 4)) .. show(f(1, nil, 3, 4, nil, 6, nil))",
+    "local t = {n = 7} function t:f(a, b, c, ...) return self.n, c, (...), #{...} end "
+    "return show(t:f(1, 2, 3, 4, 5))",
+    "local function f(a, b, c, d, ...) return d, arg.n, arg[1] end return show(f(1, 2, 3, 4, 5))",
+    "local function f(a, b, c, d, ...) if a then for _ = 1, 2 do end elseif b then end "
+    "local function g(x, ...) return ... end return g(...) end return show(f(1, 2, 3, 4, 5, 6)) .. show(...)",
+    "local function f(a, --[=[ ) ]] end ]=] b, -- (, end\r c, d --[[,]], ... --[[)]]) "
+    "return 'end\\'...', \"\\\\\", [[end ...]], ... end return show(f(1, 2, 3, 4, 5))",
+    "local function f(a, b, c, select, ...) local x = ... (show)() return x, ... .. 'y' end "
+    "return show(f(1, 2, 3, 4, 5))",
+    "local function f(a,\nb,\nc,\nd,\n...)\nerror(...) end "
+    "return select(2, pcall(f, 1, 2, 3, 4, 'x')):match(':%d+: x')",
+]  # fmt: skip
+SHOW = """local function show(...)
+    local parts = {...}
+    for i = 1, select('#', ...) do parts[i] = tostring(parts[i]) end
+    return '(' .. table.concat(parts, ' ') .. ')'
+end """
+
+
+@pytest.mark.parametrize("source", VARARGS)
+def test_functions_with_varargs_mean_the_same_as_in_plain_lua(source: str) -> None:
+    from lupa import lua51
+
+    text = lua51.LuaRuntime(encoding=None).execute(f"\n{SHOW}{source}".encode())
+    reply = b"$%d\r\n%b\r\n" % (len(text), text)
+    shard = Shard()
+    assert shard.run("EVAL", f"\n{SHOW}{source}", 0) == reply
+    library = f"#!lua name=a\n{SHOW} redis.register_function('f', function(_, _, ...) {source} end)"
+    shard.run("FUNCTION", "LOAD", library)
+    assert shard.run("FCALL", "f", 0) == reply

@@ -9,7 +9,7 @@
 local python, chunks, packing, bits = ...
 
 local byte, find, format, gsub, sub = string.byte, string.find, string.format, string.gsub, string.sub
-local concat, floor = table.concat, math.floor
+local concat, abs, floor = table.concat, math.abs, math.floor
 local pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring =
   pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring
 local collectgarbage, sethook, getinfo = collectgarbage, debug.sethook, debug.getinfo
@@ -157,26 +157,37 @@ function base.pairs(values)
   return pairs(values)
 end
 
--- Lua 5.1 crashes when the number of values overflows.
+local POSITION_MAX = 2 ^ 31 - 2
+
+-- Lua 5.1 crashes when the number of values overflows. It cuts both positions to 32 bits before it counts.
 function base.unpack(values, first, last)
   first, last = tonumber(first) or 1, tonumber(last) or #values
   if last - first >= 7999 then
     error('too many results to unpack', 2)
   elseif first == 1 and last == #values then
     return unpack(values) -- each further argument leaves room for one value less
+  elseif not (abs(first) <= POSITION_MAX and abs(last) <= POSITION_MAX) then
+    error("bad argument to 'unpack' (position out of bounds)", 2)
   end
   return unpack(values, first, last)
 end
 
-function base.loadstring(source, name)
+-- Lua's own loadstring also accepts bytecode, with which a script could read and write all memory of the process.
+local function compile(source, name)
   if byte(source) == 27 then
     return nil, 'bytecode is not allowed'
-  elseif #source > python.source_max then
+  end
+  return loadstring(source, name)
+end
+
+function base.loadstring(source, name)
+  if #source > python.source_max then
     return nil, 'the source is too long'
   elseif python.tangled(source) then
     return nil, 'the source has too many branches'
   end
-  local chunk, problem = loadstring(source, name)
+  local trap = traps[1]
+  local chunk, problem = compile(given(python.rewritten(source)), name or source)
   return chunk and setfenv(chunk, env), problem
 end
 
@@ -285,6 +296,7 @@ libraries.cmsgpack = chunks.msgpack(libraries.struct)
 
 local strings = copy(string)
 strings.dump = nil
+setmetatable(strings, {__index = {['...'] = select}}) -- See varargs.py.
 for name, value in pairs(chunks.patterns(python.locate, python.pattern_max, 1e7, check)) do
   strings[name] = value
 end
@@ -422,6 +434,13 @@ function tables.remove(values, position)
     check_length(values)
   end
   return table.remove(values, position)
+end
+
+-- If `visit` is in C, too, Lua's own function can go through nested tables without ever running the hook.
+function tables.foreach(values, visit)
+  return table.foreach(values, type(visit) == 'function' and function(key, value)
+    return visit(key, value)
+  end or visit)
 end
 
 function tables.foreachi(values, visit)
@@ -765,13 +784,16 @@ function redis.acl_check_cmd(name, ...)
   if type(name) ~= 'string' or not python.knows(name) then
     fail('Invalid command passed to redis.acl_check_cmd()')
   end
-  local args = {...}
+  local args, size = {...}, 0
   for number = 1, select('#', ...) do
     local kind = type(args[number])
-    if kind ~= 'string' and kind ~= 'number' then
+    if kind == 'string' then
+      size = size + #args[number]
+    elseif kind ~= 'number' then
       fail('Lua redis lib command arguments must be strings or integers')
     end
   end
+  check_size(size)
   local allowed = python.allows(name, ...)
   check()
   return allowed
@@ -948,7 +970,7 @@ end
 -- Compile a script and store it under a name. Returns an error message or nil.
 local function define(name, source)
   python.begin()
-  local chunk, problem = loadstring(source, '@user_script')
+  local chunk, problem = compile(source, '@user_script')
   functions[name] = chunk
   return problem
 end
@@ -992,7 +1014,7 @@ local loaded = {}
 -- Run the source of a library, which registers its functions. Returns an error message or nil.
 local function load_library(digest, source)
   start('@user_function', 2)
-  local chunk, problem = loadstring(source, '@user_function')
+  local chunk, problem = compile(source, '@user_function')
   problem = problem and 'Error compiling function: ' .. problem
   if chunk then
     env, loading = globals({}), {}
