@@ -16,6 +16,7 @@ from quoit.cluster.state import REMOVED, ClusterState, NodeRecord, encode_cluste
 from quoit.data.table import COMMANDS
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.node.node import TurnEffects
 from quoit.node.session import Session
 from quoit.runtime import connections, notes, opening, transport, upkeep
 from quoit.runtime import driver as driver_module
@@ -732,5 +733,48 @@ def test_a_clock_that_is_set_while_the_node_runs_does_not_end_the_way_back(tmp_p
             while read_upgraded(files, lock.taken_ns, begun_ms) < begun_ms - 60_000:
                 await asyncio.sleep(0.005)
         await driver.stop()
+
+    run(main)
+
+
+async def _counting_turns(tmp_path):
+    """An idle driver whose ticks have stopped, and a list that gets an item for each of its turns."""
+    driver = Driver(options(tmp_path))
+    await driver.start()
+    await until(lambda: driver.node.serving and driver.node.disk.write is None)
+    turns = []
+    driver.node.end_turn = lambda: turns.append(1) or TurnEffects([], [], None, [], 0)
+    driver._timer.cancel()
+    await asyncio.sleep(0)
+    turns.clear()
+    return driver, turns
+
+
+def test_after_a_long_read_the_next_turn_waits_for_what_others_have_sent(tmp_path):
+    async def main():
+        driver, turns = await _counting_turns(tmp_path)
+        driver.commands.scripts.spent_us = 400_000
+        driver.kick()
+        assert not turns
+        await asyncio.sleep(0)
+        assert turns
+        del driver.node.end_turn
+        await driver.stop(0)
+
+    run(main)
+
+
+def test_finished_log_writes_do_not_multiply_the_turns_that_wait(tmp_path):
+    async def main():
+        driver, turns = await _counting_turns(tmp_path)
+        driver.commands.scripts.spent_us = 400_000
+        for _ in range(20):
+            driver.kick()
+            driver._turn()  # as after a log write
+        turns.clear()
+        await asyncio.sleep(0)
+        assert len(turns) == 1
+        del driver.node.end_turn
+        await driver.stop(0)
 
     run(main)
