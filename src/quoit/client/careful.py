@@ -677,9 +677,10 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             command = self._with_batch(command)
         self._is_sending = True
         try:
-            await send_in_parts(self, super().send_packed_command, command)
+            if self.is_open():
+                await send_in_parts(self, command)
         except BaseException as error:
-            # redis-py has closed the stream, but a closed stream still sends what is in its buffer. If the
+            # The stream is closed, but a closed stream still sends what is in its buffer. If the
             # event loop was busy, it may have sent the rest between the time-out and this moment.
             late = isinstance(error, redis.TimeoutError)
             complete = late and writer.transport.get_write_buffer_size() == 0

@@ -8,13 +8,14 @@ The parser gets them in small pieces, because hiredis moves everything that it h
 reply.
 """
 
+import asyncio
 import errno
 import os
 import select
 import socket
 import ssl
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 import redis
@@ -120,22 +121,37 @@ def _at_once(sock: socket.socket, call: Callable[..., Any], argument: Any) -> An
         sock.settimeout(timeout_s)
 
 
-async def send_in_parts(
-    connection: Any, send: Callable[[Any, bool], Awaitable[None]], chunks: Any
-) -> None:
-    """Send the chunks with redis-py's method `send`. The connection's time-out holds for each part, because a
-    long pipeline as a whole may take longer."""
-    if not isinstance(chunks, list) or len(chunks) <= _CHUNKS:
-        await send(chunks, False)
-        return
+async def send_in_parts(connection: Any, chunks: Any) -> None:
+    """Send the chunks on an open connection. Its time-out holds for each part, because a long pipeline as a
+    whole may take longer."""
     reader = connection._reader
+    if isinstance(chunks, (str, bytes)):
+        chunks = [chunks.encode() if isinstance(chunks, str) else chunks]
+    if not isinstance(chunks, list) or len(chunks) <= _CHUNKS:
+        await _write(connection, chunks)
+        return
     # asyncio receives while it sends, but only until this limit is reached.
     limit, reader._limit = reader._limit, _UNLIMITED
     try:
         for start in range(0, len(chunks), _CHUNKS):
             if connection._reader is not reader:
-                # redis-py would send the rest on a new connection.
                 raise redis.ConnectionError("the connection was closed while a pipeline was sent")
-            await send(chunks[start : start + _CHUNKS], False)
+            await _write(connection, chunks[start : start + _CHUNKS])
     finally:
         reader._limit = limit
+
+
+async def _write(connection: Any, chunks: Iterable[bytes]) -> None:
+    """Send as redis-py does, but without asyncio.wait_for. In Python 3.11, that swallows the cancellation of
+    the task if the data have just been sent."""
+    try:
+        async with asyncio.timeout(connection.socket_timeout or None):
+            connection._writer.writelines(chunks)
+            await connection._writer.drain()
+    except BaseException as error:
+        await connection.disconnect(nowait=True)
+        if isinstance(error, TimeoutError):
+            raise redis.TimeoutError("Timeout writing to socket") from None
+        if isinstance(error, OSError):
+            raise redis.ConnectionError(f"Error while writing to socket: {error}") from error
+        raise

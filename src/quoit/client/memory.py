@@ -424,8 +424,10 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
                     break
                 if left_s <= 0:
                     return False
-                with contextlib.suppress(asyncio.TimeoutError):
-                    await asyncio.wait_for(arrived.wait(), None if left_s == math.inf else left_s)
+                # In Python 3.11, asyncio.wait_for can swallow the cancellation of the task.
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(None if left_s == math.inf else left_s):
+                        await arrived.wait()
             return True
         finally:
             pipe.notify = None
