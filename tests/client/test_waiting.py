@@ -1,6 +1,7 @@
 """Clients that wait: blocking commands, subscribers, and tasks that are cancelled meanwhile."""
 
 import asyncio
+import os
 import secrets
 from collections.abc import Iterator
 from contextlib import closing
@@ -9,6 +10,7 @@ import pytest
 
 import quoit
 from tests.client.fake import SILENCE, FakeNode
+from tests.real.nodes import PATIENCE_S
 
 
 @pytest.fixture
@@ -48,5 +50,26 @@ def test_a_task_can_be_cancelled_while_a_store_in_memory_wakes_it(turns: int) ->
         was_running = task.cancel()
         await asyncio.wait([task])
         assert task.cancelled() == was_running
+
+    asyncio.run(main())
+
+
+def test_a_cancelled_pop_ends_although_a_child_process_has_its_socket(node: FakeNode) -> None:
+    """Otherwise the node would give the next element to nobody."""
+
+    async def main() -> None:
+        async with quoit.connect_async(f"redis://{node.address}") as db:
+            await db.set("k", 1)
+            (connection,) = db.connection_pool._available_connections
+            inherited = os.dup(connection._writer.get_extra_info("socket").fileno())
+            try:
+                node.answers.append(SILENCE)
+                task = asyncio.ensure_future(db.blpop(["q"], 0))
+                while b"BLPOP" not in node.names:
+                    await asyncio.sleep(0.001)
+                task.cancel()
+                assert await asyncio.to_thread(node.ended.wait, PATIENCE_S)
+            finally:
+                os.close(inherited)
 
     asyncio.run(main())

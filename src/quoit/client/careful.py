@@ -603,6 +603,12 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
     async def disconnect(self, *args: Any, **options: Any) -> None:
         if self._is_foreign():
             self._start_anew()
+        writer: Any = self._writer
+        if writer is not None and writer.can_write_eof() and not writer.is_closing():
+            # Closing tells the node nothing while a forked child has the socket as well. A blocking command
+            # would go on waiting, and take an element for nobody. TLS sends a message when it closes.
+            with contextlib.suppress(OSError):
+                writer.write_eof()
         try:
             await super().disconnect(*args, **options)
         except AttributeError:

@@ -148,6 +148,9 @@ class _Stream(asyncio.StreamReader):
 
     abort = close
 
+    def can_write_eof(self) -> bool:
+        return False
+
     def is_closing(self) -> bool:
         return self.channel.pipe.closed
 
