@@ -9,6 +9,7 @@ from contextlib import closing
 import pytest
 
 import quoit
+from quoit.client.simulated import SimulatedCluster
 from tests.client.fake import SILENCE, FakeNode
 from tests.real.nodes import PATIENCE_S
 
@@ -71,5 +72,39 @@ def test_a_cancelled_pop_ends_although_a_child_process_has_its_socket(node: Fake
                 assert await asyncio.to_thread(node.ended.wait, PATIENCE_S)
             finally:
                 os.close(inherited)
+
+    asyncio.run(main())
+
+
+def test_a_subscriber_keeps_its_messages_when_another_connection_fails() -> None:
+    cluster = SimulatedCluster()
+    db = cluster.client()
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    messages = subscriber.listen()
+    assert next(messages)["type"] == "subscribe"
+    db.publish("news", "hello")
+    cluster.lose_reply()
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.incr("n")
+    assert next(messages)["data"] == b"hello"
+    # Now it has nothing to lose, and leaves the node, which may hang.
+    assert next(messages)["type"] == "subscribe"
+
+
+def test_an_asyncio_subscriber_keeps_its_messages_when_another_connection_fails() -> None:
+    cluster = SimulatedCluster()
+
+    async def main() -> None:
+        async with cluster.async_client() as db, db.pubsub() as subscriber:
+            await subscriber.subscribe("news")
+            messages = subscriber.listen()
+            assert (await anext(messages))["type"] == "subscribe"
+            await db.publish("news", "hello")
+            cluster.lose_reply()
+            with pytest.raises(quoit.OutcomeUnknown):
+                await db.incr("n")
+            await subscriber.subscribe("more")
+            assert (await anext(messages))["data"] == b"hello"
 
     asyncio.run(main())

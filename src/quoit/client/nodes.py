@@ -137,10 +137,18 @@ class NodeConnection(_Node, Careful, Connection):
         super().__init__(**{**options, "host": host, "port": port})
 
     def connect(self) -> None:
-        # The pool calls this before it hands out the connection.
-        if self.is_connected and (self._is_suspect() or self._must_move()):
+        # The pool calls this before it hands out the connection, and a subscriber before each message.
+        must_leave = self.is_connected and (self._is_suspect() or self._must_move())
+        if must_leave and not self._has_messages():
             self.disconnect()
         super().connect()
+
+    def _has_messages(self) -> bool:
+        """Whether this is a subscriber that has yet to read something."""
+        try:
+            return self._unread < 0 and self.can_read()
+        except BROKEN:
+            return False
 
     def connect_check_health(
         self, check_health: bool = True, retry_socket_connect: bool = True
@@ -190,7 +198,8 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
         super().__init__(**{**options, "host": host, "port": port})
 
     async def connect(self) -> None:
-        if self.is_connected and (self._is_suspect() or self._must_move()):
+        # A subscriber stays, because it may have unread messages, and another task may be reading them.
+        if self.is_connected and self._unread >= 0 and (self._is_suspect() or self._must_move()):
             await self.disconnect(nowait=True)
         await super().connect()
 
