@@ -5,6 +5,7 @@ import os
 import secrets
 from collections.abc import Iterator
 from contextlib import closing
+from typing import Any
 
 import pytest
 
@@ -106,5 +107,35 @@ def test_an_asyncio_subscriber_keeps_its_messages_when_another_connection_fails(
                 await db.incr("n")
             await subscriber.subscribe("more")
             assert (await anext(messages))["data"] == b"hello"
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_blocking_command_in_a_pipeline_waits_as_long_as_it_is_told() -> None:
+    cluster = SimulatedCluster()
+    db = cluster.client(socket_timeout=0.5)
+    pipeline = db.pipeline(transaction=False)
+    pipeline.incr("n")
+    pipeline.blpop(["q"], 1.5)
+    assert pipeline.execute() == [1, None]
+    (connection,) = db.connection_pool._available_connections
+    assert (connection.socket_timeout, connection.host) == (0.5, "n1")
+
+
+def test_a_blocking_command_in_an_asyncio_pipeline_has_no_time_out(node: FakeNode) -> None:
+    async def main() -> None:
+        async with quoit.connect_async(f"redis://{node.address}", socket_timeout=PATIENCE_S) as db:
+            await db.set("k", 1)
+            (connection,) = db.connection_pool._available_connections
+            node.answers.extend([b":1\r\n", SILENCE])
+            pipeline: Any = db.pipeline(transaction=False)
+            task = asyncio.ensure_future(pipeline.incr("n").blpop(["q"], 0).execute())
+            while b"BLPOP" not in node.names or connection._unread != 1:
+                await asyncio.sleep(0.001)
+            assert connection.socket_timeout is None
+            task.cancel()
+            await asyncio.wait([task])
+            assert connection.socket_timeout == PATIENCE_S
 
     asyncio.run(main())

@@ -59,7 +59,7 @@ from quoit.client.kinds import (
 )
 from quoit.client.numbers import Numbers
 from quoit.client.packing import Packer
-from quoit.client.patience import seconds
+from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import (
     BROKEN,
     FINAL,
@@ -122,6 +122,7 @@ class _Rule:
     _next      the kind of what `send_packed_command` will send next
     _replies   the number of replies to it
     _names     the names of its commands, if it is a pipeline
+    _blocks_s  how long the commands of that pipeline may block
     numbers    what makes its commands recognizable
     _logs_in   whether the connection is being opened
     _is_sending  whether a command is being sent, so that the connection must not be opened
@@ -145,6 +146,7 @@ class _Rule:
     _next = Sent.PIPELINE
     _replies = 1
     _names: list[Any] = []
+    _blocks_s = 0.0
     _logs_in = False
     _is_sending = False
     _sent = Sent.READS
@@ -209,6 +211,7 @@ class _Rule:
         self._names = [next(iter(command)) for command in commands]
         self._next = kind_of_pipeline(self._names)
         self._replies = len(commands)
+        self._blocks_s = seconds_of_pipeline(self._names, commands)
         return packed
 
     def _begin(self, sending: Sent, replies: int) -> None:
@@ -343,11 +346,15 @@ class _Rule:
         """Change the time-out for a blocking command. Returns whether that is necessary."""
         more_s = seconds(words)
         self.numbers.waits = more_s > 0
-        if more_s and self._deadline is not None:
+        return more_s > 0 and self._extend(more_s)
+
+    def _extend(self, more_s: float) -> bool:
+        """Add to the time-out until all replies are read. Returns whether that changes it."""
+        if self._deadline is not None:
             self._deadline.blocks(more_s)
-        if not more_s or self.socket_timeout is None:
+        if self.socket_timeout is None:
             return False
-        self._usual_s = self.socket_timeout
+        self._usual_s = self._usual_s or self.socket_timeout
         self.socket_timeout = None if more_s == math.inf else self._usual_s + more_s
         return True
 
@@ -489,6 +496,7 @@ class Careful(_Rule, ConnectionBase):
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         sending, self._next = self._next, Sent.PIPELINE
         replies, self._replies = self._replies, 1
+        blocks_s, self._blocks_s = self._blocks_s, 0.0
         if not self.is_connected:
             # The caller tries again after a failure, so connecting must not retry by itself.
             self.connect_check_health(check_health=False, retry_socket_connect=False)
@@ -516,6 +524,8 @@ class Careful(_Rule, ConnectionBase):
         finally:
             self._is_sending = False
         self._sent = sending
+        if blocks_s and self._extend(blocks_s):
+            self.update_current_socket_timeout(self.socket_timeout)
 
     def read_response(self, *args: Any, **kwargs: Any) -> Any:
         """Return the next reply. Raises OutcomeUnknown if a write gets none."""
@@ -552,7 +562,7 @@ class Careful(_Rule, ConnectionBase):
             self.avoid()
             raise self._unanswered(error) from None
         finally:
-            if self._usual_s:
+            if self._usual_s and not (self._unread > 0 and self.is_connected):
                 self._wait_as_usual()
                 self.update_current_socket_timeout(self.socket_timeout)
 
@@ -672,6 +682,7 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         sending, self._next = self._next, Sent.PIPELINE
         replies, self._replies = self._replies, 1
+        blocks_s, self._blocks_s = self._blocks_s, 0.0
         if not self.is_connected:
             await self.connect_check_health(check_health=False, retry_socket_connect=False)
         if check_health and self.numbers.doubt is None:
@@ -699,6 +710,8 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
         finally:
             self._is_sending = False
         self._sent = sending
+        if blocks_s:
+            self._extend(blocks_s)
 
     async def read_response(self, *args: Any, **kwargs: Any) -> Any:
         if self._answered:
@@ -728,7 +741,7 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             self.avoid()
             raise self._unanswered(error) from None
         finally:
-            if self._usual_s:
+            if self._usual_s and not (self._unread > 0 and self.is_connected):
                 self._wait_as_usual()
 
 

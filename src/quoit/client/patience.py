@@ -3,7 +3,7 @@
 import math
 from typing import Any
 
-__all__ = ["seconds"]
+__all__ = ["seconds", "seconds_of_pipeline"]
 
 _LAST = ("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX")
 _FIRST = ("BLMPOP", "BZMPOP")
@@ -16,6 +16,8 @@ _BLOCKING = {
 }
 """The forms in which programs write the names."""
 _OPTION_WORDS = {"COUNT": 2, "GROUP": 3}
+_FOREVER_S = 1e6
+"""Sockets do not accept time-outs of any length."""
 
 
 def seconds(words: tuple[Any, ...]) -> float:
@@ -37,7 +39,17 @@ def seconds(words: tuple[Any, ...]) -> float:
             found = float(words[1] if name in _FIRST else words[-1])
     except (ValueError, TypeError, IndexError):
         return 0.0  # The server refuses it.
-    return found or math.inf
+    if found == 0 or found > _FOREVER_S:
+        return math.inf
+    return found if found > 0 else 0.0
+
+
+def seconds_of_pipeline(names: list[Any], commands: list[Any]) -> float:
+    """Like `seconds`, for the commands with these names together. Nothing blocks in a transaction."""
+    if names[:1] == ["MULTI"] or _BLOCKING.keys().isdisjoint(names):
+        return 0.0
+    total_s = sum(seconds(tuple(command)) for command in commands)
+    return math.inf if total_s > _FOREVER_S else total_s
 
 
 def _text(word: Any) -> str:
