@@ -11,6 +11,7 @@ from redis.backoff import ConstantBackoff
 import quoit
 from quoit.client import careful, deadline
 from quoit.client.deadline import Deadline, Pauses
+from quoit.client.nodes import Hosts
 from tests.client.fake import HANG_UP, FakeNode
 
 WAIT_S = 600
@@ -124,3 +125,22 @@ def test_a_pause_ends_in_time_for_the_last_attempt(clock: Clock) -> None:
     assert pauses.compute(1) == 100
     clock.idle_s = 350
     assert pauses.compute(2) == 10
+
+
+def test_the_time_for_which_a_subscriber_listens_does_not_count(
+    connect: Callable[..., Any], clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    confirmation = b">3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"
+    first, second = FakeNode(confirmation, HANG_UP), FakeNode(confirmation)
+    subscriber = connect(clock.url(first, second)).pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+    avoid = Hosts.avoid
+
+    def much_later(hosts: Hosts, host: tuple[str, int], **facts: bool) -> None:
+        clock.idle_s += 10 * WAIT_S
+        avoid(hosts, host, **facts)
+
+    monkeypatch.setattr(Hosts, "avoid", much_later)
+    subscriber.ping()
+    assert subscriber.get_message(timeout=None)["type"] == "subscribe"

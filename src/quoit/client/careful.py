@@ -307,6 +307,8 @@ class _Rule:
                 self.db = words[1]
             case listening if listening in LISTENING:
                 self._unread = -math.inf
+                if self._deadline is not None:
+                    self._deadline.listens = True
 
     def should_reconnect(self) -> bool:
         """redis-py asks this when a pool gets the connection back."""
@@ -366,6 +368,7 @@ class _Rule:
         if self._bound:
             raise _lost_transaction()
         if self._deadline is not None:
+            self._deadline.listens = False
             self._deadline.check_login()
 
     def _opened(self, since_s: float) -> None:

@@ -48,6 +48,7 @@ class Deadline:
     _error      why its latest attempt failed
     _opened     (when the pool began to open the connection, when it was open), until a command begins
     _blocks_s   how long the command that was sent at `_sent_s` may block
+    listens     whether the connection is that of a subscriber, which may wait for a message for ever
     """
 
     def __init__(self, wait_s: float) -> None:
@@ -59,6 +60,7 @@ class Deadline:
         self._error: Exception | None = None
         self._opened = (0.0, -math.inf)
         self._blocks_s = self._sent_s = 0.0
+        self.listens = False
 
     def begin(self) -> None:
         """A command begins, or a pool opens the connection for one."""
@@ -66,7 +68,7 @@ class Deadline:
         since_s, open_s = self._opened
         self._began_s = since_s if now_s - open_s < self.wait_s * _AT_ONCE else now_s
         self._opened = (0.0, -math.inf)
-        self._blocks_s = 0.0
+        self._blocks_s, self._sent_s = math.inf if self.listens else 0.0, now_s
 
     def end(self) -> None:
         """What has begun is over."""
