@@ -8,6 +8,7 @@ import redis
 import quoit
 from quoit.client import nodes
 from quoit.client.simulated import SimulatedCluster
+from tests.client.plain import KINDS, Plain
 
 
 @pytest.fixture
@@ -148,3 +149,27 @@ def test_a_subscriber_and_the_other_connections_do_not_disturb_each_other(cluste
         cluster.run(0.1)
         assert subscriber.get_message(timeout=timeout)["data"] == b"hello"
     assert logins(cluster) == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_single_connection_sees_what_its_pipeline_wrote_elsewhere(cluster, monkeypatch, kind):
+    with asyncio.Runner() as runner:
+
+        async def wait(awaitable):
+            return await awaitable
+
+        db = cluster.client(max_age=60) if kind == "sync" else cluster.async_client(max_age=60)
+        db = Plain(db.client(), lambda one: runner.run(wait(one)))
+        cluster.kill(1)
+        db.set("k", "old")
+        cluster.restart(1)
+        cluster.run(1)
+        db.get("k")
+        assert is_old(cluster, 2, db)
+        db.pipeline().get("k").execute()
+        monkeypatch.setattr(nodes, "_RETURN_S", 0)
+        cluster.partition(2)
+        cluster.run(1)
+        db.pipeline().set("k", "new").execute()
+        assert db.get("k") == b"new"

@@ -204,6 +204,11 @@ class _Rule:
     def note_answer(self) -> None:
         """The node has answered a connection that accepts old data."""
 
+    def _is_behind(self) -> bool:
+        """Whether the next command needs another connection, because this one accepts old data and its node
+        may not know what the client has seen."""
+        return False
+
     def pack_commands(self, commands: Any) -> Any:
         """redis-py calls this just before it sends a pipeline, and only then."""
         commands = list(commands)
@@ -406,7 +411,11 @@ class Careful(_Rule, ConnectionBase):
         # redis-py takes the policy when it begins a command or a pipeline.
         # Nothing else checks a connection that belongs to a single client, and uWSGI forks without calling
         # the functions of os.register_at_fork.
-        if self._is_interrupted() or self.pid != os.getpid():
+        if (
+            self._is_interrupted()
+            or self.pid != os.getpid()
+            or (self._age_ms and self._is_behind())
+        ):
             self._start_anew()
         return self._retry
 
@@ -575,7 +584,7 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
 
     @property
     def retry(self) -> AsyncRetry:
-        if self._is_interrupted() or self._is_foreign():
+        if self._is_interrupted() or self._is_foreign() or (self._age_ms and self._is_behind()):
             self._start_anew()
         return self._retry
 

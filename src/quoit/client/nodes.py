@@ -16,6 +16,7 @@ from redis.connection import Connection, SSLConnection
 
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.max_age import Answers, milliseconds
+from quoit.client.numbers import Numbers
 from quoit.client.place import Place
 
 __all__ = ["Hosts", "arguments", "async_arguments"]
@@ -84,6 +85,7 @@ class _Node:
     hosts: Hosts
     host: str
     port: int
+    numbers: Numbers
     _failures = 0
     _told_s = 0.0
     _age_ms: int
@@ -110,6 +112,12 @@ class _Node:
             return False
         host, hosts = (self.host, self.port), self.hosts
         return hosts.nearest() != host or hosts.answers.elsewhere_s(host) >= self._told_s
+
+    def _is_behind(self) -> bool:
+        # No pool checks the connection of a single client, whose pipelines may use another node.
+        if not self._told_s or self._logs_in or self.numbers.busy:
+            return False
+        return self.is_connected and self._must_move()  # type: ignore[attr-defined]
 
     def avoid(self, *, is_lost: bool = True) -> None:
         self.hosts.avoid((self.host, self.port), is_lost=is_lost)
