@@ -3,14 +3,17 @@
 import asyncio
 import os
 import secrets
+import threading
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Any
 
 import pytest
+import redis
 
 import quoit
 from quoit.client.simulated import SimulatedCluster
+from quoit.client.store import store_named
 from tests.client.fake import SILENCE, FakeNode
 from tests.real.nodes import PATIENCE_S
 
@@ -137,5 +140,52 @@ def test_a_blocking_command_in_an_asyncio_pipeline_has_no_time_out(node: FakeNod
             task.cancel()
             await asyncio.wait([task])
             assert connection.socket_timeout == PATIENCE_S
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("seconds", [0, 1000])
+def test_closing_a_client_in_memory_ends_the_wait_of_its_thread(seconds: int) -> None:
+    name = secrets.token_hex(4)
+    db = quoit.connect(f"memory:{name}")
+    ended = threading.Event()
+
+    def work() -> None:
+        with suppress(redis.ConnectionError):
+            db.blpop(["q"], seconds)
+        ended.set()
+
+    threading.Thread(target=work, daemon=True).start()
+    while not any(pipe.notify for pipe in list(store_named(name).pipes.values())):
+        ended.wait(0.001)
+    db.close()
+    assert ended.wait(PATIENCE_S)
+
+
+def test_closing_a_subscriber_in_memory_ends_the_wait_for_a_message() -> None:
+    name = secrets.token_hex(4)
+    subscriber = quoit.connect(f"memory:{name}").pubsub()
+    subscriber.subscribe("news")
+    subscriber.get_message()
+    found: list[Any] = []
+    thread = threading.Thread(
+        target=lambda: found.append(subscriber.get_message(timeout=1000)), daemon=True
+    )
+    thread.start()
+    while not any(pipe.notify for pipe in list(store_named(name).pipes.values())):
+        thread.join(0.001)
+    subscriber.close()
+    thread.join(PATIENCE_S)
+    assert found == [None]
+
+
+def test_closing_a_client_in_memory_ends_the_wait_of_its_task() -> None:
+    async def main() -> None:
+        db = quoit.connect_async(f"memory:{secrets.token_hex(4)}")
+        task = asyncio.ensure_future(db.blpop(["q"], 1000))
+        await _turns(5)
+        await db.aclose()
+        await _turns(10)
+        assert isinstance(task.exception(), redis.ConnectionError)
 
     asyncio.run(main())

@@ -151,6 +151,8 @@ class _Channel:
 
     def close(self) -> None:
         self.store.hang_up(self.served)
+        # Another thread or task may wait for a reply.
+        self.pipe.close()
 
     def shutdown(self, how: int) -> None:
         """Do nothing, because redis-py calls `close` next."""
@@ -280,12 +282,14 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
     def can_read(self, timeout: float = 0) -> bool:
         if self._sock is None:
             self.connect()
-        if self._sock.user not in (0, get_ident()):
+        channel, reader = self._sock, self._parser._reader
+        if channel.user not in (0, get_ident()):
             # redis-py's cache looks for news, and would take the reply to another thread's command.
             return False
-        if timeout and self._sock.must_wait(self._parser._reader):
-            self._sock.store.wait(self._sock.served, self._sock.pipe, timeout)
-        return bool(self._sock.is_used(self._parser._reader))
+        if timeout and channel.must_wait(reader):
+            channel.store.wait(channel.served, channel.pipe, timeout)
+        # Another thread may have closed the connection meanwhile.
+        return channel is self._sock and bool(channel.is_used(reader))
 
     def read_response(
         self, disable_decoding: bool = False, *, disconnect_on_error: bool = True, **options: Any
@@ -393,7 +397,8 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
     async def _read(self, decode: bool, timeout: float | None, disconnect_on_error: bool) -> Any:
         if self._writer is None:
             raise redis.ConnectionError("the connection was closed")
-        if self._channel.must_wait(self._replies):
+        channel = self._channel
+        if channel.must_wait(self._replies):
             try:
                 if not await self._wait(timeout):
                     return None
@@ -402,7 +407,12 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
                 if disconnect_on_error:
                     await self.disconnect(nowait=True)
                 raise
-        return self._channel.next_reply(self._replies, decode)
+            if self._writer is not channel:
+                # Another task has closed the connection, and may be using a new one.
+                if timeout in (None, math.inf):
+                    raise redis.ConnectionError("the connection was closed")
+                return None
+        return channel.next_reply(self._replies, decode)
 
     async def _wait(self, seconds: float | None) -> bool:
         """Let other tasks run until there is something to read. Returns False if the time is over."""

@@ -5,6 +5,7 @@ The calling thread drives the node: when `feed` returns, the node has run and an
 admits one thread at a time.
 """
 
+import contextlib
 import math
 import os
 import random
@@ -12,6 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 from threading import get_ident
 from typing import Any, cast
 
@@ -67,13 +69,13 @@ class Pipe:
 
     def write(self, data: bytes) -> None:
         self.replies.append(data)
-        if self.notify is not None:
-            self.notify()
+        if (notify := self.notify) is not None:
+            notify()
 
     def close(self) -> None:
         self.closed = True
-        if self.notify is not None:
-            self.notify()
+        if (notify := self.notify) is not None:
+            notify()
 
     abort = close
 
@@ -288,14 +290,16 @@ class Store:
         end_s = math.inf if seconds is None else time.monotonic() + seconds
         try:
             while not (pipe.replies or pipe.closed):
-                arrived = threading.Event()
-                pipe.notify = arrived.set
+                # A finalizer in this thread may close the pipe, and would wait for the lock of an Event.
+                arrived = threading.Lock()
+                arrived.acquire()
+                pipe.notify = partial(_release, arrived)
                 left_s = min(end_s - time.monotonic(), self.pass_time(connection))
                 if pipe.replies or pipe.closed:
                     break
                 if left_s <= 0:
                     return False
-                arrived.wait(min(left_s, threading.TIMEOUT_MAX))
+                arrived.acquire(timeout=min(left_s, threading.TIMEOUT_MAX))
             return True
         finally:
             pipe.notify = None
@@ -380,6 +384,12 @@ class Store:
                 node.on_persisted(effects.write)
             elif not (self.kicked or effects.more):
                 return
+
+
+def _release(lock: threading.Lock) -> None:
+    """Release the lock, unless that was done before."""
+    with contextlib.suppress(RuntimeError):
+        lock.release()
 
 
 def _trace(event: str, /, **facts: object) -> None:
