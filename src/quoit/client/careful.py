@@ -59,7 +59,7 @@ from quoit.client.kinds import (
 )
 from quoit.client.numbers import Numbers
 from quoit.client.packing import Packer
-from quoit.client.patience import seconds
+from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import (
     BROKEN,
     FINAL,
@@ -122,6 +122,7 @@ class _Rule:
     _next      the kind of what `send_packed_command` will send next
     _replies   the number of replies to it
     _names     the names of its commands, if it is a pipeline
+    _blocks_s  how long the commands of that pipeline may block
     numbers    what makes its commands recognizable
     _logs_in   whether the connection is being opened
     _is_sending  whether a command is being sent, so that the connection must not be opened
@@ -145,6 +146,7 @@ class _Rule:
     _next = Sent.PIPELINE
     _replies = 1
     _names: list[Any] = []
+    _blocks_s = 0.0
     _logs_in = False
     _is_sending = False
     _sent = Sent.READS
@@ -202,6 +204,11 @@ class _Rule:
     def note_answer(self) -> None:
         """The node has answered a connection that accepts old data."""
 
+    def _is_behind(self) -> bool:
+        """Whether the next command needs another connection, because this one accepts old data and its node
+        may not know what the client has seen."""
+        return False
+
     def pack_commands(self, commands: Any) -> Any:
         """redis-py calls this just before it sends a pipeline, and only then."""
         commands = list(commands)
@@ -209,6 +216,7 @@ class _Rule:
         self._names = [next(iter(command)) for command in commands]
         self._next = kind_of_pipeline(self._names)
         self._replies = len(commands)
+        self._blocks_s = seconds_of_pipeline(self._names, commands)
         return packed
 
     def _begin(self, sending: Sent, replies: int) -> None:
@@ -304,6 +312,8 @@ class _Rule:
                 self.db = words[1]
             case listening if listening in LISTENING:
                 self._unread = -math.inf
+                if self._deadline is not None:
+                    self._deadline.listens = True
 
     def should_reconnect(self) -> bool:
         """redis-py asks this when a pool gets the connection back."""
@@ -343,11 +353,15 @@ class _Rule:
         """Change the time-out for a blocking command. Returns whether that is necessary."""
         more_s = seconds(words)
         self.numbers.waits = more_s > 0
-        if more_s and self._deadline is not None:
+        return more_s > 0 and self._extend(more_s)
+
+    def _extend(self, more_s: float) -> bool:
+        """Add to the time-out until all replies are read. Returns whether that changes it."""
+        if self._deadline is not None:
             self._deadline.blocks(more_s)
-        if not more_s or self.socket_timeout is None:
+        if self.socket_timeout is None:
             return False
-        self._usual_s = self.socket_timeout
+        self._usual_s = self._usual_s or self.socket_timeout
         self.socket_timeout = None if more_s == math.inf else self._usual_s + more_s
         return True
 
@@ -359,6 +373,7 @@ class _Rule:
         if self._bound:
             raise _lost_transaction()
         if self._deadline is not None:
+            self._deadline.listens = False
             self._deadline.check_login()
 
     def _opened(self, since_s: float) -> None:
@@ -396,7 +411,11 @@ class Careful(_Rule, ConnectionBase):
         # redis-py takes the policy when it begins a command or a pipeline.
         # Nothing else checks a connection that belongs to a single client, and uWSGI forks without calling
         # the functions of os.register_at_fork.
-        if self._is_interrupted() or self.pid != os.getpid():
+        if (
+            self._is_interrupted()
+            or self.pid != os.getpid()
+            or (self._age_ms and self._is_behind())
+        ):
             self._start_anew()
         return self._retry
 
@@ -489,6 +508,7 @@ class Careful(_Rule, ConnectionBase):
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         sending, self._next = self._next, Sent.PIPELINE
         replies, self._replies = self._replies, 1
+        blocks_s, self._blocks_s = self._blocks_s, 0.0
         if not self.is_connected:
             # The caller tries again after a failure, so connecting must not retry by itself.
             self.connect_check_health(check_health=False, retry_socket_connect=False)
@@ -516,6 +536,8 @@ class Careful(_Rule, ConnectionBase):
         finally:
             self._is_sending = False
         self._sent = sending
+        if blocks_s and self._extend(blocks_s):
+            self.update_current_socket_timeout(self.socket_timeout)
 
     def read_response(self, *args: Any, **kwargs: Any) -> Any:
         """Return the next reply. Raises OutcomeUnknown if a write gets none."""
@@ -552,7 +574,7 @@ class Careful(_Rule, ConnectionBase):
             self.avoid()
             raise self._unanswered(error) from None
         finally:
-            if self._usual_s:
+            if self._usual_s and not (self._unread > 0 and self.is_connected):
                 self._wait_as_usual()
                 self.update_current_socket_timeout(self.socket_timeout)
 
@@ -562,7 +584,7 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
 
     @property
     def retry(self) -> AsyncRetry:
-        if self._is_interrupted() or self._is_foreign():
+        if self._is_interrupted() or self._is_foreign() or (self._age_ms and self._is_behind()):
             self._start_anew()
         return self._retry
 
@@ -603,6 +625,12 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
     async def disconnect(self, *args: Any, **options: Any) -> None:
         if self._is_foreign():
             self._start_anew()
+        writer: Any = self._writer
+        if writer is not None and writer.can_write_eof() and not writer.is_closing():
+            # Closing tells the node nothing while a forked child has the socket as well. A blocking command
+            # would go on waiting, and take an element for nobody. TLS sends a message when it closes.
+            with contextlib.suppress(OSError):
+                writer.write_eof()
         try:
             await super().disconnect(*args, **options)
         except AttributeError:
@@ -666,6 +694,7 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         sending, self._next = self._next, Sent.PIPELINE
         replies, self._replies = self._replies, 1
+        blocks_s, self._blocks_s = self._blocks_s, 0.0
         if not self.is_connected:
             await self.connect_check_health(check_health=False, retry_socket_connect=False)
         if check_health and self.numbers.doubt is None:
@@ -677,9 +706,10 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             command = self._with_batch(command)
         self._is_sending = True
         try:
-            await send_in_parts(self, super().send_packed_command, command)
+            if self.is_open():
+                await send_in_parts(self, command)
         except BaseException as error:
-            # redis-py has closed the stream, but a closed stream still sends what is in its buffer. If the
+            # The stream is closed, but a closed stream still sends what is in its buffer. If the
             # event loop was busy, it may have sent the rest between the time-out and this moment.
             late = isinstance(error, redis.TimeoutError)
             complete = late and writer.transport.get_write_buffer_size() == 0
@@ -692,6 +722,8 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
         finally:
             self._is_sending = False
         self._sent = sending
+        if blocks_s:
+            self._extend(blocks_s)
 
     async def read_response(self, *args: Any, **kwargs: Any) -> Any:
         if self._answered:
@@ -721,7 +753,7 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             self.avoid()
             raise self._unanswered(error) from None
         finally:
-            if self._usual_s:
+            if self._usual_s and not (self._unread > 0 and self.is_connected):
                 self._wait_as_usual()
 
 

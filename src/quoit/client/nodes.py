@@ -16,6 +16,7 @@ from redis.connection import Connection, SSLConnection
 
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.max_age import Answers, milliseconds
+from quoit.client.numbers import Numbers
 from quoit.client.place import Place
 
 __all__ = ["Hosts", "arguments", "async_arguments"]
@@ -84,6 +85,7 @@ class _Node:
     hosts: Hosts
     host: str
     port: int
+    numbers: Numbers
     _failures = 0
     _told_s = 0.0
     _age_ms: int
@@ -111,6 +113,12 @@ class _Node:
         host, hosts = (self.host, self.port), self.hosts
         return hosts.nearest() != host or hosts.answers.elsewhere_s(host) >= self._told_s
 
+    def _is_behind(self) -> bool:
+        # No pool checks the connection of a single client, whose pipelines may use another node.
+        if not self._told_s or self._logs_in or self.numbers.busy:
+            return False
+        return self.is_connected and self._must_move()  # type: ignore[attr-defined]
+
     def avoid(self, *, is_lost: bool = True) -> None:
         self.hosts.avoid((self.host, self.port), is_lost=is_lost)
 
@@ -137,10 +145,18 @@ class NodeConnection(_Node, Careful, Connection):
         super().__init__(**{**options, "host": host, "port": port})
 
     def connect(self) -> None:
-        # The pool calls this before it hands out the connection.
-        if self.is_connected and (self._is_suspect() or self._must_move()):
+        # The pool calls this before it hands out the connection, and a subscriber before each message.
+        must_leave = self.is_connected and (self._is_suspect() or self._must_move())
+        if must_leave and not self._has_messages():
             self.disconnect()
         super().connect()
+
+    def _has_messages(self) -> bool:
+        """Whether this is a subscriber that has yet to read something."""
+        try:
+            return self._unread < 0 and self.can_read()
+        except BROKEN:
+            return False
 
     def connect_check_health(
         self, check_health: bool = True, retry_socket_connect: bool = True
@@ -190,7 +206,8 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
         super().__init__(**{**options, "host": host, "port": port})
 
     async def connect(self) -> None:
-        if self.is_connected and (self._is_suspect() or self._must_move()):
+        # A subscriber stays, because it may have unread messages, and another task may be reading them.
+        if self.is_connected and self._unread >= 0 and (self._is_suspect() or self._must_move()):
             await self.disconnect(nowait=True)
         await super().connect()
 

@@ -1,0 +1,191 @@
+"""Clients that wait: blocking commands, subscribers, and tasks that are cancelled meanwhile."""
+
+import asyncio
+import os
+import secrets
+import threading
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+from quoit.client.simulated import SimulatedCluster
+from quoit.client.store import store_named
+from tests.client.fake import SILENCE, FakeNode
+from tests.real.nodes import PATIENCE_S
+
+
+@pytest.fixture
+def node() -> Iterator[FakeNode]:
+    with closing(FakeNode()) as found:
+        yield found
+
+
+async def _turns(count: int) -> None:
+    for _ in range(count):
+        await asyncio.sleep(0)
+
+
+@pytest.mark.parametrize("turns", range(1, 5))
+def test_a_task_can_be_cancelled_while_it_sends(node: FakeNode, turns: int) -> None:
+    async def main() -> None:
+        async with quoit.connect_async(f"redis://{node.address}") as db:
+            await db.set("k", 1)
+            node.answers.append(SILENCE)
+            task = asyncio.ensure_future(db.incr("n"))
+            await _turns(turns)
+            task.cancel()
+            await asyncio.wait([task])
+            assert task.cancelled()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("turns", range(5))
+def test_a_task_can_be_cancelled_while_a_store_in_memory_wakes_it(turns: int) -> None:
+    async def main() -> None:
+        db = quoit.connect_async(f"memory:{secrets.token_hex(4)}")
+        task = asyncio.ensure_future(db.blpop(["q"], 100))
+        await _turns(5)
+        await db.rpush("q", "a")
+        await _turns(turns)
+        was_running = task.cancel()
+        await asyncio.wait([task])
+        assert task.cancelled() == was_running
+
+    asyncio.run(main())
+
+
+def test_a_cancelled_pop_ends_although_a_child_process_has_its_socket(node: FakeNode) -> None:
+    """Otherwise the node would give the next element to nobody."""
+
+    async def main() -> None:
+        async with quoit.connect_async(f"redis://{node.address}") as db:
+            await db.set("k", 1)
+            (connection,) = db.connection_pool._available_connections
+            inherited = os.dup(connection._writer.get_extra_info("socket").fileno())
+            try:
+                node.answers.append(SILENCE)
+                task = asyncio.ensure_future(db.blpop(["q"], 0))
+                while b"BLPOP" not in node.names:
+                    await asyncio.sleep(0.001)
+                task.cancel()
+                assert await asyncio.to_thread(node.ended.wait, PATIENCE_S)
+            finally:
+                os.close(inherited)
+
+    asyncio.run(main())
+
+
+def test_a_subscriber_keeps_its_messages_when_another_connection_fails() -> None:
+    cluster = SimulatedCluster()
+    db = cluster.client()
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    messages = subscriber.listen()
+    assert next(messages)["type"] == "subscribe"
+    db.publish("news", "hello")
+    cluster.lose_reply()
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.incr("n")
+    assert next(messages)["data"] == b"hello"
+    # Now it has nothing to lose, and leaves the node, which may hang.
+    assert next(messages)["type"] == "subscribe"
+
+
+def test_an_asyncio_subscriber_keeps_its_messages_when_another_connection_fails() -> None:
+    cluster = SimulatedCluster()
+
+    async def main() -> None:
+        async with cluster.async_client() as db, db.pubsub() as subscriber:
+            await subscriber.subscribe("news")
+            messages = subscriber.listen()
+            assert (await anext(messages))["type"] == "subscribe"
+            await db.publish("news", "hello")
+            cluster.lose_reply()
+            with pytest.raises(quoit.OutcomeUnknown):
+                await db.incr("n")
+            await subscriber.subscribe("more")
+            assert (await anext(messages))["data"] == b"hello"
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_blocking_command_in_a_pipeline_waits_as_long_as_it_is_told() -> None:
+    cluster = SimulatedCluster()
+    db = cluster.client(socket_timeout=0.5)
+    pipeline = db.pipeline(transaction=False)
+    pipeline.incr("n")
+    pipeline.blpop(["q"], 1.5)
+    assert pipeline.execute() == [1, None]
+    (connection,) = db.connection_pool._available_connections
+    assert (connection.socket_timeout, connection.host) == (0.5, "n1")
+
+
+def test_a_blocking_command_in_an_asyncio_pipeline_has_no_time_out(node: FakeNode) -> None:
+    async def main() -> None:
+        async with quoit.connect_async(f"redis://{node.address}", socket_timeout=PATIENCE_S) as db:
+            await db.set("k", 1)
+            (connection,) = db.connection_pool._available_connections
+            node.answers.extend([b":1\r\n", SILENCE])
+            pipeline: Any = db.pipeline(transaction=False)
+            task = asyncio.ensure_future(pipeline.incr("n").blpop(["q"], 0).execute())
+            while b"BLPOP" not in node.names or connection._unread != 1:
+                await asyncio.sleep(0.001)
+            assert connection.socket_timeout is None
+            task.cancel()
+            await asyncio.wait([task])
+            assert connection.socket_timeout == PATIENCE_S
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("seconds", [0, 1000])
+def test_closing_a_client_in_memory_ends_the_wait_of_its_thread(seconds: int) -> None:
+    name = secrets.token_hex(4)
+    db = quoit.connect(f"memory:{name}")
+    ended = threading.Event()
+
+    def work() -> None:
+        with suppress(redis.ConnectionError):
+            db.blpop(["q"], seconds)
+        ended.set()
+
+    threading.Thread(target=work, daemon=True).start()
+    while not any(pipe.notify for pipe in list(store_named(name).pipes.values())):
+        ended.wait(0.001)
+    db.close()
+    assert ended.wait(PATIENCE_S)
+
+
+def test_closing_a_subscriber_in_memory_ends_the_wait_for_a_message() -> None:
+    name = secrets.token_hex(4)
+    subscriber = quoit.connect(f"memory:{name}").pubsub()
+    subscriber.subscribe("news")
+    subscriber.get_message()
+    found: list[Any] = []
+    thread = threading.Thread(
+        target=lambda: found.append(subscriber.get_message(timeout=1000)), daemon=True
+    )
+    thread.start()
+    while not any(pipe.notify for pipe in list(store_named(name).pipes.values())):
+        thread.join(0.001)
+    subscriber.close()
+    thread.join(PATIENCE_S)
+    assert found == [None]
+
+
+def test_closing_a_client_in_memory_ends_the_wait_of_its_task() -> None:
+    async def main() -> None:
+        db = quoit.connect_async(f"memory:{secrets.token_hex(4)}")
+        task = asyncio.ensure_future(db.blpop(["q"], 1000))
+        await _turns(5)
+        await db.aclose()
+        await _turns(10)
+        assert isinstance(task.exception(), redis.ConnectionError)
+
+    asyncio.run(main())
