@@ -85,7 +85,9 @@ class Moments:
 
     def begin(self, shard: int, item: Item) -> None:
         """Run an item with the spec MOMENT. `shard` is one of those that it uses."""
-        if item.args.commands[0][1].name == "KEYS":
+        commands = item.args.commands
+        # A transaction without commands only compares its watched keys.
+        if commands and commands[0][1].name == "KEYS":
             Listing(self._dispatcher, self.ask, shard, item).begin()
         else:
             _Read(self, self._dispatcher, shard, item).ask(SHOW)

@@ -331,3 +331,13 @@ def test_a_lock_that_comes_after_its_transaction_has_given_up_ends_at_once(monke
     cluster.pass_ms(100)
     assert client.ask("GET", b) == b"$1\r\n2\r\n"
     assert settled(cluster)
+
+
+@pytest.mark.parametrize("has_changed", [False, True])
+def test_an_empty_transaction_may_watch_keys_of_several_shards(cluster, client, has_changed):
+    a, b = key_in(cluster, 1), key_in(cluster, 2)
+    assert client.watch(a.encode(), b.encode()) == OK
+    if has_changed:
+        Client(cluster, 1).ask("SET", b, "theirs")
+    assert client.transact() == (b"*-1\r\n" if has_changed else b"*0\r\n")
+    assert cluster.idle()
