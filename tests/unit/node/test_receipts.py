@@ -5,10 +5,11 @@ import pytest
 from quoit.base.slots import slot_of
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import Claim, Counted
+from quoit.node.services.participant import Granted
 from quoit.shard import receipts
 from quoit.shard.receipts import receipts_range
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import another_leaders_shard, key_in
+from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 from tests.unit.node.test_splitting import HALF, keys, merge, split
 
 OK = b"+OK\r\n"
@@ -227,3 +228,36 @@ def test_a_command_that_waited_before_the_client_began_a_pipeline_is_not_a_part_
     before, first = (numbering.once(ticket, write=True) for ticket in (19, 20))
     assert (before.number, before.is_kept, before.is_again) == (6, False, False)
     assert (first.number, first.is_kept, first.is_again) == (7, True, True)
+
+
+def test_a_transaction_whose_only_keys_are_watched_in_several_shards_counts_once():
+    cluster = Cluster(shards=4)
+    node = min(set(cluster.nodes) - {cluster.leader(1), cluster.leader(2)})
+    client = Client(cluster, node)
+    client.watch(key_in(cluster, 1).encode(), key_in(cluster, 2).encode())
+    lose_replies(cluster, node)
+    ticket = client.send_exec(f"EVAL return(redis.call('INCR','{key_in(cluster, 1, 'n')}')) 0")
+    cluster.pass_ms(20)
+    assert ticket not in client.replies
+    cluster.edit = None
+    for peer in sorted(set(cluster.nodes) - {node}):
+        cluster.disconnect(node, peer)
+        cluster.connect(node, peer)
+    cluster.pass_ms(200)
+    assert client.replies[ticket] == b"*1\r\n:1\r\n"
+
+
+def test_a_transaction_that_begins_with_a_flush_finds_its_home_after_a_change_of_leader(cluster):
+    split(cluster)
+    first, node = cluster.leader(0), cluster.follower(0)
+    cluster.nodes[cluster.leader(1)].replicas[1].core.transfer(node, cluster.clock.us)
+    cluster.pass_ms(50)
+    client, letters = Client(cluster, node), HeldLetters(cluster, Granted)
+    ticket = client.send_exec("FLUSHDB", f"SET {key_in(cluster, 1)} 1")
+    cluster.run()
+    client.node.replicas[1].core.transfer(first, cluster.clock.us)
+    cluster.pass_ms(50)
+    assert cluster.leader(1) == first
+    letters.release()
+    cluster.pass_ms(100)
+    assert client.replies[ticket] == b"*2\r\n+OK\r\n+OK\r\n"
