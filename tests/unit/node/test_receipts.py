@@ -261,3 +261,14 @@ def test_a_transaction_that_begins_with_a_flush_finds_its_home_after_a_change_of
     letters.release()
     cluster.pass_ms(100)
     assert client.replies[ticket] == b"*2\r\n+OK\r\n+OK\r\n"
+
+
+@pytest.mark.parametrize("again", [0, 2])
+def test_an_error_that_only_begins_like_a_refusal_is_an_ordinary_reply(again):
+    cluster = Cluster(shards=2)
+    client, create = Client(cluster, 1), ("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
+    client.ask(*create)
+    count(client, 8, depth=2, again=again)
+    ticket = client.send(*create)
+    assert client.ask("MSET", key_in(cluster, 0), "1", key_in(cluster, 1), "2") == OK
+    assert client.replies[ticket].startswith(b"-BUSYGROUP")
