@@ -847,3 +847,19 @@ def test_receipts_name_no_attempts_while_older_releases_may_read_them(cluster, c
     cluster.connect(one, leader)
     cluster.pass_ms(100)
     assert left_in(cluster) == (b"*1\r\n$1\r\nb\r\n" if comes_again else BOTH)
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize("again", [0, 1])
+def test_a_client_that_counts_gets_an_element_after_its_key_had_another_type(shards, again):
+    cluster = Cluster(shards=shards)
+    keys = [key_in(cluster, shard) for shard in range(shards)]
+    client, other = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    count(client, 8, again=again)
+    client.send("BLPOP", *keys, "0")
+    cluster.run()
+    other.ask("SET", keys[0], "text")
+    other.ask("DEL", keys[0])
+    other.ask("RPUSH", keys[0], "a")
+    cluster.pass_ms(1_300, tick_ms=50)
+    assert client.replies == {1: pair(keys[0], "a")}

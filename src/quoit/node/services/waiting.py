@@ -34,6 +34,7 @@ from quoit.node.service import Service, reader
 from quoit.node.services.returning import RETURNABLE, Return, Returns
 from quoit.node.session import FIRST_WAITING, Pipeline, Session
 from quoit.node.shards import Shards
+from quoit.shard.batch import MOVING
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import LEVEL, Once
@@ -58,8 +59,6 @@ _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
 _ALL = b""
 """The kind of those that take nothing away."""
-_MOVING = ("BLMOVE", "BRPOPLPUSH")
-"""These wait only for their first key."""
 _REFUSALS = (b"-BUSY", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
 
@@ -129,7 +128,7 @@ class _Wait(Origin):
     def keys(self) -> list[Key]:
         """The keys that may get something for it."""
         keys = [(self.item.db, key) for key in keys_of(self.spec, self.args)]
-        return keys[:1] if self.spec.name in _MOVING else keys
+        return keys[:1] if self.spec.name in MOVING else keys
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         self.waiting.tried(self, reply)
@@ -255,7 +254,7 @@ class Waiting(Service):
             or (
                 reply.startswith(b"-WRONGTYPE")
                 and wait.attempts > 1
-                and wait.spec.name not in _MOVING
+                and wait.spec.name not in MOVING
             )
         ):
             self._finish(wait, reply, took=reply[:1] != b"-")
