@@ -863,3 +863,23 @@ def test_a_client_that_counts_gets_an_element_after_its_key_had_another_type(sha
     other.ask("RPUSH", keys[0], "a")
     cluster.pass_ms(1_300, tick_ms=50)
     assert client.replies == {1: pair(keys[0], "a")}
+
+
+def test_a_new_reader_of_a_stream_hides_no_entry_from_those_that_waited_before_a_split(cluster):
+    first, second = (Client(cluster, cluster.leader()) for _ in range(2))
+    words = ("XREAD", "BLOCK", "0", "STREAMS", "a", "$")
+    first.send(*words)
+    cluster.pass_ms(50)
+    assert cluster.members[first.number].splitting.begin(0, HALF, 1, 0) == ""
+    waiting = cluster.members[first.number].waiting
+    with pytest.MonkeyPatch.context() as patch:
+        # All of this happens between two of the node's looks at its lines.
+        patch.setattr(waiting, "_look_at_lines", lambda now_us: None)
+        cluster.pass_ms(300)
+        assert second.ask("XADD", "a", "1-1", "k", "v") == b"$3\r\n1-1\r\n"
+        second.ask(*words)
+    cluster.pass_s(2)
+    assert b"1-1" in first.replies[1]
+    before = total(cluster, "reads_local")
+    cluster.pass_s(2)
+    assert total(cluster, "reads_local") == before, "the second reader does not keep looking"

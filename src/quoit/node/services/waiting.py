@@ -142,9 +142,11 @@ class _Line:
              change
     place    (shard, leader) that was asked; since_us: when
     routed   what `Router.changes` was when the shard of `place` was last found to be right
+    look_us  when all of them have to look again, because they take nothing away and may have seen different
+             versions; 0 if they need not
     """
 
-    __slots__ = ("key", "kind", "place", "routed", "since_us", "version", "waits")
+    __slots__ = ("key", "kind", "look_us", "place", "routed", "since_us", "version", "waits")
 
     def __init__(self, key: Key, kind: bytes) -> None:
         self.key = key
@@ -153,7 +155,7 @@ class _Line:
         self.version: int | None = None
         self.place = (0, 0)
         self.routed = -1
-        self.since_us = 0
+        self.since_us = self.look_us = 0
 
 
 class Waiting(Service):
@@ -269,7 +271,11 @@ class Waiting(Service):
             return
         self._line_up(wait)
         for at, line in enumerate(wait.lines):
-            line.version = versions[at] if versions else _UNKNOWN
+            earlier, line.version = line.version, versions[at] if versions else _UNKNOWN
+            is_same = earlier is None or earlier == line.version != _UNKNOWN
+            if line.kind == _ALL and not (is_same or line.look_us):
+                # What came in between is nothing for this command, but may be something for the others.
+                line.look_us = self.clock.now_us() + _GUESS_US
         self._ask(wait.lines)
 
     def _line_up(self, wait: _Wait) -> None:
@@ -359,6 +365,8 @@ class Waiting(Service):
             return  # An earlier call goes on with it, because each command may wake the next one.
         while self._awake:
             line = self._awake[0]
+            if line.kind == _ALL:
+                line.version, line.look_us = None, 0
             for wait in list(islice(line.waits, None if line.kind == _ALL else 1)):
                 if not wait.trying:
                     self._try(wait)
@@ -480,7 +488,7 @@ class Waiting(Service):
                 shard, leader = line.place
                 if not leader or line.routed != router.changes:
                     shard, line.routed = router.shard(*line.key), router.changes
-                if line.place != (shard, leader_of(shard)):
+                if line.place != (shard, leader_of(shard)) or 0 < line.look_us <= now_us:
                     # Some commands of the line may have looked earlier than others.
                     line.version = _UNKNOWN
                     again.append(line)
