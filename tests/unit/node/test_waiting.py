@@ -381,6 +381,8 @@ def test_a_key_of_another_type_wakes_nobody(cluster):
         ("BLPOP q -1", "ERR timeout is negative"),
         ("XREAD BLOCK x STREAMS s $", "ERR timeout is not an integer or out of range"),
         ("BLMOVE a b LEFT UP 0", "ERR syntax error"),
+        ("BLMPOP 0 0 q LEFT", "ERR numkeys should be greater than 0"),
+        ("BZMPOP 0 x q MIN", "ERR numkeys should be greater than 0"),
     ],
 )
 def test_what_makes_no_sense_is_refused(cluster, words, text):

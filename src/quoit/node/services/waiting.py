@@ -206,12 +206,13 @@ class Waiting(Service):
             once.attempt = attempt_number(random, is_again=once.is_again)
         # Those that came earlier must get something first. But nobody may know whether another key has
         # something, and a consumer has to exist before it waits. If the client has sent the command before,
-        # that may have taken something.
+        # that may have taken something. A command without keys has to get its error.
         if (
             wait.spec.group != "stream"
             and wait.kind != _ALL
             and not (once is not None and once.is_again)
-            and all(wait.kind in self.lines.get(key, ()) for key in wait.keys)
+            and (keys := wait.keys)
+            and all(wait.kind in self.lines.get(key, ()) for key in keys)
             and not item.origin.ended
         ):
             self._line_up(wait)
