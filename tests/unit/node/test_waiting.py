@@ -885,3 +885,17 @@ def test_a_new_reader_of_a_stream_hides_no_entry_from_those_that_waited_before_a
     before = total(cluster, "reads_local")
     cluster.pass_s(2)
     assert total(cluster, "reads_local") == before, "the second reader does not keep looking"
+
+
+def test_a_member_that_goes_back_does_not_replace_a_newer_score(cluster):
+    client, other = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    other.ask("ZADD", "q", "1", "job")
+    cluster.slow = {(other.number, client.number)}
+    client.send("BZPOPMIN", "q", "0")
+    abandon(client)
+    cluster.run()
+    assert other.ask("ZADD", "q", "9", "job") == b":1\r\n"
+    cluster.release()
+    cluster.run()
+    assert other.ask("ZSCORE", "q", "job") == b"$1\r\n9\r\n"
+    assert cluster.idle()

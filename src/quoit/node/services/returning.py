@@ -155,7 +155,8 @@ def _push(pop: list[bytes], reply: bytes) -> list[bytes]:
     key, *taken = _strings(reply)
     if name.startswith(b"BZ"):
         pairs = zip(taken[::2], taken[1::2], strict=True)
-        return [b"ZADD", key, *(word for member, score in pairs for word in (score, member))]
+        # A member that somebody has added again meanwhile keeps its new score.
+        return [b"ZADD", key, b"NX", *(word for member, score in pairs for word in (score, member))]
     left = name == b"BLPOP" or (name == b"BLMPOP" and pop[3 + int(pop[2])].upper() == b"LEFT")
     return [b"LPUSH" if left else b"RPUSH", key, *reversed(taken)]
 
