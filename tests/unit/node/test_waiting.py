@@ -381,6 +381,8 @@ def test_a_key_of_another_type_wakes_nobody(cluster):
         ("BLPOP q -1", "ERR timeout is negative"),
         ("XREAD BLOCK x STREAMS s $", "ERR timeout is not an integer or out of range"),
         ("BLMOVE a b LEFT UP 0", "ERR syntax error"),
+        ("BLMPOP 0 0 q LEFT", "ERR numkeys should be greater than 0"),
+        ("BZMPOP 0 x q MIN", "ERR numkeys should be greater than 0"),
     ],
 )
 def test_what_makes_no_sense_is_refused(cluster, words, text):
@@ -847,3 +849,53 @@ def test_receipts_name_no_attempts_while_older_releases_may_read_them(cluster, c
     cluster.connect(one, leader)
     cluster.pass_ms(100)
     assert left_in(cluster) == (b"*1\r\n$1\r\nb\r\n" if comes_again else BOTH)
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize("again", [0, 1])
+def test_a_client_that_counts_gets_an_element_after_its_key_had_another_type(shards, again):
+    cluster = Cluster(shards=shards)
+    keys = [key_in(cluster, shard) for shard in range(shards)]
+    client, other = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    count(client, 8, again=again)
+    client.send("BLPOP", *keys, "0")
+    cluster.run()
+    other.ask("SET", keys[0], "text")
+    other.ask("DEL", keys[0])
+    other.ask("RPUSH", keys[0], "a")
+    cluster.pass_ms(1_300, tick_ms=50)
+    assert client.replies == {1: pair(keys[0], "a")}
+
+
+def test_a_new_reader_of_a_stream_hides_no_entry_from_those_that_waited_before_a_split(cluster):
+    first, second = (Client(cluster, cluster.leader()) for _ in range(2))
+    words = ("XREAD", "BLOCK", "0", "STREAMS", "a", "$")
+    first.send(*words)
+    cluster.pass_ms(50)
+    assert cluster.members[first.number].splitting.begin(0, HALF, 1, 0) == ""
+    waiting = cluster.members[first.number].waiting
+    with pytest.MonkeyPatch.context() as patch:
+        # All of this happens between two of the node's looks at its lines.
+        patch.setattr(waiting, "_look_at_lines", lambda now_us: None)
+        cluster.pass_ms(300)
+        assert second.ask("XADD", "a", "1-1", "k", "v") == b"$3\r\n1-1\r\n"
+        second.ask(*words)
+    cluster.pass_s(2)
+    assert b"1-1" in first.replies[1]
+    before = total(cluster, "reads_local")
+    cluster.pass_s(2)
+    assert total(cluster, "reads_local") == before, "the second reader does not keep looking"
+
+
+def test_a_member_that_goes_back_does_not_replace_a_newer_score(cluster):
+    client, other = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    other.ask("ZADD", "q", "1", "job")
+    cluster.slow = {(other.number, client.number)}
+    client.send("BZPOPMIN", "q", "0")
+    abandon(client)
+    cluster.run()
+    assert other.ask("ZADD", "q", "9", "job") == b":1\r\n"
+    cluster.release()
+    cluster.run()
+    assert other.ask("ZSCORE", "q", "job") == b"$1\r\n9\r\n"
+    assert cluster.idle()

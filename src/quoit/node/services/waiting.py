@@ -34,6 +34,7 @@ from quoit.node.service import Service, reader
 from quoit.node.services.returning import RETURNABLE, Return, Returns
 from quoit.node.session import FIRST_WAITING, Pipeline, Session
 from quoit.node.shards import Shards
+from quoit.shard.batch import MOVING
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import LEVEL, Once
@@ -58,8 +59,6 @@ _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
 _ALL = b""
 """The kind of those that take nothing away."""
-_MOVING = ("BLMOVE", "BRPOPLPUSH")
-"""These wait only for their first key."""
 _REFUSALS = (b"-BUSY", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
 
@@ -129,7 +128,7 @@ class _Wait(Origin):
     def keys(self) -> list[Key]:
         """The keys that may get something for it."""
         keys = [(self.item.db, key) for key in keys_of(self.spec, self.args)]
-        return keys[:1] if self.spec.name in _MOVING else keys
+        return keys[:1] if self.spec.name in MOVING else keys
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         self.waiting.tried(self, reply)
@@ -143,9 +142,11 @@ class _Line:
              change
     place    (shard, leader) that was asked; since_us: when
     routed   what `Router.changes` was when the shard of `place` was last found to be right
+    look_us  when all of them have to look again, because they take nothing away and may have seen different
+             versions; 0 if they need not
     """
 
-    __slots__ = ("key", "kind", "place", "routed", "since_us", "version", "waits")
+    __slots__ = ("key", "kind", "look_us", "place", "routed", "since_us", "version", "waits")
 
     def __init__(self, key: Key, kind: bytes) -> None:
         self.key = key
@@ -154,7 +155,7 @@ class _Line:
         self.version: int | None = None
         self.place = (0, 0)
         self.routed = -1
-        self.since_us = 0
+        self.since_us = self.look_us = 0
 
 
 class Waiting(Service):
@@ -205,12 +206,13 @@ class Waiting(Service):
             once.attempt = attempt_number(random, is_again=once.is_again)
         # Those that came earlier must get something first. But nobody may know whether another key has
         # something, and a consumer has to exist before it waits. If the client has sent the command before,
-        # that may have taken something.
+        # that may have taken something. A command without keys has to get its error.
         if (
             wait.spec.group != "stream"
             and wait.kind != _ALL
             and not (once is not None and once.is_again)
-            and all(wait.kind in self.lines.get(key, ()) for key in wait.keys)
+            and (keys := wait.keys)
+            and all(wait.kind in self.lines.get(key, ()) for key in keys)
             and not item.origin.ended
         ):
             self._line_up(wait)
@@ -255,7 +257,7 @@ class Waiting(Service):
             or (
                 reply.startswith(b"-WRONGTYPE")
                 and wait.attempts > 1
-                and wait.spec.name not in _MOVING
+                and wait.spec.name not in MOVING
             )
         ):
             self._finish(wait, reply, took=reply[:1] != b"-")
@@ -270,7 +272,11 @@ class Waiting(Service):
             return
         self._line_up(wait)
         for at, line in enumerate(wait.lines):
-            line.version = versions[at] if versions else _UNKNOWN
+            earlier, line.version = line.version, versions[at] if versions else _UNKNOWN
+            is_same = earlier is None or earlier == line.version != _UNKNOWN
+            if line.kind == _ALL and not (is_same or line.look_us):
+                # What came in between is nothing for this command, but may be something for the others.
+                line.look_us = self.clock.now_us() + _GUESS_US
         self._ask(wait.lines)
 
     def _line_up(self, wait: _Wait) -> None:
@@ -360,6 +366,8 @@ class Waiting(Service):
             return  # An earlier call goes on with it, because each command may wake the next one.
         while self._awake:
             line = self._awake[0]
+            if line.kind == _ALL:
+                line.version, line.look_us = None, 0
             for wait in list(islice(line.waits, None if line.kind == _ALL else 1)):
                 if not wait.trying:
                     self._try(wait)
@@ -481,7 +489,7 @@ class Waiting(Service):
                 shard, leader = line.place
                 if not leader or line.routed != router.changes:
                     shard, line.routed = router.shard(*line.key), router.changes
-                if line.place != (shard, leader_of(shard)):
+                if line.place != (shard, leader_of(shard)) or 0 < line.look_us <= now_us:
                     # Some commands of the line may have looked earlier than others.
                     line.version = _UNKNOWN
                     again.append(line)
