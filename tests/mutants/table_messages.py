@@ -268,7 +268,7 @@ MESSAGE_MUTANTS = [
         checks="MSG",
         options=_SUBSCRIBERS,
     ),
-    # Caches hear of changes. xW31 is in the connections of RESP, which the simulator does not have.
+    # Caches hear of changes.
     Mutant(
         id="xW30",
         what="caches are not emptied when the leader changes",
@@ -286,8 +286,8 @@ MESSAGE_MUTANTS = [
         function="RespConnection.push",
         old="if not count:",
         new="if True:",
-        checks="test",
-        test="tests/unit/gateways/test_caching.py::test_a_change_comes_after_the_reply_to_the_read",
+        checks="node",
+        scenario="named-before-the-reply",
     ),
     Mutant(
         id="xW32",

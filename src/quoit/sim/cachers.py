@@ -7,12 +7,16 @@ Each write lets the caches forget its key, and so it hides an earlier change of 
 writer therefore often rests after a write that met a fault, and some end with a FLUSHDB.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable
+
+import hiredis
 
 from quoit.base.slots import DATABASES
+from quoit.cluster.member import Member
 from quoit.data.table import COMMANDS
+from quoit.gateways.resp.connection import RespConnection
+from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.node import Node
-from quoit.node.services.tracking import Tracking
 from quoit.sim.callers import Members
 from quoit.sim.options import stream
 from quoit.sim.requests import Unexpected
@@ -98,7 +102,9 @@ class Writer(Client):
             self.unlucky = reply[:1] != b":"
             # The first write is slow because there is no leader yet.
             met_fault = len(self.acknowledged) > 1 and now_us - self.asked_us > _SLOW_US
-            rests = met_fault and self.rng.random() < 0.5
+            burst = self.workload.options.cached_burst
+            ends_burst = burst and not len(self.acknowledged) % burst
+            rests = ends_burst or (met_fault and self.rng.random() < 0.5)
             self.place.after(_REST_US if rests else self.workload.pause_us(), self.act)
 
     def lost(self) -> None:
@@ -117,13 +123,39 @@ class Writer(Client):
         return str(newest) if newest > cached else ""
 
 
+class _Socket:
+    """The host and the transport of a cacher's connection."""
+
+    def __init__(self, member: Member, received: Callable[[bytes], None]) -> None:
+        self.member = member
+        self.commands = member.commands
+        self.write = received
+
+    def kick(self) -> None:
+        """Do nothing, because a turn follows each request."""
+
+    def crash(self, error: Exception) -> None:
+        """Let the simulator see the error."""
+        raise error
+
+    def get_extra_info(self, name: str) -> None:
+        """There is no real socket."""
+
+
+class _Connection(RespConnection):
+    """Sends each reply as soon as it has it."""
+
+    def fill(self, ticket: int, reply: bytes) -> None:
+        super().fill(ticket, reply)
+        self.flush()
+
+
 class Cacher(Client):
-    """A client with a cache for one key.
+    """A client with a cache for one key. It talks to the real gateway, which orders replies and names.
 
     cached    the number that its cache has, or None
-    changed   whether the key has changed since the client asked for it
     stale_us  since when the cache is behind, or 0
-    tracking  the part of the node's process that tells the client of changes
+    reader    cuts what the connection sends into replies
     """
 
     def __init__(self, workload: Workload, number: int, writer: Writer, members: Members) -> None:
@@ -133,9 +165,9 @@ class Cacher(Client):
         self.key = writer.key
         self.members = members
         self.cached: int | None = None
-        self.changed = False
         self.stale_us = 0
-        self.tracking: Tracking | None = None
+        self.connection: RespConnection | None = None
+        self.reader = hiredis.Reader()
 
     @property
     def busy(self) -> bool:
@@ -154,25 +186,28 @@ class Cacher(Client):
     def arrive(self, node: Node, life: int) -> None:
         """The node is running. Ask it for the value if the cache has none."""
         self.taken = self.ticket
-        tracking = self.tracking
-        if tracking is None or self.session is None or self.life != life:
-            self._forget_node()
+        connection = self.connection
+        if connection is None or self.life != life:
+            self._leave()
             member = self.members(node.config.node_id)
             if member is None:
                 return
-            self.tracking = tracking = member.tracking
-            tracking.begin(self, None)
-        session = self._session(life)
-        session.db = self.writer.db
-        if self.cached is not None:
+            connection = self._open(member, life)
+        if self.cached is None:
+            connection.data_received(b"GET %b\r\n" % self.key)
+        else:
             self._judge(self.cached)
-            self.fill(self.ticket, b"")
-            return
-        tracking.note(self, [self.key])
-        self.changed = False
-        reply = node.commands.submit(session, self.ticket, COMMANDS[b"GET"], [b"GET", self.key])
-        if reply is not None:
-            self.fill(self.ticket, reply)
+            self._go_on()
+
+    def _open(self, member: Member, life: int) -> RespConnection:
+        socket = _Socket(member, self._received)
+        connection = _Connection(RespGateway(RespSettings()), socket, self.number * 1000)
+        connection.connection_made(socket)
+        connection.data_received(b"HELLO 3\r\nSELECT %d\r\nCLIENT TRACKING ON\r\n" % self.writer.db)
+        if connection.caching is None:
+            raise Unexpected(f"node {self.node} has refused CLIENT TRACKING")
+        self.connection, self.life, self.reader = connection, life, hiredis.Reader()
+        return connection
 
     def _judge(self, cached: int) -> None:
         """Raise Unexpected if the cache has been behind for too long."""
@@ -189,39 +224,33 @@ class Cacher(Client):
             )
         self.place.saw("cached")
 
-    def fill(self, ticket: int, reply: bytes) -> None:
-        """Keep the value, unless the node has said meanwhile that it has changed."""
-        if ticket != self.ticket:
+    def _received(self, data: bytes) -> None:
+        """Keep each value until the node names its key, as the caches of libraries do."""
+        if self.connection is None:
             return
-        self.ticket += 1
-        if reply[:1] == b"$" and not self.changed:
-            self.cached = int(reply.split(b"\r\n")[1]) if reply[1:2] != b"-" else 0
-        self.unlucky = reply[:1] == b"-"
-        self.place.after(self.workload.pause_us(), self.act)
+        self.reader.feed(data)
+        while (reply := self.reader.gets()) is not False:
+            if isinstance(reply, list):
+                if self.cached is not None:
+                    self.place.saw("caches_emptied")
+                self.cached, self.stale_us = None, 0
+            else:
+                self.unlucky = isinstance(reply, Exception)
+                self.cached = None if self.unlucky else int(reply or 0)
+                self._go_on()
 
-    def forget(self, keys: Sequence[bytes] | None) -> None:
-        """See tracking.Cache."""
-        if keys is None or self.key in keys:
-            if self.cached is not None:
-                self.place.saw("caches_emptied")
-            self.cached = None
-            self.changed = True
-            self.stale_us = 0
+    def _go_on(self) -> None:
+        self.ticket += 1
+        self.place.after(self.workload.pause_us(), self.act)
 
     def lost(self) -> None:
         """Handle a broken connection."""
         self._leave()
-        self.ticket += 1
-        self.place.after(self.workload.pause_us(), self.act)
+        self._go_on()
 
     def _leave(self) -> None:
-        super()._leave()
-        self._forget_node()
-
-    def _forget_node(self) -> None:
         """A client empties its cache with its connection."""
-        tracking, self.tracking = self.tracking, None
-        if tracking is not None and self in tracking.caches:
-            tracking.end(self)
-        self.cached = None
-        self.stale_us = 0
+        connection, self.connection = self.connection, None
+        if connection is not None:
+            connection.connection_lost(None)
+        self.cached, self.stale_us = None, 0

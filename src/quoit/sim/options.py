@@ -143,6 +143,8 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional clients that count their commands, and send them again (repeaters.py)."""
     cachers: int = 0
     """The number of additional clients that keep what they have read (cachers.py)."""
+    cached_burst: int = 0
+    """If not 0, their writers rest after each so many writes."""
     old_readers: int = 0
     """The number of additional clients that accept old data (old_readers.py)."""
     committers: int = 0
