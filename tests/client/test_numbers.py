@@ -361,3 +361,10 @@ def test_a_subscriber_skips_no_numbers(monkeypatch: pytest.MonkeyPatch) -> None:
     for _ in range(8):
         subscriber.ping()
         assert subscriber.get_message(timeout=None)["type"] == "pong"
+
+
+def test_an_error_whose_reply_got_lost_is_raised_although_it_begins_like_a_refusal(db, losses):
+    db.xgroup_create("stream", "group", mkstream=True)
+    losses.left = 1
+    with pytest.raises(redis.ResponseError, match="BUSYGROUP"):
+        db.xgroup_create("stream", "group")

@@ -83,7 +83,7 @@ __all__ = [
     "sync_retry",
 ]
 
-_PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY", "DISKFULL", "CLUSTERDOWN")
+_PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY ", "DISKFULL", "CLUSTERDOWN")
 """What nodes answer if they did not run a write, or do not know. Earlier attempts may have been applied."""
 _CLOSED = "the connection was closed while a command was being sent"
 _forks = 0

@@ -899,3 +899,8 @@ def test_a_member_that_goes_back_does_not_replace_a_newer_score(cluster):
     cluster.run()
     assert other.ask("ZSCORE", "q", "job") == b"$1\r\n9\r\n"
     assert cluster.idle()
+
+
+def test_a_wrong_direction_is_refused_at_once_while_another_client_waits(cluster):
+    Client(cluster, 1).ask("BLPOP", "q", "0")
+    assert Client(cluster, 1).ask("BLMPOP", "0", "1", "q", "UP") == b"-ERR syntax error\r\n"

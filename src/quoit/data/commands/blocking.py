@@ -35,6 +35,18 @@ def _first(args: list[bytes]) -> float:
     return _seconds(args[1])
 
 
+def _first_of_lists(args: list[bytes]) -> float:
+    seconds = _first(args)
+    pop_arguments(args[1:], ENDS)
+    return seconds
+
+
+def _first_of_sets(args: list[bytes]) -> float:
+    seconds = _first(args)
+    pop_arguments(args[1:], (b"MIN", b"MAX"))
+    return seconds
+
+
 def _list_popper(left: bool) -> Handler:
     def pop(view: View, args: list[bytes], context: Context) -> bytes:
         """BLPOP or BRPOP key [key ...] timeout: [key, value], or null."""
@@ -146,7 +158,7 @@ def _numbered(args: list[bytes]) -> list[bytes]:
     group="list",
     since="7.0.0",
     flags=("blocking",),
-    waits=_first,
+    waits=_first_of_lists,
     complexity="O(N+M) with N the number of keys and M the number of values",
     summary="Like LMPOP, but waits if all lists are empty.",
 )
@@ -167,7 +179,7 @@ def blmpop(view: View, args: list[bytes], context: Context) -> bytes:
     group="sorted-set",
     since="7.0.0",
     flags=("blocking",),
-    waits=_first,
+    waits=_first_of_sets,
     complexity="O(K + M log N) with K the number of keys and M the number of removed members",
     summary="Like ZMPOP, but waits if all sorted sets are empty.",
 )
