@@ -66,7 +66,7 @@ _TABLES = 128
 _LARGER_TABLES = 512
 """It has room for so many tables of a larger size."""
 _RESERVE_SHARE = 8
-"""The room for compactions is this part of the disk at most."""
+"""The room for compactions is this part of the disk at most, unless they have fallen behind."""
 _CROWDED = 4
 """New tables are merged early if the disk has less free space than this many times the room for it."""
 _STEP_TABLES = 5
@@ -92,9 +92,10 @@ class RocksEngine:
     _step_tables  how many tables it compacts at a time, except during `erase`
     _pause_s  when the next compaction may begin on a full disk
     _postponed  whether one waits for that
-    _reserve_max  the most of the disk that is kept free for compactions
+    _reserve_max  the most of the disk that is kept free for compactions that keep up with the writes
     _reserve  how much the next compaction needs, as far as that is allowed. 0 while one uses the room
     _step  how much room the next compaction needs for certain
+    _backlog  the size of the new tables, and of those with which they have to be merged
     _crowded  whether to merge the new tables soon, because the disk may not have room for that later
     _lacked   how much space the disk had when the last compaction had too little, or 0
     _holds    whether RocksDB may neither flush nor compact by itself, because the disk is nearly full
@@ -164,7 +165,7 @@ class RocksEngine:
         self._interrupted = False
         self._table_size = table_bytes
         self._reserve_max = room // _RESERVE_SHARE
-        self._reserve = self._step = 0
+        self._reserve = self._step = self._backlog = 0
         self._crowded = False
         if not read_only:
             self._look_ahead()
@@ -273,15 +274,27 @@ class RocksEngine:
 
     def _look_ahead(self) -> None:
         """Find out how much room the next compaction needs."""
-        self._step = step = self._largest_step()
-        self._reserve = min(step + step // 4, self._reserve_max)
+        self._backlog, step = self._next_steps()
+        self._step = step = max(self._backlog, step)
+        self._reserve = min(_with_margin(step), self._reserve_max)
         new = sum(table["size"] for table in self._db.live_files() if table["level"] == 0)
         self._crowded = new > self._table_size and self._free_bytes() < _CROWDED * step
 
     @property
     def reserve_bytes(self) -> int:
-        """See Engine."""
+        """See Engine. If the compactions have fallen behind, this is all that the next one needs, so that
+        writes pause until they have caught up. Otherwise the new tables would outgrow the free space, and
+        could never be merged. If that has happened already, a pause would not help."""
+        if _with_margin(self._backlog) <= self._reserve_max:
+            return self._reserve
+        # RocksDB catches up by itself, and a node that refuses writes does not flush.
+        self._look_ahead()
+        if _fits(self._step, self._free_bytes()) or self._is_compacting():
+            return max(self._reserve, _with_margin(self._backlog))
         return self._reserve
+
+    def _is_compacting(self) -> bool:
+        return bool(self._db.property_int_value("rocksdb.num-running-compactions"))
 
     @property
     def wants_compaction(self) -> bool:
@@ -291,7 +304,8 @@ class RocksEngine:
         if self._postponed:
             return self._now_s() >= self._pause_s
         if self._lacked:
-            return self._free_bytes() > 2 * self._lacked
+            free = self._free_bytes()
+            return free > 2 * self._lacked or _fits(self._step, free)
         return bool(self._dropped) or self._crowded or self._has_many_marks()
 
     def _has_many_marks(self) -> bool:
@@ -336,7 +350,7 @@ class RocksEngine:
         """Merge the new tables with the next level. They can only be merged all at once."""
         free = self._free_bytes()
         new = [table["start_key"] for table in self._db.live_files() if table["level"] == 0]
-        if new and self._largest_step() <= free - free // 8:
+        if new and _fits(self._largest_step(), free):
             options: Any = CompactOptions()
             options.set_exclusive_manual_compaction(False)
             self._db.compact_range(new[0], new[0], options)
@@ -344,21 +358,18 @@ class RocksEngine:
     def _compact(self, *, erases: bool = False) -> None:
         free = self._free_bytes()
         merges_all = erases or free < _SCARCE_BYTES or self._has_many_marks()
+        self._lacked = 0
+        self._postponed = False
         if not (merges_all or self._dropped):
             return
-        self._lacked = 0
         needed = min(self._table_bytes() + _HELD_BYTES, _STEP_BYTES)
-        # Others may take some of the room meanwhile. If a compaction finds the disk full, RocksDB begins no
-        # other one before there are more than 32 MB.
-        self._postponed = False
         if free < needed:
-            room = free - free // 8
-            if self._largest_step() <= room:
+            if _fits(self._largest_step(), free):
                 # All data are written again, and clients may go on to delete.
                 self._postponed = not erases and self._now_s() < self._pause_s
                 if self._postponed:
                     return
-            elif not self._has_room_for_all(room):
+            elif not self._has_room_for_all(free - free // 8):
                 self._lacked = max(free, 1)
                 return
         start_s = self._now_s()
@@ -381,7 +392,12 @@ class RocksEngine:
         self._pause_s = end_s + _PAUSES * (end_s - start_s)
 
     def _largest_step(self) -> int:
-        """About how much room a compaction in steps needs. New tables (level 0) are merged all at once."""
+        """About how much room a compaction in steps needs."""
+        return max(self._next_steps())
+
+    def _next_steps(self) -> tuple[int, int]:
+        """About how much room it takes to merge the new tables (level 0), which happens all at once, and how
+        much any other step of a compaction takes."""
         new = largest = 0
         base = self._db.property_int_value("rocksdb.base-level") or 0
         for table in self._db.live_files():
@@ -389,7 +405,7 @@ class RocksEngine:
                 new += table["size"]
             if table["level"]:
                 largest = max(largest, table["size"])
-        return max(new, self._step_bytes + largest)
+        return new, self._step_bytes + largest
 
     def interrupt(self) -> None:
         """See Engine."""
@@ -469,6 +485,16 @@ class RocksEngine:
                 # What could not be flushed is still in the node's log.
                 if not (self._interrupted or isinstance(translated, DiskFull)):
                     raise translated from error
+
+
+def _with_margin(step: int) -> int:
+    return step + step // 4
+
+
+def _fits(step: int, free: int) -> bool:
+    """Whether a compaction may begin. Others may take some of the room meanwhile. If a compaction finds the
+    disk full, RocksDB begins no other one before there are more than 32 MB."""
+    return step <= free - free // 8
 
 
 def gather_tables(path: str) -> None:

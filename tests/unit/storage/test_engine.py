@@ -250,3 +250,91 @@ def test_a_compaction_leaves_some_room_to_others(tmp_path):
     engine.compact()
     assert engine.tables() != tables
     engine.close()
+
+
+def never_compacts_by_itself(engine, monkeypatch):
+    """RocksDB's thread is slower than the clients, as on a busy machine."""
+    monkeypatch.setattr(engine, "_hold_back", lambda size: None)
+    engine._set_options(disable_auto_compactions="true")
+
+
+@pytest.mark.slow
+def test_writes_do_not_outrun_the_merging_of_new_tables(tmp_path, monkeypatch):
+    """Once the new tables are larger than the free space, no deletion gives its room back."""
+    disk = 20_000_000
+
+    def free():
+        return disk - table_bytes(tmp_path)
+
+    engine = RocksEngine(str(tmp_path), free)
+    never_compacts_by_itself(engine, monkeypatch)
+    keys = [b"m%05d" % number for number in range(200)]
+    random.Random(1).shuffle(keys)
+    written = 0
+    while free() > engine.reserve_bytes + 2_000_000:
+        engine.write([([], {key: os.urandom(100_000) for key in keys[written : written + 10]})])
+        engine.flush()
+        written += 10
+    engine.write([([], dict.fromkeys(keys[:written:2]))])
+    engine.flush()
+    engine.compact()
+    assert engine.new_tables() == []
+    until(lambda: table_bytes(tmp_path) < written * 60_000)
+    engine.close()
+
+
+def with_many_new_tables(place, free, monkeypatch):
+    """An engine on a disk of 20 MB, whose new tables have 4 MB."""
+    engine = RocksEngine(str(place), free)
+    never_compacts_by_itself(engine, monkeypatch)
+    for table in range(2):
+        engine.write([([], {b"m%02d%d" % (key, table): os.urandom(100_000) for key in range(20)})])
+        engine.flush()
+    return engine
+
+
+def test_writes_resume_without_a_flush_when_rocksdb_has_caught_up(tmp_path, monkeypatch):
+    engine = with_many_new_tables(tmp_path, lambda: 20_000_000, monkeypatch)
+    assert engine.reserve_bytes > 4_000_000
+    engine._db.delete_range(b"m05", b"n")
+    engine._db.compact_range(None, None)
+    assert engine.reserve_bytes <= 20_000_000 // 8
+    engine.close()
+
+
+def test_little_room_is_kept_for_a_merge_that_cannot_begin(tmp_path, monkeypatch):
+    free = 20_000_000
+    engine = with_many_new_tables(tmp_path, lambda: free, monkeypatch)
+    free = 4_000_000
+    assert engine.reserve_bytes <= 20_000_000 // 8
+    engine.close()
+
+
+@pytest.mark.slow
+def test_a_compaction_is_tried_again_as_soon_as_its_first_step_fits(tmp_path, monkeypatch):
+    """It may have found the disk full only because old tables or segments were not removed yet."""
+    free = 20_000_000
+    engine = with_many_new_tables(tmp_path, lambda: free, monkeypatch)
+    engine.write([([], {b"m000": None})])
+    engine.flush()
+    free = 4_000_000
+    engine.compact()
+    assert not engine.wants_compaction
+    free = 6_000_000
+    assert engine.wants_compaction
+    engine.compact()
+    assert engine.new_tables() == []
+    engine.close()
+
+
+def test_a_compaction_that_is_no_longer_needed_is_not_wanted_for_ever(tmp_path, monkeypatch):
+    """The node would flush every ten seconds."""
+    free = 20_000_000
+    engine = with_many_new_tables(tmp_path, lambda: free, monkeypatch)
+    free = 1_000_000
+    engine.compact()
+    free = 1 << 30
+    engine.compact()  # This one only merges the new tables.
+    engine.compact()
+    assert not engine.wants_compaction
+    engine.close()
