@@ -53,7 +53,8 @@ worth its effort if there are also more marks than records."""
 _COMPACTED_BYTES_MAX = 256 * 1024 * 1024
 """Larger tables are left to RocksDB, which compacts them in parts."""
 _SCARCE_BYTES = 256 * 1024 * 1024
-"""The node may soon need, or need already, the room of each deleted record if the disk has less than this."""
+"""The node may soon need, or need already, the room of each deleted record if the disk has less than this
+besides the room for compactions."""
 _STEP_BYTES = 2 * 1024 * 1024 * 1024
 """RocksDB compacts in steps, and none of them needs more room than this."""
 _NEVER = 1 << 30
@@ -89,7 +90,7 @@ class RocksEngine:
     _deletions  how many records were deleted since the last compaction of all tables began
     _dropped  the deleted ranges whose data may still be on the disk. `compact` clears it in another thread
     _step_bytes  how much room RocksDB needs to compact small tables, a few at a time
-    _step_tables  how many tables it compacts at a time, except during `erase`
+    _step_tables  how many tables it compacts at a time, except while all of them are merged
     _pause_s  when the next compaction may begin on a full disk
     _postponed  whether one waits for that
     _reserve_max  the most of the disk that is kept free for compactions that keep up with the writes
@@ -335,16 +336,23 @@ class RocksEngine:
     def erase(self) -> None:
         """See Engine, and `compact` for disks with little space."""
         self._reserve = 0
-        # A large disk may be nearly full, too, and `_largest_step` counts on small steps.
-        self._limit_steps(_STEP_TABLES)
         try:
             self._compact(erases=True)
         finally:
-            self._limit_steps(self._step_tables)
             self._look_ahead()
 
+    @contextlib.contextmanager
+    def _small_steps(self) -> Iterator[None]:
+        """A large disk may be nearly full, too, and `_largest_step` counts on small steps."""
+        self._limit_steps(_STEP_TABLES)
+        try:
+            yield
+        finally:
+            self._limit_steps(self._step_tables)
+
     def _limit_steps(self, tables: int) -> None:
-        self._set_options(max_compaction_bytes=str(tables * self._table_size))
+        if self._step_tables != _STEP_TABLES:
+            self._set_options(max_compaction_bytes=str(tables * self._table_size))
 
     def _merge_new(self) -> None:
         """Merge the new tables with the next level. They can only be merged all at once."""
@@ -357,7 +365,8 @@ class RocksEngine:
 
     def _compact(self, *, erases: bool = False) -> None:
         free = self._free_bytes()
-        merges_all = erases or free < _SCARCE_BYTES or self._has_many_marks()
+        scarce = _SCARCE_BYTES + min(_with_margin(self._step), self._reserve_max)
+        merges_all = erases or free < scarce or self._has_many_marks()
         self._lacked = 0
         self._postponed = False
         if not (merges_all or self._dropped):
@@ -384,7 +393,8 @@ class RocksEngine:
             options.set_bottommost_level_compaction(
                 kinds.force() if erases else kinds.force_optimized()
             )
-            self._db.compact_range(None, None, options)
+            with self._small_steps():
+                self._db.compact_range(None, None, options)
         while self._dropped and not self._interrupted:
             (low, high), _ = self._dropped.popitem()
             self._db.compact_range(low, high, options)

@@ -9,6 +9,7 @@ import time
 
 import pytest
 
+from quoit.base import limits
 from quoit.base.errors import DiskFull
 from quoit.storage.engine import RocksEngine
 
@@ -293,6 +294,7 @@ def with_many_new_tables(place, free, monkeypatch):
     return engine
 
 
+@pytest.mark.slow
 def test_writes_resume_without_a_flush_when_rocksdb_has_caught_up(tmp_path, monkeypatch):
     engine = with_many_new_tables(tmp_path, lambda: 20_000_000, monkeypatch)
     assert engine.reserve_bytes > 4_000_000
@@ -337,4 +339,19 @@ def test_a_compaction_that_is_no_longer_needed_is_not_wanted_for_ever(tmp_path, 
     engine.compact()  # This one only merges the new tables.
     engine.compact()
     assert not engine.wants_compaction
+    engine.close()
+
+
+@pytest.mark.parametrize("disk", [8 << 30, 16 << 30, 30 << 30, 1 << 40])
+def test_deletions_give_their_room_back_when_only_the_reserve_is_free(tmp_path, disk):
+    """The node refuses writes then, although a large disk has hundreds of megabytes left."""
+    free = disk
+    engine = RocksEngine(str(tmp_path), lambda: free)
+    engine.write([([], {b"m%02d" % number: os.urandom(100_000) for number in range(20)})])
+    engine.flush()
+    free = engine.reserve_bytes + limits.DISK_RESERVE_BYTES
+    engine.write([([], {b"m%02d" % number: None for number in range(15)})])
+    engine.flush()
+    engine.compact()
+    assert engine._db.property_int_value("rocksdb.live-sst-files-size") < 1_000_000
     engine.close()
