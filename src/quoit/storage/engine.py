@@ -94,7 +94,7 @@ class RocksEngine:
     _pause_s  when the next compaction may begin on a full disk
     _postponed  whether one waits for that
     _reserve_max  the most of the disk that is kept free for compactions that keep up with the writes
-    _reserve  how much the next compaction needs, as far as that is allowed. 0 while one uses the room
+    _reserve  how much the next compaction needs, as far as that is allowed
     _step  how much room the next compaction needs for certain
     _backlog  the size of the new tables, and of those with which they have to be merged
     _crowded  whether to merge the new tables soon, because the disk may not have room for that later
@@ -322,7 +322,6 @@ class RocksEngine:
     def compact(self) -> None:
         """See Engine. RocksDB first writes what is left of some tables and then removes the old ones. So on a
         disk with little space, this does nothing if the tables are too large."""
-        self._reserve = 0
         try:
             if self._crowded:
                 self._merge_new()
@@ -335,7 +334,6 @@ class RocksEngine:
 
     def erase(self) -> None:
         """See Engine, and `compact` for disks with little space."""
-        self._reserve = 0
         try:
             self._compact(erases=True)
         finally:

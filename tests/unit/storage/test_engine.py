@@ -355,3 +355,21 @@ def test_deletions_give_their_room_back_when_only_the_reserve_is_free(tmp_path, 
     engine.compact()
     assert engine._db.property_int_value("rocksdb.live-sst-files-size") < 1_000_000
     engine.close()
+
+
+@pytest.mark.parametrize("work", [RocksEngine.compact, RocksEngine.erase])
+def test_clients_do_not_get_the_room_that_a_running_compaction_needs(tmp_path, work):
+    """A full node compacts after each flush, so they would take a part of it each time."""
+    seen = []
+
+    def now_s():
+        seen.append(engine.reserve_bytes)
+        return 0.0
+
+    engine = RocksEngine(str(tmp_path), lambda: 100_000_000, now_s)
+    engine.write([([], {b"m": b"v"})])
+    engine.flush()
+    before = engine.reserve_bytes
+    work(engine)
+    assert min(seen) >= before > 0
+    engine.close()
