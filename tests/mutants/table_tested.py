@@ -192,7 +192,7 @@ TESTED_MUTANTS = [
         what="a full disk stays full after half of it was deleted",
         module="quoit.storage.engine",
         function="RocksEngine._compact",
-        old="if self._largest_step() <= room:",
+        old="if _fits(self._largest_step(), free):",
         new="if False:",
         checks="test",
         test="tests/unit/storage/test_engine.py::test_half_of_the_data_of_a_full_disk_can_be_deleted",
