@@ -7,7 +7,7 @@ in a large cluster causes thousands, which must not displace the other events.
 
 import math
 import zlib
-from bisect import bisect_right
+from bisect import bisect_right, insort
 from collections import deque
 from collections.abc import Iterable
 from heapq import merge
@@ -111,7 +111,7 @@ class Chronicle:
     """
 
     def __init__(self) -> None:
-        self._samples: deque[Sample] = deque(maxlen=limits.CHRONICLE_SAMPLES_MAX)
+        self._samples: deque[Sample] = deque()
         self._scenes: deque[Scene] = deque()
         self._scene_bytes = 0
         self._events: deque[Event] = deque(maxlen=limits.CHRONICLE_EVENTS_MAX)
@@ -120,27 +120,32 @@ class Chronicle:
 
     def add(self, record: Record) -> None:
         """Remember the record. An event without an id gets one. If the clock was set back, the samples and
-        scenes that now lie in the future are forgotten."""
+        scenes that now lie in the future stay, because it may be corrected. They are the first to go when
+        room is needed, or a clock that was once far ahead would leave none for the present."""
         if isinstance(record, Event):
             # With the time in it, an id is new even if the files are lost.
             record.id = record.id or max(self.newest + 1, int(record.t * 1e6))
             self.newest = max(self.newest, record.id)
             (self._leaders if record.kind == "leader" else self._events).append(record)
         elif isinstance(record, Sample):
-            while self._samples and self._samples[-1].t > record.t:
-                self._samples.pop()
-            self._samples.append(record)
+            self._add_sample(record)
         else:
             self._add_scene(record)
 
+    def _add_sample(self, sample: Sample) -> None:
+        samples = self._samples
+        insort(samples, sample, key=_TIME)
+        if len(samples) > limits.CHRONICLE_SAMPLES_MAX:
+            del samples[-1 if samples[-1].t > sample.t else 0]
+
     def _add_scene(self, scene: Scene) -> None:
         scenes = self._scenes
-        while scenes and scenes[-1].t > scene.t:
-            self._scene_bytes -= scenes.pop().size
-        scenes.append(scene)
+        insort(scenes, scene, key=_TIME)
         self._scene_bytes += scene.size
         while self._scene_bytes > limits.CHRONICLE_SCENE_BYTES_MAX:
-            if len(scenes) < _THINNED or scenes[1].t < scene.t - _REACH_S:
+            if scenes[-1].t > scene.t:
+                self._scene_bytes -= scenes.pop().size
+            elif len(scenes) < _THINNED or scenes[1].t < scene.t - _REACH_S:
                 self._scene_bytes -= scenes.popleft().size
             else:
                 self._thin()

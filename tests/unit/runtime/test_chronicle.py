@@ -77,7 +77,7 @@ def test_many_changes_of_leaders_displace_no_other_event() -> None:
     assert ids(chronicle)[:2] == [1, 3]
 
 
-def test_the_oldest_scenes_go_and_so_do_those_after_a_clock_that_was_set_back(
+def test_the_oldest_scenes_make_room_unless_there_are_some_in_the_future(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     scenes = [Scene(t, b"", zlib.compress(b"%d" % t)) for t in (10, 20, 30, 40, 25)]
@@ -85,7 +85,25 @@ def test_the_oldest_scenes_go_and_so_do_those_after_a_clock_that_was_set_back(
     chronicle = Chronicle()
     for scene in scenes:
         chronicle.add(scene)
-    assert [chronicle.status_at(t) for t in (19, 20, 24, 50)] == [None, b"20", b"20", b"25"]
+    assert [chronicle.status_at(t) for t in (19, 24, 29, 50)] == [None, b"20", b"25", b"30"]
+
+
+def test_samples_in_the_future_make_room_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "CHRONICLE_SAMPLES_MAX", 3)
+    chronicle = Chronicle()
+    for t in (1, 2, 5, 6, 3, 4):
+        chronicle.add(Sample(t, 1, t, 0, None, None, 0, 0))
+    assert chronicle.curves(0, 6, 1).writes == [None, 2, 3, 4, None, None]
+
+
+def test_the_history_outlasts_a_clock_that_is_set_back_for_a_while(files: ChronicleFiles) -> None:
+    for t in (1010, 1020, 10, 1030):
+        files.append(
+            [Sample(t, 10, t, 0, None, None, 0, 0), Scene(t, b"", zlib.compress(b"%d" % t))]
+        )
+    chronicle = files.read()
+    assert chronicle.curves(1000, 1030, 10).writes == [1010, 1020, 1030]
+    assert [chronicle.status_at(t) for t in (15, 1015, 1035)] == [b"10", b"1010", b"1030"]
 
 
 def test_restless_minutes_do_not_displace_the_hours_before_them(
