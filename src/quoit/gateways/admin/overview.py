@@ -5,6 +5,7 @@ They answer at once from what this node knows, also without a quorum. Times are 
 
 import asyncio
 import math
+from collections import Counter
 from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Protocol
@@ -18,6 +19,7 @@ from quoit.cluster.frame import Frame
 from quoit.cluster.member import Member
 from quoit.cluster.narrator import Event
 from quoit.gateways.admin.answers import Wrong, as_json, error
+from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.routes import Route
 from quoit.runtime.chronicler import Chronicler
 
@@ -133,13 +135,14 @@ def _message(name: bytes, data: bytes) -> bytes:
 
 
 class _Routes:
-    """streams  how many are open
+    """streams  the id of each request with an open stream -> its user, oldest first. A stream that is
+             removed ends before its next message
     encoded  the last frame that was sent, and its JSON, which all watchers share
     """
 
     def __init__(self, host: Host) -> None:
         self.host = host
-        self.streams = 0
+        self.streams: dict[int, str | None] = {}
         self.encoded: tuple[Frame | None, bytes] = (None, b"")
 
     def _frame(self) -> bytes:
@@ -190,13 +193,18 @@ class _Routes:
         return as_json(Events(list(islice(found, limit))[::-1]))
 
     async def stream(self, request: web.Request) -> web.StreamResponse:
-        if self.streams >= limits.STREAMS_MAX:
-            text = f"{self.streams} streams are open on this node; close one, or poll /v1/overview"
+        user = request.get(USER)
+        is_full = len(self.streams) >= limits.STREAMS_MAX
+        displaced = self._beyond_its_share(user) if is_full else None
+        if is_full and displaced is None:
+            text = f"{len(self.streams)} streams are open on this node; close one, or poll /v1/overview"
             return error(503, "TOO_MANY_STREAMS", text)
         response = web.StreamResponse(headers=_STREAM_HEADERS)
         if request.method == "HEAD":
             return response
-        self.streams += 1
+        if displaced is not None:
+            del self.streams[displaced]
+        self.streams[id(request)] = user
         try:
             await response.prepare(request)
             await self._send(request, response)
@@ -205,15 +213,24 @@ class _Routes:
             if request.transport is not None:
                 request.transport.abort()
         finally:
-            self.streams -= 1
+            self.streams.pop(id(request), None)
         return response
 
+    def _beyond_its_share(self, user: str | None) -> int | None:
+        """The oldest stream of the user who has the most, if that is at least two more than `user` has."""
+        counts = Counter(self.streams.values())
+        most = max(counts.values())
+        if most < counts[user] + 2:
+            return None
+        return next(stream for stream, owner in self.streams.items() if counts[owner] == most)
+
     async def _send(self, request: web.Request, response: web.StreamResponse) -> None:
-        """Send until the node stops or the user may no longer read. A write waits while the connection's
-        buffer is full, so a stream never holds more than that and one message."""
+        """Send until the node stops, the user may no longer read, or another user gets the stream's place. A
+        write waits while the connection's buffer is full, so a stream never holds more than that and one
+        message."""
         chronicler, refusal = self.host.chronicler, request.get(REFUSAL)
         told = chronicler.chronicle.newest
-        while not chronicler.stopped:
+        while not chronicler.stopped and id(request) in self.streams:
             events = chronicler.chronicle.events_after(told)[-limits.CHRONICLE_EVENTS_MAX :]
             told = chronicler.chronicle.newest
             parts = [_message(b"event", msgspec.json.encode(event)) for event in events]

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
-from aiohttp import ClientSession
+from aiohttp import ClientSession, web
 
 from quoit.base import limits
 from quoit.cli.config import ServeConfig
@@ -15,6 +15,7 @@ from quoit.cli.shown_settings import shown_settings
 from quoit.cluster.narrator import Event
 from quoit.gateways.admin import overview
 from quoit.gateways.admin.answers import error
+from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.server import serve_admin
 from quoit.runtime import chronicler
@@ -134,6 +135,22 @@ def test_a_reader_that_reads_nothing_loses_its_stream_to_the_next(
             await asyncio.sleep(0.01)
         writer.close()
 
+    run(test)
+
+
+def test_a_user_with_all_streams_has_to_share_them(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refusal(_: Guard, request: web.Request) -> None:
+        request[USER] = request.query["user"]
+
+    async def test(session: ClientSession, host: SimpleNamespace) -> None:
+        users = ("ada", "ada", "ada", "ada", "bob", "bob", "ada")
+        streams = [await session.get(f"/v1/stream?user={user}") for user in users]
+        assert [one.status for one in streams] == [200, 200, 200, 503, 200, 503, 503]
+        await streams[0].read()
+        assert not any(streams[place].content.is_eof() for place in (1, 2, 4))
+
+    monkeypatch.setattr(limits, "STREAMS_MAX", 3)
+    monkeypatch.setattr(Guard, "refusal", refusal)
     run(test)
 
 
