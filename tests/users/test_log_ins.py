@@ -5,6 +5,7 @@ from itertools import pairwise
 
 import pytest
 
+from quoit.client.store import Pipe
 from quoit.gateways.passwords import RIGHT, WRONG
 from tests.unit.gateways.harness import encode
 
@@ -65,3 +66,10 @@ def test_pipelines_with_slow_log_ins_get_all_replies_in_order(cluster, count):
             elif checks:
                 machine.post(checks.pop())
         assert replies == expected, (seed, data)
+
+
+def test_a_certificate_logs_in_a_user_whose_name_is_not_utf_8(cluster, monkeypatch):
+    cluster.add(b"sh\xf6p", "+acl|whoami")
+    certified = {"quoit_user": b"sh\xf6p".decode("utf-8", "surrogateescape")}
+    monkeypatch.setattr(Pipe, "get_extra_info", staticmethod(certified.get))
+    assert cluster.line()("ACL WHOAMI") == b"sh\xf6p"

@@ -66,7 +66,7 @@ class Access:
 
     def greet(self, connection: "RespConnection", certified: str | None = None) -> None:
         """Give a new client its user. `certified` is the name in its certificate."""
-        name = certified.encode().decode("latin-1") if certified else ""
+        name = certified.encode("utf-8", "surrogateescape").decode("latin-1") if certified else ""
         user = self.logins.user(name) if name else None
         if user is not None and user.on:
             self._become(connection, name)
