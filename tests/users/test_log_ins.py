@@ -5,7 +5,9 @@ from itertools import pairwise
 
 import pytest
 
+from quoit.base import limits
 from quoit.client.store import Pipe
+from quoit.gateways import passwords
 from quoit.gateways.passwords import RIGHT, WRONG
 from tests.unit.gateways.harness import encode
 
@@ -73,3 +75,13 @@ def test_a_certificate_logs_in_a_user_whose_name_is_not_utf_8(cluster, monkeypat
     certified = {"quoit_user": b"sh\xf6p".decode("utf-8", "surrogateescape")}
     monkeypatch.setattr(Pipe, "get_extra_info", staticmethod(certified.get))
     assert cluster.line()("ACL WHOAMI") == b"sh\xf6p"
+
+
+def test_too_many_passwords_are_refused_before_all_are_hashed(cluster, monkeypatch):
+    """Log-ins wait for the same thread, and each password is compared with all earlier ones."""
+    hashed = []
+    monkeypatch.setattr(passwords, "_stretched", lambda text: hashed.append(text) or text)
+    monkeypatch.setattr(passwords, "_matching", lambda text, hashes: [])
+    reply = cluster.line()("ACL", "SETUSER", "shop", *(f">{number}" for number in range(500)))
+    assert f"at most {limits.USER_PASSWORDS_MAX} passwords" in reply
+    assert len(hashed) <= limits.USER_PASSWORDS_MAX + 1

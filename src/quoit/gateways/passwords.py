@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, TypeVar
 
+from quoit.base import limits
 from quoit.data.users import NO_SUCH_PASSWORD, modifier_error
 
 __all__ = ["RIGHT", "TOO_MANY", "WRONG", "Offload", "Passwords", "at_once", "hashed_modifiers"]
@@ -101,6 +102,10 @@ def hashed_modifiers(modifiers: list[str], hashes: tuple[str, ...]) -> list[str]
             added = same[0] if same else _stretched(text)
             known += [] if added in known else [added]
             found.append(f"#{added}")
+            if len(known) > limits.USER_PASSWORDS_MAX:
+                # Each further password would be compared with all of these, while log-ins wait.
+                problem = f"a user can have at most {limits.USER_PASSWORDS_MAX} passwords"
+                raise modifier_error("#", problem)
         elif same:
             known = [one for one in known if one not in same]
             found += [f"!{one}" for one in same]
