@@ -1,91 +1,87 @@
 """Measures how many more reads three nodes answer if clients accept old data.
 
-    PYTHONPATH=src python benchmarks/bench_old_reads.py
+    python benchmarks/bench_old_reads.py
 
-Three nodes with one shard run in one process, as in bench_node.py, so the work of sockets is missing. The
-output is the processor time of the busiest node for each GET of the whole cluster. That node limits how many
-reads three machines can answer. One command in a hundred is a SET, and the nodes' ticks count, too.
+It starts three nodes with one shard. The output is the processor time of the busiest node for each GET of the
+whole cluster. That node limits how many reads three machines can answer. Each client has one command under
+way at a time, and one command in a hundred is a SET. The rows take turns, so a busy machine slows all alike.
 """
 
+import contextlib
 import random
-import shutil
+import socket
 import tempfile
 from pathlib import Path
-from typing import Any
+from statistics import median
 
-from bench_node import Cluster, Host, Load, Transport, now
-from quoit.gateways.resp.connection import RespConnection
-from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from load_resp import ask, encode
+from peers import Quoit
+from usage import usage
 
 CLIENTS = 63
-CYCLES = 300
+CYCLES = 400
+ROUNDS = 5
+KEYS = 10_000
 WRITES = 0.01
+VALUE = b"x" * 128
 
 
-def connect(cluster: Cluster, nodes: list[int], first: bytes) -> dict[int, list[RespConnection]]:
-    """Spread the clients evenly over these nodes, and let each send the command `first`."""
-    connections = {}
-    for node in nodes:
-        gateway = RespGateway(RespSettings())
-        host: Any = Host(cluster.members[node])
-        connections[node] = [
-            RespConnection(gateway, host, random.randrange(1 << 30))
-            for _ in range(CLIENTS // len(nodes))
-        ]
-        for connection in connections[node]:
-            connection.connection_made(Transport())
-            connection.data_received(first)
-    return connections
+def exchange(clients: list[socket.socket], commands: list[bytes]) -> None:
+    """Send each client's command, and wait for all replies."""
+    for client, command in zip(clients, commands, strict=True):
+        client.sendall(command)
+    for client in clients:
+        reply = client.recv(1024)
+        if not (reply[:1] in (b"+", b"$") and reply.endswith(b"\r\n")):
+            raise SystemExit(f"unexpected reply: {reply!r}")
 
 
-def run(load: Load, connections: dict[int, list[RespConnection]]) -> tuple[float, float]:
-    """Return the microseconds of the busiest node for each read, and the share of reads from old data."""
-    cluster, spent = load.cluster, load.cluster.spent
-    spent.update(dict.fromkeys(spent, 0.0))
-    reads, old = 0, -_old_reads(cluster)
-    for _ in range(CYCLES):
-        for number, node in cluster.nodes.items():
-            clients = connections.get(number, [])
-            writes = [load.rng.random() < WRITES for _ in clients]
-            chunks = [load.set() if is_write else load.get() for is_write in writes]
-            reads += writes.count(False)
-            begun = now()
-            node.tick()
-            for connection, chunk in zip(clients, chunks, strict=True):
-                connection.data_received(chunk)
-            spent[number] += now() - begun
-            cluster.kicked.add(number)
-        cluster.settle()
-    return max(spent.values()) / reads * 1e6, (old + _old_reads(cluster)) / reads
-
-
-def _old_reads(cluster: Cluster) -> int:
-    return sum(node.counters["reads_old"] for node in cluster.nodes.values())
+def run(cluster: Quoit, positions: list[int], first: bytes, rng: random.Random) -> float:
+    """Spread the clients over these nodes, and let each begin with the command `first`. Returns the
+    microseconds of the busiest node for each read."""
+    with contextlib.ExitStack() as stack:
+        places = [cluster.nodes[positions[n % len(positions)]].address for n in range(CLIENTS)]
+        clients = [stack.enter_context(socket.create_connection(place, 60)) for place in places]
+        exchange(clients, [first] * CLIENTS)
+        before = [usage(node.pid).cpu_seconds for node in cluster.nodes]
+        reads = 0
+        for _ in range(CYCLES):
+            commands = []
+            for _ in clients:
+                key, is_read = rng.randrange(KEYS), rng.random() >= WRITES
+                commands.append(encode("GET", key) if is_read else encode("SET", key, VALUE))
+                reads += is_read
+            exchange(clients, commands)
+        after = [usage(node.pid).cpu_seconds for node in cluster.nodes]
+    return max(end - start for start, end in zip(before, after, strict=True)) / reads * 1e6
 
 
 def main() -> None:
     """Print one row for each way to read."""
-    place = Path(tempfile.mkdtemp(dir="/dev/shm" if Path("/dev/shm").is_dir() else None))
-    try:
-        cluster = Cluster(place)
-        load = Load(cluster)
-        load.run(load.set, 40, 40)
-        rows = {
-            "current, all clients at the leader": ([cluster.leader], b"READWRITE\r\n"),
-            "current, clients at all nodes": ([1, 2, 3], b"READWRITE\r\n"),
-            "READONLY 1000, clients at all nodes": ([1, 2, 3], b"READONLY 1000\r\n"),
-        }
-        first_us = 0.0
-        for name, (nodes, first) in rows.items():
-            connections = connect(cluster, nodes, first)
-            busiest_us, share = min(run(load, connections) for _ in range(5))
-            first_us = first_us or busiest_us
-            print(
-                f"{name:36} {busiest_us:6.2f} us   {first_us / busiest_us:4.2f} times the reads   "
-                f"{share:4.0%} from old data"
-            )
-    finally:
-        shutil.rmtree(place)
+    with tempfile.TemporaryDirectory() as directory:
+        cluster = Quoit(Path(directory))
+        try:
+            cluster.start()
+            fill = [encode("SET", key, VALUE) for key in range(KEYS)]
+            ask(cluster.nodes[0].address, *fill, timeout=60)
+            rng, current, old = random.Random(1), encode("READWRITE"), encode("READONLY", 1000)
+            times: dict[str, list[float]] = {}
+            for _ in range(ROUNDS):
+                for name, positions, first in (
+                    ("current, all clients at the leader", [cluster.leader()], current),
+                    ("current, clients at all nodes", [0, 1, 2], current),
+                    ("READONLY 1000, clients at all nodes", [0, 1, 2], old),
+                ):
+                    times.setdefault(name, []).append(run(cluster, positions, first, rng))
+        finally:
+            cluster.stop()
+    at_leader = next(iter(times.values()))
+    for name, own in times.items():
+        ratios = [first / one for first, one in zip(at_leader, own, strict=True)]
+        print(
+            f"{name:36} {median(own):6.1f} us   {median(ratios):4.2f} times the reads "
+            f"({min(ratios):.2f} to {max(ratios):.2f})"
+        )
 
 
 if __name__ == "__main__":

@@ -185,7 +185,8 @@ COPY_CHANGED_KEYS_MAX = 1_000_000
 """If more changed keys wait to be copied, `quoit copy` forgets them and passes over all keys again."""
 
 STREAMS_MAX = 32
-"""Open streams of the admin port. Further ones are refused."""
+"""Open streams of the admin port. A further one is refused, or replaces one of a user who has at least two
+more than its own."""
 OVERVIEW_TRIPS_MAX = 16
 """Of how many peers a node reports the round trip."""
 CHRONICLE_SAMPLES_MAX = 6 * 3600
