@@ -112,7 +112,9 @@ def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool) -> list[st
     name = spec.name
     if name in _ONLY_DELETE:
         return ["del"]
-    words = {word.upper() for word in args[3 if name == "SET" else 2 :]}
+    # This runs for each key, so it must not look at all arguments of an MSET.
+    options = args[3:] if name == "SET" else args[2:] if name == "GETEX" else []
+    words = {word.upper() for word in options}
     if name in _PAIRS:
         event = _PAIRS[name][min(place, 1)]
     elif name in ("LMOVE", "BLMOVE"):

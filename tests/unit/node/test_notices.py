@@ -116,3 +116,20 @@ def test_a_command_whose_messages_do_not_fit_tells_nothing():
         with pytest.raises(BatchFull):
             observed(run, view, COMMANDS[b"MSET"], [b"MSET", b"a", b"1", b"b", b"1"], context)
     assert context.messages == []
+
+
+def test_the_events_of_many_keys_do_not_each_look_at_all_arguments():
+    looks = []
+
+    class Word(bytes):
+        def upper(self):
+            looks.append(self)
+            return super().upper()
+
+    args = [b"MSET", *[Word(b"%d" % number) for number in range(200)]]
+    view, context, spec = View({}.get, lambda low, high: (), 0, 16383), Context(), COMMANDS[b"MSET"]
+    context.notify = "E$"
+    view.begin_batch(1, 0, {})
+    observed(spec.handler, view, spec, args, context)
+    assert len(context.messages) == 100
+    assert len(looks) <= len(args)
