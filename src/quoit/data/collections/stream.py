@@ -21,6 +21,7 @@ from quoit.data.collections.buckets import Buckets
 from quoit.data.collections.consumers import Consumer, Pending, decode_consumer, decode_pending
 from quoit.data.collections.pages import INLINE_BYTES, NUMBERS, PAGE_BYTES, Collection
 from quoit.data.collections.tree import Inner, Leaf, Tree
+from quoit.data.errors import BatchFull
 from quoit.data.record import STREAM
 from quoit.data.view import View
 
@@ -225,10 +226,12 @@ class Group:
     pending    entries that were delivered but not acknowledged: the ID followed by an encoded `Pending`
 
     _opened    consumers that were loaded, by name
+    _written   bytes of the consumers' names in the pending entries that this command has written
     """
 
     __slots__ = (
         "_opened",
+        "_written",
         "consumers",
         "last",
         "name",
@@ -258,6 +261,7 @@ class Group:
         self.consumers = consumers
         self.pending = Tree(stream.pages, 2, stream.numbers, root, sorted_=True)
         self._opened: dict[bytes, Consumer] = {}
+        self._written = 0
 
     def save(self) -> None:
         """Store the group and its loaded consumers in the stream, which must be saved afterwards."""
@@ -349,7 +353,8 @@ class Group:
         return None if entry is None else decode_pending(entry[ID_BYTES:])
 
     def assign(self, id_: bytes, name: bytes, delivered_ms: int, deliveries: int) -> None:
-        """Make an entry pending for a consumer, and no longer for any other."""
+        """Make an entry pending for a consumer, and no longer for any other. Raises BatchFull."""
+        self._require_room(len(name))
         entry = id_ + _encode(Pending(name, delivered_ms, deliveries))
         old = self.get(id_)
         if old is None:
@@ -360,17 +365,25 @@ class Group:
         self._count(name, 1)
 
     def deliver(self, ids: list[bytes], name: bytes) -> None:
-        """Make entries pending that a consumer receives for the first time."""
+        """Make entries pending that a consumer receives for the first time. Raises BatchFull."""
         now_ms = self.stream.view.now_ms
         pending = self.pending
         top = next(pending.walk_back(len(pending) - 1), b"")[:ID_BYTES]
         newest = [id_ for id_ in ids if id_ > top]
+        self._require_room(len(name) * len(newest))
         # Most new entries come after all pending ones, and adding these together is faster than `assign`.
         body = _encode(Pending(name, now_ms, 1))
         pending.splice(len(pending), 0, [id_ + body for id_ in newest])
         self._count(name, len(newest))
         for id_ in ids[: len(ids) - len(newest)]:
             self.assign(id_, name, now_ms, 1)
+
+    def _require_room(self, size: int) -> None:
+        """Raise BatchFull if no batch has room for `size` more bytes of names. Each pending entry contains
+        its consumer's name, so a long one could fill the memory before `save` notices that."""
+        self._written += size
+        if self._written > self.stream.view.bytes_max:
+            raise BatchFull
 
     def acknowledge(self, id_: bytes) -> bool:
         """Remove an entry from the pending ones. Returns False if it was not pending."""

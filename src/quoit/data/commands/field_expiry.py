@@ -7,7 +7,7 @@ different errors for some mistakes. We follow Redis.
 from quoit.data.collections import Hash
 from quoit.data.commands.expiry import UNITS
 from quoit.data.commands.parse import at_least, integer
-from quoit.data.commands.values import values_reply
+from quoit.data.commands.values import Room, values_reply
 from quoit.data.errors import CommandError, expire_error, wrong_arity
 from quoit.data.table import Context, Handler, command
 from quoit.data.view import View
@@ -219,9 +219,10 @@ def hgetex(view: View, args: list[bytes], context: Context) -> bytes:
     elif option == b"PERSIST":
         at = 3
     values: list[bytes | None] = []
+    room = Room()
     for name in _names(args, at):
         value = fields.get(name)
-        values.append(value)
+        values.append(value and room.take(value))
         if value is not None and option in UNITS:
             _expire(fields, name, value, expire_ms)
         elif value is not None and option == b"PERSIST" and fields.expiry(name):

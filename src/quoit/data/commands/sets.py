@@ -200,7 +200,8 @@ def sscan(view: View, args: list[bytes], context: Context) -> bytes:
 def _sets(view: View, keys: list[bytes], context: Context) -> list[Map]:
     """The sets `keys`. Opens all of them at once, because a key of another type is an error even if the
     result does not depend on it."""
-    return [Map(view, context.db, key, SET) for key in keys]
+    opened = {key: Map(view, context.db, key, SET) for key in dict.fromkeys(keys)}
+    return [opened[key] for key in keys]
 
 
 def _contains(members: Map, names: int) -> Callable[[bytes], bytes | None]:

@@ -8,7 +8,7 @@ import msgspec
 from quoit.base.limits import SLOTS
 from quoit.data.collections import Hash, List, Map, SortedSet
 from quoit.data.commands.parse import integer
-from quoit.data.commands.values import bounded, values_reply
+from quoit.data.commands.values import Room, bounded, values_reply
 from quoit.data.errors import SYNTAX, WRONGTYPE, CommandError
 from quoit.data.record import HASH, LIST, SET, SORTED_SET, STRING, TYPE
 from quoit.data.table import Context, command
@@ -103,14 +103,16 @@ def _place(pattern: bytes, element: bytes) -> tuple[bytes, bytes]:
 
 
 def _require(view: View, db: int, patterns: list[bytes], elements: list[bytes]) -> None:
-    """Raise KeyElsewhere unless all keys that the patterns name are in this shard."""
+    """Raise KeyElsewhere unless all keys that the patterns name are in this shard. Raises CommandError if
+    their names are too long together."""
     if view.slot_low == 0 and view.slot_high == SLOTS - 1:
         return
     keys: dict[bytes, None] = {}
+    room = Room()
     for pattern in patterns:
         if b"*" in pattern:
             view.spend(len(elements))
-            keys.update(dict.fromkeys([_place(pattern, element)[0] for element in elements]))
+            keys.update(dict.fromkeys([room.take(_place(pattern, one)[0]) for one in elements]))
     view.require(db, list(keys))
 
 
@@ -139,7 +141,7 @@ def _weight(text: bytes | None) -> float:
 
 def _sorted(view: View, db: int, elements: list[bytes], options: _Options) -> list[bytes]:
     by = options.by
-    weights = [_named(view, db, by, one) for one in elements] if by else list(elements)
+    weights = bounded(_named(view, db, by, one) for one in elements) if by else list(elements)
     if options.alphabetic:
         # Elements without a weight come first.
         pairs = [

@@ -1,6 +1,7 @@
 """Commands that compute the union, intersection or difference of several sorted sets."""
 
 from collections.abc import Callable
+from copy import copy
 
 from quoit.data.collections import Map, SortedSet
 from quoit.data.commands.parse import at_least, double, integer
@@ -75,7 +76,10 @@ def _combine(
         raise CommandError(f"ERR at least 1 input key is needed for '{name}' command")
     if count > len(args) - 1:
         raise CommandError(SYNTAX)
-    sources = [_Source(view, context.db, key) for key in args[1 : count + 1]]
+    keys = args[1 : count + 1]
+    opened = {key: _Source(view, context.db, key) for key in dict.fromkeys(keys)}
+    # The copies of a repeated key share its members, but each has its own weight.
+    sources = [copy(opened[key]) for key in keys]
     aggregate = _AGGREGATES[b"SUM"]
     weighs = "diff" not in name and name != "zintercard"
     extra = 0

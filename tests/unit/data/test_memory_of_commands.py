@@ -1,0 +1,85 @@
+"""A short command can use one large value thousands of times. It must not keep a copy for each of them."""
+
+import tracemalloc
+
+import pytest
+from tests.unit.data.conftest import Shard
+
+from quoit.base import limits
+
+LARGE = b"x" * 20_000
+TIMES = 200
+IDS = [f"{number}-1" for number in range(TIMES)]
+TOO_LARGE = b"-ERR the values are too large"
+
+
+@pytest.fixture
+def shard(monkeypatch: pytest.MonkeyPatch) -> Shard:
+    monkeypatch.setattr(limits, "TRANSACTION_REPLIES_BYTES_MAX", 10 * len(LARGE))
+    one = Shard()
+    one.view.bytes_max = 10 * len(LARGE)
+    return one
+
+
+def run_in_little_memory(shard: Shard, *args: bytes | str | int) -> bytes:
+    tracemalloc.start()
+    try:
+        reply = shard.run(*args)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < TIMES * len(LARGE) // 4
+    return reply
+
+
+def test_hgetex_stops_reading_at_the_limit(shard: Shard) -> None:
+    shard.run("HSET", "hash", "field", LARGE)
+    reply = run_in_little_memory(shard, "HGETEX", "hash", "FIELDS", TIMES, *["field"] * TIMES)
+    assert reply.startswith(TOO_LARGE)
+
+
+def test_the_weights_of_sort_have_a_limit(shard: Shard) -> None:
+    shard.run("SET", "weight", LARGE)
+    shard.run("RPUSH", "list", *["eight"] * TIMES)
+    assert run_in_little_memory(shard, "SORT", "list", "BY", "w*", "ALPHA").startswith(TOO_LARGE)
+
+
+def test_the_keys_that_sort_needs_from_other_shards_have_a_limit(shard: Shard) -> None:
+    shard.run("RPUSH", "list", *range(TIMES))
+    shard.view.slot_high -= 1
+    assert run_in_little_memory(shard, "SORT", "list", "GET", LARGE + b"*").startswith(TOO_LARGE)
+
+
+def test_a_repeated_sorted_set_is_opened_once_but_has_each_weight(shard: Shard) -> None:
+    shard.run("ZADD", "sorted", 1, LARGE)
+    sources = ["sorted"] * TIMES
+    reply = run_in_little_memory(
+        shard, "ZUNION", TIMES, *sources, "WEIGHTS", *range(TIMES), "WITHSCORES"
+    )
+    assert reply.endswith(b"\r\n%d\r\n" % sum(range(TIMES)))
+
+
+def test_a_repeated_set_is_opened_once(shard: Shard) -> None:
+    shard.run("SADD", "set", *range(100, 230))
+    assert run_in_little_memory(shard, "SINTERCARD", TIMES, *["set"] * TIMES) == b":130\r\n"
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ["XREADGROUP", "GROUP", "new", LARGE, "STREAMS", "stream", ">"],
+        ["XCLAIM", "stream", "old", LARGE, 0, *IDS],
+        ["XAUTOCLAIM", "stream", "old", LARGE, 0, 0, "COUNT", TIMES],
+    ],
+    ids=lambda command: command[0],
+)
+def test_a_long_consumer_name_is_copied_only_as_often_as_a_batch_allows(
+    shard: Shard, command: list[bytes | str | int]
+) -> None:
+    shard.batch(*[[b"XADD", b"stream", id_.encode(), b"field", b"value"] for id_ in IDS])
+    shard.run("XGROUP", "CREATE", "stream", "new", 0)
+    shard.run("XGROUP", "CREATE", "stream", "old", 0)
+    shard.run("XREADGROUP", "GROUP", "old", "one", "STREAMS", "stream", ">")
+    before = dict(shard.engine)
+    assert run_in_little_memory(shard, *command).startswith(b"-ERR too much would change")
+    assert shard.engine == before
