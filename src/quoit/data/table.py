@@ -108,7 +108,9 @@ class Context(msgspec.Struct):
         attempt."""
         if not self.may_wait:
             return null
-        versions = versions or [view.version(self.db, key) for key in keys]
+        if not versions:
+            found = {key: view.version(self.db, key) for key in dict.fromkeys(keys)}
+            versions = [found[key] for key in keys]
         return NOTHING + _encode(Nothing(keys, versions, null, args))
 
 

@@ -594,7 +594,10 @@ class View:
 
     def exists(self, db: int, key: bytes) -> bool:
         """Whether the key exists and has not expired."""
-        return self._live_record(physical_key(db, key)) is not None
+        raw = self._live_record(physical_key(db, key))
+        if self.deadline is not None:
+            self.deadline.spend(1 + (len(raw) >> 10) if raw else 1)
+        return raw is not None
 
     def version(self, db: int, key: bytes) -> int:
         """The version that WATCH compares. Keys that do not exist have one too: see deletions.py."""

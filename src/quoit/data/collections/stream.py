@@ -186,6 +186,15 @@ class Stream(Collection):
         found = self.listed(_GROUPS)
         return [Group(self, name, *_decode_group(raw)) for name, raw in found]
 
+    def groups_with_consumers(self) -> list[tuple["Group", list[tuple[bytes, Consumer]]]]:
+        """All groups, each with what `Group.listed` returns. That would read the names of all groups and
+        consumers again for each group."""
+        found: dict[bytes, list[tuple[bytes, Consumer]]] = {}
+        for name, raw in self.listed(b""):
+            if not name.startswith(_GROUPS):
+                found.setdefault(name[:4], []).append((name[4:], decode_consumer(raw)))
+        return [(group, found.get(group.prefix, [])) for group in self.groups()]
+
     def listed(self, prefix: bytes) -> list[tuple[bytes, bytes]]:
         """The items of `names` with a prefix, ordered by name and without the prefix."""
         size = len(prefix)
@@ -330,10 +339,11 @@ class Group:
         own = (pair for pair in self.walk(first) if pair[1].consumer == name)
         return islice(own, 0 if consumer is None else consumer.pending)
 
-    def first_of_each(self, most: int | None) -> dict[bytes, list[tuple[bytes, Pending]]]:
-        """The first pending entries of each saved consumer, up to `most`, in one pass over all of them. There
-        may be thousands of consumers, for instance if each process has a new name."""
-        consumers = self.listed()
+    def first_of_each(
+        self, consumers: list[tuple[bytes, Consumer]], most: int | None
+    ) -> dict[bytes, list[tuple[bytes, Pending]]]:
+        """The first pending entries of each consumer, up to `most`, in one pass over all of them. `consumers`
+        are all of the group. There may be thousands, for instance if each process has a new name."""
         found: dict[bytes, list[tuple[bytes, Pending]]] = {name: [] for name, _ in consumers}
         missing = sum(
             one.pending if most is None else min(one.pending, most) for _, one in consumers

@@ -196,6 +196,8 @@ def bitop(view: View, args: list[bytes], context: Context) -> bytes:
     # One after the other, because all strings together may not fit into the memory.
     for place, key in enumerate(args[3:]):
         value = view.get_string(db, key) or b""
+        # Even a missing key costs a pass over the result.
+        view.spend(length >> 10)
         longer = max(length, len(value))
         result <<= 8 * (longer - length)
         number = int.from_bytes(value, "big") << 8 * (longer - len(value))

@@ -108,13 +108,13 @@ def _stream(stream: Stream) -> _Stream:
             group.name,
             group.last,
             group.read,
-            {name: (consumer.seen_ms, consumer.active_ms) for name, consumer in group.listed()},
+            {name: (consumer.seen_ms, consumer.active_ms) for name, consumer in consumers},
             [
                 (id_, pending.consumer, pending.delivered_ms, pending.deliveries)
                 for id_, pending in group.walk(ZERO_ID)
             ],
         )
-        for group in stream.groups()
+        for group, consumers in stream.groups_with_consumers()
     ]
     entries = list(stream.walk(ZERO_ID, b"\xff" * ID_BYTES))
     return _Stream(stream.last, stream.deleted, stream.added, entries, groups)

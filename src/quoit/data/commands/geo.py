@@ -28,6 +28,8 @@ __all__ = ["geoadd"]
 
 _METRES = {b"m": 1.0, b"km": 1000.0, b"ft": 0.3048, b"mi": 1609.34}
 _SEARCH = "O(N + log M) with N the number of places near the area and M the number of members"
+_OPTION_ARGUMENTS_MAX = 3
+"""No option has more arguments than BYBOX."""
 
 Place = tuple[float, float]
 """Longitude and latitude in degrees."""
@@ -217,7 +219,7 @@ def _options(
                 raise CommandError("ERR COUNT must be > 0")
             at += 1
         else:
-            used = special(option, args[at:])
+            used = special(option, args[at : at + _OPTION_ARGUMENTS_MAX])
             if used < 0:
                 raise CommandError(SYNTAX)
             at += used

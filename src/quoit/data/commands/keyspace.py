@@ -22,6 +22,7 @@ __all__ = [
     "flush",
     "scan",
     "scan_count",
+    "scan_matches",
     "scan_options",
     "scan_reply",
     "scan_start",
@@ -86,6 +87,12 @@ def scan_start(cursor: bytes) -> int:
 def scan_reply(following: int, found: list[bytes]) -> bytes:
     """The reply of the SCAN family: the next cursor and the elements found."""
     return resp.array([resp.bulk(b"%d" % following), resp.bulk_array(found)])
+
+
+def scan_matches(view: View, glob: Glob, name: bytes) -> bool:
+    """Whether a member or field matches. Its length counts for the deadline, because it may be huge."""
+    view.spend(len(name) >> 6)
+    return glob.matches(name)
 
 
 def scan_options(args: list[bytes], special: bytes = b"") -> tuple[Glob | None, int, bytes | None]:

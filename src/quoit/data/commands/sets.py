@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from quoit.data.collections import Map
-from quoit.data.commands.keyspace import scan_options, scan_reply, scan_start
+from quoit.data.commands.keyspace import scan_matches, scan_options, scan_reply, scan_start
 from quoit.data.commands.parse import at_least, negatable
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.record import SET
@@ -191,7 +191,9 @@ def sscan(view: View, args: list[bytes], context: Context) -> bytes:
         return scan_reply(0, [])
     glob, count, _ = scan_options(args[3:])
     following, found = members.scan(place, count)
-    return scan_reply(following, [name for name in found if glob is None or glob.matches(name)])
+    return scan_reply(
+        following, [name for name in found if glob is None or scan_matches(view, glob, name)]
+    )
 
 
 # Several sets

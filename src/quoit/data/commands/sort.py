@@ -122,6 +122,7 @@ def _named(view: View, db: int, pattern: bytes, element: bytes) -> bytes | None:
         view.spend(1)
         return element if pattern == b"#" else None
     key, field = _place(pattern, element)
+    view.spend(len(key) >> 10)
     record = view.get(db, key)
     if record is None:
         return None

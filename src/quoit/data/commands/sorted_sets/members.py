@@ -2,7 +2,7 @@
 
 from quoit.base import limits
 from quoit.data.collections import SortedSet
-from quoit.data.commands.keyspace import scan_options, scan_start
+from quoit.data.commands.keyspace import scan_matches, scan_options, scan_start
 from quoit.data.commands.parse import INT64_MAX, double, negatable
 from quoit.data.commands.sorted_sets.scored import (
     GROUP,
@@ -272,6 +272,6 @@ def zscan(view: View, args: list[bytes], context: Context) -> bytes:
     following, found = members.scan(place, count)
     parts: list[bytes] = []
     for member, score in found.items():
-        if glob is None or glob.matches(member):
+        if glob is None or scan_matches(view, glob, member):
             parts += [member, resp.number(score)]
     return resp.array([resp.bulk(b"%d" % following), resp.bulk_array(parts)])

@@ -2,7 +2,7 @@
 
 from itertools import islice
 
-from quoit.data.collections.consumers import Pending
+from quoit.data.collections.consumers import Consumer, Pending
 from quoit.data.collections.stream import UNKNOWN, ZERO_ID, Group, Stream
 from quoit.data.commands.parse import integer
 from quoit.data.commands.streams.entries import NODE_ENTRIES
@@ -48,6 +48,7 @@ def _facts(facts: Facts, proto: int) -> bytes:
     fanout="any",
     group="stream",
     since="5.0.0",
+    complexity="O(N) with N the number of groups and consumers, and with FULL of entries",
     subcommands={"CONSUMERS": 4, "GROUPS": 3, "HELP": 2, "STREAM": -3},
     summary="Returns information about a stream, its groups and their consumers.",
 )
@@ -80,7 +81,10 @@ def xinfo(view: View, args: list[bytes], context: Context) -> bytes:
         if count < 0:
             count = _FULL_DEFAULT
     entries = entries_reply(islice(stream.walk(ZERO_ID, MAX_ID), count or None))
-    groups = [_facts(_full_group(group, count or None, proto), proto) for group in stream.groups()]
+    groups = [
+        _facts(_full_group(group, listed, count or None, proto), proto)
+        for group, listed in stream.groups_with_consumers()
+    ]
     return _facts(
         [*_stream_facts(stream), ("entries", entries), ("groups", resp.array(groups))], proto
     )
@@ -136,11 +140,13 @@ def _consumers(group: Group, now_ms: int, proto: int) -> bytes:
     return resp.array(replies)
 
 
-def _full_group(group: Group, count: int | None, proto: int) -> Facts:
+def _full_group(
+    group: Group, listed: list[tuple[bytes, Consumer]], count: int | None, proto: int
+) -> Facts:
     """A group with up to `count` of its pending entries, and as many of each of its consumers."""
     consumers: list[bytes] = []
-    own = group.first_of_each(count)
-    for name, consumer in group.listed():
+    own = group.first_of_each(listed, count)
+    for name, consumer in listed:
         facts = [
             ("name", resp.bulk(name)),
             ("seen-time", resp.integer(consumer.seen_ms)),

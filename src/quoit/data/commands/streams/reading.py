@@ -49,12 +49,10 @@ def _ranger(reverse: bool) -> Handler:
         first = range_start(args[3 if reverse else 2])
         last = range_end(args[2 if reverse else 3])
         count: int | None = None
-        options = args[4:]
-        while options:
-            if options[0].upper() != b"COUNT" or len(options) == 1:
+        for at in range(4, len(args), 2):
+            if args[at].upper() != b"COUNT" or at + 1 == len(args):
                 raise CommandError(SYNTAX)
-            count = max(integer(options[1]), 0)
-            options = options[2:]
+            count = max(integer(args[at + 1]), 0)
         stream = Stream(view, context.db, args[1])
         if count == 0 and stream.exists:
             return resp.null_array(context.proto)
