@@ -20,6 +20,7 @@ The estimator comes from Otmar Ertl, "New cardinality estimation algorithms for 
 import re
 from math import inf, sqrt
 
+from quoit.data.commands.parse import INT64_MAX
 from quoit.data.deadline import WALK_WORK
 from quoit.data.errors import CommandError
 from quoit.data.record import STRING
@@ -274,12 +275,14 @@ def _tau(share: float) -> float:
 
 
 def _estimate(registers: bytes) -> int:
-    """The estimated number of distinct elements."""
+    """The estimated number of distinct elements. SET can store a counter with any ranks."""
     total = _REGISTERS * _tau(1 - registers.count(_RANKS + 1) / _REGISTERS)
     for rank in range(_RANKS, 0, -1):
         total = (total + registers.count(rank)) * 0.5
     total += _REGISTERS * _sigma(registers.count(0) / _REGISTERS)
-    return int(0.721347520444481703680 * _REGISTERS * _REGISTERS / total + 0.5)
+    if not total:
+        return INT64_MAX
+    return min(int(0.721347520444481703680 * _REGISTERS * _REGISTERS / total + 0.5), INT64_MAX)
 
 
 @command(

@@ -113,6 +113,8 @@ def new_id(text: bytes, last: bytes, now_ms: int) -> bytes:
         return max(_pack(now_ms, 0), shift_id(last, 1))
     if not text.endswith(b"-*"):
         return parse_id(text)
+    if len(text) > _ID_TEXT_BYTES_MAX:
+        raise CommandError(_INVALID_ID)
     milliseconds = _parse_uint64(text[:-2])
     if milliseconds != int.from_bytes(last[:8], "big"):
         return _pack(milliseconds, 0)

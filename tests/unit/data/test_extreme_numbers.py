@@ -1,0 +1,16 @@
+"""Numbers beyond every range get an ordinary reply."""
+
+import pytest
+from tests.unit.data.conftest import Shard
+
+
+def test_an_id_with_thousands_of_digits_is_invalid(shard: Shard) -> None:
+    reply = shard.run("XADD", "stream", "1" * 5000 + "-*", "field", "value")
+    assert reply.startswith(b"-ERR Invalid stream ID")
+
+
+@pytest.mark.parametrize("rank", [50, 51, 63])
+def test_a_saturated_counter_counts_the_greatest_integer(shard: Shard, rank: int) -> None:
+    four_registers = (rank * 0x41041).to_bytes(3, "little")
+    shard.run("SET", "counter", b"HYLL" + bytes(11) + b"\x80" + four_registers * 4096)
+    assert shard.run("PFCOUNT", "counter") == b":9223372036854775807\r\n"
