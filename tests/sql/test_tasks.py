@@ -90,6 +90,24 @@ def test_threads_share_a_connection_while_it_commits(
     assert column(con) == mails(db) == [1, 3]
 
 
+def test_a_with_block_that_has_committed_does_not_roll_back_the_work_of_another_thread(
+    con: Connection, db: redis.Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    commit, futures = con.commit, []
+
+    def late() -> None:
+        commit()
+        futures.append(thread.submit(order, con, 2))
+        wait(futures, 0.2)
+
+    monkeypatch.setattr(con, "commit", late)
+    with ThreadPoolExecutor(1) as thread, con:
+        order(con, 1)
+    futures[0].result()
+    commit()
+    assert column(con) == mails(db) == [1, 2]
+
+
 def test_a_savepoint_takes_its_tasks_back(con: Connection, db: redis.Redis) -> None:
     steps: list[Any] = [
         "savepoint outer_", 1, 'savepoint "a b"', 2, "savepoint x", 3, "rollback transaction to [A B]; -- x",

@@ -229,11 +229,13 @@ class Connection:
         return self
 
     def __exit__(self, kind: object, *_: object) -> Literal[False]:
-        try:
-            if kind is None:
-                self.commit()
-        finally:
-            self.rollback()
+        # Otherwise the rollback could end a transaction that another thread has begun after the commit.
+        with self._open().turn():
+            try:
+                if kind is None:
+                    self.commit()
+            finally:
+                self.rollback()
         return False
 
     def create_function(
