@@ -18,6 +18,7 @@ import quoit
 import quoit.sql
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.sql import remote
+from quoit.client.sql.shared import Writer
 from quoit.sql import Connection
 from tests.arch.test_imports import loaded_by
 from tests.real.nodes import until
@@ -267,6 +268,38 @@ def test_a_change_of_a_temporary_table_does_not_run_again(
     sql, setup = "insert into z values(1)", f"create {table}(x)"
     second = statement_behind_an_applied_commit(url, meanwhile, sql, monkeypatch, setup)
     assert column(second, "select x from z") == [1]
+
+
+@pytest.mark.parametrize("ending", ["task", "upload"])
+def test_the_next_thread_does_not_overtake_another_process(
+    con: Connection, process: Connect, monkeypatch: pytest.MonkeyPatch, ending: str
+) -> None:
+    shared, other = con._open().shared, remote_of(process())
+    if ending == "task":
+        con.redis.rpush("{shop}tasks", 1)
+    else:
+        monkeypatch.setattr(remote, "SQL_PAGES_MAX", 0)
+        con.execute("insert into t values(1)")
+    assert other.begin(0) is None
+    shared._turns.append(Writer())
+    con.commit()
+    assert remote_of(con).begin(0) is None
+
+
+def test_shared_statements_that_change_nothing_do_not_keep_the_lock(
+    con: Connection, url: str, process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shared, succeed = con._open().shared, con._open().shared._succeed
+
+    def with_another_thread(batch: list[Writer], *rest: Any) -> None:
+        if not batch[0].pages:
+            shared._turns.append(Writer())
+        succeed(batch, *rest)
+
+    monkeypatch.setattr(shared, "_succeed", with_another_thread)
+    statement_behind_an_applied_commit(url, lambda: None, "delete from t where x = 5", monkeypatch)
+    assert shared._turns
+    assert remote_of(process()).begin(0) is not None
 
 
 def test_a_signal_handler_does_not_wait_for_the_commit_that_it_has_interrupted(

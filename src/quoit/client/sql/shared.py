@@ -168,7 +168,10 @@ class Shared:
                 return
             if not turns:
                 turns.append(writer)
-            self._asked_s = 0.0
+        self._end()
+
+    def _end(self) -> None:
+        self._asked_s = 0.0
         # The lock ends by itself, too.
         with contextlib.suppress(redis.RedisError):
             self.remote.end()
@@ -181,6 +184,7 @@ class Shared:
         first, length = batch[0], batch[-1].length
         base = first.snapshot.version if first.parent is None else first.parent.version or 0
         pages = {n: page for n, page in _merged(batch).items() if n < pages_in(length)}
+        has_lock = True
         try:
             # The parent's commit has given the lock back, and other processes may have waited for it.
             if first.parent is not None and not (self._ask(0.0) and self.cache.version == base):
@@ -191,7 +195,7 @@ class Shared:
             elif self.remote.fits(len(pages) + cut, first.tasks):
                 version = self.remote.commit(base, length, pages, first.tasks)
                 if pages:
-                    self._asked_s = 0.0
+                    self._asked_s, has_lock = 0.0, False
             else:
                 everything = self._all_pages(first, pages, length)
                 version = self.remote.replace(base, everything, first.tasks, self.prolong)
@@ -201,6 +205,9 @@ class Shared:
             with self._lock:
                 uninterrupted(self._fail, first, error)
         else:
+            if has_lock:
+                # Otherwise the threads of this process could pass it on for ever while others wait.
+                self._end()
             with self._lock:
                 uninterrupted(self._succeed, batch, base, version, pages)
 
