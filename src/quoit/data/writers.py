@@ -2,16 +2,22 @@
 
 They exist only in the memory of the shard's leader, and only save work: a writer that has waited for its turn
 will not find that somebody else has committed meanwhile. The data are protected by versions alone, so
-anything here may be forgotten at any time."""
+anything here may be forgotten at any time.
+
+After a change of leader, the waiting writers come back in any order. A writer learns of no commits while it
+waits, so the version that it knows tells roughly when it began. The new leader restores the order by that."""
 
 from quoit.base import limits
 
-__all__ = ["LOCK_MS", "PLACE_MS", "WAIT_MS_MAX", "Writers"]
+__all__ = ["LOCK_MS", "PLACE_MS", "RETURN_MS", "WAIT_MS_MAX", "Writers"]
 
 LOCK_MS = 5000
 """How long the lock lasts after its owner has last asked for it."""
 PLACE_MS = 1000
 """How long a place in the queue lasts after its owner has last asked for the lock."""
+RETURN_MS = 500
+"""How long after the first writer the others may take to find a new leader. Later ones queue up at the end,
+because an old version may also be that of a writer that has just started."""
 WAIT_MS_MAX = 250
 """How long a request for the lock waits at most. Its client then asks again, which shows that it is alive,
 and finds out whether the time of those before it is over."""
@@ -21,14 +27,22 @@ _FIRST_TURN = -2
 
 class _Queue:
     """until  owner -> when it loses its place, in the order of arrival. The first one may write
+    known  owner -> the version that it knew when it arrived
     turn   changes whenever the first one leaves
     """
 
-    __slots__ = ("turn", "until")
+    __slots__ = ("known", "turn", "until")
 
     def __init__(self, turn: int) -> None:
         self.until: dict[bytes, int] = {}
+        self.known: dict[bytes, int] = {}
         self.turn = turn
+
+    def sort(self) -> None:
+        """Let those come first that know the oldest versions. The lock stays with its owner."""
+        first, *others = self.until
+        others.sort(key=self.known.__getitem__)
+        self.until = {owner: self.until[owner] for owner in (first, *others)}
 
 
 class Writers:
@@ -36,19 +50,24 @@ class Writers:
 
     freed    the engine keys of databases whose next writer may begin, until the replica has told the nodes
     _queues  engine key -> its writers; never an empty queue
+    _first_ms  when the first writer came in this leadership, or None
     _turn    the latest turn. Turns are below -1, so that nobody takes them for versions (Nothing.versions)
     """
 
-    __slots__ = ("_queues", "_turn", "freed")
+    __slots__ = ("_first_ms", "_queues", "_turn", "freed")
 
     def __init__(self) -> None:
         self.freed: list[bytes] = []
         self._queues: dict[bytes, _Queue] = {}
+        self._first_ms: int | None = None
         self._turn = _FIRST_TURN
 
-    def ask(self, physical: bytes, owner: bytes, now_ms: int) -> int:
-        """Let the owner queue up, and return how many are before it. With 0 it has the lock. If the queue is
-        full, the owner gets no place. If there are too many queues, it may write without a lock."""
+    def ask(self, physical: bytes, owner: bytes, now_ms: int, version: int = 0) -> int:
+        """Let the owner, which knows `version`, queue up, and return how many are before it. With 0 it has
+        the lock. If the queue is full, the owner gets no place. If there are too many queues, it may write
+        without a lock."""
+        if self._first_ms is None:
+            self._first_ms = now_ms
         self._expire(physical, now_ms, owner)
         queue = self._queues.get(physical)
         if queue is None:
@@ -58,10 +77,14 @@ class Writers:
                 if len(self._queues) >= limits.SQL_QUEUES_MAX:
                     return 0
             queue = self._queues[physical] = _Queue(self._next_turn())
-        until = queue.until
-        ahead = list(until).index(owner) if owner in until else len(until)
-        if ahead < limits.SQL_WRITERS_MAX:
-            until[owner] = now_ms + (PLACE_MS if ahead else LOCK_MS)
+        if owner not in queue.until:
+            if len(queue.until) >= limits.SQL_WRITERS_MAX:
+                return len(queue.until)
+            queue.until[owner], queue.known[owner] = now_ms, version
+            if now_ms < self._first_ms + RETURN_MS:
+                queue.sort()
+        ahead = list(queue.until).index(owner)
+        queue.until[owner] = now_ms + (PLACE_MS if ahead else LOCK_MS)
         return ahead
 
     def leave(self, physical: bytes, owner: bytes) -> None:
@@ -70,7 +93,7 @@ class Writers:
         if queue is None or owner not in queue.until:
             return
         was_first = next(iter(queue.until)) == owner
-        del queue.until[owner]
+        del queue.until[owner], queue.known[owner]
         if not queue.until:
             del self._queues[physical]
         elif was_first:
@@ -95,6 +118,7 @@ class Writers:
         """Forget all writers."""
         self._queues.clear()
         self.freed.clear()
+        self._first_ms = None
 
     def _next_turn(self) -> int:
         self._turn -= 1

@@ -172,6 +172,22 @@ def test_writers_take_turns_in_the_order_of_their_arrival(call):
     assert call("SQL.BEGIN", "db", version, "c") == [version, PAGE, [], []]
 
 
+def test_a_new_leader_orders_the_writers_by_the_versions_that_they_know(call):
+    asks = [("a", 5), ("b", 9), ("c", 3), ("d", 7), ("e", 7), ("b", 1), ("a", 5)]
+    replies = [call("SQL.BEGIN", "db", version, owner) for owner, version in asks]
+    assert replies[1:-1] == [1, 1, 2, 3, 4]
+    assert replies[0] == replies[-1] == [0, 0, None, []]
+
+
+def test_an_old_version_gives_no_better_place_until_the_next_change_of_leader():
+    writers = Writers()
+    for now_ms in (0, 60_000):
+        assert [writers.ask(b"db", one, now_ms, 9) for one in (b"a", b"b")] == [0, 1]
+        assert writers.ask(b"db", b"c", now_ms + queues.RETURN_MS - 1, 2) == 1
+        assert writers.ask(b"db", b"d", now_ms + queues.RETURN_MS, 1) == 3
+        writers.clear()
+
+
 def test_dead_writers_lose_their_lock_and_their_place():
     writers = Writers()
     assert [writers.ask(b"db", one, 0) for one in (b"a", b"dead", b"c")] == [0, 1, 2]

@@ -138,7 +138,7 @@ def begin(view: View, args: list[bytes], context: Context) -> bytes:
     writers = _writers(context)
     database = Database(view, context.db, args[1])
     physical = physical_key(context.db, args[1])
-    ahead = writers.ask(physical, owner, view.now_ms)
+    ahead = writers.ask(physical, owner, view.now_ms, since)
     if not ahead:
         return _news(database, since, context.proto)
     if wait_s is None:
