@@ -671,3 +671,21 @@ def test_a_pass_of_the_event_loop_reads_only_some_pipelines(
         passes.pop(0)()
     place.host.turn()
     assert clients[2].taken().endswith(b":600\r\n") and clients[2].transport.reading
+
+
+def test_a_bug_in_a_queued_command_of_the_gateway_does_not_stop_the_node(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(OWN, "PING", lambda *_: 1 // 0)
+    client = place.client()
+    client.send(encode("MULTI") + encode("PING") + encode("EXEC"))
+    assert client.transport.aborted
+    assert place.host.failures == []
+
+
+@pytest.mark.parametrize("name", ["maxclients", "tcp-keepalive"])
+def test_a_setting_with_thousands_of_digits_is_refused(place: Place, name: str) -> None:
+    change = encode("CONFIG", "SET", name, "000000001" + "0" * 5000)
+    reply = place.client().raw(encode("MULTI") + change + encode("EXEC"))
+    assert place.host.failures == []
+    assert b"argument must be between" in reply

@@ -8,6 +8,7 @@ anything.
 from typing import TYPE_CHECKING
 
 from quoit.base import limits
+from quoit.base.errors import QuoitError
 from quoit.base.slots import DATABASES
 from quoit.data.commands.parse import integer_or_none
 from quoit.data.rights import Denial, Rights
@@ -123,7 +124,14 @@ class Transaction:
         parts = elements(answer)
         for place, (_, spec, args) in enumerate(self._commands):
             if spec.handler is None:
-                reply = run_own(connection, spec, args, -1)
+                try:
+                    reply = run_own(connection, spec, args, -1)
+                except QuoitError:
+                    raise
+                except Exception as error:
+                    # Otherwise it would count as a bug in EXEC itself, which stops the node.
+                    connection.give_up(error)
+                    return b""
                 parts.insert(place, reply if reply is not None else resp.NULL2)
             elif spec.group == "scripting" and place < len(parts):
                 connection.gateway.access.note_script(connection, parts[place])

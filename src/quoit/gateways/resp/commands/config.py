@@ -114,6 +114,10 @@ def _get(connection: "RespConnection", patterns: list[bytes]) -> bytes:
     return resp.mapping(pairs, connection.session.proto)
 
 
+def _is_short_number(value: bytes) -> bool:
+    return value.isdigit() and len(value) <= 18
+
+
 def _memory(value: bytes) -> int | None:
     digits = value.rstrip(b"bBkKmMgG")
     unit = _UNITS.get(value[len(digits) :].lower())
@@ -173,7 +177,7 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
         if name in changes:
             return resp.error(failed + "duplicate parameter")
         if name == "maxclients":
-            if not value.isdigit() or not 1 <= int(value[:9]) <= 1_000_000:
+            if not _is_short_number(value) or not 1 <= int(value) <= 1_000_000:
                 return resp.error(failed + "argument must be between 1 and 1000000 inclusive")
             if int(value) > gateway.settings.clients_possible:
                 return resp.error(
@@ -181,7 +185,7 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
                     + "The operating system is not able to handle the specified number of clients, "
                     f"try with {gateway.settings.clients_possible}"
                 )
-            changes[name] = int(value[:9])
+            changes[name] = int(value)
         elif name == "proto-max-bulk-len":
             size = _memory(value)
             most = limits.BULK_BYTES_DEFAULT
@@ -198,9 +202,9 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
             changes[name] = -size if share else size
         elif name == "tcp-keepalive":
             most = keepalive.SECONDS_MAX
-            if not value.isdigit() or int(value[:9]) > most:
+            if not _is_short_number(value) or int(value) > most:
                 return resp.error(failed + f"argument must be between 0 and {most} inclusive")
-            changes[name] = int(value[:9])
+            changes[name] = int(value)
         elif name == "notify-keyspace-events":
             flags = parse_flags(plain(value))
             if flags is None:
