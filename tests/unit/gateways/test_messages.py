@@ -157,3 +157,42 @@ def test_a_pipeline_of_messages_for_many_subscribers_lets_others_have_their_turn
     assert listener.taken() == b"".join(PUSHED % text for text in texts)
     assert client.taken() == b"+OK\r\n" * bool(before) + b":1\r\n" * 10 + b"+OK\r\n" * bool(after)
     assert client.transport.closed if after else client.transport.reading
+
+
+def transaction(*lines: str) -> bytes:
+    """MULTI, these commands and EXEC."""
+    return b"".join(encode(*line.split()) for line in ("MULTI", *lines, "EXEC"))
+
+
+@pytest.mark.parametrize("writes", [(), ("SET b 1",)])
+def test_the_message_of_a_transaction_does_not_overtake_earlier_commands(
+    place: Place, listener: Client, writes: tuple[str, ...]
+) -> None:
+    client = place.client()
+    client.send(
+        encode("SET", "a", "1")
+        + encode("PUBLISH", "news", "a")
+        + transaction(*writes, "PUBLISH news b")
+        + encode("PUBLISH", "news", "c")
+    )
+    assert listener.taken() == b""
+    place.host.turn()
+    assert listener.taken() == b"".join(PUSHED % text for text in (b"a", b"b", b"c"))
+    assert client.taken().endswith(b"+OK\r\n" * len(writes) + b":1\r\n:1\r\n")
+
+
+@pytest.mark.parametrize("is_disturbed", [False, True])
+def test_a_transaction_publishes_with_its_writes_although_its_client_has_gone(
+    place: Place, listener: Client, is_disturbed: bool
+) -> None:
+    client = place.client()
+    client.run("WATCH", "a")
+    if is_disturbed:
+        place.client().run("SET", "a", "0")
+    client.send(transaction("SET a 1", "PUBLISH news a"))
+    client.lost()
+    assert listener.taken() == b""
+    place.host.turn()
+    assert place.client().run("GET", "a") == b"$1\r\n%d\r\n" % (not is_disturbed)
+    assert listener.taken() == (b"" if is_disturbed else PUSHED % b"a")
+    assert client.connection.session.closed

@@ -29,6 +29,7 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from time import CLOCK_BOOTTIME, clock_gettime_ns
 from typing import TYPE_CHECKING, Any
 
@@ -45,6 +46,7 @@ from quoit.gateways.resp.room import COUNTED_BYTES_MIN
 from quoit.gateways.resp.subscriptions import Subscriptions
 from quoit.gateways.resp.traffic import SAMPLE_NS, is_timed
 from quoit.gateways.resp.transaction import Transaction
+from quoit.node.numbering import Counted
 from quoit.node.session import Session
 from quoit.wire import resp
 from quoit.wire.requests import RequestParser
@@ -97,6 +99,7 @@ class RespConnection:
     trusted   whether this is a client of the data directory's socket
     no_evict  whether the client stays connected when all clients hold too much memory (room.py)
     completing  whether later commands wait for one of the gateway, such as an AUTH or a SELECT in a MULTI
+    publishing  (ticket, transaction) while the node runs an EXEC with a PUBLISH; otherwise None
     _phase    how far the life of the connection has got (see the module's docstring)
     _eof      whether the client will send nothing more
     _linger_bytes  how many bytes may still arrive and be ignored, so that the client gets its last replies; 0
@@ -128,8 +131,8 @@ class RespConnection:
         "_crowded", "_eof", "_gave_way", "_held", "_is_paused", "_later", "_linger_bytes", "_ordered",
         "_parser", "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special", "_timed",
         "_transport", "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "former",
-        "gateway", "guest", "host", "multi", "no_evict", "rights", "session", "skip", "subscriptions",
-        "trusted", "user",
+        "gateway", "guest", "host", "multi", "no_evict", "publishing", "rights", "session", "skip",
+        "subscriptions", "trusted", "user",
     )  # fmt: skip
 
     def __init__(
@@ -150,6 +153,7 @@ class RespConnection:
         self.caching: Caching | None = None
         self.skip: float = 0
         self.completing = False
+        self.publishing: tuple[int, Transaction] | None = None
         self.no_evict = False
         self._parser = RequestParser(
             settings.bulk_bytes_max,
@@ -208,6 +212,7 @@ class RespConnection:
         # Large requests and replies must be free at once. The garbage collector hardly ever runs, so there
         # must be no cycle of references, and the node may keep only the session, for commands under way.
         self.session.forget_sink()
+        stays_open = self._leave_to_transaction()
         while self._ordered:
             _, run = self._ordered.popleft()
             # The earlier commands run, too, unless the client sends all of them again.
@@ -226,7 +231,19 @@ class RespConnection:
         self._set_unread(0)
         self.gateway.room.forget(self)
         self.gateway.clients.pop(self.session.id, None)
-        self.host.commands.close_session(self.session)
+        if not stays_open:
+            self.host.commands.close_session(self.session)
+
+    def _leave_to_transaction(self) -> bool:
+        """Let a transaction whose writes are under way still publish its messages. Returns whether there is
+        one. It then closes the session itself."""
+        session, publishing, self.publishing = self.session, self.publishing, None
+        sends_again = session.given_up or isinstance(session.numbering, Counted)
+        # An earlier command may be a blocking one, which must learn at once that the client has gone.
+        if publishing is None or self._waiting > 1 or sends_again:
+            return False
+        session.sink, session.blocked = publishing[1], False
+        return True
 
     def eof_received(self) -> bool:
         """The client will send nothing more. Returns True to stay open until it has all its replies."""
@@ -576,6 +593,10 @@ class RespConnection:
     def fill(self, ticket: int, reply: bytes) -> None:
         """Put the reply to a command into its slot. The node calls this for commands that it did not answer
         at once."""
+        if self.publishing is not None and self.publishing[0] == ticket:
+            self._ordered.append((ticket, partial(self.publishing[1].complete, reply)))
+            self.publishing = None
+            return
         if self._phase == CLOSED:
             return
         # A transaction may publish something to this client, which then comes after its reply.
@@ -598,6 +619,8 @@ class RespConnection:
         try:
             if self._ordered:
                 self._run_ordered()
+                while self._later and not self._running:
+                    self._later.pop(0)()
             self._send()
             if self._reading_paused:
                 self._continue()

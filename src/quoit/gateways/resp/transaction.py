@@ -2,9 +2,11 @@
 
 The node runs the data commands. When it has, the gateway runs its own commands (PING, SELECT and others)
 and inserts their replies into the node's array at the right places. If a watched key has changed, nobody runs
-anything.
+anything. A transaction that publishes also waits for the replies to the client's earlier commands, so that
+its messages overtake nothing.
 """
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quoit.base import limits
@@ -22,6 +24,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Transaction"]
 
+_MESSAGES = ("PUBLISH", "SPUBLISH")
 _QUEUED = b"+QUEUED\r\n"
 _BYTES_MAX = 2 * limits.BULK_BYTES_DEFAULT
 _COMMAND_BYTES = 300
@@ -102,9 +105,14 @@ class Transaction:
         has_own = len(commands) < len(self._commands)
         if not has_own and rights is None:
             return answer
-        if answer is not None:
-            return self._complete(answer)
-        connection.change_reply(ticket, self._complete)
+        if not (has_own and any(spec.name in _MESSAGES for _, spec, _ in self._commands)):
+            if answer is not None:
+                return self.complete(answer)
+            connection.change_reply(ticket, self.complete)
+        elif answer is None:
+            connection.publishing = (ticket, self)
+        elif (reply := connection.run_in_order(ticket, partial(self.complete, answer))) is not None:
+            return reply
         # Later commands may depend on a SELECT that has not run so far.
         connection.completing = self._holds = has_own
         return None
@@ -113,13 +121,13 @@ class Transaction:
         """Why a command may not run any more. The rights may have changed since it was queued."""
         return next(filter(None, (rights.denial(*command) for command in self.commands())), None)
 
-    def _complete(self, answer: bytes) -> bytes:
+    def complete(self, answer: bytes) -> bytes:
         """Run the gateway's own commands, and insert their replies into the node's array. Note what its
         scripts were denied."""
         connection = self._connection
         if self._holds:
             connection.completing = False
-        if answer[:1] != b"*" or answer == resp.NULL_ARRAY2:
+        if not _has_run(answer):
             return answer
         parts = elements(answer)
         for place, (_, spec, args) in enumerate(self._commands):
@@ -136,3 +144,23 @@ class Transaction:
             elif spec.group == "scripting" and place < len(parts):
                 connection.gateway.access.note_script(connection, parts[place])
         return resp.array(parts)
+
+    # After the connection was lost, this object is the session's ReplySink.
+
+    def fill(self, ticket: int, reply: bytes) -> None:
+        """Publish the messages if the node has run the transaction, and end the session."""
+        connection = self._connection
+        connection.session.forget_sink()
+        connection.host.commands.close_session(connection.session)
+        if _has_run(reply):
+            for _, spec, args in self._commands:
+                if spec.name in _MESSAGES:
+                    run_own(connection, spec, args, -1)
+
+    def flush(self) -> None:
+        """Do nothing, because the client has gone."""
+
+
+def _has_run(answer: bytes) -> bool:
+    """Whether the node has run a transaction, according to its answer."""
+    return answer[:1] == b"*" and answer != resp.NULL_ARRAY2
