@@ -1,7 +1,10 @@
 """CLIENT TRACKING: clients hear of changes of what they have read."""
 
+from typing import Any
+
 import pytest
 
+from quoit.gateways.resp.caching import Options
 from tests.unit.gateways.harness import Client, Place, encode
 
 
@@ -241,3 +244,46 @@ def test_a_key_is_not_forgotten_just_before_the_reply_that_contains_it(
     assert reader.run("MGET", "a", "c").endswith(b"*2\r\n_\r\n_\r\n")
     writer.run("SET", "a", "1")
     assert reader.taken() == changed(b"a")
+
+
+def send(client: Client, *lines: str) -> None:
+    """Let the client run these commands, and drop their replies."""
+    client.raw(b"".join(encode(*line.split()) for line in lines))
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "MULTI; CLIENT TRACKING ON; GET a; EXEC",
+        "CLIENT TRACKING ON OPTIN; MULTI; CLIENT CACHING YES; GET a; EXEC",
+        "CLIENT TRACKING ON OPTOUT; MULTI; CLIENT CACHING NO; GET b; EXEC; GET a",
+        "CLIENT TRACKING ON OPTOUT; CLIENT CACHING NO; GET; GET a",
+        "CLIENT TRACKING ON BCAST PREFIX b; CLIENT TRACKING ON BCAST",
+        "CLIENT TRACKING ON BCAST; CLIENT TRACKING ON BCAST PREFIX b",
+    ],
+)
+def test_unusual_orders_of_commands_leave_no_old_value_in_a_cache(
+    place: Place, reader: Client, writer: Client, lines: str
+) -> None:
+    send(reader, *lines.split("; "))
+    writer.run("SET", "a", "1")
+    place.host.member.tracking.tick(0)
+    assert changed(b"a") in reader.taken()
+
+
+def test_a_new_prefix_is_compared_once_with_each_known_one(reader: Client) -> None:
+    """A node that compared all pairs again would need seconds for each of some thousand prefixes."""
+
+    class Prefix(bytes):
+        comparisons = 0
+
+        def startswith(self, *args: Any) -> bool:
+            Prefix.comparisons += 1
+            return super().startswith(*args)
+
+    reader.run("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "a")
+    caching = reader.connection.caching
+    assert caching is not None
+    caching.change(Options(prefixes=tuple(Prefix(b"%d:" % number) for number in range(50))))
+    assert reader.run("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "b") == b"+OK\r\n"
+    assert Prefix.comparisons <= 50

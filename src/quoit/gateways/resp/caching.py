@@ -81,7 +81,7 @@ class Caching:
             wanted = options.opt != "in"
         if not wanted or options.prefixes is not None:
             return []
-        keys = [key for spec, args in commands if _reads(spec) for key in keys_of(spec, args)]
+        keys = _read_keys(commands)
         if keys and self._connection is not None:
             self._connection.host.member.tracking.note(self, keys)
         return keys
@@ -92,6 +92,14 @@ class Caching:
         if self.options.redirect and self._connection is not None:
             self._connection.host.member.tracking.look_again(self, keys)
         return reply
+
+    def changed_late(self, commands: Sequence[tuple[Spec, list[bytes]]]) -> None:
+        """A transaction with these commands has changed what is tracked, but only after its reads had run.
+        The client has to forget those that were not noted."""
+        self.next = None
+        keys = _read_keys(commands)
+        if keys and self._connection is not None:
+            self._connection.host.member.tracking.look_again(self, keys)
 
     def forget(self, keys: Sequence[bytes] | None) -> None:
         """See tracking.Cache."""
@@ -117,6 +125,10 @@ class Caching:
         elif target.subscriptions and CHANNEL + INVALIDATE in target.subscriptions.names:
             words = [resp.bulk(b"message"), resp.bulk(INVALIDATE)]
             target.push(message([*words, resp.NULL_ARRAY2 if keys is None else names], proto))
+
+
+def _read_keys(commands: Sequence[tuple[Spec, list[bytes]]]) -> list[bytes]:
+    return [key for spec, args in commands if _reads(spec) for key in keys_of(spec, args)]
 
 
 def _reads(spec: Spec) -> bool:

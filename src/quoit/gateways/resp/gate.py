@@ -48,8 +48,7 @@ def run_checked(
     elif connection.rights is not None and (
         refusal := gateway.access.refusal(connection, spec, args)
     ):
-        if connection.multi is not None:
-            connection.multi.dirty = True
+        _note_refusal(connection)
         gateway.count_rejected(spec.name)
         reply = gateway.count_error(refusal)
     elif (
@@ -121,6 +120,14 @@ def refuse(connection: "RespConnection", reply: bytes) -> bytes:
     """Refuse a command that does not exist or has the wrong number of arguments."""
     if connection.guest:
         reply = _NOAUTH
-    elif connection.multi is not None:
-        connection.multi.dirty = True
+    else:
+        _note_refusal(connection)
     return connection.gateway.count_error(reply)
+
+
+def _note_refusal(connection: "RespConnection") -> None:
+    """A refused command spoils its transaction, and uses up the CLIENT CACHING that was meant for it."""
+    if connection.multi is not None:
+        connection.multi.dirty = True
+    if connection.caching is not None:
+        connection.caching.next = None

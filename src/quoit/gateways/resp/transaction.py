@@ -143,6 +143,11 @@ class Transaction:
                 parts.insert(place, reply if reply is not None else resp.NULL2)
             elif spec.group == "scripting" and place < len(parts):
                 connection.gateway.access.note_script(connection, parts[place])
+        if connection.caching is not None and any(
+            spec.name == "CLIENT" and args[1].upper() in (b"TRACKING", b"CACHING")
+            for _, spec, args in self._commands
+        ):
+            connection.caching.changed_late(self.commands())
         return resp.array(parts)
 
     # After the connection was lost, this object is the session's ReplySink.

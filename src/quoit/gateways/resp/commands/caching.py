@@ -1,6 +1,6 @@
 """CLIENT TRACKING, CACHING, TRACKINGINFO and GETREDIR: client-side caching (node/services/tracking.py)."""
 
-from itertools import combinations
+from itertools import chain, combinations, product
 from typing import TYPE_CHECKING
 
 from quoit.data.commands.parse import integer_or_none
@@ -52,7 +52,9 @@ def _tracking(connection: "RespConnection", args: list[bytes]) -> bytes:
         return resp.error(f"ERR {problem}")
     before = connection.caching
     if b"BCAST" in flags and before is not None and before.options.prefixes is not None:
-        prefixes = [*before.options.prefixes, *prefixes]
+        # Without a prefix, the client has asked for all keys.
+        known = before.options.prefixes
+        prefixes = [*known, *prefixes] if known and prefixes else []
     opt = "in" if b"OPTIN" in flags else "out" if b"OPTOUT" in flags else ""
     kept = tuple(dict.fromkeys(prefixes)) if b"BCAST" in flags else None
     options = Options(redirect, kept, opt, b"NOLOOP" in flags)
@@ -86,7 +88,7 @@ def _problem(connection: "RespConnection", flags: set[bytes], prefixes: list[byt
                 "re-enabling it with a different mode."
             )
         known = before.options.prefixes or ()
-    for one, other in combinations([*known, *prefixes], 2):
+    for one, other in chain(product(known, prefixes), combinations(prefixes, 2)):
         if one != other and (one.startswith(other) or other.startswith(one)):
             return (
                 f"Prefix '{plain(other)}' overlaps with an existing prefix '{plain(one)}'. Prefixes for a "
