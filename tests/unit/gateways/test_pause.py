@@ -184,3 +184,18 @@ def test_clients_are_fast_again_when_the_monitor_has_gone(place: Place) -> None:
     assert client.connection._special
     watcher.lost()
     assert not client.connection._special
+
+
+def test_a_pause_ends_although_the_process_stood_still_while_it_began(
+    place: Place, clock: Clock
+) -> None:
+    def later(seconds: float, call: Callable[[], None]) -> object:
+        timer = clock.later(seconds, call)
+        clock.now_s += 0.005
+        return timer
+
+    place.gateway.events.later = later
+    place.client().run("CLIENT", "PAUSE", "1000")
+    clock.wait(0.996)
+    clock.wait(60)
+    assert place.client().run("PING") == b"+PONG\r\n"

@@ -1,6 +1,7 @@
 """CLIENT PAUSE: lets the commands of this node's clients wait for a while."""
 
 import time
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quoit.data.table import Spec
@@ -14,8 +15,6 @@ _FREE = frozenset(("AUTH", "CLIENT", "HELLO", "QUIT", "SELECT"))
 """Commands that never wait, so that a new client can log in and send CLIENT UNPAUSE."""
 _WRITES = frozenset(("EXEC", "PUBLISH", "SPUBLISH"))
 """Commands of the gateway that may write or send something."""
-_EARLY_S = 0.002
-"""Timers may fire a little early."""
 
 
 class Pause:
@@ -31,10 +30,11 @@ class Pause:
     def begin(self, seconds: float, *, writes: bool) -> bool:
         """Let commands wait. A pause never becomes shorter, and never lets more commands through. Returns
         False if nobody could end it, as in a store without a server."""
-        if self._gateway.events.later(seconds, self._look) is None:
+        until_s = time.monotonic() + seconds
+        if self._gateway.events.later(seconds, partial(self._look, until_s)) is None:
             return False
         self.writes = writes and (self.writes or not self.until_s)
-        self.until_s = max(self.until_s, time.monotonic() + seconds)
+        self.until_s = max(self.until_s, until_s)
         self._gateway.refresh()
         return True
 
@@ -44,8 +44,9 @@ class Pause:
             return False
         return not self.writes or spec.write or spec.name in _WRITES
 
-    def _look(self) -> None:
-        if time.monotonic() >= self.until_s - _EARLY_S:
+    def _look(self, due_s: float) -> None:
+        # Do not ask the clock. A timer may fire a little early, and no other one would end the pause.
+        if due_s >= self.until_s:
             self.end()
 
     def end(self) -> None:
