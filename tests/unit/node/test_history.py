@@ -198,6 +198,18 @@ def test_a_shard_that_has_ended_leaves_a_gap_only_if_writes_of_it_are_lost(
         assert values(archive, moment) == {b"old" if is_idle else b"new"}
 
 
+def test_entries_beyond_the_end_of_a_merged_shard_are_gone():
+    """The node that is asked has dropped the shard, and asks one that still leads it."""
+    cluster = Cluster()
+    split(cluster)
+    merge(cluster)
+    asked, beyond = cluster.follower(1), state(cluster, 1).applied_index + 1
+    cluster.nodes[asked].shards.end_merged(lambda one: one == 1)
+    cluster.run()
+    with pytest.raises(redis.ResponseError, match="GONE"):
+        Through(cluster, asked).execute_command("HISTORY", "LOG", 1, beyond)
+
+
 def test_a_compacted_log_leads_to_a_new_base_and_a_gap(archive):
     cluster = Cluster(flush_log_bytes=2_000, log_tail_entries=8)
     write(cluster, "old")

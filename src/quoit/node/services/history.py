@@ -298,9 +298,11 @@ class History(Service):
         if not self.is_kept or shard == META_SHARD:
             done(_COMPACTED % shard)
             return
-        past = Past(
-            shard, self.shards.replicas.get(shard), shard in self.shards.serving, self.shards.disk
-        )
+        replica, leads = self.shards.replicas.get(shard), shard in self.shards.serving
+        if replica is not None and question.kind == LOG:
+            # Whoever knows of later entries must not take this node's log for complete.
+            leads = leads and question.after <= replica.state.applied_index
+        past = Past(shard, replica, leads, self.shards.disk)
         try:
             if question.kind == LOG:
                 found = past.log_part(question.after, min(_PART_BYTES, limits.FRAME_BYTES_MAX // 4))
