@@ -228,6 +228,49 @@ def test_work_and_replies_are_bounded(monkeypatch):
     assert len(consumer.read()) <= 3 and consumer.read_all() == [*written, ("a", "v")]
 
 
+def test_a_large_entry_does_not_travel_once_for_each_consumer():
+    """So many copies would fill the queue of the connection between the nodes, which is then cut."""
+    cluster, large = Cluster(), 100_000
+    leader, follower = cluster.leader(), cluster.follower()
+    consumers = [Consumer(cluster, follower, after="$") for _ in range(12)]
+    for consumer in consumers:
+        consumer.send("BLOCK", "0")
+    sizes = []
+
+    def measure(source, target, frame):
+        sizes.extend(len(payload) for _, payload in frame.services)
+        return frame
+
+    cluster.edit = measure
+    Client(cluster, leader).ask("SET", "a", bytes(large))
+    assert all(one.take() == [{"key": "a", "type": "string"}] for one in consumers)
+    assert sum(sizes) < 3 * large
+
+
+def test_a_consumer_does_not_get_an_answer_that_is_older_than_its_question():
+    cluster = Cluster()
+    leader, follower = cluster.leader(), cluster.follower()
+    written = write(cluster, "old", 1)
+    early, late = Consumer(cluster, follower), Consumer(cluster, follower, stream=STREAM + "*")
+    assert early.read_all() == late.read_all() == written
+    cluster.slow.add((leader, follower))
+    cluster.members[follower].feed.waiting.returns.send = _finds_no_key(cluster, follower)
+    early.send()
+    written += write(cluster, "new", 1)
+    late.send()
+    cluster.release()
+    late.take()
+    assert late.seen == written
+
+
+def _finds_no_key(cluster, node):
+    """Stands for `Returns.send`, and answers the feed's EXISTS without asking the leader."""
+    send = cluster.members[node].feed.waiting.returns.send
+    return lambda item: (
+        item.origin.deliver(0, b":0\r\n") if item.spec.name == "EXISTS" else send(item)
+    )
+
+
 def test_consumers_that_catch_up_take_turns_with_other_clients(monkeypatch):
     for module in (feed, feed_reader):
         monkeypatch.setattr(module, "TICK_BYTES", 200)

@@ -41,7 +41,7 @@ from quoit.node.services.feed_reader import (
     Stalled,
     progress,
 )
-from quoit.node.services.history import Head, History, Question
+from quoit.node.services.history import LOG, Head, History, Question
 from quoit.node.services.waiting import Waiting
 from quoit.node.session import Pipeline, Session
 from quoit.node.shards import Shards
@@ -165,6 +165,7 @@ class Feed(Service):
     reads  the attempts that read changes (a dict used as an ordered set), in the order of their turns
     kept   (until when, reader) for clients that will probably go on where they are; the oldest first
     looks  number -> (until when to wait, who gets the reply) for each Look of this node
+    shared  a question LOG that is under way -> who has asked the same since
     _scanned  how many bytes of the logs all readers have looked through since the last tick
     """
 
@@ -182,6 +183,7 @@ class Feed(Service):
         self.reads: dict[_Read, None] = {}
         self.kept: dict[_Key, tuple[int, FeedReader]] = {}
         self.looks: dict[int, tuple[int, Callable[[bytes], None]]] = {}
+        self.shared: dict[Question, list[Callable[[bytes], None]]] = {}
         self._kept_bytes = self._scanned = 0
         self._last_number = links.guard.own.life
         self.commands.submit_feed = self.submit
@@ -369,6 +371,12 @@ class Feed(Service):
     # Questions
 
     def _ask(self, question: Question, done: Callable[[bytes], None]) -> None:
+        if question in self.shared:
+            self.shared[question].append(done)
+            return
+        if question.kind == LOG:
+            self._ask_for_all(question, [done])
+            return
         if question.kind != HEAD:
             self.history.ask(question, done)
             return
@@ -379,6 +387,19 @@ class Feed(Service):
         self._last_number += 1
         self.looks[self._last_number] = (self.clock.now_us() + _ANSWER_US, done)
         self.links.send(leader, self.number, Look(self._last_number, question.shard))
+
+    def _ask_for_all(self, question: Question, askers: list[Callable[[bytes], None]]) -> None:
+        """Get one answer for several readers, because it may have an entry of many megabytes. Readers that
+        ask meanwhile share the next answer, since this one may lack writes that their clients know of."""
+
+        def answered(reply: bytes) -> None:
+            if later := self.shared.pop(question):
+                self._ask_for_all(question, later)
+            for done in askers:
+                done(reply)
+
+        self.shared[question] = []
+        self.history.ask(question, answered)
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """See the messages."""
