@@ -271,6 +271,24 @@ def _finds_no_key(cluster, node):
     )
 
 
+@pytest.mark.parametrize("forgets", [False, True])
+def test_an_entry_with_very_many_keys_is_collected_in_parts(forgets, monkeypatch):
+    """A reader with all of them would be too large to be kept, so each XREAD would collect them again."""
+    monkeypatch.setattr(feed_reader, "_REPLY_BYTES", 1000)
+    monkeypatch.setattr(feed, "_KEPT_BYTES_MAX", 12_000)
+    cluster = Cluster(1, shards=2)
+    written, many = write(cluster, "old", 2), keys(150)
+    Client(cluster, 1).ask("MSET", *(word for key in many for word in (key, "v")))
+    later = write(cluster, "new", 2)
+    consumer, service = Consumer(cluster), cluster.members[1].feed
+    while consumer.read("COUNT", "4") is not None:
+        (key,) = service.kept
+        if forgets:
+            service._unkeep(key)
+    assert consumer.seen[:2] == written and consumer.seen[-2:] == later
+    assert sorted(consumer.seen[2:-2]) == sorted((key, "v") for key in many)
+
+
 def test_consumers_that_catch_up_take_turns_with_other_clients(monkeypatch):
     for module in (feed, feed_reader):
         monkeypatch.setattr(module, "TICK_BYTES", 200)

@@ -13,6 +13,7 @@ replies. If they yield none, they go on at the next tick. They may be abandoned 
 
 from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable
+from itertools import islice
 from typing import NamedTuple, TypeVar
 
 import msgspec
@@ -54,6 +55,8 @@ TICK_BYTES = 128 * 1024
 _VALUE_BYTES_MAX = 4096
 _REPLY_BYTES = 1024 * 1024
 """A reply ends with the change that exceeds this size. With so much, a reader reads only shards that lag."""
+_ENTRY_REPLIES = 4
+"""A reader collects about so many replies from one entry, and reads the entry again for the rest."""
 _CHANGE_BYTES = 200
 """About what a change takes besides its fields."""
 _ROUNDS_MAX = 16
@@ -88,10 +91,17 @@ class _Cursor(msgspec.Struct):
 
     at     its `index` is the last entry that was read, and all later effects come after its `moment`
     known  the children of the splits up to this index were found when the reader began
+    cut    if only a part of the next entry was collected, the place at which that part ends
     """
 
     at: Position
     known: int
+    cut: Place | None = None
+
+    @property
+    def reach(self) -> Place:
+        """The place up to which the shard's changes were collected."""
+        return self.cut or (self.at.moment, LAST)
 
 
 class FeedReader:
@@ -216,9 +226,14 @@ class FeedReader:
         """The moment up to which all shards were read."""
         return min(cursor.at.moment for cursor in self.cursors.values())
 
+    @property
+    def _reach(self) -> Place:
+        """The place up to which the changes of all shards were collected."""
+        return min(cursor.reach for cursor in self.cursors.values())
+
     def _ready(self) -> int:
         """How many of the changes that were found may be handed out."""
-        return bisect_right(self.found, (self.passed, LAST), key=lambda change: change.place)
+        return bisect_right(self.found, self._reach, key=lambda change: change.place)
 
     def _read(self, count: int, wall_us: int) -> Asking[list[Change]]:
         finished: set[int] = set()
@@ -226,7 +241,7 @@ class FeedReader:
         has_marked = False
         is_quiet = 0 < self.told[0] < wall_us - _QUIET_US
         while True:
-            ready, passed = self._ready(), self.passed
+            ready, passed, reach = self._ready(), self.passed, self._reach
             is_full = self.size > _REPLY_BYTES or len(self.found) >= count
             # A client without an ID would have all of this read again with its next command.
             is_tired = rounds >= _ROUNDS_MAX or (not (self.told[0] or self.found) and rounds > 2)
@@ -237,7 +252,7 @@ class FeedReader:
             unread = [
                 shard
                 for shard, cursor in self.cursors.items()
-                if shard not in finished and (cursor.at.moment == passed or not is_full)
+                if shard not in finished and (cursor.reach == reach or not is_full)
             ]
             if unread:
                 finished |= yield from self._read_parts(unread)
@@ -277,10 +292,13 @@ class FeedReader:
             if not part.more:
                 finished.add(shard)
             for at, what in steps(cursor.at, part.entries):
-                cursor.at = at
                 if isinstance(what, Effects):
-                    self._collect(shard, what)
-                elif isinstance(what, Position) and at.index > cursor.known:
+                    cursor.cut = self._collect(shard, what, max(self.after, cursor.cut or (0, 0)))
+                    if cursor.cut is not None:
+                        finished.discard(shard)
+                        break
+                cursor.at = at
+                if isinstance(what, Position) and at.index > cursor.known:
                     self.cursors[what.shard] = _Cursor(what, 0)
                 elif at.given is not None:
                     del self.cursors[shard]
@@ -288,22 +306,30 @@ class FeedReader:
         self.found.sort(key=lambda change: change.place)
         return finished
 
-    def _collect(self, shard: int, effects: Effects) -> None:
+    def _collect(self, shard: int, effects: Effects, after: Place) -> Place | None:
+        """Add the changes behind `after` to `found`. If they are too many, returns where it has stopped."""
         if effects.moment and (effects.items or effects.ranges):
             self.written = max(self.written, effects.moment)
-            for number, key, fields in self._changes(effects):
+            size_max = self.size + _ENTRY_REPLIES * _REPLY_BYTES
+            skipped = max(0, after[1] - (shard << 24)) if after[0] == effects.moment else 0
+            for number, key, fields in self._changes(effects, skipped):
                 place = (effects.moment, shard << 24 | number)
-                if place > self.after:
+                if place > after:
                     self.found.append(Change(place, key, resp.bulk_array(fields)))
                     self.size += _size(self.found[-1])
+                    if self.size > size_max:
+                        return place
+        return None
 
-    def _changes(self, effects: Effects) -> Iterable[tuple[int, bytes | None, list[bytes]]]:
-        """(number within the entry, key, fields) of the changes that are wanted."""
+    def _changes(
+        self, effects: Effects, skipped: int
+    ) -> Iterable[tuple[int, bytes | None, list[bytes]]]:
+        """(number within the entry, key, fields) of the changes that are wanted, without the first items."""
         for low, end in effects.ranges:
             if low.startswith(self.prefix):
                 slots = (int.from_bytes(low[2:], "big"), int.from_bytes(end[2:], "big") - 1)
                 yield 0, None, [b"type", b"flush", b"slots", b"%d-%d" % slots]
-        for number, (physical, raw) in enumerate(effects.items.items(), 1):
+        for number, (physical, raw) in islice(enumerate(effects.items.items(), 1), skipped, None):
             if physical.startswith(self.prefix) and self.wants(key := physical[HEAD_BYTES:]):
                 fields = [b"key", key, b"type", TYPE_NAMES[raw[0] & TYPE] if raw else b"none"]
                 record = decode_record(raw) if raw else None
