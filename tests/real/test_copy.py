@@ -175,6 +175,17 @@ def new(servers):
 
 
 @pytest.fixture
+def unusual(tmp_path):
+    """A server with more databases than quoit has, and with the command DEBUG."""
+    options = ("--databases", "32", "--enable-debug-command", "yes")
+    with (
+        contextlib.contextmanager(serve)(tmp_path, *options) as port,
+        contextlib.closing(Side(f"redis://127.0.0.1:{port}")) as side,
+    ):
+        yield side
+
+
+@pytest.fixture
 def then(tmp_path):
     """A second store of quoit."""
     with contextlib.closing(Side(f"file:{tmp_path}/then?idle_s=1")) as side:
@@ -468,6 +479,14 @@ def test_an_address_without_a_port_means_the_usual_one_that_answers(old, new, mo
         other.listen()
         assert copy(bare, new.url) == 2
         assert "both" in capsys.readouterr().err
+
+
+def test_a_database_that_only_one_side_has_can_be_named_or_left_alone(unusual, new):
+    unusual.play("SELECT 20 | SET far 1")
+    assert copy(f"{unusual.url}/20", f"{new.url}&db=0") == 0
+    assert copy(f"{new.url}&db=0", f"{unusual.url}/21") == 0
+    assert copy(new.url, unusual.url, "--delete") == 0
+    assert [unusual.client(db).get("far") for db in (0, 20, 21)] == [b"1"] * 3
 
 
 def test_a_store_is_not_copied_onto_itself(old, cluster, capsys):

@@ -181,6 +181,9 @@ class Copier:
         left = [("UNLINK", key) for key in keys if key.startswith(self._prefix)]
         patiently(partial(self._target.run, self._there(db), left))
         keys = [key for key in keys if self.wants(db, key)]
+        if not patiently(partial(self._source.has_database, db)):
+            tally.extra += len(keys)
+            return
         found = patiently(partial(self._source.run, db, [("EXISTS", key) for key in keys]))
         self.keys(db, [key for key, n in zip(keys, found, strict=True) if n != 1], tally)
 

@@ -102,13 +102,11 @@ def _check(source: Store, target: Store) -> None:
         )
     if target.is_quoit and source.db is None and target.db is None:
         for db in source.sizes():
-            try:
-                target.call(db, "PING")
-            except Refused:
+            if not target.has_database(db):
                 raise Unsuitable(
                     f"the source has keys in database {db}, which the target lacks; copy one database "
                     f"at a time, as in {source.name}/{db}"
-                ) from None
+                )
 
 
 def _check_rights(source: Store, pattern: bytes | None) -> None:
@@ -152,7 +150,8 @@ def _resume(source: Store, ledger: Ledger, operator: Operator) -> None:
 
 def _probe(source: Store, target: Store, ledger: Ledger) -> None:
     """Refuse a source that sees what is written to the target: another node, or a proxy."""
-    key, db = scratch_prefix(ledger.token), target.db or source.db or 0
+    key = scratch_prefix(ledger.token)
+    db = (source.db or 0) if target.db is None else target.db
     try:
         target.call(db, "SET", key, "", "PX", 60_000)
     except (Denied, Refused) as error:
@@ -163,7 +162,7 @@ def _probe(source: Store, target: Store, ledger: Ledger) -> None:
         ) from None
     try:
         # A user who may read only some keys gets an error, which proves nothing.
-        is_seen = source.ask(db, [("EXISTS", key)]) == [1]
+        is_seen = source.has_database(db) and source.ask(db, [("EXISTS", key)]) == [1]
     finally:
         target.call(db, "UNLINK", key)
     if is_seen:

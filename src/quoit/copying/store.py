@@ -155,6 +155,14 @@ class Store:
         """Whether this is a Redis that has dropped keys to make room for others."""
         return not self.is_quoit and self.info("stats").get("evicted_keys", "0") != "0"
 
+    def has_database(self, db: int) -> bool:
+        """Whether a client can select the database with this number."""
+        try:
+            self.ask(db, [("PING",)])
+        except Refused:
+            return False
+        return True
+
     def now_ms(self) -> int:
         """The time by the store's clock."""
         return int(time.time() * 1000) + self.ahead_ms
