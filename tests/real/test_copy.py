@@ -489,6 +489,14 @@ def test_a_database_that_only_one_side_has_can_be_named_or_left_alone(unusual, n
     assert [unusual.client(db).get("far") for db in (0, 20, 21)] == [b"1"] * 3
 
 
+def test_a_hash_whose_fields_have_all_expired_counts_as_missing(unusual, new):
+    unusual.play("DEBUG SET-ACTIVE-EXPIRE 0 | HSET brief a 1 | HPEXPIRE brief 1 FIELDS 1 a")
+    until(lambda: unusual.call("HGETALL", "brief") == [], "the field expires")
+    assert unusual.call("TYPE", "brief") == b"hash"
+    assert copy(unusual.url, new.url) == 0
+    assert new.call("DBSIZE") == 0
+
+
 def test_a_store_is_not_copied_onto_itself(old, cluster, capsys):
     one, other = (f"redis://127.0.0.1:{port_of(node)}" for node in cluster.nodes[:2])
     for source, target in ((one, other), (old.url, old.url.replace("127.0.0.1", "localhost"))):

@@ -76,6 +76,8 @@ def read_large(store: Store, db: int, key: bytes) -> Value | None:
         else:
             reply = _read_watched(store, db, key, type_)
         if _is_whole(reply):
+            if type_ == b"hash" and not reply[0]:
+                return None  # All fields have expired, and the server has not deleted the key yet.
             value = _value(type_, reply[0], reply[1:])
             if not _add_field_expiry(store, db, {key: value}):
                 return value
@@ -101,9 +103,10 @@ def _is_whole(reply: Any) -> bool:
 
 
 def _if_complete(type_: bytes, piece: Any) -> Any:
-    """The first piece of a value as `_WHOLE` would have read it, or None if there is more."""
+    """The first piece of a value as `_WHOLE` would have read it, or None if there is more, or if it
+    is a hash without fields."""
     if type_ in (b"set", b"hash"):
-        return piece[1] if piece[0] == b"0" else None
+        return piece[1] if piece[0] == b"0" and piece[1] else None
     if type_ == b"stream":
         info = facts(piece)
         return piece if max(info[b"length"], _most_pending(info)) <= _SMALL_ELEMENTS else None
