@@ -244,6 +244,11 @@ class Forwarder:
             args = [*args, encode_once(item.once)]
         frame.forwards.append((request, shard, flags, item.db, args))
 
+    def take_id(self) -> int:
+        """A number that is above the ids of all earlier requests, and below those of all later ones."""
+        self.next_id += 1
+        return self.next_id - 1
+
     def _number(self, owner: Pipeline, request: int) -> Once | None:
         """Number a write of a client that does not count its commands itself."""
         if owner.numbering is None:

@@ -904,3 +904,15 @@ def test_a_member_that_goes_back_does_not_replace_a_newer_score(cluster):
 def test_a_wrong_direction_is_refused_at_once_while_another_client_waits(cluster):
     Client(cluster, 1).ask("BLPOP", "q", "0")
     assert Client(cluster, 1).ask("BLMPOP", "0", "1", "q", "UP") == b"-ERR syntax error\r\n"
+
+
+@pytest.mark.parametrize("at_leader", [False, True])
+def test_a_pop_gets_its_element_after_a_client_has_read_streams_of_several_shards(at_leader):
+    cluster = Cluster(shards=2)
+    streams, queue = [key_in(cluster, 0), key_in(cluster, 1)], key_in(cluster, 0, "q")
+    node = cluster.leader() if at_leader else cluster.follower()
+    reader, worker = Client(cluster, node), Client(cluster, node)
+    reader.ask("XADD", streams[0], "1-1", "k", "v")
+    assert reader.ask("XREAD", "BLOCK", "0", "STREAMS", *streams, "0", "0").startswith(b"*1\r\n")
+    reader.ask("RPUSH", queue, "a")
+    assert worker.ask("BLPOP", queue, "0") == pair(queue, "a")

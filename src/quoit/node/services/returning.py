@@ -31,19 +31,19 @@ class Returns:
     """The elements that are on their way back from one node.
 
     paused  the returns whose latest command has failed. They go on when `resume` is called
-    _count  the newest number of a command
     """
 
     def __init__(self, commands: Dispatcher) -> None:
         self.commands = commands
         self.paused: list[Return] = []
-        self._count = 0
 
     def number(self, pipeline: Pipeline) -> Once | None:
         """What makes the pipeline's next write recognizable; None if the cluster's level is too low. The node
-        needs this even while it leads the shard, because it may lose the leadership before the commit."""
-        self._count += 1
-        return pipeline.numbering.forwarded(self._count) if pipeline.numbering else None
+        needs this even while it leads the shard, because it may lose the leadership before the commit.
+
+        The number comes from the forwarder, which numbers the same pipeline's reads of several shards."""
+        numbering = pipeline.numbering
+        return numbering.forwarded(self.commands.forwarder.take_id()) if numbering else None
 
     def send(self, item: Item) -> None:
         """Run a command, as a transaction if its keys are in several shards."""
