@@ -508,3 +508,19 @@ def test_a_client_sees_its_write_behind_a_script_that_had_to_run_as_a_transactio
     cluster.run()
     assert client.replies[read] == bulk("new")
     assert cluster.idle()
+
+
+def test_a_write_to_a_store_in_memory_does_not_overtake_those_that_wait_for_the_next_burst():
+    cluster = Cluster(1)
+    client = Client(cluster, 1)
+    client.node.commands._volatile = True
+    client.ask("RPUSH", "q", "a")
+    client.send("BLPOP", "q", "0")
+    client.send("RPUSH", "log", "1")
+    while client.session.under_way:
+        cluster.turn(1)
+        if cluster.writes:
+            cluster.persist(1)
+    assert client.session.waiting
+    client.ask("RPUSH", "log", "2")
+    assert client.ask("LRANGE", "log", "0", "-1") == b"*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
