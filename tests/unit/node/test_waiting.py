@@ -916,3 +916,18 @@ def test_a_pop_gets_its_element_after_a_client_has_read_streams_of_several_shard
     assert reader.ask("XREAD", "BLOCK", "0", "STREAMS", *streams, "0", "0").startswith(b"*1\r\n")
     reader.ask("RPUSH", queue, "a")
     assert worker.ask("BLPOP", queue, "0") == pair(queue, "a")
+
+
+def test_a_command_whose_other_key_has_got_another_type_is_not_in_the_way(cluster):
+    first, second = (Client(cluster, cluster.follower()) for _ in range(2))
+    other = Client(cluster, cluster.leader())
+    first.ask("BLPOP", "a", "b", "0")
+    second.ask("BLPOP", "b", "0")
+    other.ask("SET", "a", "text")
+    other.ask("RPUSH", "b", "x", "y")
+    assert second.replies == {1: pair("b", "x")}
+    other.ask("DEL", "a")
+    cluster.pass_ms(1_300, tick_ms=50)
+    assert first.replies == {1: pair("b", "y")}
+    assert cluster.idle()
+    assert not cluster.members[first.number].waiting.lines

@@ -58,7 +58,7 @@ _FORGET_US = 3 * _REPEAT_US
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
 _ALL = b""
-"""The kind of those that take nothing away."""
+"""The kind of those that take nothing away, or have stepped aside. They all look at once."""
 _REFUSALS = (b"-BUSY", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
 
@@ -270,6 +270,8 @@ class Waiting(Service):
         if wait.over is not None or is_late or wait.item.origin.ended:
             self._finish(wait, wait.over or wait.null)
             return
+        if reply.startswith(b"-WRONGTYPE") and wait.kind != _ALL and len(wait.lines) > 1:
+            self._step_aside(wait)
         self._line_up(wait)
         for at, line in enumerate(wait.lines):
             earlier, line.version = line.version, versions[at] if versions else _UNKNOWN
@@ -289,13 +291,7 @@ class Waiting(Service):
                 line.waits[wait] = None
                 wait.lines.append(line)
 
-    def _finish(self, wait: _Wait, reply: bytes, *, took: bool = False) -> None:
-        """Answer the client, and let the next ones in its lines look if necessary."""
-        session = wait.item.origin
-        self.of.pop(session, None)
-        if len(self.due) > 2 * len(self.of) + _ENDED_MAX:
-            self.due = [one for one in self.due if self.of.get(one[2].item.origin) is one[2]]
-            heapq.heapify(self.due)
+    def _leave_lines(self, wait: _Wait) -> None:
         for line in wait.lines:
             line.waits.pop(wait, None)
             if not line.waits:
@@ -304,6 +300,24 @@ class Waiting(Service):
                     del lines[line.kind]
                     if not lines:
                         del self.lines[line.key]
+
+    def _step_aside(self, wait: _Wait) -> None:
+        """One of the command's keys has another type, so it may be unable to take from the others. From now
+        on it looks whenever a key changes, and nobody waits behind it."""
+        self._leave_lines(wait)
+        left, wait.lines, wait.kind = wait.lines, [], _ALL
+        for line in left:
+            if line.version is None:
+                self._wake(line)
+
+    def _finish(self, wait: _Wait, reply: bytes, *, took: bool = False) -> None:
+        """Answer the client, and let the next ones in its lines look if necessary."""
+        session = wait.item.origin
+        self.of.pop(session, None)
+        if len(self.due) > 2 * len(self.of) + _ENDED_MAX:
+            self.due = [one for one in self.due if self.of.get(one[2].item.origin) is one[2]]
+            heapq.heapify(self.due)
+        self._leave_lines(wait)
         wait.owner.given_up = wait.owner.gives_back = False
         can_return = wait.spec.name in RETURNABLE
         # A script may send its commands, end its input, and read the replies. Clients that count never do.
