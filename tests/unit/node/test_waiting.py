@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from quoit.base import limits
 from quoit.node.services.participant import Vote
 from quoit.node.services.waiting import Ready, Waiting
 from quoit.shard.batch import find
@@ -931,3 +932,19 @@ def test_a_command_whose_other_key_has_got_another_type_is_not_in_the_way(cluste
     assert first.replies == {1: pair("b", "y")}
     assert cluster.idle()
     assert not cluster.members[first.number].waiting.lines
+
+
+def test_the_keys_of_many_waiting_clients_need_not_fit_into_one_frame(cluster, monkeypatch):
+    monkeypatch.setattr(limits, "FRAME_BYTES_SOFT", 1_000)
+    leader, follower = cluster.leader(), cluster.follower()
+    keys = [letter * 900 for letter in "abcdef"]
+    for key in keys:
+        Client(cluster, follower).ask("BLPOP", key, "0")
+    cluster.nodes[leader].replicas[0].wanted.clear()
+    cluster.connect(follower, leader)
+    cluster.slow.add((follower, leader))
+    cluster.pass_ms(10)
+    assert max(len(payload) for _, _, payload in cluster.waiting) < 2_000
+    cluster.release()
+    cluster.run()
+    assert len(cluster.nodes[leader].replicas[0].wanted) == len(keys)

@@ -18,12 +18,13 @@ for a client that has gone meanwhile, it goes back (returning.py).
 
 import heapq
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache
 from itertools import islice
 
 import msgspec
 
+from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.keys import physical_key, split_physical
 from quoit.data.table import NOTHING, Spec, decode_nothing, keys_of
@@ -57,6 +58,8 @@ several shards."""
 _FORGET_US = 3 * _REPEAT_US
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
+_KEY_HEAD_BYTES = 16
+"""What a key takes in a message besides its name."""
 _ALL = b""
 """The kind of those that take nothing away, or have stepped aside. They all look at once."""
 _REFUSALS = (b"-BUSY", b"-CLUSTERDOWN")
@@ -402,7 +405,8 @@ class Waiting(Service):
         for shard, keys in by_shard.items():
             leader = self.commands.leader_of(shard)
             if leader:
-                self.links.send(leader, self.number, Want(shard, keys))
+                for part in _parts(keys):
+                    self.links.send(leader, self.number, Want(shard, part))
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """What this node has asked may be lost with a connection, and so may the answers."""
@@ -516,6 +520,16 @@ class Waiting(Service):
         for line in again:
             if line.version == _UNKNOWN:
                 self._wake(line)
+
+
+def _parts(keys: list[tuple[int, bytes, int]]) -> Iterator[list[tuple[int, bytes, int]]]:
+    """The keys in parts that fit into frames. A frame that is too large would break the connection."""
+    first = size = 0
+    for end, (_, key, _) in enumerate(keys, 1):
+        size += len(key) + _KEY_HEAD_BYTES
+        if size >= limits.FRAME_BYTES_SOFT // 2 or end == len(keys):
+            yield keys[first:end]
+            first, size = end, 0
 
 
 def _kind(spec: Spec, args: list[bytes]) -> bytes:
