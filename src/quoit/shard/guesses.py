@@ -23,6 +23,8 @@ __all__ = ["Guesses", "elements"]
 
 _NAME_BYTES_MAX = 128
 """Longer keys are compared with the elements of lists only as a whole."""
+_NAMES_BYTES_MAX = 2 * 1024 * 1024
+"""The size of the names that are guessed by counting on from one key."""
 _ELEMENTS_MAX = 100_000
 _SURE = 16
 """An element of a list that is shorter may be in the name of a key by chance."""
@@ -71,6 +73,7 @@ class Guesses:
                 return found
         number = _NUMBER.search(key)
         if number is not None:
+            count = min(count, _NAMES_BYTES_MAX // len(key))
             head, value, tail = key[: number.start()], int(number[1]), number[2]
             for step in (1, -1):
                 if b"%b%d%b" % (head, value - step, tail) in used:
