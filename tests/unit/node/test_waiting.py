@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from quoit.base import limits
 from quoit.node.services.participant import Vote
 from quoit.node.services.waiting import Ready, Waiting
 from quoit.shard.batch import find
@@ -904,3 +905,46 @@ def test_a_member_that_goes_back_does_not_replace_a_newer_score(cluster):
 def test_a_wrong_direction_is_refused_at_once_while_another_client_waits(cluster):
     Client(cluster, 1).ask("BLPOP", "q", "0")
     assert Client(cluster, 1).ask("BLMPOP", "0", "1", "q", "UP") == b"-ERR syntax error\r\n"
+
+
+@pytest.mark.parametrize("at_leader", [False, True])
+def test_a_pop_gets_its_element_after_a_client_has_read_streams_of_several_shards(at_leader):
+    cluster = Cluster(shards=2)
+    streams, queue = [key_in(cluster, 0), key_in(cluster, 1)], key_in(cluster, 0, "q")
+    node = cluster.leader() if at_leader else cluster.follower()
+    reader, worker = Client(cluster, node), Client(cluster, node)
+    reader.ask("XADD", streams[0], "1-1", "k", "v")
+    assert reader.ask("XREAD", "BLOCK", "0", "STREAMS", *streams, "0", "0").startswith(b"*1\r\n")
+    reader.ask("RPUSH", queue, "a")
+    assert worker.ask("BLPOP", queue, "0") == pair(queue, "a")
+
+
+def test_a_command_whose_other_key_has_got_another_type_is_not_in_the_way(cluster):
+    first, second = (Client(cluster, cluster.follower()) for _ in range(2))
+    other = Client(cluster, cluster.leader())
+    first.ask("BLPOP", "a", "b", "0")
+    second.ask("BLPOP", "b", "0")
+    other.ask("SET", "a", "text")
+    other.ask("RPUSH", "b", "x", "y")
+    assert second.replies == {1: pair("b", "x")}
+    other.ask("DEL", "a")
+    cluster.pass_ms(1_300, tick_ms=50)
+    assert first.replies == {1: pair("b", "y")}
+    assert cluster.idle()
+    assert not cluster.members[first.number].waiting.lines
+
+
+def test_the_keys_of_many_waiting_clients_need_not_fit_into_one_frame(cluster, monkeypatch):
+    monkeypatch.setattr(limits, "FRAME_BYTES_SOFT", 1_000)
+    leader, follower = cluster.leader(), cluster.follower()
+    keys = [letter * 900 for letter in "abcdef"]
+    for key in keys:
+        Client(cluster, follower).ask("BLPOP", key, "0")
+    cluster.nodes[leader].replicas[0].wanted.clear()
+    cluster.connect(follower, leader)
+    cluster.slow.add((follower, leader))
+    cluster.pass_ms(10)
+    assert max(len(payload) for _, _, payload in cluster.waiting) < 2_000
+    cluster.release()
+    cluster.run()
+    assert len(cluster.nodes[leader].replicas[0].wanted) == len(keys)

@@ -18,12 +18,13 @@ for a client that has gone meanwhile, it goes back (returning.py).
 
 import heapq
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import cache
 from itertools import islice
 
 import msgspec
 
+from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.keys import physical_key, split_physical
 from quoit.data.table import NOTHING, Spec, decode_nothing, keys_of
@@ -57,8 +58,10 @@ several shards."""
 _FORGET_US = 3 * _REPEAT_US
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
+_KEY_HEAD_BYTES = 16
+"""What a key takes in a message besides its name."""
 _ALL = b""
-"""The kind of those that take nothing away."""
+"""The kind of those that take nothing away, or have stepped aside. They all look at once."""
 _REFUSALS = (b"-BUSY", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
 
@@ -270,6 +273,8 @@ class Waiting(Service):
         if wait.over is not None or is_late or wait.item.origin.ended:
             self._finish(wait, wait.over or wait.null)
             return
+        if reply.startswith(b"-WRONGTYPE") and wait.kind != _ALL and len(wait.lines) > 1:
+            self._step_aside(wait)
         self._line_up(wait)
         for at, line in enumerate(wait.lines):
             earlier, line.version = line.version, versions[at] if versions else _UNKNOWN
@@ -289,13 +294,7 @@ class Waiting(Service):
                 line.waits[wait] = None
                 wait.lines.append(line)
 
-    def _finish(self, wait: _Wait, reply: bytes, *, took: bool = False) -> None:
-        """Answer the client, and let the next ones in its lines look if necessary."""
-        session = wait.item.origin
-        self.of.pop(session, None)
-        if len(self.due) > 2 * len(self.of) + _ENDED_MAX:
-            self.due = [one for one in self.due if self.of.get(one[2].item.origin) is one[2]]
-            heapq.heapify(self.due)
+    def _leave_lines(self, wait: _Wait) -> None:
         for line in wait.lines:
             line.waits.pop(wait, None)
             if not line.waits:
@@ -304,6 +303,24 @@ class Waiting(Service):
                     del lines[line.kind]
                     if not lines:
                         del self.lines[line.key]
+
+    def _step_aside(self, wait: _Wait) -> None:
+        """One of the command's keys has another type, so it may be unable to take from the others. From now
+        on it looks whenever a key changes, and nobody waits behind it."""
+        self._leave_lines(wait)
+        left, wait.lines, wait.kind = wait.lines, [], _ALL
+        for line in left:
+            if line.version is None:
+                self._wake(line)
+
+    def _finish(self, wait: _Wait, reply: bytes, *, took: bool = False) -> None:
+        """Answer the client, and let the next ones in its lines look if necessary."""
+        session = wait.item.origin
+        self.of.pop(session, None)
+        if len(self.due) > 2 * len(self.of) + _ENDED_MAX:
+            self.due = [one for one in self.due if self.of.get(one[2].item.origin) is one[2]]
+            heapq.heapify(self.due)
+        self._leave_lines(wait)
         wait.owner.given_up = wait.owner.gives_back = False
         can_return = wait.spec.name in RETURNABLE
         # A script may send its commands, end its input, and read the replies. Clients that count never do.
@@ -388,7 +405,8 @@ class Waiting(Service):
         for shard, keys in by_shard.items():
             leader = self.commands.leader_of(shard)
             if leader:
-                self.links.send(leader, self.number, Want(shard, keys))
+                for part in _parts(keys):
+                    self.links.send(leader, self.number, Want(shard, part))
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
         """What this node has asked may be lost with a connection, and so may the answers."""
@@ -502,6 +520,16 @@ class Waiting(Service):
         for line in again:
             if line.version == _UNKNOWN:
                 self._wake(line)
+
+
+def _parts(keys: list[tuple[int, bytes, int]]) -> Iterator[list[tuple[int, bytes, int]]]:
+    """The keys in parts that fit into frames. A frame that is too large would break the connection."""
+    first = size = 0
+    for end, (_, key, _) in enumerate(keys, 1):
+        size += len(key) + _KEY_HEAD_BYTES
+        if size >= limits.FRAME_BYTES_SOFT // 2 or end == len(keys):
+            yield keys[first:end]
+            first, size = end, 0
 
 
 def _kind(spec: Spec, args: list[bytes]) -> bytes:
