@@ -93,3 +93,11 @@ def test_an_option_does_not_copy_all_arguments_after_it(command, option):
     args = Arguments(command.encode().split() + option.encode().split() * 100)
     assert not Shard().batch(args)[0].startswith(b"-")
     assert sum(copied) < 5 * len(args)
+
+
+def test_a_key_that_watch_names_again_and_again_is_read_once(monkeypatch):
+    cluster = Cluster(1)
+    commands, sent = cluster.nodes[1].commands, []
+    monkeypatch.setattr(commands, "dispatch", lambda shard, item, joins: sent.append(item.args))
+    Client(cluster, 1).send_watch("big", "other", "big", "big")
+    assert sent == [[b"WATCH", b"big", b"other"]]
