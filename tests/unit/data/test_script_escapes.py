@@ -187,3 +187,10 @@ def test_functions_with_varargs_mean_the_same_as_in_plain_lua(source: str) -> No
     library = f"#!lua name=a\n{SHOW} redis.register_function('f', function(_, _, ...) {source} end)"
     shard.run("FUNCTION", "LOAD", library)
     assert shard.run("FCALL", "f", 0) == reply
+
+
+def test_gfind_has_the_same_limits_as_gmatch() -> None:
+    shard = Shard()
+    shard.scripts.run_us_max = 100
+    reply = shard.run("EVAL", "return ('a'):rep(20):gfind(('a*'):rep(6) .. 'b')()", 0)
+    assert b"ran for too long" in reply

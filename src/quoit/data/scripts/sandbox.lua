@@ -308,6 +308,7 @@ function strings.lower(text)
   end
   return lower
 end
+strings.gfind = strings.gmatch -- its name in Lua 5.0
 
 function strings.upper(text)
   local upper = string.upper(text)
