@@ -194,3 +194,19 @@ def test_gfind_has_the_same_limits_as_gmatch() -> None:
     shard.scripts.run_us_max = 100
     reply = shard.run("EVAL", "return ('a'):rep(20):gfind(('a*'):rep(6) .. 'b')()", 0)
     assert b"ran for too long" in reply
+
+
+@pytest.mark.parametrize(
+    ("count", "value"), [(4000, "rank"), (1000, "prefix .. ('%05d'):format(rank)")]
+)
+def test_the_time_limit_ends_a_sort_that_needs_quadratic_time(count: int, value: str) -> None:
+    """In this order, Lua's quicksort always chooses a bad pivot."""
+    shard = Shard()
+    shard.scripts.run_us_max = 300
+    source = f"""local t, n, prefix = {{}}, {count}, ('x'):rep(900)
+        for i = 1, n do
+          local rank = i >= n / 2 and 2 * i - n + 1 or i % 2 == 1 and i - 1 or n + i
+          t[i] = {value}
+        end """
+    assert shard.run("EVAL", source + "return #t", 0) == b":%d\r\n" % count
+    assert b"ran for too long" in shard.run("EVAL", source + "table.sort(t)", 0)

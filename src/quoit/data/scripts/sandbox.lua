@@ -376,14 +376,19 @@ local function less(one, other)
   return one < other
 end
 
--- Whether table.sort may compare the values itself, in C, where no hook runs.
+local SORT_BYTES_MAX = 2e7
+local COMPARISON_BYTES = 4 -- A comparison of numbers takes as long as that of this many bytes.
+
+-- Whether table.sort may compare the values itself, in C, where no hook runs. For some orders of the values, the number
+-- of comparisons grows with the square of their number.
 local function is_quick(values)
-  if #values > 1e5 then
+  local longest = math.min(SORT_BYTES_MAX / (#values * #values) - COMPARISON_BYTES, 1000)
+  if longest < 0 then
     return false
   end
   for place = 1, #values do
     local value = rawget(values, place)
-    if type(value) == 'string' and #value > 1000 then
+    if type(value) == 'string' and #value > longest then
       return false
     end
   end
