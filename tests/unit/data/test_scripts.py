@@ -510,7 +510,7 @@ def test_our_pattern_matching_is_that_of_lua():
         ours,
     )
     rng = random.Random(1)
-    words = "a b c . %a %A %w [ab] [^a] [%a-] * + - ? * + - ? ( ) () (a (.- %1 %b() %f[%a] ^ $ %% %"
+    words = "a b c . %a %A %w [ab] [^a] [%a-] * + - ? * + - ? ( ) () (a (.- %1 %b() %baa %f[%a] ^ $ %% %"
     pieces = words.split(" ")
     for _ in range(4000):
         subject = "".join(rng.choice("aabbc() ") for _ in range(rng.randrange(9))).encode()

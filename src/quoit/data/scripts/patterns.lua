@@ -200,7 +200,8 @@ local function match_at(subject, items, from)
         if byte(subject, at) ~= set then
           return nil
         end
-        local depth = 0
+        local depth = 1
+        at = at + 1
         repeat
           local code = byte(subject, at)
           if not code then
@@ -261,7 +262,7 @@ local function search(subject, items, from, anchored)
 end
 
 local function first_match(subject, pattern, from)
-  from = tonumber(from) or 1
+  from = math.modf(tonumber(from) or 1)
   from = from < 0 and math.max(#subject + from + 1, 1) or math.min(math.max(from, 1), #subject + 1)
   local anchored = byte(pattern) == 94
   return search(subject, compile(pattern, anchored and 2 or 1), from, anchored)

@@ -1,0 +1,23 @@
+"""The libraries of scripts answer as those of Redis 7.0 do, also to unusual arguments."""
+
+import pytest
+from tests.unit.data.conftest import Shard
+
+
+def text_of(source: str) -> str:
+    """The first value that a script returns, as a string."""
+    reply = Shard().run("EVAL", f"return tostring((function() {source} end)())", 0)
+    assert reply[:1] == b"$", reply
+    return reply.split(b"\r\n")[1].decode()
+
+
+@pytest.mark.parametrize("count", [1, 2000])
+def test_a_balance_may_begin_and_end_with_the_same_character(count: int) -> None:
+    subject = f"""('say "a" '):rep({count})"""
+    assert text_of(f"""return {subject}:match('%b""')""") == '"a"'
+    assert text_of(f"""return select(2, {subject}:gsub('%b""', ''))""") == str(count)
+
+
+def test_a_search_in_a_long_string_drops_the_fraction_of_its_position() -> None:
+    assert text_of("return ('ab'):rep(3000):find('a.-b', 1.5)") == "1"
+    assert text_of("return ('ab'):rep(3000):find('a.-b', -2.5)") == "5999"
