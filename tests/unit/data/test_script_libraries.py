@@ -21,3 +21,13 @@ def test_a_balance_may_begin_and_end_with_the_same_character(count: int) -> None
 def test_a_search_in_a_long_string_drops_the_fraction_of_its_position() -> None:
     assert text_of("return ('ab'):rep(3000):find('a.-b', 1.5)") == "1"
     assert text_of("return ('ab'):rep(3000):find('a.-b', -2.5)") == "5999"
+
+
+def test_random_drops_the_fractions_of_its_arguments() -> None:
+    assert text_of("math.randomseed(5) return math.random(10.5, 20.5)") == "15"
+    assert text_of("math.randomseed(5) return math.random(-10.5, -2.5)") == "-6"
+    assert text_of("math.randomseed(-3.5) return math.random(100)") == "56"
+    most = (
+        "local most = 0 for _ = 1, 200 do most = math.max(most, math.random(2.5)) end return most"
+    )
+    assert text_of(most) == "2"

@@ -9,7 +9,7 @@
 local python, chunks, packing, bits = ...
 
 local byte, find, format, gsub, sub = string.byte, string.find, string.format, string.gsub, string.sub
-local concat, abs, floor = table.concat, math.abs, math.floor
+local concat, abs, floor, modf = table.concat, math.abs, math.floor, math.modf
 local pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring =
   pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring
 local collectgarbage, sethook, getinfo = collectgarbage, debug.sethook, debug.getinfo
@@ -462,7 +462,7 @@ local high, low = 0, 0
 local seeded = false
 
 local function seed(value)
-  value = floor(value) % 2 ^ 32
+  value = modf(value) % 2 ^ 32
   high, low = floor(value / 2 ^ 8), value % 2 ^ 8 * 2 ^ 16 + 0x330E
   seeded = true
 end
@@ -487,6 +487,7 @@ function numbers.random(first, last)
   if not last then
     first, last = 1, first
   end
+  first, last = modf(first), (modf(last))
   if first > last then
     error("bad argument to 'random' (interval is empty)", 2)
   end
