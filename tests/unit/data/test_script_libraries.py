@@ -31,3 +31,10 @@ def test_random_drops_the_fractions_of_its_arguments() -> None:
         "local most = 0 for _ = 1, 200 do most = math.max(most, math.random(2.5)) end return most"
     )
     assert text_of(most) == "2"
+
+
+@pytest.mark.parametrize(
+    "value", ["redis.call('get', 'none')", "nil", "{}", "setmetatable({}, {__tostring = next})"]
+)
+def test_sha1hex_takes_what_is_no_string_or_number_for_an_empty_string(value: str) -> None:
+    assert text_of(f"return redis.sha1hex({value})") == "da39a3ee5e6b4b0d3255bfef95601890afd80709"

@@ -637,7 +637,8 @@ function redis.sha1hex(...)
   if select('#', ...) ~= 1 then
     fail('wrong number of arguments')
   end
-  local text, trap = tostring((...)), traps[1]
+  local kind = type((...))
+  local text, trap = (kind == 'string' or kind == 'number') and tostring((...)) or '', traps[1]
   if #text > 1e4 then
     check()
   end
