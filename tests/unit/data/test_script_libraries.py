@@ -38,3 +38,25 @@ def test_random_drops_the_fractions_of_its_arguments() -> None:
 )
 def test_sha1hex_takes_what_is_no_string_or_number_for_an_empty_string(value: str) -> None:
     assert text_of(f"return redis.sha1hex({value})") == "da39a3ee5e6b4b0d3255bfef95601890afd80709"
+
+
+def test_pairs_goes_through_an_object_whose_metatable_is_hidden() -> None:
+    source = (
+        "for name in pairs(setmetatable({a = 1}, {__index = {b = 1}, __metatable = false})) do "
+    )
+    assert text_of(source + "return name end") == "a"
+
+
+def test_bit_ignores_further_numbers_and_unpack_a_position_that_is_nil() -> None:
+    assert text_of("return bit.bswap(struct.unpack('>I4', 'abcd'))") == "1684234849"
+    assert text_of("return bit.lshift(1, 2, 3)") == "4"
+    assert text_of("return (struct.unpack('>I2', 'abcd', nil))") == "24930"
+
+
+def test_loadstring_refuses_a_table_with_an_error_that_the_script_can_catch() -> None:
+    assert "string expected, got table" in text_of("return select(2, pcall(loadstring, {}))")
+
+
+@pytest.mark.parametrize("source", ["#!", "#! \nreturn 1"])
+def test_a_library_without_an_engine_and_a_name_is_refused(source: str) -> None:
+    assert Shard().run("FUNCTION", "LOAD", source) == b"-ERR Library name was not given\r\n"

@@ -70,7 +70,7 @@ def _library_name(source: bytes) -> bytes:
     """The name in the first line of a library, as in `#!lua name=mylib`."""
     if source[:2] != b"#!":
         raise CommandError("ERR Missing library metadata")
-    engine, *options = source.split(b"\n", 1)[0][2:].split()
+    engine, *options = source.split(b"\n", 1)[0][2:].split() or [b""]
     name = None
     for option in options:
         key, _, value = option.partition(b"=")

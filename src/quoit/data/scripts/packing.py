@@ -117,10 +117,10 @@ def pack(format_: bytes, *values: object) -> bytes:
     return bytes(out)
 
 
-def unpack(format_: bytes, data: bytes, position: int = 1) -> tuple[object, ...]:
+def unpack(format_: bytes, data: bytes, position: int | None = None) -> tuple[object, ...]:
     """struct.unpack(format, data [, position]): the values, and the position after them."""
     found: list[object] = []
-    at = int(position) - 1
+    at = 0 if position is None else int(position) - 1
     if at < 0:
         raise ValueError("offset must be 1 or greater")
     for option, width, order, alignment in _options(format_):
@@ -184,22 +184,24 @@ def _folded(step: Callable[[int, int], int]) -> Callable[..., int]:
 
 
 def _shifted(step: Callable[[int, int], int]) -> Callable[..., int]:
-    def shift(value: object, places: object) -> int:
+    def shift(value: object, places: object, *_: object) -> int:
         return _signed(step(_unsigned(value), _unsigned(places) & 31))
 
     return shift
 
 
-def _tohex(value: object, digits: object = 8) -> bytes:
+def _tohex(value: object, digits: object = 8, *_: object) -> bytes:
     count = max(-8, min(8, round(_float(digits))))
     text = f"{_unsigned(value):08x}"[8 - abs(count) :]
     return (text.upper() if count < 0 else text).encode()
 
 
 BITS: dict[str, Callable[..., object]] = {
-    "tobit": lambda value: _signed(_unsigned(value)),
-    "bnot": lambda value: _signed(~_unsigned(value)),
-    "bswap": lambda value: _signed(int.from_bytes(_unsigned(value).to_bytes(4, "big"), "little")),
+    "tobit": lambda value, *_: _signed(_unsigned(value)),
+    "bnot": lambda value, *_: _signed(~_unsigned(value)),
+    "bswap": lambda value, *_: _signed(
+        int.from_bytes(_unsigned(value).to_bytes(4, "big"), "little")
+    ),
     "band": _folded(lambda one, other: one & other),
     "bor": _folded(lambda one, other: one | other),
     "bxor": _folded(lambda one, other: one ^ other),

@@ -147,10 +147,12 @@ function base.gcinfo()
 end
 
 -- Scripts see the libraries through proxies (see `faces`), which are empty tables.
+local behind = {} -- the metatable of a proxy -> its library
+
 function base.pairs(values)
-  if getmetatable(values) == false and type(values) == 'table' then
-    local library = debug.getmetatable(values).__index
-    if type(library) == 'table' then
+  if getmetatable(values) == false then
+    local library = behind[debug.getmetatable(values)]
+    if library then
       return pairs(copy(library))
     end
   end
@@ -181,7 +183,9 @@ local function compile(source, name)
 end
 
 function base.loadstring(source, name)
-  if #source > python.source_max then
+  if type(source) ~= 'string' then
+    error("bad argument #1 to 'loadstring' (string expected, got " .. type(source) .. ')', 2)
+  elseif #source > python.source_max then
     return nil, 'the source is too long'
   elseif python.tangled(source) then
     return nil, 'the source has too many branches'
@@ -272,7 +276,7 @@ local function imported(functions)
         local kind = type(value)
         if kind == 'string' then
           size = size + #value
-        elseif kind ~= 'number' then
+        elseif kind ~= 'number' and not (value == nil and number == 3 and name == 'unpack') then
           error('bad argument #' .. number .. " to '" .. name .. "' (number expected, got " .. kind .. ')', 2)
         end
       end
@@ -300,6 +304,7 @@ setmetatable(strings, {__index = {['...'] = select}}) -- See varargs.py.
 for name, value in pairs(chunks.patterns(python.locate, python.pattern_max, 1e7, check)) do
   strings[name] = value
 end
+strings.gfind = strings.gmatch -- its name in Lua 5.0
 
 function strings.lower(text)
   local lower = string.lower(text)
@@ -308,7 +313,6 @@ function strings.lower(text)
   end
   return lower
 end
-strings.gfind = strings.gmatch -- its name in Lua 5.0
 
 function strings.upper(text)
   local upper = string.upper(text)
@@ -825,6 +829,7 @@ end
 local faces = {}
 for name, library in pairs(libraries) do
   faces[name] = {__index = library, __newindex = readonly, __metatable = false}
+  behind[faces[name]] = library
 end
 
 local world = {__newindex = readonly, __metatable = false}
