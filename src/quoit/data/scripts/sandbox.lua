@@ -9,7 +9,7 @@
 local python, chunks, packing, bits = ...
 
 local byte, find, format, gsub, sub = string.byte, string.find, string.format, string.gsub, string.sub
-local concat, abs, floor = table.concat, math.abs, math.floor
+local concat, abs, floor, modf = table.concat, math.abs, math.floor, math.modf
 local pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring =
   pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring
 local collectgarbage, sethook, getinfo = collectgarbage, debug.sethook, debug.getinfo
@@ -147,10 +147,12 @@ function base.gcinfo()
 end
 
 -- Scripts see the libraries through proxies (see `faces`), which are empty tables.
+local behind = {} -- the metatable of a proxy -> its library
+
 function base.pairs(values)
-  if getmetatable(values) == false and type(values) == 'table' then
-    local library = debug.getmetatable(values).__index
-    if type(library) == 'table' then
+  if getmetatable(values) == false then
+    local library = behind[debug.getmetatable(values)]
+    if library then
       return pairs(copy(library))
     end
   end
@@ -181,7 +183,9 @@ local function compile(source, name)
 end
 
 function base.loadstring(source, name)
-  if #source > python.source_max then
+  if type(source) ~= 'string' then
+    error("bad argument #1 to 'loadstring' (string expected, got " .. type(source) .. ')', 2)
+  elseif #source > python.source_max then
     return nil, 'the source is too long'
   elseif python.tangled(source) then
     return nil, 'the source has too many branches'
@@ -272,7 +276,7 @@ local function imported(functions)
         local kind = type(value)
         if kind == 'string' then
           size = size + #value
-        elseif kind ~= 'number' then
+        elseif kind ~= 'number' and not (value == nil and number == 3 and name == 'unpack') then
           error('bad argument #' .. number .. " to '" .. name .. "' (number expected, got " .. kind .. ')', 2)
         end
       end
@@ -300,6 +304,7 @@ setmetatable(strings, {__index = {['...'] = select}}) -- See varargs.py.
 for name, value in pairs(chunks.patterns(python.locate, python.pattern_max, 1e7, check)) do
   strings[name] = value
 end
+strings.gfind = strings.gmatch -- its name in Lua 5.0
 
 function strings.lower(text)
   local lower = string.lower(text)
@@ -375,14 +380,19 @@ local function less(one, other)
   return one < other
 end
 
--- Whether table.sort may compare the values itself, in C, where no hook runs.
+local SORT_BYTES_MAX = 2e7
+local COMPARISON_BYTES = 4 -- A comparison of numbers takes as long as that of this many bytes.
+
+-- Whether table.sort may compare the values itself, in C, where no hook runs. For some orders of the values, the number
+-- of comparisons grows with the square of their number.
 local function is_quick(values)
-  if #values > 1e5 then
+  local longest = math.min(SORT_BYTES_MAX / (#values * #values) - COMPARISON_BYTES, 1000)
+  if longest < 0 then
     return false
   end
   for place = 1, #values do
     local value = rawget(values, place)
-    if type(value) == 'string' and #value > 1000 then
+    if type(value) == 'string' and #value > longest then
       return false
     end
   end
@@ -456,7 +466,7 @@ local high, low = 0, 0
 local seeded = false
 
 local function seed(value)
-  value = floor(value) % 2 ^ 32
+  value = modf(value) % 2 ^ 32
   high, low = floor(value / 2 ^ 8), value % 2 ^ 8 * 2 ^ 16 + 0x330E
   seeded = true
 end
@@ -481,6 +491,7 @@ function numbers.random(first, last)
   if not last then
     first, last = 1, first
   end
+  first, last = modf(first), (modf(last))
   if first > last then
     error("bad argument to 'random' (interval is empty)", 2)
   end
@@ -630,7 +641,8 @@ function redis.sha1hex(...)
   if select('#', ...) ~= 1 then
     fail('wrong number of arguments')
   end
-  local text, trap = tostring((...)), traps[1]
+  local kind = type((...))
+  local text, trap = (kind == 'string' or kind == 'number') and tostring((...)) or '', traps[1]
   if #text > 1e4 then
     check()
   end
@@ -817,6 +829,7 @@ end
 local faces = {}
 for name, library in pairs(libraries) do
   faces[name] = {__index = library, __newindex = readonly, __metatable = false}
+  behind[faces[name]] = library
 end
 
 local world = {__newindex = readonly, __metatable = false}

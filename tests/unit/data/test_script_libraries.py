@@ -1,0 +1,62 @@
+"""The libraries of scripts answer as those of Redis 7.0 do, also to unusual arguments."""
+
+import pytest
+from tests.unit.data.conftest import Shard
+
+
+def text_of(source: str) -> str:
+    """The first value that a script returns, as a string."""
+    reply = Shard().run("EVAL", f"return tostring((function() {source} end)())", 0)
+    assert reply[:1] == b"$", reply
+    return reply.split(b"\r\n")[1].decode()
+
+
+@pytest.mark.parametrize("count", [1, 2000])
+def test_a_balance_may_begin_and_end_with_the_same_character(count: int) -> None:
+    subject = f"""('say "a" '):rep({count})"""
+    assert text_of(f"""return {subject}:match('%b""')""") == '"a"'
+    assert text_of(f"""return select(2, {subject}:gsub('%b""', ''))""") == str(count)
+
+
+def test_a_search_in_a_long_string_drops_the_fraction_of_its_position() -> None:
+    assert text_of("return ('ab'):rep(3000):find('a.-b', 1.5)") == "1"
+    assert text_of("return ('ab'):rep(3000):find('a.-b', -2.5)") == "5999"
+
+
+def test_random_drops_the_fractions_of_its_arguments() -> None:
+    assert text_of("math.randomseed(5) return math.random(10.5, 20.5)") == "15"
+    assert text_of("math.randomseed(5) return math.random(-10.5, -2.5)") == "-6"
+    assert text_of("math.randomseed(-3.5) return math.random(100)") == "56"
+    most = (
+        "local most = 0 for _ = 1, 200 do most = math.max(most, math.random(2.5)) end return most"
+    )
+    assert text_of(most) == "2"
+
+
+@pytest.mark.parametrize(
+    "value", ["redis.call('get', 'none')", "nil", "{}", "setmetatable({}, {__tostring = next})"]
+)
+def test_sha1hex_takes_what_is_no_string_or_number_for_an_empty_string(value: str) -> None:
+    assert text_of(f"return redis.sha1hex({value})") == "da39a3ee5e6b4b0d3255bfef95601890afd80709"
+
+
+def test_pairs_goes_through_an_object_whose_metatable_is_hidden() -> None:
+    source = (
+        "for name in pairs(setmetatable({a = 1}, {__index = {b = 1}, __metatable = false})) do "
+    )
+    assert text_of(source + "return name end") == "a"
+
+
+def test_bit_ignores_further_numbers_and_unpack_a_position_that_is_nil() -> None:
+    assert text_of("return bit.bswap(struct.unpack('>I4', 'abcd'))") == "1684234849"
+    assert text_of("return bit.lshift(1, 2, 3)") == "4"
+    assert text_of("return (struct.unpack('>I2', 'abcd', nil))") == "24930"
+
+
+def test_loadstring_refuses_a_table_with_an_error_that_the_script_can_catch() -> None:
+    assert "string expected, got table" in text_of("return select(2, pcall(loadstring, {}))")
+
+
+@pytest.mark.parametrize("source", ["#!", "#! \nreturn 1"])
+def test_a_library_without_an_engine_and_a_name_is_refused(source: str) -> None:
+    assert Shard().run("FUNCTION", "LOAD", source) == b"-ERR Library name was not given\r\n"
