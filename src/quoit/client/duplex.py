@@ -144,10 +144,14 @@ async def send_in_parts(connection: Any, chunks: Any) -> None:
 async def _write(connection: Any, chunks: Iterable[bytes]) -> None:
     """Send as redis-py does, but without asyncio.wait_for. In Python 3.11, that swallows the cancellation of
     the task if the data have just been sent."""
+    writer = connection._writer
     try:
+        if writer.is_closing():
+            # Writing would raise RuntimeError: in uvloop after a reset, and in any loop after `write_eof`.
+            raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE))
         async with asyncio.timeout(connection.socket_timeout or None):
-            connection._writer.writelines(chunks)
-            await connection._writer.drain()
+            writer.writelines(chunks)
+            await writer.drain()
     except BaseException as error:
         await connection.disconnect(nowait=True)
         if isinstance(error, TimeoutError):
