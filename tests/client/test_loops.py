@@ -11,7 +11,8 @@ import pytest
 import uvloop
 
 import quoit
-from tests.client.fake import FakeNode
+from quoit.client import nodes
+from tests.client.fake import STAND_STILL, FakeNode
 from tests.real.nodes import PATIENCE_S
 
 
@@ -64,3 +65,43 @@ def test_a_command_goes_on_although_another_task_is_closing_its_connection(
     with closing(_node()) as node:
         runner.run(main(node))
         assert node.names == [b"SET", b"SET"]
+
+
+def test_a_write_keeps_its_number_if_its_rest_can_leave_after_the_time_out(
+    runner: asyncio.Runner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """uvloop goes on sending between `abort` and the next pass of the loop."""
+    first, second = _node(STAND_STILL), _node()
+    avoid, drain = nodes._Node.avoid, asyncio.StreamWriter.drain
+    sockets: list[Any] = []
+
+    async def time_out(writer: asyncio.StreamWriter) -> None:
+        assert writer.transport.get_write_buffer_size()
+        monkeypatch.setattr(asyncio.StreamWriter, "drain", drain)
+        raise TimeoutError
+
+    def make_room(connection: Any, **facts: bool) -> None:
+        sockets.pop().setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
+        first.answers.clear()
+        first.resume.set()
+        avoid(connection, **facts)
+
+    async def main() -> None:
+        async with quoit.connect_async(f"redis://{first.address},{second.address}") as db:
+            connection: Any = await db.connection_pool.get_connection()
+            await db.connection_pool.release(connection)
+            sockets.append(connection._writer.get_extra_info("socket"))
+            sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+            monkeypatch.setattr(asyncio.StreamWriter, "drain", time_out)
+            monkeypatch.setattr(nodes._Node, "avoid", make_room)
+            await db.execute_command("RPUSH", "q", bytes(300_000))
+            assert await asyncio.to_thread(first.ended.wait, PATIENCE_S)
+
+    with closing(first), closing(second):
+        runner.run(main())
+    numbers = {
+        next(words[3] for words in node.greetings if words[1] == b"ONCE")
+        for node in (first, second)
+        if node.names == [b"RPUSH"]
+    }
+    assert len(numbers) == 1

@@ -711,9 +711,13 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
         except BaseException as error:
             # The stream is closed, but a closed stream still sends what is in its buffer. If the
             # event loop was busy, it may have sent the rest between the time-out and this moment.
-            late = isinstance(error, redis.TimeoutError)
-            complete = late and writer.transport.get_write_buffer_size() == 0
-            writer.transport.abort()
+            # A transport of uvloop goes on sending even after `abort`, until the next pass of the loop.
+            transport = writer.transport
+            complete = isinstance(error, redis.TimeoutError) and (
+                transport.get_write_buffer_size() == 0
+                or not isinstance(transport, asyncio.BaseTransport)
+            )
+            transport.abort()
             if not isinstance(error, BROKEN):
                 raise
             raise_own(error)
