@@ -5,6 +5,7 @@ import os
 import secrets
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from typing import Any
 
@@ -160,6 +161,16 @@ def test_closing_a_client_in_memory_ends_the_wait_of_its_thread(seconds: int) ->
         ended.wait(0.001)
     db.close()
     assert ended.wait(PATIENCE_S)
+
+
+def test_another_thread_gets_the_messages_of_a_subscriber_in_memory() -> None:
+    """Older releases of redis-py ask the connection nothing else before they look for a message."""
+    db = quoit.connect(f"memory:{secrets.token_hex(4)}")
+    with db.pubsub() as subscriber, ThreadPoolExecutor(1) as thread:
+        for change in (subscriber.subscribe, subscriber.unsubscribe):
+            change("news")
+            assert thread.submit(subscriber.connection.can_read).result()
+            assert thread.submit(subscriber.get_message).result()["channel"] == b"news"
 
 
 def test_closing_a_subscriber_in_memory_ends_the_wait_for_a_message() -> None:

@@ -69,6 +69,10 @@ class _Channel:
         self.owes = True
         return self.store.feed(self.served, data) or not self.ready or self._in_transaction()
 
+    def is_subscriber(self) -> bool:
+        """Whether the client has ever subscribed. One thread may then send while another one reads."""
+        return self.listens or self.served.subscriptions is not None
+
     def _in_transaction(self) -> bool:
         return bool(self.served.session.watched) or self.served.multi is not None
 
@@ -95,7 +99,7 @@ class _Channel:
     def discard_replies(self, connection: Any) -> bool:
         """Discard the replies to an interrupted command. Returns whether `connection` must be opened again
         for that. A transaction would not survive it, so raises WatchError if there is no other way."""
-        if self.listens or self.served.subscriptions is not None:
+        if self.is_subscriber():
             return False
         if not self._in_transaction():
             return True
@@ -283,7 +287,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         if self._sock is None:
             self.connect()
         channel, reader = self._sock, self._parser._reader
-        if channel.user not in (0, get_ident()):
+        if channel.user not in (0, get_ident()) and not channel.is_subscriber():
             # redis-py's cache looks for news, and would take the reply to another thread's command.
             return False
         if timeout and channel.must_wait(reader):
