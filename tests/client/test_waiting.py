@@ -13,6 +13,7 @@ import pytest
 import redis
 
 import quoit
+from quoit.client.careful import AsyncCareful
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.store import store_named
 from tests.client.fake import SILENCE, FakeNode
@@ -200,3 +201,24 @@ def test_closing_a_client_in_memory_ends_the_wait_of_its_task() -> None:
         assert isinstance(task.exception(), redis.ConnectionError)
 
     asyncio.run(main())
+
+
+def test_a_command_goes_on_if_another_task_closes_its_connection_at_the_end_of_the_login(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    introduce = AsyncCareful._introduce
+
+    async def introduce_and_close(connection: AsyncCareful) -> None:
+        monkeypatch.setattr(AsyncCareful, "_introduce", introduce)
+        await introduce(connection)
+        await connection.disconnect(nowait=True)
+
+    async def main() -> None:
+        url = f"redis://{node.address}"
+        async with quoit.connect_async(url, single_connection_client=True) as db:
+            await db.connection_pool.disconnect()
+            monkeypatch.setattr(AsyncCareful, "_introduce", introduce_and_close)
+            assert await db.set("k", 1) is True
+
+    asyncio.run(main())
+    assert node.names == [b"SET"]

@@ -700,6 +700,9 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
         if check_health and self.numbers.doubt is None:
             await self.check_health()
         writer: Any = self._writer
+        if writer is None:
+            # Another task has closed the connection after the last reply of the login had arrived.
+            raise redis.ConnectionError(_CLOSED)
         self._unread += replies
         self._begin(sending, replies)
         if sending is Sent.PIPELINE or self.numbers.skips:
