@@ -284,3 +284,10 @@ def test_a_store_in_memory_is_empty_in_each_test(quoit_memory: MemoryStore, _: i
 async def _increment(store: MemoryStore) -> int:
     async with store.async_client() as db:
         return int(await db.incr("a"))
+
+
+def test_a_simulated_cluster_takes_a_long_pipeline(quoit_cluster: SimulatedCluster) -> None:
+    pipeline = quoit_cluster.client().pipeline()
+    for number in range(100):
+        pipeline.set(f"k{number}", bytes(1000))
+    assert pipeline.execute() == [True] * 100

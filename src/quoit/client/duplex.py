@@ -73,8 +73,8 @@ def while_reading(connection: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
     sock = connection._sock
     if not isinstance(chunks, list) or len(chunks) <= _CHUNKS:
         return chunks
-    # Eventlet removes poll().
-    if not hasattr(select, "poll"):
+    # Eventlet removes poll(), and a simulated cluster has no sockets.
+    if not hasattr(select, "poll") or not hasattr(sock, "fileno"):
         return chunks
     return _send(connection._parser, sock, chunks)
 
