@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 import redis
@@ -14,6 +15,7 @@ import quoit
 from quoit.client.simulated import Served, SimulatedCluster
 from quoit.client.testing import MemoryStore
 from quoit.node.node import TurnEffects
+from tests.client.plain import KINDS, Plain
 
 
 def test_a_client_goes_on_after_the_death_of_the_leader(quoit_cluster: SimulatedCluster) -> None:
@@ -291,3 +293,35 @@ def test_a_simulated_cluster_takes_a_long_pipeline(quoit_cluster: SimulatedClust
     for number in range(100):
         pipeline.set(f"k{number}", bytes(1000))
     assert pipeline.execute() == [True] * 100
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_subscriber_waits_in_virtual_time(quoit_cluster: SimulatedCluster, kind: str) -> None:
+    with asyncio.Runner() as runner:
+        db: Any = quoit_cluster.client(2)
+        if kind == "async":
+            db = Plain(quoit_cluster.async_client(2), runner.run)
+        with db.pubsub() as subscriber:
+            subscriber.subscribe("news")
+            assert subscriber.get_message(timeout=1)["type"] == "subscribe"
+            before = quoit_cluster.now
+            assert subscriber.get_message(timeout=0.5) is None
+            assert quoit_cluster.now == pytest.approx(before + 0.5, abs=0.001)
+            for text in "ab":
+                quoit_cluster.client(1).publish("news", text)
+            quoit_cluster.run(0.1)
+            assert [subscriber.get_message()["data"] for _ in range(2)] == [b"a", b"b"]
+        if kind == "async":
+            db.aclose()
+
+
+def test_other_tasks_run_while_one_waits_for_an_element(quoit_cluster: SimulatedCluster) -> None:
+    async def run() -> None:
+        async with quoit_cluster.async_client() as db:
+            consumer = asyncio.ensure_future(db.blpop(["q"], 3))
+            for _ in range(10):
+                await db.incr("n")
+            await db.rpush("q", "a")
+            assert tuple(await consumer or ()) == (b"q", b"a")
+
+    asyncio.run(run())

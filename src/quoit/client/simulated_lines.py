@@ -4,6 +4,7 @@ They choose nodes and retry like those in nodes.py and careful.py, but they wait
 """
 
 import asyncio
+import math
 from typing import TYPE_CHECKING, Any
 
 import redis
@@ -27,6 +28,8 @@ _RETRIES = 10
 _PAUSE_S = 0.2
 _FOREVER_S = 1000.0
 """The time-out of clients that have none, so that no test hangs for ever."""
+_SLICE_S = 0.01
+"""A task that waits lets the other tasks run whenever this much virtual time has passed."""
 
 
 class _Channel:
@@ -41,11 +44,25 @@ class _Channel:
 
     def wait(self, seconds: float | None) -> bytes:
         """The next bytes from the node, or b"" if it closed the connection. Raises TimeoutError."""
-        end_us = self.cluster.end_us(_FOREVER_S if seconds is None else seconds)
-        while not self.pipe.replies and not self.pipe.closed:
-            if not self.cluster.step(end_us):
-                raise TimeoutError("timed out")
+        if not self.arrives(self.end_us(seconds)):
+            raise TimeoutError("timed out")
         return self.take()
+
+    def end_us(self, seconds: float | None) -> int:
+        """The virtual time at which a time-out of so many seconds ends."""
+        return self.cluster.end_us(
+            _FOREVER_S if seconds is None or seconds == math.inf else seconds
+        )
+
+    def has_news(self) -> bool:
+        """Whether there are unread replies, or the node has closed the connection."""
+        return bool(self.pipe.replies or self.pipe.closed)
+
+    def arrives(self, end_us: int) -> bool:
+        """Let time pass until there is news, but not beyond `end_us`. Returns whether there is any."""
+        while not self.has_news() and self.cluster.step(end_us):
+            pass
+        return self.has_news()
 
     def take(self) -> bytes:
         """The bytes that have arrived so far."""
@@ -77,6 +94,8 @@ class _Channel:
 
     def close(self) -> None:
         self.cluster.hang_up(self.node, self.connection)
+        # Another thread or task may wait for a reply.
+        self.pipe.close()
 
 
 def _lose(connection: Any) -> None:
@@ -103,7 +122,12 @@ class _Simulated(Connection):
     def can_read(self, timeout: float = 0) -> bool:
         if self._sock is None:
             self.connect()
-        return bool(self._sock.pipe.replies or self._sock.pipe.closed)
+        channel: _Channel = self._sock
+        parser: Any = self._parser
+        # The parser may have received several messages at once.
+        if channel.has_news() or parser._reader.has_data():
+            return True
+        return timeout != 0 and channel.arrives(channel.end_us(timeout))
 
     def read_response(self, *args: Any, **options: Any) -> Any:
         reply = super().read_response(*args, **options)
@@ -129,13 +153,19 @@ class _Stream(asyncio.StreamReader):
         self.transport: Any = self
 
     async def read(self, n: int = -1) -> bytes:
+        channel = self.channel
         # Let other tasks send their commands before virtual time passes.
         await asyncio.sleep(0)
-        return self.channel.wait(self.connection.socket_timeout)
+        end_us = channel.end_us(self.connection.read_s)
+        while not channel.arrives(slice_us := min(end_us, channel.end_us(_SLICE_S))):
+            if slice_us == end_us:
+                break
+            await asyncio.sleep(0)
+        return channel.wait(0)
 
     def at_eof(self) -> bool:
         """Whether there are unread replies, or the node has closed the connection."""
-        return bool(self.channel.pipe.replies or self.channel.pipe.closed)
+        return self.channel.has_news()
 
     def writelines(self, data: Any) -> None:
         self.channel.sendall(b"".join(data))
@@ -159,9 +189,13 @@ class _Stream(asyncio.StreamReader):
 
 
 class _AsyncSimulated(AsyncConnection):
-    """Like _Simulated, for asyncio."""
+    """Like _Simulated, for asyncio.
+
+    read_s  how much virtual time the present read may take
+    """
 
     cluster: "SimulatedCluster"
+    read_s: float | None = None
 
     async def _connect(self) -> None:
         stream: Any = _Stream(self)
@@ -171,8 +205,18 @@ class _AsyncSimulated(AsyncConnection):
         stream: Any = self._reader
         return stream is None or stream.at_eof()
 
-    async def read_response(self, *args: Any, **options: Any) -> Any:
-        reply = await super().read_response(*args, **options)
+    async def read_response(
+        self, disable_decoding: bool = False, timeout: float | None = None, **options: Any
+    ) -> Any:
+        usual_s = self.socket_timeout
+        self.read_s = usual_s if timeout is None else timeout
+        # redis-py measures its time-outs in real time, so they would depend on the speed of the machine.
+        self.socket_timeout = None
+        try:
+            real_s = None if timeout is None else _FOREVER_S
+            reply = await super().read_response(disable_decoding, real_s, **options)
+        finally:
+            self.socket_timeout = usual_s
         _lose(self)
         return reply
 
