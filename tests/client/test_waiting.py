@@ -5,6 +5,7 @@ import os
 import secrets
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 import redis
 
 import quoit
+from quoit.client.careful import AsyncCareful
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.store import store_named
 from tests.client.fake import SILENCE, FakeNode
@@ -162,6 +164,16 @@ def test_closing_a_client_in_memory_ends_the_wait_of_its_thread(seconds: int) ->
     assert ended.wait(PATIENCE_S)
 
 
+def test_another_thread_gets_the_messages_of_a_subscriber_in_memory() -> None:
+    """Older releases of redis-py ask the connection nothing else before they look for a message."""
+    db = quoit.connect(f"memory:{secrets.token_hex(4)}")
+    with db.pubsub() as subscriber, ThreadPoolExecutor(1) as thread:
+        for change in (subscriber.subscribe, subscriber.unsubscribe):
+            change("news")
+            assert thread.submit(subscriber.connection.can_read).result()
+            assert thread.submit(subscriber.get_message).result()["channel"] == b"news"
+
+
 def test_closing_a_subscriber_in_memory_ends_the_wait_for_a_message() -> None:
     name = secrets.token_hex(4)
     subscriber = quoit.connect(f"memory:{name}").pubsub()
@@ -189,3 +201,24 @@ def test_closing_a_client_in_memory_ends_the_wait_of_its_task() -> None:
         assert isinstance(task.exception(), redis.ConnectionError)
 
     asyncio.run(main())
+
+
+def test_a_command_goes_on_if_another_task_closes_its_connection_at_the_end_of_the_login(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    introduce = AsyncCareful._introduce
+
+    async def introduce_and_close(connection: AsyncCareful) -> None:
+        monkeypatch.setattr(AsyncCareful, "_introduce", introduce)
+        await introduce(connection)
+        await connection.disconnect(nowait=True)
+
+    async def main() -> None:
+        url = f"redis://{node.address}"
+        async with quoit.connect_async(url, single_connection_client=True) as db:
+            await db.connection_pool.disconnect()
+            monkeypatch.setattr(AsyncCareful, "_introduce", introduce_and_close)
+            assert await db.set("k", 1) is True
+
+    asyncio.run(main())
+    assert node.names == [b"SET"]

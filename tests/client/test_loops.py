@@ -1,0 +1,107 @@
+"""Connections that break or close while they send. The transports of asyncio and uvloop differ there."""
+
+import asyncio
+import socket
+import struct
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Any
+
+import pytest
+import uvloop
+
+import quoit
+from quoit.client import nodes
+from tests.client.fake import STAND_STILL, FakeNode
+from tests.real.nodes import PATIENCE_S
+
+
+@pytest.fixture(params=[None, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+def runner(request: pytest.FixtureRequest) -> Iterator[asyncio.Runner]:
+    with asyncio.Runner(loop_factory=request.param) as found:
+        yield found
+
+
+def _node(*answers: bytes) -> FakeNode:
+    """A node that recognizes the commands that are sent again."""
+    node = FakeNode(*answers)
+    node.once = b":1\r\n"
+    return node
+
+
+@pytest.mark.parametrize("single", [False, True])
+def test_a_client_goes_on_after_its_idle_connection_was_reset(
+    runner: asyncio.Runner, single: bool
+) -> None:
+    async def main(node: FakeNode) -> None:
+        url = f"redis://{node.address}"
+        async with quoit.connect_async(url, single_connection_client=single) as db:
+            await db.set("k", 1)
+            connection: Any = db.connection or db.connection_pool._available_connections[0]
+            (served,) = node.open
+            served.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            served.shutdown(socket.SHUT_RD)
+            assert await asyncio.to_thread(node.ended.wait, PATIENCE_S)
+            served.close()
+            while connection._reader.exception() is None:
+                await asyncio.sleep(0.001)
+            assert await db.set("k", 2) is True
+
+    with closing(_node()) as node:
+        runner.run(main(node))
+        assert node.names == [b"SET", b"SET"]
+
+
+def test_a_command_goes_on_although_another_task_is_closing_its_connection(
+    runner: asyncio.Runner,
+) -> None:
+    async def main(node: FakeNode) -> None:
+        url = f"redis://{node.address}"
+        async with quoit.connect_async(url, single_connection_client=True) as db:
+            await db.set("k", 1)
+            connection: Any = db.connection
+            assert await asyncio.gather(connection.disconnect(), db.set("k", 2)) == [None, True]
+
+    with closing(_node()) as node:
+        runner.run(main(node))
+        assert node.names == [b"SET", b"SET"]
+
+
+def test_a_write_keeps_its_number_if_its_rest_can_leave_after_the_time_out(
+    runner: asyncio.Runner, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """uvloop goes on sending between `abort` and the next pass of the loop."""
+    first, second = _node(STAND_STILL), _node()
+    avoid, drain = nodes._Node.avoid, asyncio.StreamWriter.drain
+    sockets: list[Any] = []
+
+    async def time_out(writer: asyncio.StreamWriter) -> None:
+        assert writer.transport.get_write_buffer_size()
+        monkeypatch.setattr(asyncio.StreamWriter, "drain", drain)
+        raise TimeoutError
+
+    def make_room(connection: Any, **facts: bool) -> None:
+        sockets.pop().setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 20)
+        first.answers.clear()
+        first.resume.set()
+        avoid(connection, **facts)
+
+    async def main() -> None:
+        async with quoit.connect_async(f"redis://{first.address},{second.address}") as db:
+            connection: Any = await db.connection_pool.get_connection()
+            await db.connection_pool.release(connection)
+            sockets.append(connection._writer.get_extra_info("socket"))
+            sockets[0].setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+            monkeypatch.setattr(asyncio.StreamWriter, "drain", time_out)
+            monkeypatch.setattr(nodes._Node, "avoid", make_room)
+            await db.execute_command("RPUSH", "q", bytes(300_000))
+            assert await asyncio.to_thread(first.ended.wait, PATIENCE_S)
+
+    with closing(first), closing(second):
+        runner.run(main())
+    numbers = {
+        next(words[3] for words in node.greetings if words[1] == b"ONCE")
+        for node in (first, second)
+        if node.names == [b"RPUSH"]
+    }
+    assert len(numbers) == 1
