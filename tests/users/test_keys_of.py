@@ -6,6 +6,7 @@ import pytest
 import redis
 
 import quoit
+from quoit.cluster.reports import Reports
 from quoit.data import view
 from quoit.data.rights import Rights
 from quoit.data.table import COMMANDS, keys_of
@@ -61,6 +62,9 @@ def test_an_allowed_command_touches_only_the_keys_that_were_checked(
         return physical_key(db, key)
 
     monkeypatch.setattr(view, "physical_key", recorded)
+    monkeypatch.setattr(
+        Reports, "measure", lambda self, now_us: None
+    )  # It reads keys now and then.
     db = quoit.connect(quoit_memory.url)
     for value in VALUES:
         db.execute_command(*value.split())
