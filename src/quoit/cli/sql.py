@@ -127,12 +127,13 @@ def export(
                 server.failing(),
                 showing("exporting", quiet=json) as show,
             ):
-                version = download(
-                    server.client,
-                    name,
-                    target,
-                    lambda done: show(done / max(length, done, 1), done),
-                )
+
+                def arrived(done: int) -> None:
+                    show(done / max(length, done, 1), done)
+                    # If all went to the disk at the end, a node on this machine would have to wait for that.
+                    os.fdatasync(target.fileno())
+
+                version = download(server.client, name, target, arrived)
                 target.flush()
                 os.fsync(target.fileno())
             if not version:
