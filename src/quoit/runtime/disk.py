@@ -4,6 +4,8 @@ room."""
 import contextlib
 import errno
 import os
+import threading
+import time
 from collections.abc import Iterator
 
 from quoit.base.errors import DiskFault, DiskFull
@@ -15,6 +17,12 @@ _UNKNOWN_BYTES = 1 << 62
 _FILES_MIN = 64
 """A disk on which so few files can still be created counts as full. The engine needs new ones for all that it
 writes, also to delete, and a start needs some, too."""
+_LARGE_BYTES = 8 * 1024 * 1024
+_PLENTY_BYTES = 2 * 1024 * 1024 * 1024
+_FREE_PAUSE_S = 0.1
+"""The pause before the blocks of a large file are freed. Syncs of the log fit in between."""
+
+_freeing = threading.Lock()
 
 
 @contextlib.contextmanager
@@ -142,9 +150,20 @@ class RealDisk:
             return sorted(item.name for item in found if item.is_file())
 
     def remove(self, name: str) -> None:
-        """Delete a file."""
+        """Delete a file. If it is large and the disk has plenty of room, its own room comes back a little
+        later, because log writes would have to wait for that."""
+        path = os.path.join(self._path, name)
         with _translated(f"removing {name}"):
-            os.remove(os.path.join(self._path, name))
+            kept = -1
+            with contextlib.suppress(OSError):
+                is_large = os.stat(path).st_size >= _LARGE_BYTES
+                if is_large and _free_bytes(os.statvfs(path)) >= _PLENTY_BYTES:
+                    kept = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                os.remove(path)
+            finally:
+                if kept >= 0:
+                    _close_later(kept)
 
     def rename(self, old: str, new: str) -> None:
         """Rename a file, and replace `new` if it exists."""
@@ -163,6 +182,20 @@ class RealDisk:
                 return _free_bytes(os.statvfs(self._path))
         except FileNotFoundError:
             raise DiskFault(f"{self._path} was deleted while the node used it") from None
+
+
+def _close_later(descriptor: int) -> None:
+    """Close a removed file in another thread. The kernel frees its blocks then, one file at a time."""
+
+    def close() -> None:
+        with _freeing:
+            time.sleep(_FREE_PAUSE_S)
+            os.close(descriptor)
+
+    try:
+        threading.Thread(target=close, name="quoit-free", daemon=True).start()
+    except RuntimeError:  # The process can have no more threads.
+        os.close(descriptor)
 
 
 def _free_bytes(found: os.statvfs_result) -> int:

@@ -1,0 +1,42 @@
+"""When the room of a removed file comes back."""
+
+import contextlib
+import os
+
+import pytest
+
+from quoit.runtime import disk
+from tests.real.nodes import until
+
+
+def is_open(path):
+    targets = []
+    for descriptor in os.listdir("/proc/self/fd"):
+        with contextlib.suppress(FileNotFoundError):
+            targets.append(os.readlink(f"/proc/self/fd/{descriptor}"))
+    return f"{path} (deleted)" in targets
+
+
+@pytest.fixture
+def segment(tmp_path):
+    path = tmp_path / "1.log"
+    with path.open("wb") as file:
+        file.truncate(64 * 1024 * 1024)
+    return path
+
+
+def test_the_log_does_not_wait_until_the_blocks_of_a_large_file_are_free(segment, monkeypatch):
+    monkeypatch.setattr(disk, "_free_bytes", lambda found: 1 << 40)
+    with disk._freeing:
+        disk.RealDisk(str(segment.parent)).remove(segment.name)
+        assert not segment.exists()
+        assert is_open(segment)
+    until(lambda: not is_open(segment), "the file to be closed")
+
+
+def test_a_crowded_disk_gets_the_room_at_once(segment, monkeypatch):
+    monkeypatch.setattr(disk, "_free_bytes", lambda found: 1 << 20)
+    with disk._freeing:
+        disk.RealDisk(str(segment.parent)).remove(segment.name)
+        assert not segment.exists()
+        assert not is_open(segment)
