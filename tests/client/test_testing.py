@@ -325,3 +325,20 @@ def test_other_tasks_run_while_one_waits_for_an_element(quoit_cluster: Simulated
             assert tuple(await consumer or ()) == (b"q", b"a")
 
     asyncio.run(run())
+
+
+def test_a_worker_that_outlives_its_test_waits_in_real_time(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def after_the_test() -> None:
+        pauses: list[float] = []
+        monkeypatch.setattr(time, "sleep", pauses.append)
+        assert db.blpop(["queue"], 1) is None
+        assert not pauses, "the thread of the tests must not be slowed down"
+        with ThreadPoolExecutor(1) as worker:
+            assert worker.submit(db.blpop, ["queue"], 1).result() is None
+        assert sum(pauses) == pytest.approx(1, abs=0.2)
+
+    # This runs after the end of the fixture, because it is registered before it.
+    request.addfinalizer(after_the_test)
+    db = request.getfixturevalue("quoit_cluster").client()

@@ -48,6 +48,7 @@ class SimulatedCluster:
     _gone       connections whose clients are gone, but whose nodes do not know it yet
     _skipped_s  virtual time for which only the clocks moved
     _advancing  whether a call is simulating time now, so that another one cannot
+    _tester     the thread that ran the test, once the test is over
     """
 
     def __init__(self, nodes: int = 3, seed: int = 1) -> None:
@@ -56,6 +57,7 @@ class SimulatedCluster:
         self.seed = seed
         self._lock = threading.RLock()
         self._advancing = False
+        self._tester: threading.Thread | None = None
         self.losing = False
         self._planned = 0
         self._gone: deque[tuple[int, Connection]] = deque()
@@ -127,6 +129,11 @@ class SimulatedCluster:
             self._advance(min(end_us, self._world.now_us + _SLICE_US))
             while self._world.now_us < end_us:
                 self._advance(min(end_us, self._world.now_us + _SLICE_US))
+
+    def slow_down(self) -> None:
+        """From now on, let other threads wait in real time. A worker that outlives its test would otherwise
+        keep a processor busy during all later tests."""
+        self._tester = threading.current_thread()
 
     def after(self, seconds: float, call: Callable[..., None], *args: object) -> None:
         """Cause a fault later, even during a command: `cluster.after(0.001, cluster.kill, 1)`."""
@@ -289,6 +296,7 @@ class SimulatedCluster:
     def _advance(self, until_us: int) -> None:
         with self._lock:
             self._refuse_nested()
+            passing_us = until_us - self._world.now_us
             try:
                 self._advancing = True
                 while self._gone:
@@ -298,6 +306,8 @@ class SimulatedCluster:
                 uninterrupted(self._world.run_until, until_us)
             finally:
                 self._advancing = False
+        if self._tester is not None and self._tester is not threading.current_thread():
+            time.sleep(max(0, passing_us) / 1e6)
         failure = self._world.failure
         if failure is not None:
             raise RuntimeError(

@@ -81,7 +81,7 @@ def quoit_memory() -> Iterator[MemoryStore]:
 
 
 @pytest.fixture
-def quoit_cluster(request: pytest.FixtureRequest) -> "SimulatedCluster":
+def quoit_cluster(request: pytest.FixtureRequest) -> Iterator["SimulatedCluster"]:
     """A cluster of three simulated nodes inside the test's process. Time is virtual."""
     from quoit.client.simulated import SimulatedCluster
 
@@ -89,7 +89,9 @@ def quoit_cluster(request: pytest.FixtureRequest) -> "SimulatedCluster":
     seed = given.get("seed", request.config.getoption("--quoit-seed"))
     # pytest shows this if the test fails.
     request.node.add_report_section("setup", "quoit", f"Repeat this run with --quoit-seed {seed}\n")
-    return SimulatedCluster(nodes=given.get("nodes", 3), seed=seed)
+    cluster = SimulatedCluster(nodes=given.get("nodes", 3), seed=seed)
+    yield cluster
+    cluster.slow_down()
 
 
 def marked(request: pytest.FixtureRequest, known: tuple[str, ...]) -> dict[str, int]:
