@@ -418,3 +418,23 @@ def test_a_server_that_does_not_start_costs_no_more_than_the_limit(directory: Pa
     with pytest.raises(DirectoryUnusable, match=r"within 0\.2 seconds; the command was not run"):
         quoit.connect(f"file:{directory}?wait=0.2").get("k")
     other.close()
+
+
+@pytest.mark.slow
+def test_a_place_of_backups_does_not_become_an_empty_store(directory: Path) -> None:
+    directory.mkdir()
+    names = ["at-1798251509390000", "store"]
+    for name in names:
+        (directory / name).touch()
+    with pytest.raises(DirectoryUnusable, match="quoit backup restore"):
+        _client(directory).dbsize()
+    assert sorted(os.listdir(directory)) == names
+
+
+@pytest.mark.slow
+def test_a_store_with_backups_in_its_directory_opens(directory: Path) -> None:
+    _client(directory).set("a", 1)
+    for name in ("at-1798251509390000", "store"):
+        (directory / name).touch()
+    _kill(server_of(directory))
+    assert _client(directory).exists("a")

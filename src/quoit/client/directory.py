@@ -89,6 +89,12 @@ class _Start:
                 f"it is on a network file system ({kind}); only processes on one machine can share a "
                 "directory. For several machines, start a cluster: quoit serve",
             )
+        if _has_only_backups(directory):
+            raise _unusable(
+                directory,
+                "it has backups, and no store; make a store from them: "
+                f"quoit backup restore {directory} NEW_DIRECTORY",
+            )
         self.lock = StartLock(directory)
         self.chosen = False
         self.process: subprocess.Popen[bytes] | None = None
@@ -152,6 +158,15 @@ class _Start:
             # This process ends at once. The server itself is its child (see __main__.py).
             self.process.wait()
             self.process = None
+
+
+def _has_only_backups(directory: Path) -> bool:
+    """Whether this is a place of backups (see backup/archive.py) in which no store has been created."""
+    return (
+        (directory / "store").is_file()
+        and not (directory / "log").exists()
+        and any(directory.glob("at-" + "[0-9]" * 16))
+    )
 
 
 def _interpreter() -> str:
