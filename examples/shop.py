@@ -4,14 +4,15 @@
     uvicorn --app-dir examples shop:app
     curl -X POST 'localhost:8000/login?name=Ada'
 
-It runs in memory. STORE=redis://host1,host2,host3 puts the same data on a cluster, for any number of servers.
+It runs in memory. STORE=file:./data keeps the data in a directory that several servers on one machine can
+share, and STORE=redis://host1,host2,host3 on a cluster.
 """
 
 import os
 import secrets
 from typing import Annotated
 
-from fastapi import Cookie, FastAPI, HTTPException, Response
+from fastapi import Cookie, FastAPI, HTTPException, Query, Response
 
 import quoit
 
@@ -36,7 +37,7 @@ def front_page() -> dict[str, int]:
 
 
 @app.put("/stock")
-def deliver(pieces: int) -> None:
+def deliver(pieces: Annotated[int, Query(ge=0)]) -> None:
     """Fill the shelf."""
     db.set("stock", pieces)
 

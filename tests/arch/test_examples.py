@@ -65,3 +65,9 @@ def test_the_suite_that_kills_the_database_passes() -> None:
         text=True,
     )
     assert "2 passed" in done.stdout, done.stdout
+
+
+def test_the_shop_refuses_a_stock_below_zero(shop: TestClient) -> None:
+    assert shop.put("/stock", params={"pieces": -1}).status_code == 422
+    shop.post("/login", params={"name": "Ada"})
+    assert shop.post("/buy").status_code == 409
