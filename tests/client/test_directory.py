@@ -17,6 +17,7 @@ import pytest
 import redis
 
 import quoit
+from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.client.careful import sync_retry
 from quoit.client.errors import DirectoryUnusable
@@ -438,3 +439,13 @@ def test_a_store_with_backups_in_its_directory_opens(directory: Path) -> None:
         (directory / name).touch()
     _kill(server_of(directory))
     assert _client(directory).exists("a")
+
+
+@pytest.mark.slow
+def test_the_command_line_reads_and_writes_the_keys_of_a_directory(directory, capsys):
+    url = f"file:{directory}"
+    assert dispatch(["kv", "put", "colour", "green", "--url", url]) == 0
+    assert _client(directory).get("colour") == b"green"
+    capsys.readouterr()
+    assert dispatch(["kv", "scan", "--url", url]) == 0
+    assert capsys.readouterr().out == "colour\n"

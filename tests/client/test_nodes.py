@@ -232,3 +232,8 @@ def test_a_tilde_means_the_home_directory(tmp_path: Path, monkeypatch: pytest.Mo
     # An earlier release has made this directory.
     Path("~/data").mkdir(parents=True)
     assert place.parse("file:~/data").name == "~/data"
+
+
+def test_none_is_not_an_address():
+    with pytest.raises(ValueError, match="None is not the address of a store"):
+        quoit.connect(None)

@@ -73,7 +73,7 @@ class Server:
             )
         self.url = url = node or url
         try:
-            connect = connect_carefully if careful else connect_url
+            connect = connect_carefully if careful or url.startswith("file:") else connect_url
             self.client = quoit.connect(url) if data_dir else connect(url)
         except ValueError as error:
             # The reason may quote a part of the password.

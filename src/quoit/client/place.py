@@ -48,7 +48,8 @@ class Place(msgspec.Struct, frozen=True):
 
 def parse(url: str) -> Place:
     """Parse `url`. Raises ValueError if it is not the address of a store."""
-    scheme, colon, rest = url.partition(":")
+    # None usually comes from a variable of the environment that is not set.
+    scheme, colon, rest = (url or "").partition(":")
     if colon and scheme in (MEMORY, DIRECTORY):
         name, _, query = rest.partition("?")
         options = parse_url(f"unix://?{query}") if query else {}
