@@ -66,6 +66,11 @@ def _voting(status: dict[str, Any]) -> list[dict[str, Any]]:
     return [peer for peer in status["peers"] if not peer.get("observer")]
 
 
+def _answers(peer: dict[str, Any]) -> bool:
+    """Whether the node answers. The connections of a frozen one stay open for a while."""
+    return bool(peer["connected"]) and peer.get("state") != "unreachable"
+
+
 def _needs_all(status: dict[str, Any]) -> bool:
     """Whether each write needs all replicas of its shard, not only a majority."""
     return str(status.get("consensus", "")).endswith("/all")
@@ -80,7 +85,7 @@ def _behind(status: dict[str, Any], shard: dict[str, Any]) -> list[int]:
 def _spare_voters(status: dict[str, Any], shard: dict[str, Any]) -> int:
     """How many more voters the shard can lose and still accept writes; below 0 if it accepts none now. Voters
     that are behind do not count, and neither does a damaged replica of the node that answered."""
-    up = {peer["id"] for peer in status["peers"] if peer["connected"]}
+    up = {peer["id"] for peer in status["peers"] if _answers(peer)}
     up.difference_update(_behind(status, shard))
     if shard.get("role") == "damaged":
         up.discard(status.get("node_id"))
@@ -119,7 +124,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
             spare = max(0, min(spare, _spare_voters(status, record)))
         lose = f"you can lose {spare or 'no'} more node{'' if spare == 1 else 's'}"
     dead = [peer for peer in peers if peer.get("state") == "dead"]
-    live = sum(1 for peer in peers if peer["connected"] and peer not in dead)
+    live = sum(1 for peer in peers if _answers(peer) and peer not in dead)
     text = f"{leaders}; {live} of {len(peers)} nodes live; {lose}."
     if observers := [peer for peer in status["peers"] if peer.get("observer")]:
         states = ", ".join(f"{peer['name']} ({state_of(peer)[2:]})" for peer in observers)
@@ -142,7 +147,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         verb = "is" if len(damaged) == 1 else "are"
         text += f" {len(damaged)} of this node's replicas {verb} damaged and cannot vote yet."
     behind = {node for shard in _every_shard(status) for node in _behind(status, shard)}
-    late = [peer["name"] for peer in peers if peer["connected"] and peer["id"] in behind]
+    late = [peer["name"] for peer in peers if _answers(peer) and peer["id"] in behind]
     if late:
         text += f" Still catching up: {', '.join(late)}."
     if status.get("rebuilding"):

@@ -1,0 +1,27 @@
+"""What an operator is told while nodes are frozen, down or out of room."""
+
+from typing import Any
+
+from quoit.cli import status
+
+
+def _status(*states: str, leader: int = 1) -> dict[str, Any]:
+    """One shard on all nodes. A frozen node is unreachable, but its connections stay open."""
+    peers = [
+        {"id": number, "name": f"n{number}", "connected": state != "down",
+         "state": "live" if state == "live" else "unreachable"}
+        for number, state in enumerate(states, 1)
+    ]  # fmt: skip
+    return {
+        "peers": peers,
+        "shards": [{"leader": leader, "replicas": [one["id"] for one in peers]}],
+    }
+
+
+def test_a_frozen_node_is_neither_live_nor_catching_up() -> None:
+    found = _status("live", "frozen", "live")
+    for behind in ([], [2]):
+        found["shards"][0]["behind"] = behind
+        healthy, text = status.sentence(found)
+        assert not healthy
+        assert text.endswith("2 of 3 nodes live; you can lose no more nodes.")
