@@ -126,6 +126,10 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     dead = [peer for peer in peers if peer.get("state") == "dead"]
     live = sum(1 for peer in peers if _answers(peer) and peer not in dead)
     text = f"{leaders}; {live} of {len(peers)} nodes live; {lose}."
+    stuck = {node for one in shards if _spare_voters(status, one) < 0 for node in one["replicas"]}
+    if away := [peer["name"] for peer in peers if peer["id"] in stuck and not _answers(peer)]:
+        runs = "it runs" if len(away) == 1 else "they run"
+        text += f" Bring back {', '.join(away)} with the same data; if {runs}, check the network."
     if observers := [peer for peer in status["peers"] if peer.get("observer")]:
         states = ", ".join(f"{peer['name']} ({state_of(peer)[2:]})" for peer in observers)
         text += f" Observer{'s' * (len(observers) > 1)}: {states}."

@@ -25,3 +25,9 @@ def test_a_frozen_node_is_neither_live_nor_catching_up() -> None:
         healthy, text = status.sentence(found)
         assert not healthy
         assert text.endswith("2 of 3 nodes live; you can lose no more nodes.")
+
+
+def test_without_a_quorum_the_nodes_to_bring_back_are_named() -> None:
+    assert "Bring back" not in status.sentence(_status("live", "down", "live"))[1]
+    text = status.sentence(_status("live", "down", "frozen", leader=0))[1]
+    assert "Bring back n2, n3 with the same data; if they run, check the network." in text
