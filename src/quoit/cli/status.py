@@ -10,7 +10,6 @@ from quoit.cli.security_status import security_lines
 from quoit.cli.shared import (
     AUTH,
     CONNECT,
-    HOW_TO_REACH,
     UNHEALTHY,
     fail,
     fetch_status,
@@ -19,7 +18,13 @@ from quoit.cli.shared import (
     run_app,
 )
 
-__all__ = ["idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
+__all__ = ["ASK_ANOTHER", "idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
+
+ASK_ANOTHER = (
+    "ask another node with --admin HOST:PORT or QUOIT_ADMIN; "
+    "if you have no cluster yet, start a node with `quoit serve`"
+)
+"""The hint if the asked node does not answer. The rest of its cluster may be well."""
 
 app = new_app()
 
@@ -44,7 +49,7 @@ def status(
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=json)
     except (OSError, ValueError) as error:
         fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {admin}: {error}",
-             HOW_TO_REACH, as_json=json)  # fmt: skip
+             ASK_ANOTHER, as_json=json)  # fmt: skip
     good, text = sentence(found)
     if json:
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}

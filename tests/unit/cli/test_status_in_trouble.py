@@ -2,7 +2,9 @@
 
 from typing import Any
 
-from quoit.cli import status
+import pytest
+
+from quoit.cli import status, top
 
 
 def _status(*states: str, leader: int = 1) -> dict[str, Any]:
@@ -31,3 +33,16 @@ def test_without_a_quorum_the_nodes_to_bring_back_are_named() -> None:
     assert "Bring back" not in status.sentence(_status("live", "down", "live"))[1]
     text = status.sentence(_status("live", "down", "frozen", leader=0))[1]
     assert "Bring back n2, n3 with the same data; if they run, check the network." in text
+
+
+@pytest.mark.parametrize("command", [status, top])
+def test_if_the_asked_node_is_down_the_first_advice_is_to_ask_another(
+    command: Any, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def refuse(admin: str) -> None:
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(command, "fetch_status", refuse)
+    assert command.main([]) == 3
+    said = capsys.readouterr().err
+    assert said.index("ask another node") < said.index("quoit serve")
