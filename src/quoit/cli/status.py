@@ -5,6 +5,7 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import size
 from quoit.cli.security_status import security_lines
 from quoit.cli.shared import (
@@ -17,6 +18,7 @@ from quoit.cli.shared import (
     print_json,
     run_app,
 )
+from quoit.cluster.narrator import is_almost_full
 
 __all__ = ["ASK_ANOTHER", "idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
 
@@ -55,7 +57,7 @@ def status(
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}
         print_json("Status", {**found, **facts})
     else:
-        _show(found, text, security_lines(admin, found))
+        _show(found, text, [*_full_disks(admin), *security_lines(admin, found)])
     if check and not good:
         raise typer.Exit(UNHEALTHY)
 
@@ -235,7 +237,21 @@ def _disk_text(status: dict[str, Any]) -> str:
     )
 
 
-def _show(status: dict[str, Any], text: str, security: list[str]) -> None:
+def _full_disks(admin: str) -> list[str]:
+    """A line for each node that has little room left. Only the overview knows the other nodes' disks."""
+    try:
+        nodes = ask(admin, "/v1/overview")["nodes"]
+    except (OSError, ValueError, AdminError):
+        return []
+    return [
+        f"The disk of {node['name']} is almost full ({size(node['free'])} free). Free some space there: "
+        "without room, a node takes no writes and cannot catch up."
+        for node in nodes
+        if node["free"] is not None and node["disk"] and is_almost_full(node["free"], node["disk"])
+    ]
+
+
+def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
     from rich.console import Console
     from rich.table import Table
 
@@ -244,7 +260,7 @@ def _show(status: dict[str, Any], text: str, security: list[str]) -> None:
     console.print(text, highlight=False)
     if idle := idle_nodes(status):
         console.print(_idle_text(status, idle), highlight=False)
-    for line in security:
+    for line in warnings:
         console.print(line, highlight=False)
     console.print(f"consensus: {status['consensus']}", highlight=False)
     if level := upgrade_text(status, time.time()):

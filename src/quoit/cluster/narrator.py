@@ -13,7 +13,7 @@ import msgspec
 from quoit.cluster.frame import Frame, FrameJob, FrameNode, FrameShard
 from quoit.cluster.state import DEAD, JOINING, LIVE, ClusterState, Settings
 
-__all__ = ["Event", "Narrator", "leaderless"]
+__all__ = ["Event", "Narrator", "is_almost_full", "leaderless"]
 
 
 class Event(msgspec.Struct, gc=False):
@@ -49,6 +49,11 @@ def leaderless(last: Frame | None, frame: Frame) -> int:
     )
 
 
+def is_almost_full(free: int, disk: int) -> bool:
+    """Whether less than a twentieth of a disk is free, as in deploy/alerts.yaml, or less than 32 MiB."""
+    return free < max(disk // 20, 32 << 20)
+
+
 def _count(number: int, thing: str) -> str:
     return f"{number} {thing}{'' if number == 1 else 's'}"
 
@@ -73,6 +78,7 @@ class Narrator:
     _lost      since when some shards have had no leader, and the most that had none; None if all have one
     _differed  the highest `differed` so far; it falls while a node's figures are missing
     _names     node -> its name, also after it was removed
+    _full      the nodes whose disks were last said to be almost full
     """
 
     def __init__(self) -> None:
@@ -82,6 +88,7 @@ class Narrator:
         self._leaders: dict[int, int] = {}
         self._lost: tuple[float, int] | None = None
         self._names: dict[int, str] = {}
+        self._full: set[int] = set()
         self._differed = 0
         self._t = 0.0
 
@@ -89,7 +96,7 @@ class Narrator:
         """The events since the last call. The first call tells who leads, and what is wrong already."""
         last, self._t = self._last, frame.t
         self._names.update((node.id, node.name) for node in frame.nodes)
-        events = list(self._nodes(last, frame))
+        events = [*self._nodes(last, frame), *self._disks(frame)]
         if all(shard.id >= 0 for shard in frame.shards):
             events += self._slots(self._mapped or frame, frame)
             self._mapped = frame
@@ -141,6 +148,19 @@ class Narrator:
         if old.version and node.version and node.version != old.version:
             text = f"{node.name} runs version {node.version} now, after {old.version}"
             yield self._event("note", "info", text, node=node.id)
+
+    def _disks(self, frame: Frame) -> Iterator[Event]:
+        for node in frame.nodes:
+            if node.free is None or not node.disk:
+                continue
+            disk = f"the disk of {node.name}"
+            if node.id not in self._full and is_almost_full(node.free, node.disk):
+                self._full.add(node.id)
+                yield self._event("note", "warn", f"{disk} is almost full", node=node.id)
+            # The margin keeps a disk near the limit from causing an event in each frame.
+            elif node.id in self._full and not is_almost_full(node.free * 4 // 5, node.disk):
+                self._full.remove(node.id)
+                yield self._event("note", "good", f"{disk} has room again", node=node.id)
 
     # Shards
 

@@ -5,6 +5,9 @@ from typing import Any
 import pytest
 
 from quoit.cli import status, top
+from quoit.cluster.narrator import Narrator
+from quoit.cluster.state import ClusterState
+from tests.unit.cluster.large import large_frame
 
 
 def _status(*states: str, leader: int = 1) -> dict[str, Any]:
@@ -46,3 +49,22 @@ def test_if_the_asked_node_is_down_the_first_advice_is_to_ask_another(
     assert command.main([]) == 3
     said = capsys.readouterr().err
     assert said.index("ask another node") < said.index("quoit serve")
+
+
+def test_status_names_each_node_whose_disk_is_almost_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = [
+        {"name": f"n{number}", "free": free, "disk": 10**10}
+        for number, free in enumerate((10**9, None, 0), 1)
+    ]
+    monkeypatch.setattr(status, "ask", lambda *_: {"nodes": nodes})
+    (line,) = status._full_disks("n1:7400")
+    assert line.startswith("The disk of n3 is almost full (0 B free)")
+
+
+def test_the_events_tell_once_that_a_disk_is_almost_full_and_that_it_has_room() -> None:
+    narrator, told = Narrator(), []
+    for free in (5000, 490, 510, 490, None, 0, 5000):
+        frame = large_frame(3, 1)
+        frame.nodes[0].disk, frame.nodes[0].free = 10**10, free and free * 10**6
+        told += [one.level for one in narrator.tell(frame, ClusterState()) if "disk" in one.text]
+    assert told == ["warn", "good"]
