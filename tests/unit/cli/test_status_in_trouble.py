@@ -1,7 +1,12 @@
 """What an operator is told while nodes are frozen, down or out of room."""
 
+import json
+import shutil
+import subprocess
+from importlib.resources import files
 from typing import Any
 
+import msgspec
 import pytest
 
 from quoit.cli import status, top
@@ -68,3 +73,15 @@ def test_the_events_tell_once_that_a_disk_is_almost_full_and_that_it_has_room() 
         frame.nodes[0].disk, frame.nodes[0].free = 10**10, free and free * 10**6
         told += [one.level for one in narrator.tell(frame, ClusterState()) if "disk" in one.text]
     assert told == ["warn", "good"]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+def test_the_console_advises_to_free_a_disk_that_is_almost_full() -> None:
+    frame = large_frame(3, 1)
+    frame.nodes[2].disk, frame.nodes[2].free = 10**10, 0
+    model = (files("quoit.gateways.admin") / "console" / "model.js").read_text("utf-8")
+    show = f"console.log(JSON.stringify(prepare({msgspec.json.encode(frame).decode()}).truth));"
+    said = subprocess.check_output(["node", "--input-type=module"], input=(model + show).encode())
+    truth = json.loads(said)
+    assert (truth["level"], truth["advice"]) == ("warn", "Free some disk space on n3.")

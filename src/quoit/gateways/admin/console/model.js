@@ -119,12 +119,15 @@ function truth(f) {
   const usual = f.shards.map((s) => s.ops).sort((a, b) => a - b)[f.shards.length >> 1];
   f.hot = f.shards.find((s) => s.ops > Math.max(500, 3.5 * usual));
   const risk = safe.length < voters.length && !single;
+  // The limit is that of `is_almost_full` in cluster/narrator.py.
+  const full = up.filter((n) => n.free != null && n.disk && n.free < Math.max(n.disk / 20, 2 ** 25));
+  const tight = full.length ? ` ${names(full)} ${verb(full.length, 'has', 'have')} little disk space left.` : '';
   return {
-    level: away || risk || !f.record ? 'warn' : 'ok', say,
-    brief: away.trim() || record.trim() || 'A replica is catching up.',
-    rest: live + may + record + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
+    level: away || risk || tight || !f.record ? 'warn' : 'ok', say,
+    brief: away.trim() || record.trim() || tight.trim() || 'A replica is catching up.',
+    rest: live + may + record + tight + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
     advice: away && risk ? `Start ${names(f.silent)} again${safe.length ? '' : ' before you stop another node'}.`
-      : risk ? 'Wait until all replicas have caught up.'
+      : tight ? `Free some disk space on ${names(full)}.` : risk ? 'Wait until all replicas have caught up.'
         : single && voters.length < 3 && !f.all ? 'With three nodes, the cluster goes on when one fails.' : '',
   };
 }
