@@ -18,7 +18,7 @@ from quoit.cli.shared import (
     print_json,
     run_app,
 )
-from quoit.cluster.narrator import is_almost_full
+from quoit.cluster.disks import is_almost_full
 
 __all__ = ["ASK_ANOTHER", "idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
 

@@ -10,10 +10,11 @@ from typing import Any
 
 import msgspec
 
+from quoit.cluster.disks import is_almost_full
 from quoit.cluster.frame import Frame, FrameJob, FrameNode, FrameShard
 from quoit.cluster.state import DEAD, JOINING, LIVE, ClusterState, Settings
 
-__all__ = ["Event", "Narrator", "is_almost_full", "leaderless"]
+__all__ = ["Event", "Narrator", "leaderless"]
 
 
 class Event(msgspec.Struct, gc=False):
@@ -47,11 +48,6 @@ def leaderless(last: Frame | None, frame: Frame) -> int:
     return sum(
         not one.leader and (one.id >= 0 or (one.lo, one.hi) in unknown) for one in frame.shards
     )
-
-
-def is_almost_full(free: int, disk: int) -> bool:
-    """Whether less than a twentieth of a disk is free, as in deploy/alerts.yaml, or less than 32 MiB."""
-    return free < max(disk // 20, 32 << 20)
 
 
 def _count(number: int, thing: str) -> str:

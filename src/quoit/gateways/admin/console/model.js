@@ -119,7 +119,7 @@ function truth(f) {
   const usual = f.shards.map((s) => s.ops).sort((a, b) => a - b)[f.shards.length >> 1];
   f.hot = f.shards.find((s) => s.ops > Math.max(500, 3.5 * usual));
   const risk = safe.length < voters.length && !single;
-  // The limit is that of `is_almost_full` in cluster/narrator.py.
+  // The limit is that of `is_almost_full` in cluster/disks.py.
   const full = up.filter((n) => n.free != null && n.disk && n.free < Math.max(n.disk / 20, 2 ** 25));
   const tight = full.length ? ` ${names(full)} ${verb(full.length, 'has', 'have')} little disk space left.` : '';
   return {
