@@ -5,12 +5,12 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import size
 from quoit.cli.security_status import security_lines
 from quoit.cli.shared import (
     AUTH,
     CONNECT,
-    HOW_TO_REACH,
     UNHEALTHY,
     fail,
     fetch_status,
@@ -18,8 +18,15 @@ from quoit.cli.shared import (
     print_json,
     run_app,
 )
+from quoit.cluster.disks import is_almost_full
 
-__all__ = ["idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
+__all__ = ["ASK_ANOTHER", "idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
+
+ASK_ANOTHER = (
+    "ask another node with --admin HOST:PORT or QUOIT_ADMIN; "
+    "if you have no cluster yet, start a node with `quoit serve`"
+)
+"""The hint if the asked node does not answer. The rest of its cluster may be well."""
 
 app = new_app()
 
@@ -44,13 +51,13 @@ def status(
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=json)
     except (OSError, ValueError) as error:
         fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {admin}: {error}",
-             HOW_TO_REACH, as_json=json)  # fmt: skip
+             ASK_ANOTHER, as_json=json)  # fmt: skip
     good, text = sentence(found)
     if json:
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}
         print_json("Status", {**found, **facts})
     else:
-        _show(found, text, security_lines(admin, found))
+        _show(found, text, [*_full_disks(admin), *security_lines(admin, found)])
     if check and not good:
         raise typer.Exit(UNHEALTHY)
 
@@ -64,6 +71,11 @@ def _every_shard(status: dict[str, Any]) -> list[dict[str, Any]]:
 def _voting(status: dict[str, Any]) -> list[dict[str, Any]]:
     """The nodes that are not observers. The cluster's health depends only on them."""
     return [peer for peer in status["peers"] if not peer.get("observer")]
+
+
+def _answers(peer: dict[str, Any]) -> bool:
+    """Whether the node answers. The connections of a frozen one stay open for a while."""
+    return bool(peer["connected"]) and peer.get("state") != "unreachable"
 
 
 def _needs_all(status: dict[str, Any]) -> bool:
@@ -80,7 +92,7 @@ def _behind(status: dict[str, Any], shard: dict[str, Any]) -> list[int]:
 def _spare_voters(status: dict[str, Any], shard: dict[str, Any]) -> int:
     """How many more voters the shard can lose and still accept writes; below 0 if it accepts none now. Voters
     that are behind do not count, and neither does a damaged replica of the node that answered."""
-    up = {peer["id"] for peer in status["peers"] if peer["connected"]}
+    up = {peer["id"] for peer in status["peers"] if _answers(peer)}
     up.difference_update(_behind(status, shard))
     if shard.get("role") == "damaged":
         up.discard(status.get("node_id"))
@@ -119,8 +131,12 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
             spare = max(0, min(spare, _spare_voters(status, record)))
         lose = f"you can lose {spare or 'no'} more node{'' if spare == 1 else 's'}"
     dead = [peer for peer in peers if peer.get("state") == "dead"]
-    live = sum(1 for peer in peers if peer["connected"] and peer not in dead)
+    live = sum(1 for peer in peers if _answers(peer) and peer not in dead)
     text = f"{leaders}; {live} of {len(peers)} nodes live; {lose}."
+    stuck = {node for one in shards if _spare_voters(status, one) < 0 for node in one["replicas"]}
+    if away := [peer["name"] for peer in peers if peer["id"] in stuck and not _answers(peer)]:
+        runs = "it runs" if len(away) == 1 else "they run"
+        text += f" Bring back {', '.join(away)} with the same data; if {runs}, check the network."
     if observers := [peer for peer in status["peers"] if peer.get("observer")]:
         states = ", ".join(f"{peer['name']} ({state_of(peer)[2:]})" for peer in observers)
         text += f" Observer{'s' * (len(observers) > 1)}: {states}."
@@ -142,7 +158,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         verb = "is" if len(damaged) == 1 else "are"
         text += f" {len(damaged)} of this node's replicas {verb} damaged and cannot vote yet."
     behind = {node for shard in _every_shard(status) for node in _behind(status, shard)}
-    late = [peer["name"] for peer in peers if peer["connected"] and peer["id"] in behind]
+    late = [peer["name"] for peer in peers if _answers(peer) and peer["id"] in behind]
     if late:
         text += f" Still catching up: {', '.join(late)}."
     if status.get("rebuilding"):
@@ -221,7 +237,21 @@ def _disk_text(status: dict[str, Any]) -> str:
     )
 
 
-def _show(status: dict[str, Any], text: str, security: list[str]) -> None:
+def _full_disks(admin: str) -> list[str]:
+    """A line for each node that has little room left. Only the overview knows the other nodes' disks."""
+    try:
+        nodes = ask(admin, "/v1/overview")["nodes"]
+    except (OSError, ValueError, AdminError):
+        return []
+    return [
+        f"The disk of {node['name']} is almost full ({size(node['free'])} free). Free some space there: "
+        "without room, a node takes no writes and cannot catch up."
+        for node in nodes
+        if node["free"] is not None and node["disk"] and is_almost_full(node["free"], node["disk"])
+    ]
+
+
+def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
     from rich.console import Console
     from rich.table import Table
 
@@ -230,7 +260,7 @@ def _show(status: dict[str, Any], text: str, security: list[str]) -> None:
     console.print(text, highlight=False)
     if idle := idle_nodes(status):
         console.print(_idle_text(status, idle), highlight=False)
-    for line in security:
+    for line in warnings:
         console.print(line, highlight=False)
     console.print(f"consensus: {status['consensus']}", highlight=False)
     if level := upgrade_text(status, time.time()):

@@ -1,0 +1,87 @@
+"""What an operator is told while nodes are frozen, down or out of room."""
+
+import json
+import shutil
+import subprocess
+from importlib.resources import files
+from typing import Any
+
+import msgspec
+import pytest
+
+from quoit.cli import status, top
+from quoit.cluster.narrator import Narrator
+from quoit.cluster.state import ClusterState
+from tests.unit.cluster.large import large_frame
+
+
+def _status(*states: str, leader: int = 1) -> dict[str, Any]:
+    """One shard on all nodes. A frozen node is unreachable, but its connections stay open."""
+    peers = [
+        {"id": number, "name": f"n{number}", "connected": state != "down",
+         "state": "live" if state == "live" else "unreachable"}
+        for number, state in enumerate(states, 1)
+    ]  # fmt: skip
+    return {
+        "peers": peers,
+        "shards": [{"leader": leader, "replicas": [one["id"] for one in peers]}],
+    }
+
+
+def test_a_frozen_node_is_neither_live_nor_catching_up() -> None:
+    found = _status("live", "frozen", "live")
+    for behind in ([], [2]):
+        found["shards"][0]["behind"] = behind
+        healthy, text = status.sentence(found)
+        assert not healthy
+        assert text.endswith("2 of 3 nodes live; you can lose no more nodes.")
+
+
+def test_without_a_quorum_the_nodes_to_bring_back_are_named() -> None:
+    assert "Bring back" not in status.sentence(_status("live", "down", "live"))[1]
+    text = status.sentence(_status("live", "down", "frozen", leader=0))[1]
+    assert "Bring back n2, n3 with the same data; if they run, check the network." in text
+
+
+@pytest.mark.parametrize("command", [status, top])
+def test_if_the_asked_node_is_down_the_first_advice_is_to_ask_another(
+    command: Any, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def refuse(admin: str) -> None:
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(command, "fetch_status", refuse)
+    assert command.main([]) == 3
+    said = capsys.readouterr().err
+    assert said.index("ask another node") < said.index("quoit serve")
+
+
+def test_status_names_each_node_whose_disk_is_almost_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    nodes = [
+        {"name": f"n{number}", "free": free, "disk": 10**10}
+        for number, free in enumerate((10**9, None, 0), 1)
+    ]
+    monkeypatch.setattr(status, "ask", lambda *_: {"nodes": nodes})
+    (line,) = status._full_disks("n1:7400")
+    assert line.startswith("The disk of n3 is almost full (0 B free)")
+
+
+def test_the_events_tell_once_that_a_disk_is_almost_full_and_that_it_has_room() -> None:
+    narrator, told = Narrator(), []
+    for free in (5000, 490, 510, 490, None, 0, 5000):
+        frame = large_frame(3, 1)
+        frame.nodes[0].disk, frame.nodes[0].free = 10**10, free and free * 10**6
+        told += [one.level for one in narrator.tell(frame, ClusterState()) if "disk" in one.text]
+    assert told == ["warn", "good"]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+def test_the_console_advises_to_free_a_disk_that_is_almost_full() -> None:
+    frame = large_frame(3, 1)
+    frame.nodes[2].disk, frame.nodes[2].free = 10**10, 0
+    model = (files("quoit.gateways.admin") / "console" / "model.js").read_text("utf-8")
+    show = f"console.log(JSON.stringify(prepare({msgspec.json.encode(frame).decode()}).truth));"
+    said = subprocess.check_output(["node", "--input-type=module"], input=(model + show).encode())
+    truth = json.loads(said)
+    assert (truth["level"], truth["advice"]) == ("warn", "Free some disk space on n3.")
