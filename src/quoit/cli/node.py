@@ -63,6 +63,7 @@ def info(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     record = one["record"]
     print(
         f"{record['name']} (number {record['id']}): {_state(record)} for {since(record['since_ms'])}"
+        + (f", but {_seen(one)} now" if record["state"] == "live" != _seen(one) else "")
     )
     print(f"  seen as   {_seen(one)}")
     print(f"  keeps     {count(one['replicas'], 'replica')}, leads {count(one['leads'], 'shard')}")

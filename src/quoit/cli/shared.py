@@ -26,8 +26,11 @@ UNAVAILABLE = 8
 INTERRUPTED = 130
 
 API_VERSION = "quoit/v1"
-HOW_TO_REACH = "start a node with `quoit serve`, or name one with --admin HOST:PORT or QUOIT_ADMIN"
-"""The hint for commands that got no answer from the admin API."""
+HOW_TO_REACH = (
+    "ask another node with --admin HOST:PORT or QUOIT_ADMIN; "
+    "if you have no cluster yet, start a node with `quoit serve`"
+)
+"""The hint for commands that got no answer from the admin API. The rest of the cluster may be well."""
 _RETRYABLE = (CONNECT, UNAVAILABLE)
 
 # These are UsageError and ClickException. Typer exports neither: since 0.29 it contains its own copy of

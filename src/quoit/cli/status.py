@@ -11,6 +11,7 @@ from quoit.cli.security_status import security_lines
 from quoit.cli.shared import (
     AUTH,
     CONNECT,
+    HOW_TO_REACH,
     UNHEALTHY,
     fail,
     fetch_status,
@@ -20,13 +21,7 @@ from quoit.cli.shared import (
 )
 from quoit.cluster.disks import is_almost_full
 
-__all__ = ["ASK_ANOTHER", "idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
-
-ASK_ANOTHER = (
-    "ask another node with --admin HOST:PORT or QUOIT_ADMIN; "
-    "if you have no cluster yet, start a node with `quoit serve`"
-)
-"""The hint if the asked node does not answer. The rest of its cluster may be well."""
+__all__ = ["idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
 
 app = new_app()
 
@@ -51,7 +46,7 @@ def status(
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=json)
     except (OSError, ValueError) as error:
         fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {admin}: {error}",
-             ASK_ANOTHER, as_json=json)  # fmt: skip
+             HOW_TO_REACH, as_json=json)  # fmt: skip
     good, text = sentence(found)
     if json:
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}
@@ -129,6 +124,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     else:
         if record and not record_lost:
             spare = max(0, min(spare, _spare_voters(status, record)))
+        roomy = {**status, "peers": [peer for peer in peers if not peer.get("full")]}
+        spare = max(0, min([spare, *(_spare_voters(roomy, shard) for shard in shards)]))
         lose = f"you can lose {spare or 'no'} more node{'' if spare == 1 else 's'}"
     dead = [peer for peer in peers if peer.get("state") == "dead"]
     live = sum(1 for peer in peers if _answers(peer) and peer not in dead)
@@ -161,6 +158,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     late = [peer["name"] for peer in peers if _answers(peer) and peer["id"] in behind]
     if late:
         text += f" Still catching up: {', '.join(late)}."
+    if full := [peer["name"] for peer in status["peers"] if peer.get("full")]:
+        text += f" No room for writes on {', '.join(full)}: free some disk space, or delete keys."
     if status.get("rebuilding"):
         text += " This node's data were damaged; it is copying them again from the other replicas."
     if status.get("lost"):
@@ -172,7 +171,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         text += f" At the last start, {status['mended']}. Check the disk."
     if status.get("job"):
         text += f" Under way: {status['job']}."
-    well = not (headless or record_lost or damaged or late or status.get("rebuilding"))
+    well = not (headless or record_lost or damaged or late or full or status.get("rebuilding"))
     return well and live == len(peers), text
 
 

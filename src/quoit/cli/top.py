@@ -15,13 +15,14 @@ from quoit.cli.columns import aligned
 from quoit.cli.shared import (
     AUTH,
     CONNECT,
+    HOW_TO_REACH,
     fail,
     fetch_status,
     new_app,
     print_json,
     run_app,
 )
-from quoit.cli.status import ASK_ANOTHER, sentence, state_of
+from quoit.cli.status import sentence, state_of
 from quoit.cluster.vitals import Vitals, rates_between
 
 __all__ = ["Sample", "main", "rows", "table"]
@@ -80,7 +81,7 @@ def _fetch_all(admin: str, as_json: bool) -> dict[int, Sample]:
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
     except (OSError, ValueError) as error:
         fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {admin}: {error}",
-             ASK_ANOTHER, as_json=as_json)  # fmt: skip
+             HOW_TO_REACH, as_json=as_json)  # fmt: skip
     found = {first["node_id"]: (time.monotonic(), first)}
     for peer in first["peers"]:
         if peer["id"] == first["node_id"] or not peer["connected"]:

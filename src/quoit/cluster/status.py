@@ -31,6 +31,8 @@ class PeerStatus(msgspec.Struct):
     """Its port for clients of Redis Cluster; 0 if it has none, or this node does not know it."""
     observer: bool = False
     """Whether it follows every shard without voting."""
+    full: bool = False
+    """Whether it refuses writes because its disk is full."""
 
 
 class ShardStatus(msgspec.Struct):

@@ -1,8 +1,11 @@
 """What nodes do while their disks are full: no new writes, but reads and deletions."""
 
+import msgspec
 import pytest
 
 from quoit.base import limits
+from quoit.cli.status import sentence
+from quoit.gateways.admin.health import losses
 from tests.unit.node.harness import Client, Cluster
 
 OK = b"+OK\r\n"
@@ -221,3 +224,16 @@ def test_no_node_leads_while_its_disk_is_full_and_others_have_room():
         cluster.clock.us += 90_000
         cluster.pass_ms(10)
     assert cluster.leader() == full
+
+
+def test_every_node_says_that_no_other_may_stop_beside_one_with_a_full_disk():
+    cluster = Cluster()
+    full, other = cluster.followers()
+    fill(cluster, full)
+    for member in cluster.members.values():
+        status = member.status()
+        assert losses(status) == losses(status, without=full) == {}
+        assert losses(status, without=other)[0].endswith(f"(disk full: n{full})")
+        is_healthy, text = sentence(msgspec.to_builtins(status))
+        assert not is_healthy
+        assert f"you can lose no more nodes. No room for writes on n{full}" in text

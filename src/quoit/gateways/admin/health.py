@@ -59,6 +59,10 @@ def losses(status: NodeStatus, without: int = 0) -> dict[int, str]:
     """The shards that have too few voters to accept writes, each with the reason, optionally as if node
     `without` had stopped."""
     live = {peer.id for peer in status.peers if peer.connected and peer.id != without}
+    # A node with a full disk will soon fall behind. Such a one may stop itself, so that it can get room.
+    is_needed = any(one.id == without and one.connected and not one.full for one in status.peers)
+    full = {one.id: one.name for one in status.peers if one.full and is_needed}
+    live.difference_update(full)
     mode = "all" if status.consensus.endswith("/all") else "majority"
     found = {}
     for shard in status.every_shard:
@@ -71,6 +75,8 @@ def losses(status: NodeStatus, without: int = 0) -> dict[int, str]:
             late = [one.name for one in status.peers if one.id in live and one.id in shard.behind]
             if late:
                 found[shard.id] += f" ({CATCHING_UP}: {', '.join(late)})"
+            if names := [full[node] for node in shard.replicas if node in full]:
+                found[shard.id] += f" (disk full: {', '.join(names)})"
     return found
 
 
