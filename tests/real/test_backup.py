@@ -40,6 +40,21 @@ def backup(capsys):
     return run
 
 
+def test_a_restore_to_a_time_after_the_newest_backup_says_to_back_up_first(tmp_path, backup):
+    place, url, then = tmp_path / "backups", f"file:{tmp_path}/data", tmp_path / "then"
+    with closing(quoit.connect(url)) as db:
+        db.set("key", "v")
+        moment = backup("create", place, "--url", url)[1]["moment"] + 1
+        db.flushall()
+        code, error = backup("restore", place, then, "--at", moment)
+        assert (code, error["code"]) == (4, "NO_SUCH_MOMENT") and "back it up" in error["message"]
+        assert (
+            "back it up" not in backup("restore", place, then, "--at", "2020-01-01")[1]["message"]
+        )
+        backup("create", place, "--url", url)
+    assert backup("restore", place, then, "--at", moment)[1]["keys"] == 1
+
+
 def test_a_directory_is_backed_up_and_restored(tmp_path, backup, capsys):
     place, url = tmp_path / "backups", f"file:{tmp_path}/data"
     assert backup("create", place, "--url", url)[1]["code"] == "NO_SUCH_STORE"

@@ -77,6 +77,11 @@ def restore(
     if not moments:
         raise NoSuchMoment("this place has no backups")
     moment = moments[-1] if moment is None else moment
+    if moment > moments[-1]:
+        raise NoSuchMoment(
+            "this moment is after the newest backup, so nothing was restored; "
+            "if the store still runs, back it up to this place and try again"
+        )
     damage = None
     # Runs at the same time, and the ends of chains, have some moments in common.
     for candidate in (one for one in moments if one >= moment):
