@@ -2,7 +2,6 @@
 
 import os
 import re
-import signal
 import subprocess
 
 import pytest
@@ -34,5 +33,5 @@ def test_the_buttons_break_and_mend_nodes_even_if_none_is_left(window, tmp_path)
             window.button("Start n2").click()
             window.says("n1 and n3 do not answer", ".head")
         finally:
-            demo.send_signal(signal.SIGINT)
+            demo.terminate()  # Programs in the background of a shell ignore SIGINT.
             demo.communicate(timeout=PATIENCE_S)

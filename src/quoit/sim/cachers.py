@@ -141,6 +141,11 @@ class _Socket:
     def get_extra_info(self, name: str) -> None:
         """There is no real socket."""
 
+    def pause_reading(self) -> None:
+        """Do nothing, because the cacher waits for its reply anyway."""
+
+    resume_reading = pause_reading
+
 
 class _Connection(RespConnection):
     """Sends each reply as soon as it has it."""
