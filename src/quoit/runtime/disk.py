@@ -21,8 +21,11 @@ _LARGE_BYTES = 8 * 1024 * 1024
 _PLENTY_BYTES = 2 * 1024 * 1024 * 1024
 _FREE_PAUSE_S = 0.1
 """The pause before the blocks of a large file are freed. Syncs of the log fit in between."""
+_WAITING_MAX = 16
+"""So many removed files may wait for that. Each takes a descriptor and a thread."""
 
 _freeing = threading.Lock()
+_places = threading.Semaphore(_WAITING_MAX)
 
 
 @contextlib.contextmanager
@@ -185,16 +188,22 @@ class RealDisk:
 
 
 def _close_later(descriptor: int) -> None:
-    """Close a removed file in another thread. The kernel frees its blocks then, one file at a time."""
+    """Close a removed file in another thread. The kernel frees its blocks then, one file at a time. If too
+    many wait already, close it now."""
+    if not _places.acquire(blocking=False):
+        os.close(descriptor)
+        return
 
     def close() -> None:
         with _freeing:
             time.sleep(_FREE_PAUSE_S)
+            _places.release()
             os.close(descriptor)
 
     try:
         threading.Thread(target=close, name="quoit-free", daemon=True).start()
     except RuntimeError:  # The process can have no more threads.
+        _places.release()
         os.close(descriptor)
 
 

@@ -40,3 +40,16 @@ def test_a_crowded_disk_gets_the_room_at_once(segment, monkeypatch):
         disk.RealDisk(str(segment.parent)).remove(segment.name)
         assert not segment.exists()
         assert not is_open(segment)
+
+
+def test_the_removal_of_a_long_history_does_not_use_up_the_descriptors(tmp_path, monkeypatch):
+    monkeypatch.setattr(disk, "_free_bytes", lambda found: 1 << 40)
+    monkeypatch.setattr(disk, "_FREE_PAUSE_S", 0)
+    paths = [tmp_path / f"{number}.old" for number in range(40)]
+    with disk._freeing:
+        for path in paths:
+            with path.open("wb") as file:
+                file.truncate(64 * 1024 * 1024)
+            disk.RealDisk(str(tmp_path)).remove(path.name)
+        assert 0 < sum(map(is_open, paths)) <= 16
+    until(lambda: not any(map(is_open, paths)), "the files to be closed")
