@@ -25,7 +25,8 @@ _WAITING_MAX = 16
 """So many removed files may wait for that. Each takes a descriptor and a thread."""
 
 _freeing = threading.Lock()
-_places = threading.Semaphore(_WAITING_MAX)
+_unclosed: set[threading.Event] = set()
+"""One for each removed file that waits. It is set when the file has been closed."""
 
 
 @contextlib.contextmanager
@@ -105,7 +106,16 @@ class RealFile:
             free = _free_bytes(os.fstatvfs(self._fd))
             if size - os.fstat(self._fd).st_blocks * 512 > free:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-            os.posix_fallocate(self._fd, 0, size)
+            waiting = _unclosed.copy()
+            try:
+                os.posix_fallocate(self._fd, 0, size)
+            except OSError as error:
+                if error.errno not in _NO_ROOM or not waiting:
+                    raise
+                # The free space does not show a quota, and removed files count for it until they are closed.
+                for closed in waiting:
+                    closed.wait()
+                os.posix_fallocate(self._fd, 0, size)
 
     def truncate(self, size: int) -> None:
         """Cut or extend to `size` bytes."""
@@ -190,20 +200,26 @@ class RealDisk:
 def _close_later(descriptor: int) -> None:
     """Close a removed file in another thread. The kernel frees its blocks then, one file at a time. If too
     many wait already, close it now."""
-    if not _places.acquire(blocking=False):
+    if len(_unclosed) >= _WAITING_MAX:
         os.close(descriptor)
         return
 
     def close() -> None:
-        with _freeing:
-            time.sleep(_FREE_PAUSE_S)
-            _places.release()
-            os.close(descriptor)
+        try:
+            with _freeing:
+                time.sleep(_FREE_PAUSE_S)
+                os.close(descriptor)
+        finally:
+            _unclosed.discard(closed)
+            closed.set()
 
+    closed = threading.Event()
+    _unclosed.add(closed)
     try:
         threading.Thread(target=close, name="quoit-free", daemon=True).start()
     except RuntimeError:  # The process can have no more threads.
-        _places.release()
+        _unclosed.discard(closed)
+        closed.set()
         os.close(descriptor)
 
 

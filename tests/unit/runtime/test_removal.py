@@ -1,10 +1,12 @@
 """When the room of a removed file comes back."""
 
 import contextlib
+import errno
 import os
 
 import pytest
 
+from quoit.base.errors import DiskFull
 from quoit.runtime import disk
 from tests.real.nodes import until
 
@@ -53,3 +55,20 @@ def test_the_removal_of_a_long_history_does_not_use_up_the_descriptors(tmp_path,
             disk.RealDisk(str(tmp_path)).remove(path.name)
         assert 0 < sum(map(is_open, paths)) <= 16
     until(lambda: not any(map(is_open, paths)), "the files to be closed")
+
+
+def test_the_room_of_a_removed_file_can_be_reserved_at_once_under_a_quota(segment, monkeypatch):
+    """The free space does not show a user's quota. The log deletes its history to get a new segment."""
+
+    def fallocate(descriptor, offset, size):
+        if segment.exists() or is_open(segment):
+            raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
+
+    monkeypatch.setattr(disk, "_free_bytes", lambda found: 1 << 40)
+    monkeypatch.setattr(os, "posix_fallocate", fallocate)
+    directory = disk.RealDisk(str(segment.parent))
+    with contextlib.closing(directory.open("2.log", create=True)) as file:
+        with pytest.raises(DiskFull):
+            file.allocate(4096)
+        directory.remove(segment.name)
+        file.allocate(4096)
