@@ -181,7 +181,7 @@ def test_a_leader_sends_fewer_heartbeats_only_while_it_has_nothing_to_do(resting
     assert beats_in(cluster, 840) == 14
 
 
-def test_three_heartbeats_fit_into_a_short_election_time_out_also_at_rest():
-    cluster = Cluster(3, idle_tick_us=IDLE_US, election_timeout_us=180_000)
+def test_heartbeats_keep_their_pace_at_rest_if_the_election_time_out_is_short():
+    cluster = Cluster(3, idle_tick_us=IDLE_US, election_timeout_us=240_000)
     cluster.pass_ms(7_200, tick_ms=60)
     assert beats_in(cluster, 600) == 10
