@@ -265,32 +265,33 @@ class History(Service):
 
     def _search(self, question: Question, takes: int, done: Done) -> None:
         """Look here, and then on the other nodes until one has the entries."""
-        shard = question.shard
         question = msgspec.structs.replace(question, takes=takes)
-        failure = _COMPACTED % shard
-        others: list[int] | None = None
+        failure = _COMPACTED % question.shard
+        self._look(question, partial(self._searched, question, done, None, failure))
 
-        def answered(reply: bytes) -> None:
-            nonlocal failure, others
-            if not reply.startswith(b"-"):
-                done(reply)
-                return
-            if not reply.startswith(b"-GONE"):
-                failure = reply
-            if others is None:
-                replica = self.shards.replicas.get(shard)
-                members = replica.core.members.everyone if replica is not None else ()
-                # The last one is asked first. An observer may be far away or frozen.
-                far = self.links.observers
-                others = sorted(
-                    self.links.connected, key=lambda peer: (peer not in far, peer in members, peer)
-                )
-            if others:
-                self._ask_node(others.pop(), question, answered)
-            else:
-                done(failure)
-
-        self._look(question, answered)
+    def _searched(
+        self, question: Question, done: Done, others: list[int] | None, failure: bytes, reply: bytes
+    ) -> None:
+        """One node has replied. `others` are the nodes that are left to ask, None if this is the first reply.
+        `failure` is the result if none has the entries."""
+        if not reply.startswith(b"-"):
+            done(reply)
+            return
+        if not reply.startswith(b"-GONE"):
+            failure = reply
+        if others is None:
+            replica = self.shards.replicas.get(question.shard)
+            members = replica.core.members.everyone if replica is not None else ()
+            # The last one is asked first. An observer may be far away or frozen.
+            far = self.links.observers
+            others = sorted(
+                self.links.connected, key=lambda peer: (peer not in far, peer in members, peer)
+            )
+        if others:
+            answered = partial(self._searched, question, done, others, failure)
+            self._ask_node(others.pop(), question, answered)
+        else:
+            done(failure)
 
     def _look(self, question: Question, done: Done) -> None:
         """Answer LOG or SEEK from what this node has."""
