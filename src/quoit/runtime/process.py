@@ -7,6 +7,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Coroutine
+from time import thread_time
 from typing import Any, NoReturn, TypeVar
 
 from quoit.runtime.descriptors import raise_limit
@@ -14,6 +15,10 @@ from quoit.runtime.descriptors import raise_limit
 __all__ = ["ignore_hangup", "run_process", "start_again", "started"]
 
 _SWITCH_INTERVAL_S = 0.0005
+_COLLECT_S = 60.0
+"""The shortest time between two full garbage collections."""
+_COLLECT_RATIO = 2000
+"""The time until the next full collection is at least so many times as long as the last one took."""
 
 _Result = TypeVar("_Result")
 
@@ -41,11 +46,21 @@ def ignore_hangup() -> None:
 
 
 def started() -> None:
-    """Call this when the node has started. It excludes the existing objects, which live as long as the
-    process, from garbage collection."""
+    """Call this in the event loop when the node has started. It excludes the existing objects, which live as
+    long as the process, from garbage collection."""
     gc.collect()
     gc.freeze()
     gc.set_threshold(50_000, 20, 50)
+    loop = asyncio.get_running_loop()
+    loop.call_later(_COLLECT_S, _collect, loop)
+
+
+def _collect(loop: asyncio.AbstractEventLoop) -> None:
+    """Free the cycles of references that have ended, such as those of broken connections. The interpreter
+    counts objects, not bytes or time, so it might never do that in a node."""
+    began_s = thread_time()
+    gc.collect()
+    loop.call_later(max(_COLLECT_S, _COLLECT_RATIO * (thread_time() - began_s)), _collect, loop)
 
 
 def start_again() -> NoReturn:

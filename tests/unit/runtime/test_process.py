@@ -1,0 +1,50 @@
+"""A running node collects its garbage from time to time."""
+
+import gc
+import weakref
+
+import pytest
+
+from quoit.runtime import process
+
+
+class Loop:
+    def __init__(self):
+        self.timers = []
+
+    def call_later(self, delay_s, call, *args):
+        self.timers.append((delay_s, lambda: call(*args)))
+
+
+class Cycle:
+    def __init__(self):
+        self.me = self
+
+
+@pytest.fixture
+def loop(monkeypatch):
+    """The event loop of a node that has started."""
+    loop, threshold = Loop(), gc.get_threshold()
+    monkeypatch.setattr(process.asyncio, "get_running_loop", lambda: loop)
+    gc.freeze()  # This spares the test a collection over all of pytest's objects.
+    process.started()
+    yield loop
+    gc.unfreeze()
+    gc.set_threshold(*threshold)
+
+
+def test_an_old_cycle_is_freed_although_the_node_allocates_nothing(loop):
+    for _ in range(2):
+        cycle = Cycle()
+        gc.collect()
+        left = weakref.ref(cycle)
+        del cycle
+        loop.timers.pop()[1]()
+        assert left() is None
+
+
+@pytest.mark.parametrize(("took_s", "delay_s"), [(0.001, 60), (0.25, 500)])
+def test_long_collections_are_rarer(loop, monkeypatch, took_s, delay_s):
+    monkeypatch.setattr(process, "thread_time", iter((0, took_s)).__next__)
+    loop.timers.pop()[1]()
+    assert [timer[0] for timer in loop.timers] == [delay_s]
