@@ -487,7 +487,7 @@ class Careful(_Rule, ConnectionBase):
         redis-py's cache, other threads ask as well, and would take the reply."""
         try:
             return self._unread <= 0 and bool(super().can_read(timeout))
-        except (TypeError, ValueError):
+        except (AttributeError, TypeError, ValueError):
             # Another thread or a finalizer has closed the connection meanwhile.
             if self.is_connected:
                 raise
