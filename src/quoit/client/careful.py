@@ -393,6 +393,11 @@ class _Rule:
             self._bound, self._multi, self.db = self._before
 
 
+def _is_of_closed_socket(error: AttributeError) -> bool:
+    """Whether a parser has used its socket or its reader after they were set to None."""
+    return error.obj is None and error.name is not None
+
+
 def _lost_transaction() -> redis.WatchError:
     return redis.WatchError(
         "the connection broke after WATCH or MULTI, so nothing of the transaction was run; begin it again"
@@ -441,7 +446,8 @@ class Careful(_Rule, ConnectionBase):
             # The previous user was interrupted, for example, or has left a transaction open.
             self._start_anew()
             self._bound = self._multi = False
-        if not self.is_connected:
+        # If `is_open` raises, it must do so here. Inside, redis-py would try again until its patience ends.
+        if not self.is_open():
             since_s = time.monotonic()
             super().connect()
             self._opened(since_s)
@@ -573,6 +579,13 @@ class Careful(_Rule, ConnectionBase):
             raise_own(error)
             self.avoid()
             raise self._unanswered(error) from None
+        except AttributeError as error:
+            raise_own(error)
+            # Older releases of redis-py do not expect that the connection is closed while they read.
+            if not _is_of_closed_socket(error):
+                raise
+            self._failed()
+            raise self._unanswered(redis.ConnectionError(_CLOSED)) from None
         finally:
             if self._usual_s and not (self._unread > 0 and self.is_connected):
                 self._wait_as_usual()
