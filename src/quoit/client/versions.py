@@ -369,7 +369,8 @@ class PoolBase(ConnectionPool):
             self._checkpid()
             with self._lock:
                 if connection in self._in_use_connections:
-                    if connection.should_reconnect():
+                    # The connections of redis-py's cache pass on only the methods that it knows.
+                    if getattr(connection, "_conn", connection).should_reconnect():
                         connection.disconnect()
                     super().release(connection)
 
