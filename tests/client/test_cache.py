@@ -156,8 +156,25 @@ def test_other_threads_do_not_take_the_reply_to_a_command(node: FakeNode) -> Non
     assert connection.read_response() == b"x"
 
 
+def _needs_redis_py(major: int) -> None:
+    if int(redis.__version__.partition(".")[0]) < major:
+        pytest.skip(f"this needs redis-py {major}")
+
+
+def test_news_that_another_thread_has_read_put_no_write_in_doubt(node: FakeNode) -> None:
+    _needs_redis_py(8)
+    node.answers.append(b":1\r\n")
+    db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
+    db.incr("a")
+    connection = db.connection_pool.get_connection()._conn
+    with pytest.raises(redis.TimeoutError) as caught:
+        connection.read_response(push_request=True, timeout=0, disconnect_on_error=False)
+    assert not isinstance(caught.value, quoit.OutcomeUnknown)
+
+
 def test_two_threads_may_read_the_same_key_at_once(node: FakeNode) -> None:
     """redis-py's cache sends only one command, and both would wait for a reply."""
+    _needs_redis_py(7)
     node.answers.extend((b"$1\r\n1\r\n", b"$1\r\n2\r\n"))
     url = f"redis://{node.address}"
     db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
@@ -170,7 +187,10 @@ def test_two_threads_may_read_the_same_key_at_once(node: FakeNode) -> None:
     assert node.greetings.count([b"HELLO", b"3"]) == 2
 
 
+@pytest.mark.long
 def test_threads_can_share_a_cache(url: str) -> None:
+    """redis-py lets them read from each other's connections, so the order of events is left to chance."""
+    _needs_redis_py(7)
     db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
     keys = [f"key{number}" for number in range(3)]
     db.mset(dict.fromkeys(keys, 0))

@@ -492,6 +492,8 @@ class Careful(_Rule, ConnectionBase):
         """Whether something has come. While this connection waits for a reply, the answer is False: with
         redis-py's cache, other threads ask as well, and would take the reply."""
         try:
+            if self._unread <= 0 and not timeout and self.is_cached_socket():
+                return self.has_input()
             return self._unread <= 0 and bool(super().can_read(timeout))
         except (AttributeError, TypeError, ValueError):
             # Another thread or a finalizer has closed the connection meanwhile.
@@ -575,6 +577,9 @@ class Careful(_Rule, ConnectionBase):
             self.disconnect()
             raise other from None
         except BROKEN as error:
+            if kwargs.get("timeout") == 0 and type(error) is redis.TimeoutError:
+                raise_own(error)
+                raise  # The cache has looked for news, and another thread had read them.
             self._failed()
             raise_own(error)
             self.avoid()

@@ -7,6 +7,8 @@ redis-py itself what that is. Remove a block when quoit no longer supports the r
 import functools
 import inspect
 import os
+import select
+import socket
 import threading
 from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
@@ -210,6 +212,20 @@ class ConnectionBase(_Rules, _Sync):
         forget = getattr(self._parser, "invalidation_push_handler_func", None)  # since 5.3
         if forget is not None:
             forget([b"invalidate", None])
+
+    def is_cached_socket(self) -> bool:
+        """Whether this is a plain socket with a cache, which several threads may read at once."""
+        handler = getattr(self._parser, "invalidation_push_handler_func", None)
+        reader = getattr(self._parser, "_reader", None)
+        return handler is not None and reader is not None and type(self._sock) is socket.socket
+
+    def has_input(self) -> bool:
+        """Like `can_read`, for such a socket. redis-py 8.1 also peeks at the data. If another thread has just
+        read them, it waits for more while it holds the cache's lock, which that thread needs."""
+        parser: Any = self._parser
+        poll = select.poll()
+        poll.register(parser._sock, select.POLLIN)
+        return bool(parser._reader.has_data() or poll.poll(0))
 
     def unsent(self) -> tuple[Any, ...] | None:
         """The command that redis-py's cache has not sent, or None if there is none. It expected to have the
