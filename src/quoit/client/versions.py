@@ -217,7 +217,8 @@ class ConnectionBase(_Rules, _Sync):
         """Whether this is a plain socket with a cache, which several threads may read at once."""
         handler = getattr(self._parser, "invalidation_push_handler_func", None)
         reader = getattr(self._parser, "_reader", None)
-        return handler is not None and reader is not None and type(self._sock) is socket.socket
+        sock: object = self._sock
+        return handler is not None and reader is not None and type(sock) is socket.socket
 
     def has_input(self) -> bool:
         """Like `can_read`, for such a socket. redis-py 8.1 also peeks at the data. If another thread has just
