@@ -9,7 +9,7 @@ import msgspec
 from quoit.client.directory_server import main
 from quoit.runtime.driver import Driver
 from quoit.runtime.options import NodeOptions
-from quoit.runtime.transport import Sockets
+from quoit.runtime.ports import Sockets
 
 _begin = Driver.__init__
 

@@ -43,6 +43,7 @@ __all__ = [
     "RELEASED_COMMANDS_MAX",
     "REPLIES_BYTES_MAX",
     "REPLIES_TURN_BYTES_MAX",
+    "REPLIES_TURN_CLIENTS_MAX",
     "REPLIES_TURN_MAX",
     "REPLICAS_MAX",
     "REPLY_BYTES_SMALL",
@@ -95,11 +96,12 @@ REPLY_BYTES_SMALL = 1024
 PENDING_COMMANDS_MIN = 1000
 PENDING_COMMANDS_MAX = 200_000
 # A turn begins about so many commands that had to wait, for instance for a leader, runs so many in batches,
-# takes so many from other nodes, and gives clients so many replies. The next turn continues, so that
-# heartbeats are never late.
+# takes so many from other nodes, and gives so many replies to so many clients. The next turn continues, so
+# that heartbeats are never late. It must give more replies than it runs commands, or they would pile up.
 RELEASED_COMMANDS_MAX = 1000
 TURN_COMMANDS_MAX = 2000
-REPLIES_TURN_MAX = 1000
+REPLIES_TURN_MAX = 4 * TURN_COMMANDS_MAX
+REPLIES_TURN_CLIENTS_MAX = 1000
 # A read of many members fetches about this many bytes of pages at once. More than 64 pages are not faster.
 PAGES_AHEAD_BYTES_MAX = 32 * 1024
 BATCH_COMMANDS_MAX = 1024

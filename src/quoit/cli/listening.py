@@ -6,7 +6,6 @@ number.
 """
 
 import errno
-import socket
 from collections.abc import Collection
 from pathlib import Path
 
@@ -18,7 +17,7 @@ from quoit.gateways.admin.access import is_loopback
 from quoit.runtime.directory import check_unused
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import ClusterView, read_view
-from quoit.runtime.transport import Sockets
+from quoit.runtime.ports import Sockets, bind
 
 __all__ = [
     "PORTS",
@@ -132,15 +131,9 @@ def _bind(config: ServeConfig, name: str, above: int, sockets: Sockets, *, must:
     raises Unusable if it `must` be free."""
     host = config.admin_host if name == "admin_port" else config.listen or config.host
     port = getattr(config, name) + above
-    group: list[socket.socket] = []
     try:
-        found = socket.getaddrinfo(
-            host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
-        )  # fmt: skip
-        for family, address in dict.fromkeys((info[0], info[4]) for info in found):
-            group.append(socket.create_server(address, family=family))
+        sockets[port] = bind(host, port)
     except (OSError, OverflowError) as error:
-        close_all({port: group})
         taken = isinstance(error, OSError) and error.errno == errno.EADDRINUSE
         if taken and not must:
             return False
@@ -150,5 +143,4 @@ def _bind(config: ServeConfig, name: str, above: int, sockets: Sockets, *, must:
         raise Unusable(
             f"port {port} of {host} {why}; nothing was changed; choose another one with {flag}{other}"
         ) from None
-    sockets[port] = group
     return True

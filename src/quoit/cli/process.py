@@ -34,8 +34,8 @@ from quoit.runtime.driver import REMOVED_HELP, Driver
 from quoit.runtime.nodes_file import view_of
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
+from quoit.runtime.ports import Sockets
 from quoit.runtime.process import ignore_hangup, run_process, start_again, started
-from quoit.runtime.transport import Sockets
 
 __all__ = ["run_node"]
 

@@ -16,8 +16,9 @@ from quoit.runtime.encryption import Encryption
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.notes import Notes
 from quoit.runtime.options import NodeOptions
+from quoit.runtime.ports import Port, Sockets, listen
 from quoit.runtime.tls import Tls
-from quoit.runtime.transport import Accepted, Acceptor, Dialer, Sockets, listen
+from quoit.runtime.transport import Accepted, Acceptor, Dialer
 from quoit.storage.identity import seal
 from quoit.wire.handshake import OLDEST_PROTOCOL, PROTOCOL
 
@@ -72,7 +73,7 @@ class PeerConnections:
         self.options = options
         self.dialers: dict[int, Dialer] = {}
         self.accepted = Accepted()
-        self.servers: list[asyncio.Server] = []
+        self.servers: list[Port] = []
         self._member = member
         self._node = member.node
         self._guard = member.links.guard
@@ -88,7 +89,7 @@ class PeerConnections:
         if self.options.peer_port:
             place = (self.options.host, self.options.peer_port)
             accept = self._encryption.guarded("peers", lambda: Acceptor(self, self.accepted))
-            self.servers = await listen(accept, *place, sockets)
+            self.servers = [listen(accept, *place, sockets)]
         for peer in self.options.node.nodes:
             self._dial(peer)
 

@@ -34,8 +34,8 @@ def others_possible() -> int:
 
 
 def shortened(backlog: int) -> int:
-    """The number of connections that may wait to be accepted, at most `backlog`. The event loop accepts them
-    all at once, before it can refuse one."""
+    """The number of connections that may wait to be accepted, at most `backlog`. The node may accept as many
+    before it can refuse one."""
     reserved = _reserved()
     return min(backlog, max(reserved - _OWN, reserved // 4))
 

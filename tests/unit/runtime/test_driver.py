@@ -1,13 +1,16 @@
 """One process's node: starting, serving, stopping, failing; three of them on loopback."""
 
 import asyncio
+import contextlib
 import os
 import socket
 import threading
 import time
+import types
 
 import msgspec
 import pytest
+import uvloop
 
 from quoit.base.errors import BadRequest, DiskFault, DiskFull, InvariantViolated, PeerFault
 from quoit.cli.ports import choose
@@ -103,7 +106,7 @@ async def until(condition):
 
 
 def run(main, *args):
-    asyncio.run(main(*args))
+    uvloop.run(main(*args))
 
 
 @pytest.mark.slow
@@ -583,7 +586,7 @@ def test_an_election_timeout_never_gets_shorter_than_the_leases(tmp_path):
         assert longer.node.config.lease_us == 300_000
         await longer.stop(0)
 
-    asyncio.run(main())
+    uvloop.run(main())
 
 
 async def old_commands(tmp_path, frozen):
@@ -633,7 +636,32 @@ async def old_commands(tmp_path, frozen):
 
 
 def test_a_node_that_was_frozen_runs_no_command_that_waited_for_it(tmp_path):
-    assert asyncio.run(old_commands(tmp_path, frozen=True)) == [b"", b"", b":1\r\n"]
+    assert uvloop.run(old_commands(tmp_path, frozen=True)) == [b"", b"", b":1\r\n"]
+
+
+def test_a_node_that_was_frozen_serves_none_of_many_clients_that_connected_meanwhile(tmp_path):
+    async def main():
+        driver = Driver(options(tmp_path))
+        await driver.start()
+        await driver.serve_clients(RespGateway(RespSettings()), "127.0.0.1", 0)
+        while not driver.node.serving:
+            await asyncio.sleep(0.001)
+        place = driver.client_servers[0].sockets[0].getsockname()
+        clients = [socket.create_connection(place) for _ in range(40)]
+        for client in clients:
+            client.send(b"INCR n\r\n")
+            client.setblocking(False)
+        driver.pulse.was_frozen = lambda since_us: True
+        driver._awake_us = 0
+        assert driver.wake()
+        replies = set()
+        for client in clients:
+            with client, contextlib.suppress(ConnectionResetError):
+                replies.add(await asyncio.get_running_loop().sock_recv(client, 100))
+        await driver.stop()
+        return replies
+
+    assert uvloop.run(main()) <= {b""}
 
 
 async def after_freeze(tmp_path, act):
@@ -663,7 +691,7 @@ def test_a_connection_that_is_read_right_after_a_freeze_runs_no_old_command(tmp_
         assert connection.session.given_up
         assert driver.gateway.room.limit != 8 << 20
 
-    asyncio.run(after_freeze(tmp_path, read))
+    uvloop.run(after_freeze(tmp_path, read))
 
 
 def test_a_turn_right_after_a_freeze_begins_no_old_commands(tmp_path):
@@ -674,11 +702,11 @@ def test_a_turn_right_after_a_freeze_begins_no_old_commands(tmp_path):
         driver.runner.run(driver._turn)
         assert given_up == [True]
 
-    asyncio.run(after_freeze(tmp_path, turn))
+    uvloop.run(after_freeze(tmp_path, turn))
 
 
 def test_a_node_that_was_busy_answers_all_clients_that_still_wait(tmp_path):
-    replies = asyncio.run(old_commands(tmp_path, frozen=False))
+    replies = uvloop.run(old_commands(tmp_path, frozen=False))
     assert sorted(replies) == [b":1\r\n", b":2\r\n", b":3\r\n"]
 
 
@@ -778,3 +806,19 @@ def test_finished_log_writes_do_not_multiply_the_turns_that_wait(tmp_path):
         await driver.stop(0)
 
     run(main)
+
+
+@pytest.mark.parametrize(("clients", "each", "sent"), [(3, 1000, 3000), (3000, 1, 1000)])
+def test_a_turn_sends_more_replies_than_it_can_make_but_not_to_all_clients(
+    tmp_path, clients, each, sent
+):
+    filled = []
+    sink = types.SimpleNamespace(fill=lambda ticket, _: filled.append(ticket), flush=lambda: None)
+    sessions = [Session(sink, number) for number in range(clients)]
+    driver = Driver(options(tmp_path))
+    driver.kick = lambda: None
+    driver._reply([(sessions[n // each], n, OK) for n in range(clients * each)])
+    assert len(filled) == sent
+    while driver._replies:
+        driver._reply([])
+    assert filled == list(range(clients * each))

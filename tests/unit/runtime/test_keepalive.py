@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+import uvloop
 
 from quoit.runtime.keepalive import Keepalive
 from tests.unit.gateways.harness import Client, Place
@@ -59,7 +60,7 @@ def test_a_port_passes_the_setting_on_to_its_connections() -> None:
         far.close()
         server.close()
 
-    asyncio.run(run())
+    uvloop.run(run())
 
 
 def test_sockets_of_a_directory_need_no_probes() -> None:

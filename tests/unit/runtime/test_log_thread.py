@@ -4,6 +4,7 @@ import asyncio
 import threading
 
 import pytest
+import uvloop
 
 from quoit.base.errors import DiskFault
 from quoit.quorum.agreement import Entry
@@ -59,7 +60,7 @@ def run(log, numbers, answers):
         assert not thread._thread.is_alive()
         return told
 
-    return asyncio.run(main())
+    return uvloop.run(main())
 
 
 def test_each_write_is_told_on_the_loop_when_it_is_durable():
@@ -107,7 +108,7 @@ def test_stopping_finishes_what_was_submitted():
         await asyncio.sleep(0.01)
         return told
 
-    assert len(asyncio.run(main())) == 20
+    assert len(uvloop.run(main())) == 20
 
 
 def test_a_slow_sync_is_logged(monkeypatch):
@@ -141,7 +142,7 @@ def test_a_real_log_holds_what_was_told_to_be_durable(tmp_path):
             await asyncio.to_thread(thread.stop)
         log.close()
 
-    asyncio.run(main())
+    uvloop.run(main())
     _, recovery = Log.open(RealDisk(str(tmp_path)), segment_bytes=1 << 16)
     assert recovery.shards[0].entries == entries
     assert not recovery.damaged

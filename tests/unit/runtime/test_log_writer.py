@@ -10,6 +10,7 @@ import struct
 import threading
 
 import pytest
+import uvloop
 
 from quoit.base.errors import DiskFault
 from quoit.quorum.agreement import Entry, HardState
@@ -84,7 +85,7 @@ def test_what_was_told_to_be_durable_is_in_the_log(tmp_path, monkeypatch, ring):
         assert await writing.write(update_of(200, data=bytes(1 << 20))) is None
         await writing.stop()
 
-    asyncio.run(main())
+    uvloop.run(main())
     assert entries_in(tmp_path) == list(range(1, 201))
 
 
@@ -134,7 +135,7 @@ def one_write(place, monkeypatch, results):
         await writing.stop()
         return found
 
-    return asyncio.run(main())
+    return uvloop.run(main())
 
 
 @pytest.mark.parametrize("results", [RECORD_FAILS, MARK_FAILS])
@@ -193,7 +194,7 @@ def test_a_process_with_many_open_files_finishes_its_last_write(tmp_path, monkey
 
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, 2000), hard))
     try:
-        asyncio.run(main())
+        uvloop.run(main())
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 

@@ -47,7 +47,7 @@ from quoit.runtime.encryption import Encryption
 from quoit.runtime.erasure import Erasure
 from quoit.runtime.keepalive import Keepalive
 from quoit.runtime.options import NodeOptions
-from quoit.runtime.transport import Refused, listen
+from quoit.runtime.ports import Port, Refused, listen
 
 __all__ = ["all_routes", "serve_admin"]
 
@@ -89,7 +89,7 @@ async def serve_admin(
     `connect` makes a connection to the node's Redis port, through which requests read data.
     The caller must call `cleanup()` on the result.
     Raises OSError if the port is in use."""
-    servers: list[asyncio.Server] = []
+    servers: list[Port] = []
 
     async def close(app: web.Application) -> None:
         for server in servers:
@@ -115,7 +115,7 @@ async def serve_admin(
     if encryption is not None:
         accept = encryption.guarded("local admin" if local else "admin", accept)
     try:
-        servers += await listen(accept, address, port, {port: list(sockets)} if sockets else {})
+        servers.append(listen(accept, address, port, {port: list(sockets)} if sockets else {}))
     except OSError:
         await runner.cleanup()
         raise

@@ -1,0 +1,118 @@
+"""Accepts the connections to a port.
+
+uvloop's own servers accept one connection in each pass of the event loop. A pass of a busy node takes some
+tens of milliseconds, so when hundreds of clients connect at once, the last one would wait for many seconds.
+"""
+
+import asyncio
+import socket
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from quoit.runtime.descriptors import others_possible, shortened
+
+__all__ = ["Port", "Refused", "Sockets", "bind", "listen"]
+
+Sockets = dict[int, list[socket.socket]]
+"""Port -> the sockets that already listen on it, one for each address of the host."""
+Factory = Callable[[], asyncio.BaseProtocol]
+
+_STARTING_MAX = 256
+"""So many connections are set up at the same time, so that heartbeats do not wait for thousands of them."""
+_PAUSE_S = 0.1
+"""How long to accept nothing if the process has run out of descriptors or memory."""
+
+
+class Refused(asyncio.Protocol):
+    """A connection that is closed at once."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Close it."""
+        transport.close()
+
+
+class Port:
+    """Gives each connection to the listening `sockets` a protocol object from `factory`. It owns the sockets.
+
+    _starting  the tasks that set up accepted connections; Invariant: no more than `_backlog`
+    """
+
+    def __init__(self, factory: Factory, sockets: Sequence[socket.socket], backlog: int) -> None:
+        self.sockets = list(sockets)
+        self._factory = factory
+        self._backlog = backlog
+        self._loop = asyncio.get_running_loop()
+        self._starting: set[asyncio.Task[None]] = set()
+        for listening in self.sockets:
+            listening.setblocking(False)
+            listening.listen(backlog)
+            self._watch(listening)
+
+    def _watch(self, listening: socket.socket) -> None:
+        if listening in self.sockets:
+            self._loop.add_reader(listening.fileno(), self._accept, listening)
+
+    def _accept(self, listening: socket.socket) -> None:
+        for _ in range(max(1, min(self._backlog, _STARTING_MAX)) - len(self._starting)):
+            try:
+                connection, _ = listening.accept()
+            except BlockingIOError:
+                return
+            except ConnectionAbortedError:
+                continue
+            except OSError:
+                self._loop.remove_reader(listening.fileno())
+                self._loop.call_later(_PAUSE_S, self._watch, listening)
+                return
+            task = self._loop.create_task(self._start(connection))
+            self._starting.add(task)
+            task.add_done_callback(self._starting.discard)
+
+    async def _start(self, connection: socket.socket) -> None:
+        try:
+            connection.setblocking(False)
+            if connection.family != socket.AF_UNIX:
+                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            await self._loop.connect_accepted_socket(self._factory, connection)
+        except OSError:
+            connection.close()  # The other side has gone already.
+
+    def refuse_waiting(self) -> None:
+        """Close all connections that the kernel has made and this process has not accepted yet."""
+        for listening in self.sockets:
+            # The kernel keeps one more than the backlog. New ones may come as fast as these are closed.
+            for _ in range(self._backlog + 1):
+                try:
+                    with suppress(ConnectionAbortedError):
+                        listening.accept()[0].close()
+                except OSError:
+                    break
+
+    def close(self) -> None:
+        """Accept no further connections, and release the port."""
+        sockets, self.sockets = self.sockets, []
+        for listening in sockets:
+            self._loop.remove_reader(listening.fileno())
+            listening.close()
+
+
+def listen(factory: Factory, host: str, port: int, sockets: Sockets, backlog: int = 0) -> Port:
+    """Accept connections to `host:port`. Uses the port's `sockets` if it is already open. `backlog` is larger
+    than usual for a port to which many clients connect at once. Raises OSError if the port is in use."""
+    opened = sockets[port] if port in sockets else bind(host, port)
+    return Port(factory, opened, shortened(backlog) if backlog else others_possible())
+
+
+def bind(host: str, port: int) -> list[socket.socket]:
+    """A listening socket for each address of `host`. Raises OSError or OverflowError, and then none is
+    open."""
+    found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    opened: list[socket.socket] = []
+    try:
+        for family, address in dict.fromkeys((info[0], info[4]) for info in found):
+            opened.append(socket.create_server(address, family=family))
+    except BaseException:
+        for one in opened:
+            one.close()
+        raise
+    return opened
