@@ -32,6 +32,7 @@ from tests.mutants.table_once import ONCE_MUTANTS
 from tests.mutants.table_paxos import PAXOS_MUTANTS
 from tests.mutants.table_record import RECORD_MUTANTS
 from tests.mutants.table_replicas import REPLICA_MUTANTS
+from tests.mutants.table_silence import SILENCE_MUTANTS
 from tests.mutants.table_splitting import SPLITTING_MUTANTS
 from tests.mutants.table_sql import SQL_MUTANTS
 from tests.mutants.table_tested import TESTED_MUTANTS
@@ -46,7 +47,7 @@ MUTANTS = [
     *GENERAL_MUTANTS, *PAXOS_MUTANTS, *TRANSACTION_MUTANTS, *SPLITTING_MUTANTS, *MEMBER_MUTANTS,
     *EXPIRY_MUTANTS, *FEED_MUTANTS, *DATA_MUTANTS, *REPLICA_MUTANTS, *LOAD_MUTANTS,
     *USER_MUTANTS, *OLD_READ_MUTANTS, *OBSERVER_MUTANTS,
-    *CONTRACT_MUTANTS,
+    *CONTRACT_MUTANTS, *SILENCE_MUTANTS,
     *LOCK_MUTANTS, *COMMAND_MUTANTS, *WAITING_MUTANTS, *RECORD_MUTANTS, *DISK_MUTANTS, *CLIENT_MUTANTS,
     *ONCE_MUTANTS, *SQL_MUTANTS, *HISTORY_MUTANTS, *TESTED_MUTANTS,
 ]  # fmt: skip

@@ -32,6 +32,8 @@ _DECIDE_US = 100_000
 _DECIDE_SHARD_US = 500
 """How often to decide if no report brings news. A decision looks at all shards, so with many of them it costs
 more."""
+_DECIDE_IDLE_SHARD_US = 2_000
+"""The same while no job, split or merge is under way."""
 _RETRY_US = 1_000_000
 _GRACE_US = 10_000_000
 """A shard without a report for so long has no leader."""
@@ -149,7 +151,8 @@ class Rebalancer(Service):
             self._send(leader, self.reports.report(self.cluster.state.version))
         if leads and now_us >= self.decide_us:
             shards = len(self.cluster.state.shards)
-            self.decide_us = now_us + max(_DECIDE_US, _DECIDE_SHARD_US * shards)
+            each_us = _DECIDE_IDLE_SHARD_US if self.may_rest else _DECIDE_SHARD_US
+            self.decide_us = now_us + max(_DECIDE_US, each_us * shards)
             self._decide(now_us)
 
     def _watch_nodes(self, now_us: int) -> None:

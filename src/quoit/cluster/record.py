@@ -48,6 +48,7 @@ times a second. A peer that misses a version asks for it after the next announce
 _CHECK_US = 200_000
 _CHECK_ELSEWHERE_US = 1_000_000
 _END_US = 100_000
+_END_REPLICA_US = 1_000
 """How often to look for replicas of shards that have ended, and for nodes that have returned."""
 _WAIT_US = 1_000_000
 """How long an applied proposal waits until this node's copy shows it."""
@@ -352,7 +353,7 @@ class ClusterRecord(Service):
     def tick(self, now_us: int) -> None:
         self.refresh()
         if now_us >= self.end_us:
-            self.end_us = now_us + _END_US
+            self.end_us = now_us + max(_END_US, _END_REPLICA_US * len(self.shards.replicas))
             if self.is_heard:
                 self.shards.end_merged(self.state.has_ended)
             self._readmit()

@@ -24,10 +24,12 @@ from quoit.node.frames import CoreMessage, decode_frame
 from quoit.node.links import Links
 from quoit.node.rollback_guard import RollbackGuard, Standing
 from quoit.node.service import Service
+from quoit.node.services.shared_beats import SharedBeats
 from quoit.node.session import Session
 from quoit.node.shards import Shards
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import Ready
+from quoit.quorum.silence import NEVER_US
 from quoit.shard.replica import Replica
 from quoit.storage.api import Engine, Group, Recovery, ShardUpdate
 from quoit.storage.log import Log, Write
@@ -75,9 +77,11 @@ class Node:
     disk       the log and the engine, and what waits for them
     shards     this node's replicas
     commands   what clients want
+    beats      lets idle shards fall silent. It is a service, but keeps time together with the cores
     counters   totals since the start, for people
     replicas, serving, due, beating  those of `shards`
     waiting    the replicas where something may have to end because time passes
+    timed      the replicas whose cores have a deadline. Those of silent shards have none
     deadline_us  no core has a deadline before this time
     next_tick_us  when the node needs its next tick; each turn may change it
     left_out   for how many ticks in a row the services that may rest were left out
@@ -128,11 +132,13 @@ class Node:
             config, clock, rng, self.links, self.shards, self.counters, first_id
         )
         self.shards.open(recovery, self.commands, recorded)
+        self.beats = SharedBeats(config, self.links, self.shards, first_id)
         self.replicas = self.shards.replicas
         self.serving = self.shards.serving
         self.due = self.shards.due
         self.beating = self.shards.beating
         self.waiting: dict[Replica, None] = {}
+        self.timed: dict[Replica, None] = {}
         self.deadline_us = 0
         self.next_tick_us = self._ticked_us = clock.now_us()
         self._ticked = True
@@ -146,6 +152,7 @@ class Node:
         self._services: list[Service] = []
         self._hurrying: list[Service] = []
         self._addresses: dict[int, Service] = {}
+        self.plug_in([self.beats])
 
     def plug_in(self, services: Sequence[Service]) -> None:
         """Give the node its services. They hear of everything in this order."""
@@ -279,17 +286,22 @@ class Node:
             self.next_tick_us = max(self.next_tick_us, min(self.deadline_us, latest_us))
 
     def _tick_cores(self, now: int) -> None:
-        earliest_us = now + _SCAN_US
-        beat_us = 0
-        if self._sleeps and now - self._worked_us >= _REST_AFTER_US:
-            period_us = self.config.sleeping_heartbeat_us
-            beat_us = (now // period_us + 1) * period_us
-        for replica in self.replicas.values():
+        beats = self.beats
+        sleeps = self._sleeps and now - self._worked_us >= _REST_AFTER_US
+        period_us = self.config.sleeping_heartbeat_us if sleeps else self.config.heartbeat_us
+        beat_us = (now // period_us + 1) * period_us
+        earliest_us = min(now + _SCAN_US, beats.keep_time(now, beat_us))
+        for replica in [*self.timed, *(one for one in self.due if one not in self.timed)]:
             core = replica.core
             deadline_us = core.next_deadline_us()
+            if deadline_us == NEVER_US or not self._is_here(replica):
+                self.timed.pop(replica, None)
+                continue
             if now >= deadline_us:
+                if beats.followers and beats.silences(replica):
+                    continue
                 core.tick(now)
-                if beat_us:
+                if sleeps:
                     core.beat_at(beat_us)
                 deadline_us = core.next_deadline_us()
             if deadline_us < earliest_us:
@@ -403,6 +415,8 @@ class Node:
         for them."""
         core = replica.core
         must_wait = False
+        if core.silent is not None:
+            core.speak(now)
         if replica.was_serving and replica.can_run():
             must_wait = self._must_end()
             if not must_wait:
@@ -411,7 +425,10 @@ class Node:
                 replica.wake()
         if core.has_ready:
             replica.wake()
-        self.deadline_us = min(self.deadline_us, core.next_deadline_us())
+        deadline_us = core.next_deadline_us()
+        if deadline_us != NEVER_US:
+            self.timed[replica] = None
+            self.deadline_us = min(self.deadline_us, deadline_us)
         if replica.is_waiting():
             self.waiting[replica] = None
         return not must_wait
@@ -461,9 +478,14 @@ class Node:
                 replica in self.due or not has_work or (core.only_beats and replica in self.beating),
                 "work is not forgotten", shard=replica.id,
             )  # fmt: skip
+            known_us = self.deadline_us if replica in self.timed else NEVER_US
             invariant(
-                replica in self.due or self.deadline_us <= replica.core.next_deadline_us(),
+                replica in self.due or known_us <= core.next_deadline_us(),
                 "no deadline is forgotten", shard=replica.id,
+            )  # fmt: skip
+            invariant(
+                replica in self.due or core.silent is None or core.is_done,
+                "a leader with work is not silent", shard=replica.id,
             )  # fmt: skip
         for replica in self.serving.values():
             replica.locks.check()

@@ -167,6 +167,11 @@ class Core(SharedCore):
         """When the newest round began that a majority has answered."""
         return self.contact.contact_us
 
+    @property
+    def is_steady(self) -> bool:
+        """Whether no change of members is under way."""
+        return not (self.config_pending or self.leaving) and len(self.groups) == 1
+
     def broadcast_heartbeat(self, round_number: int, now_us: int) -> None:
         """Send every follower a heartbeat, even if other messages are on their way."""
         if self.contact is not self.rounds:

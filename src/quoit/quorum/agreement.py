@@ -12,13 +12,14 @@ For each `Ready`, the node must do the following in this order:
 The node may call `ready()` again before an earlier write is durable. Writes become durable in order.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
 import msgspec
 
 from quoit.base.ids import Index, NodeId, Term
 from quoit.quorum.members import Members
+from quoit.quorum.silence import Answers, SharedBeat
 
 __all__ = [
     "CONFIG",
@@ -149,6 +150,10 @@ class Agreement(Protocol):
     members: Members
     """The members that this core uses now. Raft takes them from the newest entry in the log, and Paxos from
     the newest applied one. Each change replaces the value."""
+    shared: SharedBeat | None
+    """Follower: the beats that stand for its leader's heartbeats (silence.py)."""
+    silent: Mapping[NodeId, Answers] | None
+    """Leader: not None while it sends no heartbeats. The node must call `speak` when it gets any work."""
 
     @property
     def members_durable(self) -> bool:
@@ -168,6 +173,11 @@ class Agreement(Protocol):
     @property
     def is_leader(self) -> bool:
         """Whether this replica leads, as far as it knows."""
+        ...
+
+    @property
+    def is_done(self) -> bool:
+        """Whether this replica leads, and has nothing to do but to say so."""
         ...
 
     def step(self, sender: NodeId, message: Any, now_us: int) -> None:
@@ -267,6 +277,23 @@ class Agreement(Protocol):
 
     def beat_at(self, at_us: int) -> None:
         """Leader: send the next heartbeat at this time. Call it only just after `tick`."""
+        ...
+
+    def share_beat(self, beat: SharedBeat, leader: NodeId, term: Term) -> bool:
+        """Follower: let the beats of `leader` stand for its heartbeats in `term`, if that is possible."""
+        ...
+
+    def leave_beat(self) -> None:
+        """Follower: wait for the leader's own messages again."""
+        ...
+
+    def fall_silent(self, sharing: Mapping[NodeId, Answers]) -> bool:
+        """Leader: send no more heartbeats if the shared beats of these peers are enough. Call it instead of
+        `tick`, and then `tick` if it returns False."""
+        ...
+
+    def speak(self, now_us: int, *, at_least_once: bool = False) -> None:
+        """Leader: send heartbeats again, if they are needed or `at_least_once`."""
         ...
 
     def most_advanced(self, among: list[NodeId]) -> NodeId:

@@ -60,5 +60,5 @@ class Rounds:
         self.acknowledged = round_number
         sent = self._sent
         while sent and sent[0][0] <= round_number:
-            self.contact_us = sent.popleft()[1]
+            self.contact_us = max(self.contact_us, sent.popleft()[1])
         return True

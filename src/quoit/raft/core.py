@@ -155,6 +155,11 @@ class Core(SharedCore):
         """When the newest round began that a quorum has answered."""
         return self.rounds.contact_us
 
+    @property
+    def is_steady(self) -> bool:
+        """Whether no change of members is under way."""
+        return self.change_finished and len(self.configs) == 1
+
     def broadcast_heartbeat(self, round_number: int, now_us: int) -> None:
         """Send every follower a heartbeat, even if other messages are on their way."""
         for peer, progress in self.progress.items():

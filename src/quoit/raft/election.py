@@ -3,6 +3,7 @@
 6.2, check-quorum)."""
 
 from quoit.base.ids import Index, NodeId, Term
+from quoit.quorum import silence
 from quoit.quorum.agreement import EMPTY
 from quoit.quorum.majority import VoteResult, vote_result
 from quoit.raft.core import CANDIDATE, LEADER, PRE_CANDIDATE, Core
@@ -100,6 +101,7 @@ def refuses_votes(core: Core, now_us: int) -> bool:
     if core.role == LEADER and core.alone:
         # This leader is its own quorum. The candidate may not know yet that it was removed.
         return True
+    silence.catch_up(core, now_us)
     contact_us = core.rounds.contact_us if core.role == LEADER else core.contact_us
     return now_us - contact_us < core.config.election_timeout_us
 

@@ -16,7 +16,7 @@ from typing import Any
 from quoit.base.check import invariant
 from quoit.base.errors import NotLeader
 from quoit.base.ids import Index, NodeId, Term
-from quoit.quorum import snapshot, transfer
+from quoit.quorum import silence, snapshot, transfer
 from quoit.quorum.agreement import EFFECTS, HardState, SnapshotMeta
 from quoit.quorum.core import SharedCore
 from quoit.quorum.members import Members
@@ -46,7 +46,9 @@ class Raft(Core):
             return False
         if self.alone:
             return True
-        return self.config.lease_enabled and self.lease.valid(now_us)
+        if not self.config.lease_enabled:
+            return False
+        return self.lease.valid(now_us) or silence.renews(self, now_us)
 
     # Inputs
 
@@ -90,7 +92,9 @@ class Raft(Core):
 
     def next_deadline_us(self) -> int:
         """When `tick` must be called next."""
-        return self.heartbeat_us if self.role == LEADER else self.election_us
+        if self.role == LEADER:
+            return self.heartbeat_us if self.silent is None else silence.NEVER_US
+        return self.election_us if self.shared is None else silence.NEVER_US
 
     def propose(self, data: bytes, now_us: int, kind: int = EFFECTS) -> tuple[Index, Term]:
         """Leader: append an entry. Raises NotLeader if nothing was proposed."""

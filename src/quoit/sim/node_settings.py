@@ -30,6 +30,7 @@ def node_config(
         election_timeout_us=timeouts[number - 1] if timeouts else options.election_timeout_us,
         lease_us=options.election_timeout_us,
         heartbeat_us=options.heartbeat_us,
+        shared_beat_shards_min=1 if options.shared_beats else 4,
         lease_enabled=options.lease,
         drift_ppm=options.drift_ppm,
         tick_us=options.tick_us,

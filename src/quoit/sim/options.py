@@ -131,6 +131,8 @@ class Options(msgspec.Struct, kw_only=True):
     consensus: str = "raft"
     quorum: str = "majority"
     lease: bool = True
+    shared_beats: bool = False
+    """Whether idle shards fall silent even if there are only a few."""
     drift_ppm: int = 10_000
     election_timeouts_us: list[int] = []
     """Election time-outs of the nodes. If empty, all use election_timeout_us. Leases always do."""
@@ -326,6 +328,7 @@ def draw(
         quorum=quorum,
         shards=rng.choices((1, 2, 3, 4), (40, 30, 15, 15))[0],
         lease=rng.random() < 0.8,
+        shared_beats=stream(seed, "shared_beats").random() < 0.4,
         drift_ppm=rng.choice((10_000, 10_000, 1_000, 50_000)),
         clients=rng.choice((4, 8, 8, 12)),
         pipeliners=load.choice((1, 2, 4)),

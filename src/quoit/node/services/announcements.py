@@ -72,6 +72,7 @@ class _Pace:
             previous leader named
     goals   connected voter -> the index that it must reach, and how many looks have found it short of that
     news    how many more repetitions go to all peers, because `behind` has changed
+    is_calm  whether the last look found all voters at their goals, and nothing new
     """
 
     def __init__(self, term: int, behind: tuple[int, ...]) -> None:
@@ -79,6 +80,7 @@ class _Pace:
         self.behind = behind
         self.goals: dict[int, tuple[int, int]] = {}
         self.news = 0
+        self.is_calm = False
 
     def look(self, core: Agreement, connected: Container[int], patience: int, now_us: int) -> None:
         """Judge each voter. One that has not reached its goal after `patience` looks is late."""
@@ -102,6 +104,7 @@ class _Pace:
         self.goals = goals
         self.news = _NEWS_TIMES if tuple(behind) != self.behind else max(0, self.news - 1)
         self.behind = tuple(behind)
+        self.is_calm = not (self.news or behind or any(looks for _, looks in goals.values()))
 
 
 class Announcements(Service):
@@ -175,14 +178,13 @@ class Announcements(Service):
     def may_rest(self) -> bool:
         """Only if there is nothing to repeat, and no voter is late. Peers count on the pace."""
         connected = self.links.connected
+        settled_us = self.clock.now_us() - _SETTLED_US
+        connected_us = max(connected.values(), default=0)
         for shard, pace in self.paces.items():
             # Only voters have goals.
-            if pace.news or pace.behind or len(pace.goals) < len(connected):
+            if not pace.is_calm or len(pace.goals) < len(connected):
                 return False
-            if any(looks for _, looks in pace.goals.values()):
-                return False
-            since_us = max([self.changed_us.get(shard, 0), *connected.values()])
-            if self.clock.now_us() - since_us < _SETTLED_US:
+            if max(self.changed_us.get(shard, 0), connected_us) > settled_us:
                 return False
         return True
 
@@ -213,6 +215,8 @@ class Announcements(Service):
         pace = self.paces.get(replica.id)
         if pace is None or pace.term != replica.core.term:
             pace = _Pace(replica.core.term, self.behind_in(replica.id))
+        if pace.is_calm and replica.core.silent is not None:
+            return pace
         patience = max(2, _BEHIND_US // self._every_us)
         pace.look(replica.core, self.links.connected, patience, now_us)
         self.behind[replica.id] = pace.behind

@@ -57,6 +57,8 @@ _REST_US = 5_000_000
 deleted entries in the engine. If the index is short, each part of the sweep passes over all of them."""
 _SOON_MS = 2_000
 """This is much longer than the pause between two ticks of a service that rests."""
+_TIME_SHARD_US = 3_000
+"""The time of a shard is seldom ahead of Unix time, so a node with many shards does not ask at each step."""
 _INDEX_LOW, _INDEX_HIGH = b"x", b"y"
 _EXISTS, _HLEN = COMMANDS[b"EXISTS"], COMMANDS[b"HLEN"]
 
@@ -69,6 +71,7 @@ class Expiry(Service):
     asked     the shards that the current step waits for
     begun_us  when the latest step began; `under_way` tells whether it has not ended
     next_us   when the next one may begin
+    times_us  when a step asks the shards for their times again, even if nothing is due by Unix time
     cursor    the index key at which the next step begins; empty for the start of the index
     swept     the index key at which the next part of the sweep begins, and `sweep_us` when it does
     sweep_entries  how many entries that part has
@@ -84,7 +87,7 @@ class Expiry(Service):
         self.cursor = b""
         self.under_way = False
         self.begun_us = 0
-        self.next_us = 0
+        self.next_us = self.times_us = 0
         self.swept = _INDEX_LOW
         self.sweep_us = 0
         self.sweep_entries = _ENTRIES_PER_SWEEP
@@ -169,6 +172,11 @@ class Expiry(Service):
     def _step(self, late_us: int) -> bool:
         """Read the keys of the next due index entries. `late_us` is for how long the step could not
         begin. Returns whether there were any such keys, or entries without one."""
+        now_us = self.clock.now_us()
+        if now_us < self.times_us and not (self.cursor or self.has_due(self.clock.wall_ms() + 1)):
+            self.asked = []
+            return False
+        self.times_us = now_us + _TIME_SHARD_US * len(self.shards.serving)
         times = {
             shard: replica.now_ms()
             for shard, replica in self.shards.serving.items()
