@@ -11,11 +11,11 @@ from typing import Protocol
 
 __all__ = ["Beacon", "Line"]
 
-_SILENT_US = 100_000
-"""The event loop does not run for so long before the first message. An idle one runs every 90 ms."""
-_LOOK_US = 130_000
+_SILENT_US = 130_000
+"""The event loop does not run for so long before the first message. An idle one runs every 120 ms."""
+_LOOK_US = 140_000
 """The first look comes when the event loop has not run for so long. Even after the pause between the
-heartbeats of an idle node, that is well within an election time-out."""
+heartbeats of an idle node, that is within an election time-out."""
 _AGAIN_US = 50_000
 _PATIENCE_US = 10_000_000
 """If one command takes longer than this, other nodes may take over. Scripts end earlier."""

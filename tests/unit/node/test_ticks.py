@@ -175,7 +175,7 @@ def beats_in(cluster, milliseconds):
 def test_a_leader_sends_fewer_heartbeats_only_while_it_has_nothing_to_do(resting):
     cluster, _ = resting
     cluster.pass_ms(6_300, tick_ms=30)
-    assert beats_in(cluster, 900) == 10
+    assert beats_in(cluster, 960) == 8
     assert Client(cluster, cluster.leader()).ask("SET", "k", "v") == b"+OK\r\n"
     cluster.pass_ms(100)
     assert beats_in(cluster, 840) == 14

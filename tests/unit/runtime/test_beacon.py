@@ -29,7 +29,7 @@ def test_a_long_command_is_reported_in_time():
     process = Process()
     process.computes(1000 * MS)
     assert process.said[0] <= 150 * MS, "an election can begin after 300 ms"
-    assert len(process.said) == 19
+    assert len(process.said) == 18
 
 
 def test_the_thread_sleeps_longer_beside_an_idle_event_loop_but_is_not_late():
@@ -40,7 +40,7 @@ def test_the_thread_sleeps_longer_beside_an_idle_event_loop_but_is_not_late():
         process.now_us += round(process.beacon.pause_s() * 1e6)
         process.used += 1
         process.beacon.look()
-    assert process.said == [130 * MS, 180 * MS, 230 * MS, 280 * MS, 330 * MS]
+    assert process.said == [140 * MS, 190 * MS, 240 * MS, 290 * MS, 340 * MS]
 
 
 def test_an_event_loop_that_runs_needs_no_report():
@@ -53,7 +53,7 @@ def test_an_event_loop_that_runs_needs_no_report():
 
 def test_an_event_loop_that_waits_for_a_disk_is_not_reported():
     process = Process()
-    process.computes(100 * MS)
+    process.computes(150 * MS)
     told = len(process.said)
     for _ in range(20):
         process.now_us += 50 * MS

@@ -29,8 +29,8 @@ _ANSWER = b"!"
 _LEVEL = 8
 """All nodes of a cluster with this level understand these messages. So scripts may be long although a peer
 has only just connected and has not said anything yet."""
-AWAY_US = 160_000
-"""A node that has read nothing for longer than this calls `was_away`. An idle one wakes up every 90 ms."""
+AWAY_US = 170_000
+"""A node that has read nothing for longer than this calls `was_away`. An idle one wakes up every 120 ms."""
 
 
 class LongWork(Service):
