@@ -186,8 +186,8 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     heartbeat_ms: Annotated[
         int, Option(help="Time between a leader's heartbeats. [default: 60]")
     ] = 60
-    """How often a leader sends a heartbeat. An idle node waits up to one and a half times as long, but at
-    most a third of `election_timeout_ms`."""
+    """How often a leader sends a heartbeat. An idle node waits up to twice as long, but at most
+    two fifths of `election_timeout_ms`."""
     lease: Annotated[
         bool, Option(help="Let leaders with a lease answer reads alone. [default: on]")
     ] = True
