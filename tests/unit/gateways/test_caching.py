@@ -231,6 +231,7 @@ def test_a_client_may_hear_of_a_change_while_it_reads_a_large_reply(
     reader.transport.jammed = True
     reader.send(encode("GET", "large"))
     writer.run("SET", "a", "1")
+    reader.transport.unjam()
     assert not reader.transport.aborted and reader.taken().endswith(changed(b"a"))
 
 

@@ -103,7 +103,9 @@ def test_a_client_may_send_a_long_pipeline_before_it_reads(place: Place, client:
     for _ in range(100):
         client.send(encode("GET", "big") * 60)
     client.send(encode("GET", "big"))
-    assert client.transport.reading and client.taken().count(b"$1000") == 6001
+    assert client.transport.reading and client.host.commands.submitted > 6001
+    client.transport.unjam()
+    assert client.taken().count(b"$1000") == 6001
 
 
 def test_the_clients_of_a_node_share_the_room_for_unread_replies() -> None:

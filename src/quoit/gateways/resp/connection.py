@@ -40,6 +40,7 @@ from quoit.data.users import DEFAULT
 from quoit.gateways.resp.caching import Caching
 from quoit.gateways.resp.client import Client
 from quoit.gateways.resp.gate import answer_own, refuse, run_checked
+from quoit.gateways.resp.gathering import Gathering
 from quoit.gateways.resp.intake import PIPELINE_BYTES
 from quoit.gateways.resp.own import address, full_name, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
@@ -117,7 +118,7 @@ class RespConnection:
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE
     _gave_way  whether the backlog and `_ordered` wait for the next pass of the event loop (intake.py)
     _blocking  the ticket of the latest blocking command that takes something, such as BLPOP
-    _congested  whether the transport is above its high-water mark
+    _congested  whether the transport is above its high-water mark. Then `_transport` is a Gathering
     _unread   the reply bytes that the gateway counts for this client while it is congested
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
     _counted  the bytes that this client holds, as far as the gateway knows
@@ -249,6 +250,8 @@ class RespConnection:
         """The client will send nothing more. Returns True to stay open until it has all its replies."""
         self._eof = True
         if not (self._slots or self._backlog):
+            if self._congested:
+                self._transport.flush()
             return False
         self.stop_blocking()
         return True
@@ -393,7 +396,9 @@ class RespConnection:
 
     def pause_writing(self) -> None:
         """The transport's buffer is above its high-water mark."""
-        self._congested = True
+        if not self._congested:
+            self._congested = True
+            self._transport = Gathering(self._transport)
         self._weigh()
 
     def _weigh(self) -> None:
@@ -415,8 +420,12 @@ class RespConnection:
 
     def resume_writing(self) -> None:
         """The transport's buffer has drained."""
+        was_congested = self._congested
         self._congested = self.session.blocked = False
         self._set_unread(0)
+        if was_congested:
+            gathering, self._transport = self._transport, self._transport.transport
+            gathering.flush()
         self._report()
         if self.session.waiting:
             self.host.kick()
