@@ -271,3 +271,26 @@ def test_the_limit_of_a_container_counts(
     monkeypatch.setattr(room, "GROUPS", tmp_path)
     assert room.memory_bytes() == 32 * MB
     assert room.default_limit() == 8 * MB
+
+
+def test_subscriptions_count_until_they_end(node: Node) -> None:
+    client = node.client()
+    for number in range(100):
+        client.run("SUBSCRIBE", f"{number:01000}")
+    assert node.gateway.room.total > 100_000
+    client.run("UNSUBSCRIBE", *(f"{number:01000}" for number in range(99)))
+    assert node.gateway.room.total == 0
+
+
+@pytest.mark.parametrize("command", ["SUBSCRIBE", "PSUBSCRIBE", "CLIENT TRACKING ON BCAST PREFIX"])
+def test_a_client_that_asks_to_hear_of_too_many_names_is_disconnected(command: str) -> None:
+    node = Node(all_bytes_max=64 * 1024)
+    client, other = node.client(), node.client()
+    other.run("SUBSCRIBE", "news")
+    for number in range(300):
+        if not client.transport.aborted:
+            client.run(*command.split(), f"{number:0250}")
+    assert client.transport.aborted and not other.transport.aborted
+    assert node.evicted == 1 and not node.host.failures
+    client.lost()
+    assert node.gateway.room.total == 0

@@ -18,6 +18,8 @@ __all__ = ["INVALIDATE", "Caching", "Options"]
 
 INVALIDATE = b"__redis__:invalidate"
 """The channel on which RESP2 clients hear of changes."""
+_PREFIX_BYTES = 50
+"""About what a prefix takes besides its bytes."""
 
 
 class Options(msgspec.Struct, frozen=True):
@@ -40,15 +42,17 @@ class Caching:
 
     next   what CLIENT CACHING has said about the next command
     broken whether the client that should get the names has gone
+    memory about how many bytes the prefixes take
     """
 
-    __slots__ = ("_connection", "broken", "next", "options")
+    __slots__ = ("_connection", "broken", "memory", "next", "options")
 
     def __init__(self, connection: "RespConnection", options: Options) -> None:
         self._connection: RespConnection | None = connection
         self.options = options
         self.next: bool | None = None
         self.broken = False
+        self.memory = 0
 
     def begin(self) -> None:
         """Hear of changes from now on."""
@@ -57,6 +61,8 @@ class Caching:
             prefixes = self.options.prefixes
             tracking = connection.host.member.tracking
             tracking.begin(self, None if prefixes is None else list(prefixes))
+            self.memory = sum(_PREFIX_BYTES + len(prefix) for prefix in prefixes or ())
+            connection.holds_more()
             connection.kick()
 
     def change(self, options: Options) -> None:

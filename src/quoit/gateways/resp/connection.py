@@ -763,7 +763,15 @@ class RespConnection:
         size += _WATCHED_BYTES * len(self.session.watched)
         if self.multi is not None:
             size += self.multi.memory
+        if self.subscriptions is not None:
+            size += self.subscriptions.memory
+        if self.caching is not None:
+            size += self.caching.memory
         return size
+
+    def holds_more(self) -> None:
+        """The present command makes the node keep something for this client."""
+        self.start_later(self._report)
 
     @property
     def waits(self) -> bool:

@@ -13,6 +13,8 @@ __all__ = ["Subscriptions", "confirmation", "message"]
 _KINDS = {b"subscribe": CHANNEL, b"psubscribe": PATTERN, b"ssubscribe": SHARDED}
 _MESSAGES = {CHANNEL: b"message", SHARDED: b"smessage"}
 _CHANNELS_MAX = 100_000
+_NAME_BYTES = 400
+"""About what a subscription takes besides its name."""
 
 
 def message(parts: list[bytes], proto: int) -> bytes:
@@ -31,14 +33,16 @@ class Subscriptions:
     """One client as a subscriber of the node's channels.
 
     names  channels and patterns, each with the letter of its kind (node/services/channels.py)
+    memory  about how many bytes they take on this node
     _sharded  how many of them are sharded channels
     """
 
-    __slots__ = ("_connection", "_sharded", "names")
+    __slots__ = ("_connection", "_sharded", "memory", "names")
 
     def __init__(self, connection: "RespConnection") -> None:
         self._connection = connection
         self.names: dict[bytes, None] = {}
+        self.memory = 0
         self._sharded = 0
 
     def __len__(self) -> int:
@@ -57,6 +61,7 @@ class Subscriptions:
             if name not in self.names:
                 self.names[name] = None
                 self._sharded += kind == SHARDED
+                self.memory += _NAME_BYTES + len(name)
                 added.append(name)
             replies.append(confirmation(verb, word, self._count(kind), proto))
         return added, b"".join(replies)
@@ -72,6 +77,7 @@ class Subscriptions:
             if name in self.names:
                 del self.names[name]
                 self._sharded -= kind == SHARDED
+                self.memory -= _NAME_BYTES + len(name)
                 removed.append(name)
             replies.append(confirmation(verb, word, self._count(kind), proto))
         return removed, b"".join(replies) or confirmation(verb, None, self._count(kind), proto)

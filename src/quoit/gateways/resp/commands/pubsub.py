@@ -64,6 +64,7 @@ def subscribe(connection: "RespConnection", args: list[bytes], ticket: int) -> b
     names, reply = found.add(verb, args[1:], connection.session.proto)
     if not names:
         return reply
+    connection.holds_more()
 
     def confirmed() -> None:
         connection.fill(ticket, reply)
