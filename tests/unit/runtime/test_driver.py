@@ -822,3 +822,17 @@ def test_a_turn_sends_more_replies_than_it_can_make_but_not_to_all_clients(
     while driver._replies:
         driver._reply([])
     assert filled == list(range(clients * each))
+
+
+def test_replies_do_not_pile_up_if_thousands_of_clients_take_turns(tmp_path):
+    filled = []
+    sink = types.SimpleNamespace(fill=lambda ticket, _: filled.append(ticket), flush=lambda: None)
+    sessions = [Session(sink, number) for number in range(3000)]
+    driver = Driver(options(tmp_path))
+    driver.kick = lambda: None
+    for first in range(0, 40_000, 2000):
+        driver._reply([(sessions[n % 3000], n, OK) for n in range(first, first + 2000)])
+    assert len(filled) > 40_000 - 2 * 3000
+    for client in (0, 1500, 2999):
+        own = [ticket for ticket in filled if ticket % 3000 == client]
+        assert own == list(range(client, own[-1] + 1, 3000))
