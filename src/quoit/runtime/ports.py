@@ -34,13 +34,16 @@ class Refused(asyncio.Protocol):
 class Port:
     """Gives each connection to the listening `sockets` a protocol object from `factory`. It owns the sockets.
 
-    _starting  the tasks that set up accepted connections; Invariant: no more than `_backlog`
+    _starting  the tasks that set up accepted connections; Invariant: no more than `_at_once`
+    _at_once   a part of the backlog. A port with TLS lets only half as many connections as the backlog be
+               silent, and a connection is silent until the event loop has read from it
     """
 
     def __init__(self, factory: Factory, sockets: Sequence[socket.socket], backlog: int) -> None:
         self.sockets = list(sockets)
         self._factory = factory
         self._backlog = backlog
+        self._at_once = max(1, min(backlog // 4, _STARTING_MAX))
         self._loop = asyncio.get_running_loop()
         self._starting: set[asyncio.Task[None]] = set()
         for listening in self.sockets:
@@ -53,7 +56,7 @@ class Port:
             self._loop.add_reader(listening.fileno(), self._accept, listening)
 
     def _accept(self, listening: socket.socket) -> None:
-        for _ in range(max(1, min(self._backlog, _STARTING_MAX)) - len(self._starting)):
+        for _ in range(self._at_once - len(self._starting)):
             try:
                 connection, _ = listening.accept()
             except BlockingIOError:

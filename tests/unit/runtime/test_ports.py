@@ -21,7 +21,7 @@ def port_with(clients):
             made.append(transport)
 
     with contextlib.ExitStack() as stack:
-        port = ports.listen(Noted, "127.0.0.1", 0, {}, 4096)
+        port = ports.Port(Noted, ports.bind("127.0.0.1", 0), 4096)
         stack.callback(port.close)
         stack.callback(lambda: [transport.abort() for transport in made])
         for _ in range(clients):

@@ -442,3 +442,18 @@ async def test_a_frozen_node_does_not_serve_who_connected_before_and_speaks_only
         writer.write(b"PING\r\n")
         with contextlib.suppress(ConnectionError):
             assert await reader.readline() == b""
+
+
+@in_loop
+async def test_clients_that_connect_together_are_not_taken_for_silent_ones(tmp_path, monkeypatch):
+    monkeypatch.setattr("quoit.runtime.descriptors._limit", lambda: 256)
+    async with running(secured(tmp_path, plain=False)) as (driver,):
+        await until(lambda: not driver.encryption.plain)
+        with contextlib.ExitStack() as stack:
+            place = ("127.0.0.1", driver.port)
+            clients = [stack.enter_context(socket.create_connection(place)) for _ in range(30)]
+            for client in clients:
+                client.send(b"PING\r\n")
+                client.setblocking(False)
+            for client in clients:
+                assert await asyncio.get_running_loop().sock_recv(client, 200) == NEEDS_TLS
