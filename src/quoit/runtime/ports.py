@@ -5,6 +5,7 @@ tens of milliseconds, so when hundreds of clients connect at once, the last one 
 """
 
 import asyncio
+import select
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -79,6 +80,13 @@ class Port:
             await self._loop.connect_accepted_socket(self._factory, connection)
         except OSError:
             connection.close()  # The other side has gone already.
+
+    def has_waiting(self) -> bool:
+        """Whether the kernel has made connections that this process has not accepted yet."""
+        poll = select.poll()
+        for listening in self.sockets:
+            poll.register(listening, select.POLLIN)
+        return bool(poll.poll(0))
 
     def refuse_waiting(self) -> None:
         """Close all connections that the kernel has made and this process has not accepted yet."""

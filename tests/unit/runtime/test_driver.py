@@ -836,3 +836,37 @@ def test_replies_do_not_pile_up_if_thousands_of_clients_take_turns(tmp_path):
     for client in (0, 1500, 2999):
         own = [ticket for ticket in filled if ticket % 3000 == client]
         assert own == list(range(client, own[-1] + 1, 3000))
+
+
+@pytest.mark.parametrize("passes", range(4))
+def test_a_busy_node_runs_no_command_of_clients_that_came_and_went_meanwhile(
+    tmp_path, monkeypatch, passes
+):
+    monkeypatch.setattr("quoit.runtime.ports._STARTING_MAX", 4)
+
+    async def main():
+        driver, port = await _serving(tmp_path)
+        await until(lambda: driver.node.serving)
+        for _ in range(40):
+            with socket.create_connection(("127.0.0.1", port)) as client:
+                client.send(b"INCR n\r\n")
+        driver.pulse.was_frozen = lambda since_us: False
+        # The event loop may accept some of them before anything notices how late it is.
+        driver._timer.cancel()
+        driver._awake_us = driver.gateway.late_ns = 0
+        for _ in range(passes):
+            await asyncio.sleep(0)
+        driver._tick()
+        await until(lambda: driver.gateway.connections_received == 40)
+        await until(lambda: not driver.gateway.clients and not driver.gateway.doubts)
+        # From now on, a client may again say at once that it sends nothing more.
+        last = socket.create_connection(("127.0.0.1", port))
+        last.send(b"INCR n\r\n")
+        last.shutdown(socket.SHUT_WR)
+        reader, writer = await asyncio.open_connection(sock=last)
+        reply = await reader.read()
+        writer.close()
+        await driver.stop(0)
+        assert reply == b":1\r\n"
+
+    run(main)

@@ -207,6 +207,8 @@ class RespConnection:
         gateway.clients[self.session.id] = self
         gateway.access.greet(self, transport.get_extra_info("quoit_user"))
         gateway.keepalive.apply(self.socket())
+        if gateway.doubts:
+            gateway.drop_gone([self])
 
     def connection_lost(self, error: Exception | None) -> None:
         self._phase = CLOSED

@@ -242,6 +242,8 @@ class RespGateway:
     late_ns       if a connection receives data after this time (CLOCK_BOOTTIME), it calls `on_late` first,
                   because the node has read nothing for seconds
     refuses       whether new connections are closed at once, because their clients may have given up
+    doubts        while this is above 0, new connections may have waited for seconds, so those whose clients
+                  have hung up run no commands
     unread_bytes  the reply bytes in the buffers of clients that do not read as fast as they send
     events        tells clients of Redis Sentinel when the master changes
     pause         lets commands wait, for CLIENT PAUSE
@@ -274,6 +276,7 @@ class RespGateway:
         self.late_ns = _NEVER_NS
         self.on_late: Callable[[], object] = lambda: None
         self.refuses = False
+        self.doubts = 0
         self.unread_bytes = 0
         self.intake = Intake()
         self.events = SentinelEvents(self)
