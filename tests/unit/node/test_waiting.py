@@ -948,3 +948,13 @@ def test_the_keys_of_many_waiting_clients_need_not_fit_into_one_frame(cluster, m
     cluster.release()
     cluster.run()
     assert len(cluster.nodes[leader].replicas[0].wanted) == len(keys)
+
+
+def test_the_changes_of_many_keys_need_not_fit_into_one_frame(cluster, monkeypatch):
+    monkeypatch.setattr(limits, "FRAME_BYTES_SOFT", 1_000)
+    leader, follower = cluster.leader(), cluster.follower()
+    for letter in "abcdef":
+        Client(cluster, follower).ask("BLPOP", letter * 900, "0")
+    cluster.members[leader].waiting.woken(0, list(cluster.nodes[leader].replicas[0].wanted))
+    cluster.turn(leader)
+    assert 900 < max(len(payload) for _, _, payload in cluster.frames) < 2_000

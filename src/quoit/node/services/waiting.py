@@ -21,6 +21,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from functools import cache
 from itertools import islice
+from typing import TypeVar
 
 import msgspec
 
@@ -45,6 +46,7 @@ __all__ = ["Waiting"]
 
 Key = tuple[int, bytes]
 """(database, key)."""
+_Named = TypeVar("_Named", Key, tuple[int, bytes, int])
 
 _UNKNOWN = -1
 """Stands for a version that is not known."""
@@ -456,7 +458,8 @@ class Waiting(Service):
             for peer in wanted.pop(one, ()):
                 by_peer.setdefault(peer, []).append(split_physical(one))
         for peer, keys in by_peer.items():
-            self.links.send(peer, self.number, Ready(keys))
+            for part in _parts(keys):
+                self.links.send(peer, self.number, Ready(part))
 
     def replica_changed(self, shard: int, now_us: int) -> None:
         """If this node leads the shard no longer, the nodes have to ask again. They may not notice that by
@@ -522,11 +525,11 @@ class Waiting(Service):
                 self._wake(line)
 
 
-def _parts(keys: list[tuple[int, bytes, int]]) -> Iterator[list[tuple[int, bytes, int]]]:
+def _parts(keys: list[_Named]) -> Iterator[list[_Named]]:
     """The keys in parts that fit into frames. A frame that is too large would break the connection."""
     first = size = 0
-    for end, (_, key, _) in enumerate(keys, 1):
-        size += len(key) + _KEY_HEAD_BYTES
+    for end, named in enumerate(keys, 1):
+        size += len(named[1]) + _KEY_HEAD_BYTES
         if size >= limits.FRAME_BYTES_SOFT // 2 or end == len(keys):
             yield keys[first:end]
             first, size = end, 0
