@@ -4,7 +4,8 @@
   for a client that had left or got an error, unless the client's node died before it could put them back, or
   the cluster's level was too low for receipts. Every second client counts its commands, as those of quoit
   do. When it gets no reply, it either sends the command again through any node, or abandons it.
-* A client is not served before one that was in line for the same list at the same node when it came.
+* A client is not served before one that was in line for the same list at the same node when it came, unless
+  that one also waits for the other list, whose shard may have no leader.
 * No client sleeps beside an element. Time alone does not prove that, because faults can delay anything. So a
   witness looks at the list through the same node and leader, and counts how often in a row it is not empty
   while the node does not try to take anything.
@@ -138,7 +139,7 @@ class Wait:
     unless the client sends the command again.
 
     member    the process that runs it
-    behind    the waits that were in line for its only list at that process when it came
+    behind    the waits that were in line for nothing but its only list at that process when it came
     is_safe   whether its node uses receipts
     is_known  whether it has a reply that says what it has taken
     is_repeated  whether the client has sent the command again, and ignores this reply
@@ -156,7 +157,8 @@ class Wait:
             if other is not None
             and other.member is member
             and other.is_in_line()
-            and keys in ([key] for key in other.keys)
+            and keys == other.keys
+            and len(keys) == 1
             and not waiter.repeats
         ]
         self.is_safe = member.waiting.commands.level >= LEVEL

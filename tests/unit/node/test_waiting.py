@@ -958,3 +958,29 @@ def test_the_changes_of_many_keys_need_not_fit_into_one_frame(cluster, monkeypat
     cluster.members[leader].waiting.woken(0, list(cluster.nodes[leader].replicas[0].wanted))
     cluster.turn(leader)
     assert 900 < max(len(payload) for _, _, payload in cluster.frames) < 2_000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("line", ["BLPOP a b 0", "BLPOP b a 0", "BLMOVE b a LEFT LEFT 0"])
+def test_commands_that_need_a_shard_without_a_leader_are_not_in_the_way(line):
+    cluster = Cluster(shards=3, replication_factor=1)
+    cluster.pass_ms(300)
+    keys = {"a": key_in(cluster, another_leaders_shard(cluster)), "b": key_in(cluster, 0)}
+    node, lost = cluster.leader(), cluster.leader(another_leaders_shard(cluster))
+    *stuck, last, other = (Client(cluster, node) for _ in range(7))
+    for client in stuck:
+        client.ask(*(keys.get(word, word) for word in line.split()))
+    last.ask("BLPOP", keys["b"], "0")
+    cluster.stop(lost)
+    cluster.pass_s(2)
+    other.send("RPUSH", keys["b"], "x")
+    cluster.pass_s(6)
+    assert last.replies == {1: pair(keys["b"], "x")}
+
+    last.send("BLPOP", keys["b"], "0")
+    cluster.start(lost)
+    cluster.pass_s(4)
+    other.send("RPUSH", keys["b"], "y")
+    cluster.pass_s(2)
+    assert [bool(client.replies) for client in stuck] == [True, False, False, False, False]
+    assert len(last.replies) == 1

@@ -14,6 +14,9 @@ first one looks. There are several lines for a key if its type decides who gets 
 group of a stream. Between nodes, whoever asks first gets it. Readers of streams all look at once, and so
 do the writers of a SQLite database, whose order the leader keeps (data/writers.py). If an element was taken
 for a client that has gone meanwhile, it goes back (returning.py).
+
+A command with keys in several shards is stuck while one of them has no leader. It keeps its place, but those
+behind it that do not need all of these shards may pass it.
 """
 
 import heapq
@@ -57,6 +60,8 @@ _REPEAT_US = 5_000_000
 _GUESS_US = 1_000_000
 """How often a command looks by itself if the versions of its keys are not known. That is so if they are in
 several shards."""
+_STUCK_US = 1_000_000
+"""A command is stuck if no leader has run it for so long. An ordinary election takes less time."""
 _FORGET_US = 3 * _REPEAT_US
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
@@ -95,6 +100,7 @@ class _Wait(Origin):
     attempts  how many attempts there were
     trying    whether one is under way
     once      the number of the latest one, or None; tried_us: when it began
+    stuck_us  when it counts as stuck, unless a leader runs it before; 0 if one has run the latest attempt
     over      the reply if the wait has ended during an attempt, and that finds nothing
     close     disconnects the client in the same case, because the node stops
     null      the reply when the time is over
@@ -103,7 +109,7 @@ class _Wait(Origin):
 
     __slots__ = (
         "_owner", "args", "attempts", "close", "deadline_us", "item", "kind", "lines", "null", "once",
-        "over", "shard", "spans", "spec", "tried_us", "trying", "waiting",
+        "over", "shard", "spans", "spec", "stuck_us", "tried_us", "trying", "waiting",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -115,7 +121,7 @@ class _Wait(Origin):
         self.deadline_us: int = item.args.deadline_us
         self.kind = _kind(self.spec, self.args)
         self.lines: list[_Line] = []
-        self.attempts = self.tried_us = 0
+        self.attempts = self.tried_us = self.stuck_us = 0
         self.once: Once | None = None
         self.trying = self.spans = False
         self.over: bytes | None = None
@@ -134,6 +140,10 @@ class _Wait(Origin):
         """The keys that may get something for it."""
         keys = [(self.item.db, key) for key in keys_of(self.spec, self.args)]
         return keys[:1] if self.spec.name in MOVING else keys
+
+    def is_stuck(self, now_us: int) -> bool:
+        """Whether it uses several shards, and has waited too long for one of them."""
+        return self.spans and 0 < self.stuck_us <= now_us
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         self.waiting.tried(self, reply)
@@ -244,11 +254,14 @@ class Waiting(Service):
         wait.spans = len(self.commands.router.shards_of(item.db, spec, args)) > 1
         wait.once = item.once or (self.returns.number(wait.owner) if spec.write else None)
         wait.tried_us = self.clock.now_us()
+        wait.stuck_us = wait.stuck_us or wait.tried_us + _STUCK_US
         self.returns.send(Item(wait, 0, spec, args, item.db, item.proto, wait.once))
 
     def tried(self, wait: _Wait, reply: bytes) -> None:
         """An attempt has this reply."""
         wait.trying = False
+        if not reply.startswith(_REFUSALS):
+            wait.stuck_us = 0
         versions: list[int] = []
         if reply[:1] == NOTHING:
             nothing = decode_nothing(reply[1:])
@@ -390,7 +403,27 @@ class Waiting(Service):
             for wait in list(islice(line.waits, None if line.kind == _ALL else 1)):
                 if not wait.trying:
                     self._try(wait)
+            if line.kind != _ALL and self._is_held_up(line):
+                self._pass_stuck(line)
             self._awake.popleft()
+
+    def _is_held_up(self, line: _Line) -> bool:
+        """Whether the first command of the line is stuck, and others wait behind it."""
+        return len(line.waits) > 1 and next(iter(line.waits)).is_stuck(self.clock.now_us())
+
+    def _pass_stuck(self, line: _Line) -> None:
+        """Let the first command look that does not need all shards of a stuck one before it."""
+        shards_of, now_us = self.commands.router.shards_of, self.clock.now_us()
+        stuck: list[set[int]] = []
+        for wait in list(line.waits):
+            shards = set(shards_of(wait.item.db, wait.spec, wait.args))
+            if any(shards >= others for others in stuck):
+                continue
+            if not wait.trying:
+                self._try(wait)
+            if not wait.is_stuck(now_us):
+                return
+            stuck.append(shards)
 
     # Asking leaders
 
@@ -501,12 +534,17 @@ class Waiting(Service):
 
     def _look_at_lines(self, now_us: int) -> None:
         """Ask again about the keys whose leaders have changed, or were asked long ago."""
-        again = []
+        again, held_up = [], []
         router, leader_of = self.commands.router, cache(self.commands.leader_of)
         for lines in self.lines.values():
             for line in lines.values():
                 if line.version is None:
-                    continue  # A command looks at this moment.
+                    # A command looks at this moment.
+                    is_due = line.kind != _ALL and now_us - line.since_us >= _GUESS_US
+                    if is_due and self._is_held_up(line):
+                        line.since_us = now_us
+                        held_up.append(line)
+                    continue
                 shard, leader = line.place
                 if not leader or line.routed != router.changes:
                     shard, line.routed = router.shard(*line.key), router.changes
@@ -523,6 +561,8 @@ class Waiting(Service):
         for line in again:
             if line.version == _UNKNOWN:
                 self._wake(line)
+        for line in held_up:
+            self._wake(line)
 
 
 def _parts(keys: list[_Named]) -> Iterator[list[_Named]]:
