@@ -984,3 +984,18 @@ def test_commands_that_need_a_shard_without_a_leader_are_not_in_the_way(line):
     cluster.pass_s(2)
     assert [bool(client.replies) for client in stuck] == [True, False, False, False, False]
     assert len(last.replies) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("counts", [False, True])
+def test_a_writer_whose_leader_does_not_answer_is_told_to_ask_again(cluster, counts):
+    client = Client(cluster, cluster.follower())
+    if counts:
+        count(client, 8)
+    lose_replies(cluster, client.number)
+    client.send("SQL.BEGIN", "db", "0", "me", "WAIT", "100")
+    cluster.pass_s(6)
+    assert client.replies == {1: b":1\r\n"}
+    cluster.edit = None
+    assert client.ask("SQL.BEGIN", "db", "0", "me", "WAIT", "100").startswith(b"*4\r\n")
+    assert cluster.idle()

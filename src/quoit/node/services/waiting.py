@@ -271,6 +271,8 @@ class Waiting(Service):
         elif not (
             reply in (resp.NULL2, resp.NULL3, resp.NULL_ARRAY2)
             or (reply.startswith(_REFUSALS) and (wait.attempts > 1 or wait.over is not None))
+            # It changes no data, and a writer that has got the lock learns so when it asks again.
+            or (reply == UNKNOWN and wait.spec.name == "SQL.BEGIN")
             # Another client has written something else into the key since.
             or (
                 reply.startswith(b"-WRONGTYPE")
