@@ -1,6 +1,7 @@
 """The change feed of clusters in one process, where the test decides what happens between two reads."""
 
 import random
+from functools import partial
 
 import hiredis
 import pytest
@@ -245,6 +246,57 @@ def test_a_large_entry_does_not_travel_once_for_each_consumer():
     Client(cluster, leader).ask("SET", "a", bytes(large))
     assert all(one.take() == [{"key": "a", "type": "string"}] for one in consumers)
     assert sum(sizes) < 3 * large
+
+
+def scattered(cluster, node, count):
+    """Consumers that are at different places of the log, and go on from there."""
+    consumers = [Consumer(cluster, node, after="+") for _ in range(count)]
+    for consumer in consumers:
+        consumer.read()
+        consumer.read()
+        write(cluster, "v", 1)
+    return consumers
+
+
+def hold_parts(cluster):
+    """Keep the answers to LOG from leaving their node. Returns the list in which they collect."""
+    held = []
+
+    def hold(history_of_node, answer):
+        history_of_node._answer = lambda question, done: (
+            held.append(partial(answer, question, done))
+            if question.kind == history.LOG
+            else answer(question, done)
+        )
+
+    for member in cluster.members.values():
+        hold(member.history, member.history._answer)
+    return held
+
+
+def test_consumers_that_catch_up_do_not_all_fetch_their_entries_at_once():
+    """So many parts of the log would fill the queue of the connection between the nodes, too."""
+    cluster = Cluster()
+    consumers = scattered(cluster, cluster.follower(), 8)
+    held = hold_parts(cluster)
+    for consumer in consumers:
+        consumer.send()
+    while held:
+        assert len(held) <= 2
+        held.pop(0)()
+        cluster.pass_ms(10)
+    assert [len(consumer.take()) for consumer in consumers] == [8, 7, 6, 5, 4, 3, 2, 1]
+
+
+@pytest.mark.slow
+def test_consumers_do_not_wait_one_after_the_other_for_a_leader_that_is_silent():
+    cluster = Cluster()
+    consumers = scattered(cluster, cluster.follower(), 8)
+    hold_parts(cluster)
+    for consumer in consumers:
+        consumer.send("BLOCK", "100")
+    cluster.pass_s(4)
+    assert all(consumer.client.replies == {1: b"*-1\r\n"} for consumer in consumers)
 
 
 def test_a_consumer_does_not_get_an_answer_that_is_older_than_its_question():

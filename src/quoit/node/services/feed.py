@@ -41,7 +41,7 @@ from quoit.node.services.feed_reader import (
     Stalled,
     progress,
 )
-from quoit.node.services.history import LOG, Head, History, Question
+from quoit.node.services.history import LOG, Done, Head, History, Question
 from quoit.node.services.waiting import Waiting
 from quoit.node.session import Pipeline, Session
 from quoit.node.shards import Shards
@@ -58,6 +58,8 @@ _XREAD, _EXISTS = COMMANDS[b"XREAD"], COMMANDS[b"EXISTS"]
 
 _COUNT_MAX = 1000
 _READS_MAX = 256
+_FETCHES_MAX = 2
+"""How many parts of one shard's log may be on their way to a node."""
 _KEPT_MAX = 1024
 _KEPT_BYTES_MAX = 32 * 1024 * 1024
 _KEPT_US = 60_000_000
@@ -159,13 +161,59 @@ class _Read(msgspec.Struct, eq=False):
     stalled_us: int = 0
 
 
+class _Fetching:
+    """Gets parts of one shard's log for all readers of a node.
+
+    A part may have an entry of many megabytes, and too many parts at once would fill the queue between the
+    nodes, which breaks their connection. So readers with the same question share one answer, and the others
+    take turns. Nobody joins a question that is under way, since its answer may lack writes that the client
+    knows of.
+
+    asked    the questions that are under way -> who gets the answer
+    waiting  the same for those that come next, the oldest first. Empty if `asked` is
+    """
+
+    def __init__(self, history: History) -> None:
+        self.history = history
+        self.asked: dict[Question, list[Done]] = {}
+        self.waiting: dict[Question, list[Done]] = {}
+        self._is_asking = False
+
+    def ask(self, question: Question, done: Done) -> None:
+        """See History.ask."""
+        self.waiting.setdefault(question, []).append(done)
+        self._ask_next()
+
+    def _ask_next(self) -> None:
+        if self._is_asking:
+            return  # The answer has come at once, and the loop below goes on.
+        self._is_asking = True
+        while len(self.asked) < _FETCHES_MAX:
+            question = next((one for one in self.waiting if one not in self.asked), None)
+            if question is None:
+                break
+            self.asked[question] = self.waiting.pop(question)
+            self.history.ask(question, partial(self._answered, question))
+        self._is_asking = False
+
+    def _answered(self, question: Question, reply: bytes) -> None:
+        askers = self.asked.pop(question)
+        if reply.startswith(b"-TRYAGAIN"):
+            # Otherwise they would wait for a silent leader one after the other.
+            askers += [done for others in self.waiting.values() for done in others]
+            self.waiting.clear()
+        self._ask_next()
+        for done in askers:
+            done(reply)
+
+
 class Feed(Service):
     """See the module's docstring.
 
     reads  the attempts that read changes (a dict used as an ordered set), in the order of their turns
     kept   (until when, reader) for clients that will probably go on where they are; the oldest first
     looks  number -> (until when to wait, who gets the reply) for each Look of this node
-    shared  a question LOG that is under way -> who has asked the same since
+    fetching  shard -> the questions LOG about it that have no answer yet
     _scanned  how many bytes of the logs all readers have looked through since the last tick
     """
 
@@ -183,7 +231,7 @@ class Feed(Service):
         self.reads: dict[_Read, None] = {}
         self.kept: dict[_Key, tuple[int, FeedReader]] = {}
         self.looks: dict[int, tuple[int, Callable[[bytes], None]]] = {}
-        self.shared: dict[Question, list[Callable[[bytes], None]]] = {}
+        self.fetching: dict[int, _Fetching] = {}
         self._kept_bytes = self._scanned = 0
         self._last_number = links.guard.own.life
         self.commands.submit_feed = self.submit
@@ -371,11 +419,10 @@ class Feed(Service):
     # Questions
 
     def _ask(self, question: Question, done: Callable[[bytes], None]) -> None:
-        if question in self.shared:
-            self.shared[question].append(done)
-            return
         if question.kind == LOG:
-            self._ask_for_all(question, [done])
+            if question.shard not in self.fetching:
+                self.fetching[question.shard] = _Fetching(self.history)
+            self.fetching[question.shard].ask(question, done)
             return
         if question.kind != HEAD:
             self.history.ask(question, done)
@@ -387,19 +434,6 @@ class Feed(Service):
         self._last_number += 1
         self.looks[self._last_number] = (self.clock.now_us() + _ANSWER_US, done)
         self.links.send(leader, self.number, Look(self._last_number, question.shard))
-
-    def _ask_for_all(self, question: Question, askers: list[Callable[[bytes], None]]) -> None:
-        """Get one answer for several readers, because it may have an entry of many megabytes. Readers that
-        ask meanwhile share the next answer, since this one may lack writes that their clients know of."""
-
-        def answered(reply: bytes) -> None:
-            if later := self.shared.pop(question):
-                self._ask_for_all(question, later)
-            for done in askers:
-                done(reply)
-
-        self.shared[question] = []
-        self.history.ask(question, answered)
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """See the messages."""
@@ -425,6 +459,8 @@ class Feed(Service):
     def tick(self, now_us: int) -> None:
         """End the attempts whose wait is over, and let the others look again if something may be new."""
         self._scanned = 0
+        if self.fetching:
+            self.fetching = {shard: one for shard, one in self.fetching.items() if one.asked}
         while self.kept and next(iter(self.kept.values()))[0] <= now_us:
             self._unkeep(next(iter(self.kept)))
         for number, (until_us, done) in list(self.looks.items()):
@@ -433,6 +469,8 @@ class Feed(Service):
                 done(_NO_ANSWER)
         applied = self._applied() if self.reads else None
         for read in list(self.reads):
+            if read not in self.reads:
+                continue  # It has shared the failure of an earlier one's question.
             item = read.attempt
             is_over = item.origin.owner.given_up and not read.is_first
             if _session(item).closed or (item.args.blocks and (is_over or _has_ended(read))):
