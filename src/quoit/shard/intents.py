@@ -190,12 +190,11 @@ decode_lent = msgspec.msgpack.Decoder(Lent).decode
 
 def _lend(view: View, args: Any, context: Context) -> bytes:
     args.due = {}
-    counts = view.totals() if args.whole else {}
-    return _lent(view, context, args.keys, counts, args.due, heads=args.heads)
+    return _lent(view, context, args.keys, args.due, whole=args.whole, heads=args.heads)
 
 
 def _show(view: View, args: list[bytes], context: Context) -> bytes:
-    return _lent(view, context, [(context.db, key) for key in args[1:]], {}, {})
+    return _lent(view, context, [(context.db, key) for key in args[1:]], {})
 
 
 def _matching(view: View, args: list[bytes], context: Context) -> bytes:
@@ -229,9 +228,9 @@ def _lent(
     view: View,
     context: Context,
     keys: list[Key],
-    counts: dict[int, int],
     due: dict[Key, int],
     *,
+    whole: bool = False,
     heads: bool = False,
 ) -> bytes:
     """The encoded Lent. Adds to `due` when the keys expire (see Lend)."""
@@ -252,6 +251,8 @@ def _lent(
             if size > limits.LENT_BYTES_MAX:
                 raise CommandError(TOO_MUCH_LENT)
             records.append((physical, raw))
+    # The counts come last, because lending has deleted the keys that had expired.
+    counts = view.totals() if whole else {}
     moment_us = context.scripts.last_moment(view.now_ms, view.slot_low)
     return _encode(Lent(versions, records, counts, view.now_ms, moment_us))
 

@@ -219,3 +219,11 @@ def test_a_random_key_never_comes_from_a_shard_that_gives_its_slots_away(cluster
     router.learn(0, 0, 16_383, 10)
     cluster.pass_ms(100)
     assert {client.replies[ticket][:2] for ticket in tickets} == {b"$2", b"$3"}
+
+
+def test_a_transaction_does_not_count_an_expired_key_that_it_has_replaced():
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    client.ask("SET", "key", "old", "PX", "5")
+    cluster.clock.us += 6_000
+    assert client.transact("SET key new", "DBSIZE") == b"*2\r\n+OK\r\n:1\r\n"
