@@ -1,7 +1,7 @@
 """Ends a command that runs for too long, whatever it does.
 
-The view and the collections report how much they read, and the clock is asked only after much work. So short
-commands never ask it, and a simulation asks it at the same points each time.
+The view and the collections report how much they read and change, and the clock is asked only after much
+work. So short commands never ask it, and a simulation asks it at the same points each time.
 """
 
 from collections.abc import Callable
@@ -11,7 +11,8 @@ from quoit.data.errors import CommandError
 __all__ = ["WALK_WORK", "Deadline", "Overdue"]
 
 _LOOK_WORK = 512
-"""The work between two looks at the clock. A key, a page, and each KiB of a value count as one."""
+"""The work between two looks at the clock. A key, a page, each change of a page, and each KiB of a value
+count as one."""
 WALK_WORK = 64
 """What an iteration over a collection counts, even over an empty one. SDIFF and its relatives compare all
 members of their result with each source."""

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.data.deadline import Overdue
 from quoit.data.view import View
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_batches import key_of
@@ -107,3 +108,63 @@ def test_a_script_that_deletes_by_pattern_has_the_time_of_other_scripts(
     assert client.replies[ticket].startswith(expected)
     assert client.ask("DBSIZE") == b":%d\r\n" % (0 if expected == b":1" else keys)
     assert settled(cluster)
+
+
+MANY = [f"m{number}" for number in range(6_000)]
+PAIRS = [word for one in MANY for word in ("1", one)]
+IDS = [f"{number}-1" for number in range(1, 1_201)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("before", "command"),
+    [
+        (["DEL", "key"], ["ZADD", "key", *PAIRS, *(word + "0000" for word in PAIRS)]),
+        (["ZADD", "key", *PAIRS[:400]], ["ZADD", "key", *PAIRS]),
+        (["ZADD", "key", *PAIRS[:2_400]], ["ZREM", "key", *MANY[:1_200]]),
+        (["DEL", "key"], ["GEOADD", "key", *["1", "1", "same"] * 1_200]),
+        (["DEL", "key"], ["SADD", "key", *MANY, *(one + "x" for one in MANY)]),
+        (["HSET", "key", "a", "b" * 2_000], ["HSET", "key", *PAIRS[::-1]]),
+    ],
+    ids=lambda words: words[0],
+)
+def test_a_write_of_very_many_members_has_a_deadline(before, command):
+    client = Client(Cluster(size=1), 1)
+    client.ask(*before)
+    stored = client.ask("DUMP", "key")
+    slow(client.cluster, 6_000_000)
+    assert client.ask(*command).startswith(OVERDUE)
+    slow(client.cluster, 1)
+    assert client.ask("DUMP", "key") == stored
+
+
+@pytest.mark.parametrize(
+    "command",
+    [["XACK", "key", "group", *IDS], ["XGROUP", "DELCONSUMER", "key", "group", "me"]],
+    ids=lambda words: words[0],
+)
+def test_the_removal_of_very_many_pending_entries_has_a_deadline(command):
+    client = Client(Cluster(size=1), 1)
+    client.transact(*[f"XADD key {one} a b" for one in IDS], "XGROUP CREATE key group 0")
+    client.ask("XREADGROUP", "GROUP", "group", "me", "STREAMS", "key", ">")
+    slow(client.cluster, 6_000_000)
+    assert client.ask(*command).startswith(OVERDUE)
+    assert client.ask("XPENDING", "key", "group").startswith(b"*4\r\n:1200\r\n")
+
+
+def test_a_command_that_is_overdue_in_an_open_collection_does_not_run_again(monkeypatch):
+    client = Client(Cluster(size=1), 1)
+    client.ask("ZADD", "key", *PAIRS[:400])
+    slow(client.cluster, 10)
+    client.node.replicas[0].runner.transaction_us = -1_000_000
+    overdue = []
+    begin = Overdue.__init__
+    monkeypatch.setattr(Overdue, "__init__", lambda *args: overdue.append(begin(*args)))
+    commands = (["1", "before"], PAIRS, ["1", "after"])
+    tickets = [client.send("ZADD", "key", *pairs) for pairs in commands]
+    client.cluster.run()
+    before, long, after = (client.replies[ticket] for ticket in tickets)
+    assert before == after == b":1\r\n"
+    assert long.startswith(b"-ERR the command ran for too long")
+    assert len(overdue) == 1
+    assert client.ask("ZCARD", "key") == b":202\r\n"

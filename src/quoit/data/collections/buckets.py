@@ -84,6 +84,10 @@ class LinearHash(Generic[_Value]):
 
     def _store(self, number: int, page: dict[bytes, _Value]) -> None:
         self.changed[number] = page
+        # Changed pages are not read from the view again, so nothing else counts this work.
+        deadline = self.pages.view.deadline
+        if deadline is not None:
+            deadline.spend(1)
 
     def pack(self) -> None:
         """Write all changed pages."""
@@ -244,6 +248,8 @@ class LinearHash(Generic[_Value]):
     def _grow(self) -> None:
         first, second = self._halves()
         page = self._load(first)
+        # After a large update of a small table, a page may have many thousands of names.
+        self.pages.view.spend(len(page) // _NAMES_PER_PAGE)
         moved = {name: value for name, value in page.items() if crc32(name) >= second}
         if moved:
             self._store(first, {name: page[name] for name in page if name not in moved})

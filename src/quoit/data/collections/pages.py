@@ -84,6 +84,7 @@ class Pages:
         """Write a page, or delete it if `page` is None."""
         if not self.generation:
             self._begin(self.view.generation())
+        self.view.spend(1)
         self.view.put_page(self._address(part, number), page)
 
     def start_over(self) -> None:

@@ -255,6 +255,10 @@ class Tree:
 
     def _keep(self, path: Path, page: Leaf, more: int, appended: bool = False) -> None:
         """Like `_store`, for a leaf that has `more` entries than before. Usually this only updates counts."""
+        # Changed pages are not read from the view again, so nothing else counts this work.
+        deadline = self.pages.view.deadline
+        if deadline is not None:
+            deadline.spend(1)
         if not path or not page.entries or (more >= 0 and _bytes(page) > PAGE_BYTES):
             self._store(path, page, appended)
             return

@@ -83,6 +83,7 @@ def geoadd(view: View, args: list[bytes], context: Context) -> bytes:
         raise CommandError(SYNTAX)
     pairs: list[bytes] = []
     for first in range(at, len(args), 3):
+        view.spend(1)
         place = _place(args[first], args[first + 1])
         pairs += [b"%d" % encode(*place), args[first + 2]]
     return add_members(view, args[1], pairs, options, context)

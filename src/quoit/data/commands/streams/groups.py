@@ -443,6 +443,7 @@ def wrong_options(args: list[bytes]) -> CommandError:
         "HELP": 2,
         "SETID": -5,
     },
+    complexity="O(1), or O(N) for DELCONSUMER and DESTROY with N the number of pending entries",
     summary="Creates, changes and deletes the consumer groups of a stream.",
 )
 def xgroup(view: View, args: list[bytes], context: Context) -> bytes:
