@@ -92,6 +92,22 @@ def test_a_node_that_is_cut_off_answers_up_to_the_limit_and_then_refuses_at_once
     assert at_once(patient, "GET", "a") == ONE
 
 
+@pytest.mark.parametrize("ticks_first", [False, True])
+def test_a_node_that_was_busy_does_not_take_itself_for_cut_off(cluster, ticks_first):
+    client = reader(cluster)
+    del cluster.nodes[client.number]
+    cluster.pass_ms(1100, tick_ms=50)
+    member = cluster.members[client.number]
+    cluster.nodes[client.number] = member.node
+    member.long_work.was_away(1_100_000, cluster.clock.us)
+    if ticks_first:
+        member.node.tick()
+    ticket = client.send("GET", "a")
+    cluster.turn(client.number)  # It has not read any frame of its peers yet.
+    cluster.pass_ms(20)
+    assert client.replies[ticket] == ONE
+
+
 def test_a_client_reads_what_another_has_written_through_the_same_node(cluster):
     client = reader(cluster)
     Client(cluster, client.number).ask("SET", "a", "2")

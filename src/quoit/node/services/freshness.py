@@ -17,6 +17,7 @@ from quoit.base.slots import META_SHARD
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
+from quoit.node.services.long_work import AWAY_US
 from quoit.node.session import Pipeline
 from quoit.node.shards import Shards
 from quoit.shard.batch import VERSIONS
@@ -138,6 +139,7 @@ class Freshness(Service):
     until_us   until when to ask; 0 while no client wants old data
     _every_us  the pause between two questions; it holds until `_short_us`
     _latest_us  the latest result of `stamp`, or the time of the latest question
+    _awake_us  the latest result of `awake_since`, and `_looked_us` the time of that call
     """
 
     number = 33
@@ -152,12 +154,20 @@ class Freshness(Service):
         self.until_us = 0
         self._every_us = _EVERY_US
         self._short_us = self._asked_us = self._latest_us = 0
+        self._awake_us = self._looked_us = clock.now_us()
 
     def stamp(self) -> int:
         """The time. Earlier questions have at most this time and later ones a greater one, even if the clock
         has not moved."""
         self._latest_us = max(self._latest_us, self.clock.now_us())
         return self._latest_us
+
+    def awake_since(self, now_us: int) -> int:
+        """When this node's latest long command or pause ended. It has read no frames during that."""
+        if now_us - self._looked_us > AWAY_US:
+            self._awake_us = now_us
+        self._looked_us = now_us
+        return self._awake_us
 
     def want(self, age_us: int, now_us: int) -> None:
         """A client wants data of at most this age, and will probably want more."""
@@ -206,6 +216,7 @@ class Freshness(Service):
         return not self.until_us
 
     def tick(self, now_us: int) -> None:
+        self.awake_since(now_us)
         if not self.until_us:
             return
         if now_us >= self._short_us:

@@ -163,6 +163,9 @@ class OldReads:
         """Whether this node hears neither a leader nor enough voters to elect one."""
         links, core = self.links, replica.core
         since_us = now_us - self.config.election_timeout_us * 3 // 2
+        if self.freshness.awake_since(now_us) > since_us:
+            # The frames of its peers may still be unread, so only a broken connection counts.
+            since_us = _NEVER
 
         def is_heard(node: int) -> bool:
             heard_us = links.heard_us.get(node, _NEVER)
