@@ -9,12 +9,12 @@ import re
 from quoit.cluster.state import NodeRecord
 from quoit.placement.ring import WEIGHT_MAX
 
-__all__ = ["unfit_node", "unfit_weight", "unfit_zone"]
+__all__ = ["NODE_ID_MAX", "unfit_node", "unfit_weight", "unfit_zone"]
 
 _WORD = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _HOST_MAX = 255
 _PORT_MAX = 65_535
-_ID_MAX = 65_535
+NODE_ID_MAX = 65_535
 
 
 def unfit_node(node: NodeRecord) -> str:
@@ -25,8 +25,8 @@ def unfit_node(node: NodeRecord) -> str:
             f"{node.name!r} is not a valid name: use up to 64 letters, digits and . _ - but not only "
             "digits; choose another --name"
         )
-    if not 0 <= node.id <= _ID_MAX:
-        return f"a node's number must be between 1 and {_ID_MAX}, not {node.id}"
+    if not 0 <= node.id <= NODE_ID_MAX:
+        return f"a node's number must be between 1 and {NODE_ID_MAX}, not {node.id}"
     if not 0 < len(node.host) <= _HOST_MAX or not node.host.isprintable() or " " in node.host:
         return f"{node.host!r} is not a valid host"
     for port in (node.peer_port, node.resp_port, node.admin_port):

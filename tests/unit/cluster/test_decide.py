@@ -562,3 +562,10 @@ def test_a_job_ends_if_all_its_steps_would_remove_replicas_that_have_to_stay():
     found = decide(state, seen)
     assert {one.shard for one in found.requests} <= {META_SHARD}
     assert after(state, found.change).running() is None
+
+
+def test_no_node_gets_a_number_that_does_not_fit_into_a_ballot():
+    state = after(record(nodes=3), Join(NodeRecord(id=65_535, name="last")))
+    with pytest.raises(Refused, match="--node-id"):
+        after(state, Join(NodeRecord(id=0, name="next", peer_port=9)))
+    assert after(state, Join(NodeRecord(id=4, name="next", peer_port=9))).node(4)

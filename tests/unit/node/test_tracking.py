@@ -210,6 +210,15 @@ def test_the_number_of_remembered_keys_is_bounded(cluster, monkeypatch):
     assert cache.news() == [[b"a"]]
 
 
+def test_the_bytes_of_remembered_keys_are_bounded(cache, monkeypatch):
+    monkeypatch.setattr(tracking, "_KEY_BYTES_MAX", 10_000)
+    keys = [b"%1000d" % number for number in range(100)]
+    for key in keys:
+        cache.tracking.note(cache, [key])
+        assert sum(map(len, cache.tracking.readers)) <= 11_000
+    assert [key for some in cache.news() for key in some] + list(cache.tracking.readers) == keys
+
+
 def test_clients_that_have_gone_do_not_pile_up_under_a_key(cluster, cache):
     for _ in range(20):
         other = Cache(cluster, cache.client.number)

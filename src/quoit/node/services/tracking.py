@@ -30,6 +30,8 @@ __all__ = ["Cache", "Tracking"]
 
 _KEYS_MAX = 1_000_000
 """How many keys a node remembers for its clients. Beyond that, they have to forget the oldest ones."""
+_KEY_BYTES_MAX = 128 * 1024 * 1024
+"""The same for the bytes of these keys."""
 _FORGOTTEN_PART = 500
 """This part of them is forgotten at once. To find its first key, a dict passes over all that were deleted
 before it, which takes up to a millisecond."""
@@ -77,6 +79,7 @@ class Tracking(Service):
              than half of the memory
     caches   the clients that want to know of changes -> the prefixes of the keys that concern them. None
              stands for the keys that they have read
+    _bytes   the bytes of the keys in `readers`
     _alone   client -> the tuple with only this client
     peers    the nodes that want to know which keys change
     _aware   the peers that know that this node wants the same
@@ -99,6 +102,7 @@ class Tracking(Service):
         self.shards = shards
         self.commands = commands
         self.readers: dict[bytes, tuple[Cache] | dict[Cache, None]] = {}
+        self._bytes = 0
         self._alone: dict[Cache, tuple[Cache]] = {}
         self.caches: dict[Cache, list[bytes] | None] = {}
         self.peers: dict[int, None] = {}
@@ -129,12 +133,15 @@ class Tracking(Service):
         del self.caches[cache], self._alone[cache]
         if not self.caches:
             self.readers.clear()
+            self._bytes = 0
             self._tell(False)
 
     def note(self, cache: Cache, keys: Sequence[bytes]) -> None:
         """The client reads these keys."""
         readers, caches = self.readers, self.caches
         excess = len(readers) + len(keys) - _KEYS_MAX
+        if self._bytes > _KEY_BYTES_MAX:
+            excess = max(excess, len(keys))
         if excess > 0:
             # Make room first. The client gets these names before the reply, so the keys of the reply must
             # stay.
@@ -146,6 +153,7 @@ class Tracking(Service):
             found = readers.get(key)
             if found is None:
                 readers[key] = alone
+                self._bytes += len(key)
             elif type(found) is dict and len(found) < 2 * len(caches):
                 found[cache] = None
             elif found is not alone:
@@ -164,6 +172,7 @@ class Tracking(Service):
             if any(prefixes is not None for prefixes in self.caches.values()):
                 self.commands.old_reads.changed(None)
             self.readers.clear()
+            self._bytes = 0
             for cache in list(self.caches):
                 cache.forget(None)
             return
@@ -181,6 +190,8 @@ class Tracking(Service):
         """Remove these keys from `readers`. Returns which of them each client has read."""
         found: dict[Cache, list[bytes]] = {}
         for key in keys:
+            if key in self.readers:
+                self._bytes -= len(key)
             for cache in self.readers.pop(key, ()):
                 if cache in self.caches:
                     found.setdefault(cache, []).append(key)
