@@ -298,7 +298,7 @@ class Node:
                 self.timed.pop(replica, None)
                 continue
             if now >= deadline_us:
-                if beats.followers and beats.silences(replica):
+                if beats.followers and beats.silences(replica, now):
                     continue
                 core.tick(now)
                 if sleeps:

@@ -287,7 +287,7 @@ class Agreement(Protocol):
         """Follower: wait for the leader's own messages again."""
         ...
 
-    def fall_silent(self, sharing: Mapping[NodeId, Answers]) -> bool:
+    def fall_silent(self, sharing: Mapping[NodeId, Answers], now_us: int) -> bool:
         """Leader: send no more heartbeats if the shared beats of these peers are enough. Call it instead of
         `tick`, and then `tick` if it returns False."""
         ...

@@ -66,17 +66,23 @@ def catch_up(core: "SharedCore", now_us: int) -> None:
         core.waiting_us = max(core.waiting_us, heard_us)
         core.election_us = max(core.election_us, heard_us + core.patience_us)
     elif core.silent is not None:
-        voters = core.members.voters
-        sent = [now_us] if core.id in voters else []
         for peer, answers in core.silent.items():
             if (progress := core.progress.get(peer)) is not None:
                 progress.heard_us = max(progress.heard_us, answers.heard_us)
-            if peer in voters:
-                sent.append(answers.sent_us)
-        if len(sent) == len(voters):
-            sent_us = agreed_value(sent, quorum_size(len(voters)))
-            core.rounds.contact_us = max(core.rounds.contact_us, sent_us)
-            core.lease.extend(sent_us)
+        _count_answers(core, core.silent, now_us)
+
+
+def _count_answers(core: "SharedCore", sharing: Mapping[NodeId, Answers], now_us: int) -> None:
+    """Leader: the newest beat that a majority has answered keeps it in office, and extends its lease."""
+    voters = core.members.voters
+    sent = [now_us] if core.id in voters else []
+    for peer, answers in sharing.items():
+        if peer in voters:
+            sent.append(answers.sent_us)
+    if len(sent) >= quorum_size(len(voters)):
+        sent_us = agreed_value(sent, quorum_size(len(voters)))
+        core.rounds.contact_us = max(core.rounds.contact_us, sent_us)
+        core.lease.extend(sent_us)
 
 
 # Followers
@@ -117,11 +123,14 @@ def is_done(core: "SharedCore") -> bool:
     )
 
 
-def fall_silent(core: "SharedCore", sharing: Mapping[NodeId, Answers]) -> bool:
+def fall_silent(core: "SharedCore", sharing: Mapping[NodeId, Answers], now_us: int) -> bool:
     """Leader: send no more heartbeats if none is needed. `sharing` are the peers whose newest answers name
     this leadership. Call this when a heartbeat is due, and `tick` if it returns False."""
-    is_covered = sharing.keys() == core.progress.keys() and len(core.members.voters) > 1
-    if not (is_covered and core.config.quorum == "majority" and is_done(core)):
+    counts = len(core.members.voters) > 1 and core.config.quorum == "majority" and core.is_steady
+    if counts:
+        # A leader that has begun to speak gets no answers of its own for a whole round trip.
+        _count_answers(core, sharing, now_us)
+    if not (counts and sharing.keys() == core.progress.keys() and is_done(core)):
         core.told = (0, 0)
         return False
     index, round_number = core.told

@@ -109,6 +109,20 @@ def test_a_node_that_only_one_peer_cannot_hear_keeps_its_silent_shards(cluster):
     assert terms(cluster) == before
 
 
+def test_silent_leaders_stay_in_office_if_answers_begin_to_take_longer_than_a_time_out(cluster):
+    old = [replica.core for replica in cluster.nodes[1].serving.values()]
+    cluster.slow |= {(2, 1), (3, 1)}
+    on_their_way = []
+    for _ in range(20):
+        cluster.pass_ms(60, tick_ms=20)
+        on_their_way.append(cluster.waiting)
+        cluster.waiting = []
+        if len(on_their_way) > 6:
+            for source, _, payload in on_their_way.pop(0):
+                cluster.nodes[1].on_frame(source, payload)
+        assert all(core.is_leader for core in old)
+
+
 def test_a_silent_shard_whose_leader_steps_down_gets_another_one(cluster):
     core = leading(cluster, 0)
     term = core.term

@@ -189,7 +189,7 @@ class SharedBeats(Service):
                 replica.wake()
         follower.answer, follower.sharing = answer, sharing
 
-    def silences(self, replica: Replica) -> bool:
+    def silences(self, replica: Replica, now_us: int) -> bool:
         """Let a replica fall silent whose heartbeat is due. False if it has to tick."""
         core = replica.core
         if not core.is_leader:
@@ -200,7 +200,7 @@ class SharedBeats(Service):
             follower = self.followers.get(peer)
             if follower and follower.answers and leadership in follower.sharing:
                 sharing[peer] = follower.answers
-        return core.fall_silent(sharing)
+        return core.fall_silent(sharing, now_us)
 
     # On the followers' node
 
