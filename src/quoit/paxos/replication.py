@@ -117,6 +117,7 @@ def heard(
         if follower.voting:
             core.trace("distrust", node=core.id, term=term, follower=sender)
             follower.distrust(core.log.last_index + 1)
+            core.woken()  # A silent leader must speak, or it would never ask the follower again.
         return follower
     follower.heard_us = now_us
     if not follower.voting:

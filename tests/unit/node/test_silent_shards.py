@@ -6,6 +6,8 @@ import pytest
 
 from quoit.base.errors import PeerFault
 from quoit.node.services.shared_beats import Leads, SharedBeats, Shares, _encode
+from quoit.paxos.messages import Accepted
+from quoit.raft.messages import AppendEntriesReply
 from tests.unit.node.harness import Client, Cluster
 
 OK = b"+OK\r\n"
@@ -121,6 +123,16 @@ def test_silent_leaders_stay_in_office_if_answers_begin_to_take_longer_than_a_ti
             for source, _, payload in on_their_way.pop(0):
                 cluster.nodes[1].on_frame(source, payload)
         assert all(core.is_leader for core in old)
+
+
+def test_a_silent_leader_trusts_a_follower_again_after_a_late_reply_from_when_it_was_damaged(
+    cluster, consensus
+):
+    core, follower = leading(cluster, 0), cluster.follower(0)
+    reply = Accepted if consensus == "paxos" else AppendEntriesReply
+    core.step(follower, reply(core.term, 0, True, core.last_index, 0, 0, False), cluster.clock.us)
+    cluster.pass_ms(200, tick_ms=20)
+    assert core.keeps_up(follower)
 
 
 def test_a_silent_shard_whose_leader_steps_down_gets_another_one(cluster):
