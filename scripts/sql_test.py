@@ -79,7 +79,9 @@ def django_tests(work: Path) -> Path:
         subprocess.run([sys.executable, "-m", "pip", "download", *options, wanted], check=True)
         with tarfile.open(work / f"{name}.tar.gz") as sdist:
             tests = [one for one in sdist if one.name.startswith(f"{name}/tests/")]
-            sdist.extractall(work, tests, filter="data")
+            # The Python of Debian 12 has no filters.
+            sdist.extraction_filter = getattr(tarfile, "data_filter", None)
+            sdist.extractall(work, tests)
     return work / name / "tests"
 
 

@@ -6,6 +6,7 @@ import tomllib
 from importlib import metadata
 from pathlib import Path
 
+from packaging.markers import Marker
 from packaging.requirements import Requirement
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -18,9 +19,11 @@ def _pins(name: str) -> dict[str, str]:
     found = {}
     for line in (ROOT / name).read_text().splitlines():
         if line and not line.startswith(("#", "-r ")):
-            package, separator, version = line.partition("==")
+            pin, _, marker = line.partition(";")
+            package, separator, version = pin.partition("==")
             assert separator, f"{name}: {line!r} is not an exact pin"
-            found[_normal(package)] = version
+            if not marker or Marker(marker.strip()).evaluate():
+                found[_normal(package)] = version
     return found
 
 

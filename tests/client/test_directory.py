@@ -233,7 +233,7 @@ def test_a_deleted_directory_becomes_a_fresh_store(directory: Path) -> None:
 @pytest.mark.parametrize("kind", ["below a file", "read-only"])
 def test_an_impossible_directory_is_named_in_the_error(tmp_path: Path, kind: str) -> None:
     (tmp_path / "file").touch()
-    place = "/sys/quoit" if kind == "read-only" else f"{tmp_path}/file/data"
+    place = "/proc/quoit" if kind == "read-only" else f"{tmp_path}/file/data"
     with pytest.raises(DirectoryUnusable, match=f"directory {place} cannot be used: "):
         quoit.connect(f"file:{place}").ping()
 

@@ -92,7 +92,9 @@ def _pack(data: Path, archive: Path) -> None:
 def unpack(commit: str, protocol: str, into: Path) -> Path:
     """A new copy of a directory that a commit has written."""
     with tarfile.open(HERE / commit / f"{protocol}.tar.xz") as tar:
-        tar.extractall(into / protocol, filter="data")
+        # The Python of Debian 12 has no filters.
+        tar.extraction_filter = getattr(tarfile, "data_filter", None)
+        tar.extractall(into / protocol)
     return into / protocol / "data"
 
 
