@@ -4,11 +4,15 @@ import pytest
 
 from tests.unit.node.harness import Client
 from tests.unit.node.test_old_reads import ONE, at_once, reader
-from tests.upgrade.releases import cluster_of
+from tests.upgrade.releases import RELEASED, cluster_of, next_release, released
 
 
 @pytest.mark.slow
-def test_an_older_leader_answers_all_reads_until_it_is_upgraded(old, new):
+@pytest.mark.parametrize("commit", [RELEASED[0], "aa8a51ee"])
+def test_an_older_leader_answers_all_reads_until_it_is_upgraded(commit):
+    """Releases after aa8a51ee know such reads."""
+    old = released(commit)
+    new = next_release(old.protocol)
     cluster = cluster_of({1: old, 2: old, 3: old}, way_back_us=1 << 50)
     upgraded = cluster.follower()
     cluster.replace(upgraded, new)
