@@ -166,6 +166,8 @@ class Announcements(Service):
         replica = self.shards.replicas.get(shard)
         if replica is not None:
             self.changed_us[shard] = now_us
+            if shard in self.paces:
+                self.paces[shard].is_calm = False  # It may have other voters now.
             if replica.was_serving:
                 self._announce(replica, list(self.links.connected))
 
