@@ -22,7 +22,7 @@ from zlib import crc32
 
 from quoit.base.ids import Slot
 from quoit.base.limits import SLOTS
-from quoit.base.slots import DATABASES, META_DB, hash_tag, home_slot, slot_for, slot_of
+from quoit.base.slots import BRACE, DATABASES, META_DB, hash_tag, home_slot, slot_for, slot_of
 
 __all__ = [
     "GENERATION_BYTES",
@@ -70,7 +70,7 @@ def physical_key(db: int, key: bytes) -> bytes:
     """The engine key of a user's key."""
     if db:
         slot = _HOME[db]
-    elif b"{" in key:
+    elif BRACE in key:
         slot = crc_hqx(hash_tag(key), 0) & _MASK
     else:
         slot = crc_hqx(key, 0) & _MASK

@@ -15,7 +15,7 @@ from itertools import islice
 from typing import Any, Protocol
 
 from quoit.base import limits
-from quoit.base.check import invariant
+from quoit.base.check import invariant, violation
 from quoit.base.ids import Slot
 from quoit.data.deadline import Deadline
 from quoit.data.deletions import ABSENT, Deletions
@@ -105,6 +105,8 @@ class View:
     is_locked  while a contract runs: whether a transaction has locked keys of a command that it calls
     may_hold   whether the running command may leave a collection open (`hold`)
     has_reopened  whether it has got an open one
+    held       (database, key) -> an open collection whose changes are not in the overlay, and the room that
+               is kept for them
 
     _clock     returns the shard's time when a read needs it
     _now_ms    the time of this batch or read; -1 until a read needs it
@@ -132,17 +134,15 @@ class View:
                read have published; Invariant: <= bytes_max
     _last      the engine key that was read last, and `_last_raw` its record, so that a command which
                reads a key and then writes it reads the engine once
-    _held      (database, key) -> an open collection whose changes are not in the overlay, and the room that
-               is kept for them
     _transactions  engine key -> intent or decision, None if deleted (shard/intents.py)
     """
 
     __slots__ = (
         "_batch", "_below", "_below_deletions", "_bytes", "_clock", "_deleted", "_deltas", "_draws",
         "_drops", "_engine_get", "_engine_get_many", "_engine_scan", "_expiries", "_expiring", "_first_seq",
-        "_firsts", "_generations", "_held", "_last", "_last_raw", "_new_pages", "_now_ms", "_order",
+        "_firsts", "_generations", "_last", "_last_raw", "_new_pages", "_now_ms", "_order",
         "_overlay", "_ranges", "_ranges_before", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
-        "counts", "deadline", "deletions", "expired", "has_reopened", "is_counted", "is_locked",
+        "counts", "deadline", "deletions", "expired", "has_reopened", "held", "is_counted", "is_locked",
         "may_hold", "saw_expired", "slot_high", "slot_low", "value_bytes_max",
     )  # fmt: skip
 
@@ -200,7 +200,7 @@ class View:
         self._last = _NO_KEY
         self._last_raw: bytes | None = None
         self._transactions: dict[bytes, bytes | None] = {}
-        self._held: dict[tuple[int, bytes], tuple[Savable, int]] = {}
+        self.held: dict[tuple[int, bytes], tuple[Savable, int]] = {}
         self.may_hold = self.has_reopened = False
         self.deadline: Deadline | None = None
 
@@ -252,9 +252,11 @@ class View:
         self.has_reopened = False
         if self._undo:
             self._undo = []
-            self._touched = set()
-            self._firsts = {}
-            self._ranges_before = len(self._ranges)
+            if self._touched or self._firsts:
+                self._touched = set()
+                self._firsts = {}
+            if self._ranges:
+                self._ranges_before = len(self._ranges)
 
     def spend(self, work: int) -> None:
         """Count work besides reading keys and pages (see deadline.py). Raises Overdue."""
@@ -266,20 +268,20 @@ class View:
     def reopen(self, db: int, key: bytes, size: int) -> Any:
         """The open collection of a key, or None. Keeps room for `size` more bytes of its changes. Raises
         BatchFull if there is none."""
-        if not self._held:
+        if not self.held:
             return None
-        found, kept = self._held.get((db, key), (None, 0))
+        found, kept = self.held.get((db, key), (None, 0))
         if found is not None:
             self.has_reopened = True
             self.keep_room(size)
-            self._held[db, key] = found, kept + size
+            self.held[db, key] = found, kept + size
         return found
 
     def hold(self, db: int, key: bytes, collection: "Savable", size: int) -> None:
         """Leave a changed collection open, for whose changes `size` bytes are enough. Raises BatchFull."""
-        if (db, key) not in self._held:
+        if (db, key) not in self.held:
             self.keep_room(size)
-            self._held[db, key] = collection, size
+            self.held[db, key] = collection, size
 
     def keep_room(self, size: int) -> None:
         """Leave `size` bytes less for the effects of this batch. Raises BatchFull if there is no room."""
@@ -289,18 +291,13 @@ class View:
 
     def let_go(self, db: int, key: bytes) -> None:
         """The collection will be written now."""
-        _, kept = self._held.pop((db, key), (None, 0))
+        _, kept = self.held.pop((db, key), (None, 0))
         self._bytes -= kept
-
-    @property
-    def holds(self) -> bool:
-        """Whether any collection is open."""
-        return bool(self._held)
 
     def write_held(self) -> None:
         """Write all open collections. Call this between commands, because `command_undo` must not undo it.
         Raises BatchFull if the changes are larger than was expected."""
-        for (db, key), (collection, _) in list(self._held.items()):
+        for (db, key), (collection, _) in list(self.held.items()):
             self.let_go(db, key)
             collection.save()
 
@@ -417,7 +414,7 @@ class View:
     def finish(self) -> Effects | None:
         """End the batch and return its effects, or None if it changed nothing."""
         invariant(self._batch, "only a batch has effects")
-        invariant(not self._held, "all collections are written")
+        invariant(not self.held, "all collections are written")
         effects = None
         if self._overlay or self._ranges or self._transactions:
             changes = self._changes()
@@ -486,22 +483,22 @@ class View:
 
     def _raw(self, physical: bytes) -> bytes | None:
         """The record of an engine key, even if it has expired."""
-        if self._batch:
-            raw = self._overlay.get(physical, _ABSENT)
-            if raw != _ABSENT:
-                return raw
-            if self._last == physical:
-                return self._last_raw
-            if self._ranges and covered(self._ranges, physical):
-                raw = None
-            elif self._below:
-                raw = self._raw_below(physical)
-            else:
-                raw = self._engine_get(physical)
-            self._last = physical
-            self._last_raw = raw
-            return raw
-        return self._engine_get(physical)
+        if not self._batch:
+            return self._engine_get(physical)
+        raw = self._overlay.get(physical, _ABSENT)
+        return self._unchanged(physical) if raw is _ABSENT else raw
+
+    def _unchanged(self, physical: bytes) -> bytes | None:
+        """What `_raw` returns for an engine key that is not in the overlay."""
+        if self._last == physical:
+            return self._last_raw
+        if self._ranges and covered(self._ranges, physical):
+            raw = None
+        elif not self._below or (raw := self._in_flight(physical)) is _ABSENT:
+            raw = self._engine_get(physical)
+        self._last = physical
+        self._last_raw = raw
+        return raw
 
     def _replaced(self, physical: bytes) -> bytes | None:
         """The record that a write replaces, or LOST_RECORD. So such a key can be written and deleted."""
@@ -527,9 +524,8 @@ class View:
     def _in_flight(self, physical: bytes) -> bytes | None:
         """What earlier batches in flight wrote under an engine key, or _ABSENT if they did not change it."""
         for effects in reversed(self._below):
-            raw = effects.items.get(physical, _ABSENT)
-            if raw != _ABSENT:
-                return raw
+            if physical in effects.items:
+                return effects.items[physical]
             if effects.ranges and covered(effects.ranges, physical):
                 return None
         return _ABSENT
@@ -654,18 +650,22 @@ class View:
         change = 0
         if before is None:
             change = 1
-        elif before == _ABSENT:
-            invariant(self._batch, "a read must not write")
+        elif before is _ABSENT:
+            if not self._batch:
+                raise violation("a read must not write")
             size += len(physical) + ITEM_HEAD_BYTES_MAX
-            old = self._replaced(physical)
+            try:
+                old = self._unchanged(physical)
+            except CommandError:
+                old = self._replaced(physical)
             if old is None:
                 change = 1
                 if len(key) > limits.KEY_BYTES_MAX:
                     raise CommandError(KEY_TOO_LONG)
-            else:
-                change = int(is_lost(old))
-                if old[0] & INDEXED:
-                    self._note_expiry(physical, old)
+            elif is_lost(old):
+                change = 1
+            if old is not None and old[0] & INDEXED:
+                self._note_expiry(physical, old)
         else:
             size -= len(before)
         if size > self.bytes_max:
@@ -826,7 +826,8 @@ class View:
 
     def put_page(self, address: bytes, page: bytes | None) -> None:
         """Write a page, or delete it if `page` is None. Raises BatchFull as `put` does."""
-        invariant(self._batch, "a read must not write")
+        if not self._batch:
+            raise violation("a read must not write")
         overlay = self._overlay
         before = overlay.get(address, _ABSENT)
         size = self._bytes + len(page or b"") - len(before or b"")

@@ -147,12 +147,12 @@ class Disk:
             self.marks.append((replica, index, term, ready.hard_state))
         after = ready.messages_after_persist
         if after:
-            if self.updates:
-                self.after.extend((shard, peer, message) for peer, message in after)
-            elif self.write is not None:
-                self.write_after.extend((shard, peer, message) for peer, message in after)
-            else:
-                for peer, message in after:
+            for peer, message in after:
+                if self.updates:
+                    self.after.append((shard, peer, message))
+                elif self.write is not None:
+                    self.write_after.append((shard, peer, message))
+                else:
                     self.links.outgoing(peer).core.append((shard, message))
 
     def next_write(self) -> Write | None:
@@ -160,10 +160,11 @@ class Disk:
         if self.write is not None:
             return None
         self._claimed = 0
-        now = self.clock.now_us()
         # On a small disk, entries may have counted on the rest of the present segment.
         ends = self.ends_segment and self.has_room and (self.is_ample or not self.updates)
-        if not (self.updates or ends or self._removes or self._asks_for_room(now)):
+        if not (self.updates or ends or self._removes) and (
+            self.has_room or not self._asks_for_room()
+        ):
             return None
         self._removes = False
         if ends:
@@ -173,7 +174,7 @@ class Disk:
         if self.stuck:
             updates = self._move_stuck(updates) + updates
         self.write = write = self.log.prepare(updates)
-        self._started_us = self._submitted_us = now
+        self._started_us = self._submitted_us = self.clock.now_us()
         self.write_marks, self.marks = self.marks, []
         self.write_after, self.after = self.after, []
         self.counters["log_writes"] += 1
@@ -192,10 +193,11 @@ class Disk:
         moved = [self.log.move(one, limits.FRAME_BYTES_MAX) for one in stuck if one not in changed]
         return [update for update in moved if update is not None]
 
-    def _asks_for_room(self, now_us: int) -> bool:
+    def _asks_for_room(self) -> bool:
         """On a full disk the node takes no new work, so nothing would ask for room again: an empty write
         does, once there is some."""
-        if self.has_room or now_us < self._ask_for_room_us or not self.log.can_grow:
+        now_us = self.clock.now_us()
+        if now_us < self._ask_for_room_us or not self.log.can_grow:
             return False
         self._ask_for_room_us = now_us + _ROOM_RETRY_US
         return True
@@ -268,7 +270,8 @@ class Disk:
     def persisted(self, write: Write) -> None:
         """The log write is durable."""
         took_us = self.writing_us(self.clock.now_us())
-        self._slowest_us = max(self._slowest_us, took_us)
+        if took_us > self._slowest_us:
+            self._slowest_us = took_us
         for listener in self._listeners:
             listener(took_us)
         self.log.publish(write)

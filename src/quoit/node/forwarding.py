@@ -280,7 +280,8 @@ class Forwarder:
 
     def next_turn(self) -> bool:
         """A turn ends, and there is time for more commands. Returns whether some have waited for that."""
-        self._run_arrived()
+        if self.arrived:
+            self._run_arrived()
         self._room = limits.TURN_COMMANDS_MAX
         return bool(self.arrived)
 

@@ -176,8 +176,7 @@ class Links:
             if peer not in connected:
                 self._keep(peer, frame, limits.FRAME_BYTES_MAX)
                 continue
-            waiting = self._hold_back(peer, frame.replies)
-            if waiting:
+            if frame.replies and (waiting := self._hold_back(peer, frame.replies)):
                 later[peer] = Frame([], [], waiting, [], [])
                 if not _size(frame):
                     # Empty frames would keep the connection busy, and the replies would wait even longer.
@@ -185,7 +184,8 @@ class Links:
             frame.synced = self.synced
             frame.moment = moment
             payload = encode_frame(frame)
-            self._keep(peer, frame, len(payload))
+            if frame.replies or frame.refused:
+                self._keep(peer, frame, len(payload))
             is_small = len(payload) <= limits.FRAME_BYTES_SOFT
             if is_small and peer not in self.busy:
                 ordinary.append((peer, payload))
@@ -197,12 +197,13 @@ class Links:
                 if not _size(frame):
                     continue
             _split(peer, frame, ordinary)
-        for peer, messages in self.overtaking.items():
-            if peer in connected:
-                frame = Frame(services=messages, synced=self.synced, moment=moment)
-                urgent.append((peer, encode_frame(frame)))
         self.frames = later
-        self.overtaking = {}
+        if self.overtaking:
+            for peer, messages in self.overtaking.items():
+                if peer in connected:
+                    frame = Frame(services=messages, synced=self.synced, moment=moment)
+                    urgent.append((peer, encode_frame(frame)))
+            self.overtaking = {}
         return ordinary, urgent
 
 

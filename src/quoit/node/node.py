@@ -283,7 +283,10 @@ class Node:
         if not (self._hurries or settles or commands.parked or commands.repeats):
             pause_us = config.longest_tick_us if self._sleeps else config.idle_tick_us
             latest_us = self._ticked_us + pause_us
-            self.next_tick_us = max(self.next_tick_us, min(self.deadline_us, latest_us))
+            if self.deadline_us < latest_us:
+                latest_us = self.deadline_us
+            if latest_us > self.next_tick_us:
+                self.next_tick_us = latest_us
 
     def _tick_cores(self, now: int) -> None:
         beats = self.beats
@@ -327,17 +330,18 @@ class Node:
         self._ticked = False
         now = self.clock.now_us()
         more = commands.forwarder.next_turn()
-        more = (bool(commands.parked) and commands.release_parked(now)) or more
+        more = (bool(commands.parked) and commands.parking.release(now)) or more
         if self.due or self.links.to_self or self.shards.have_changed or not self.left_out:
             for _ in range(_ROUNDS_MAX):
                 self._round(now)
                 if not self._has_more():
                     break
-        self._send_beats()
+        if self.beating:
+            self._send_beats()
         write = self.disk.next_write()
         frames, urgent = self.links.drain()
         replies, commands.replies = commands.replies, []
-        more = more or bool(self.due) or (self._must_end() and bool(commands.parked))
+        more = more or bool(self.due) or (bool(commands.parked) and self._must_end())
         flush = self.disk.next_flush(self.replicas)
         # The heartbeats go out now. What comes in before the next turn has time of its own, or it might never
         # get any beside many long commands.
@@ -347,8 +351,6 @@ class Node:
 
     def _send_beats(self) -> None:
         """Send the heartbeats and the answers to heartbeats of replicas that have nothing else to do."""
-        if not self.beating:
-            return
         outgoing, frames, replicas = self.links.outgoing, self.links.frames, self.replicas
         for replica in self.beating:
             core, shard = replica.core, replica.id
@@ -374,7 +376,8 @@ class Node:
         if links.to_self:
             letters, links.to_self = links.to_self, []
             self._deliver(links.own, letters, now)
-        worked = [replica for replica in self.due if self._is_here(replica)]
+        replicas = self.replicas
+        worked = [replica for replica in self.due if replicas.get(replica.id) is replica]
         self.due.clear()
         if worked:
             self._worked_us = now
@@ -396,10 +399,11 @@ class Node:
         for shard in self.shards.changed(worked, now):
             for service in self._services:
                 service.replica_changed(shard, now)
-        commands = self.commands
-        commands.update_fast_path()
-        here = [replica for replica in worked if self._is_here(replica)]
-        missed = [replica for replica in here if not self._run(replica, now)]
+        self.commands.update_fast_path()
+        missed: list[Replica] = []
+        for replica in worked:
+            if replicas.get(replica.id) is replica and not self._run(replica, now):
+                missed.append(replica)
         if missed:
             # The turn has no time left for them, so the next turn begins with them.
             others = dict(self.due)
@@ -428,7 +432,8 @@ class Node:
         deadline_us = core.next_deadline_us()
         if deadline_us != NEVER_US:
             self.timed[replica] = None
-            self.deadline_us = min(self.deadline_us, deadline_us)
+            if deadline_us < self.deadline_us:
+                self.deadline_us = deadline_us
         if replica.is_waiting():
             self.waiting[replica] = None
         return not must_wait
@@ -446,7 +451,7 @@ class Node:
         """Whether another round would do anything."""
         if self.links.to_self:
             return True
-        if self._must_end():
+        if self.due and self._must_end():
             return any(replica.core.has_ready for replica in self.due)
         return bool(self.due)
 

@@ -100,10 +100,12 @@ class EntryLog:
         bytes. There may be fewer, because one call reads either from disk or from memory."""
         if low >= high:
             return []
-        invariant(low > self.compacted_index, "a compacted entry is wanted", index=low)
         if low < self.cache_first:
+            invariant(low > self.compacted_index, "a compacted entry is wanted", index=low)
             return self.reader.entries(low, min(high, self.cache_first), bytes_max)
         found = self.cache[low - self.cache_first : high - self.cache_first]
+        if high == low + 1:
+            return found
         total = 0
         for count, entry in enumerate(found):
             total += len(entry.data) + ENTRY_HEAD_BYTES

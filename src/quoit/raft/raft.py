@@ -44,11 +44,9 @@ class Raft(Core):
         """Whether nobody else can have been elected, and this replica knows all committed entries."""
         if not self.can_serve():
             return False
-        if self.alone:
-            return True
         if not self.config.lease_enabled:
-            return False
-        return self.lease.valid(now_us) or silence.renews(self, now_us)
+            return self.alone
+        return self.lease.valid(now_us) or self.alone or silence.renews(self, now_us)
 
     # Inputs
 

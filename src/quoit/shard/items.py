@@ -16,6 +16,7 @@ class Item(msgspec.Struct, eq=False):
     origin  a client's session (its `direct` is true), which gets the reply under the ticket, or an Origin,
             whose `deliver` handles the reply. The `owner` of both is the Account of the command's pipeline
     once    set if the leader must recognize the command when it comes again
+    size    what it counts for in `Dispatcher.pending_bytes`, which is about the size of its arguments
     """
 
     origin: Any
@@ -25,10 +26,11 @@ class Item(msgspec.Struct, eq=False):
     db: int
     proto: int
     once: Once | None = None
+    size: int = 0
 
     def becomes(self, spec: Spec, args: Any) -> "Item":
         """The same command in another form."""
-        return Item(self.origin, self.ticket, spec, args, self.db, self.proto, self.once)
+        return Item(self.origin, self.ticket, spec, args, self.db, self.proto, self.once, self.size)
 
 
 class OldRead(Item, eq=False):

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from quoit.base import limits
-from quoit.base.check import invariant
+from quoit.base.check import invariant, violation
 from quoit.data.deletions import Deletions
 from quoit.data.effects import Effects, decode_effects, index_keys
 from quoit.data.keys import shard_ranges
@@ -217,11 +217,11 @@ class StateMachine:
     def _apply(self, committed: list[Entry], groups: list[Group]) -> None:
         state = self.state
         for entry in committed:
-            invariant(
-                entry.index == state.applied_index + 1,
-                "entries are applied in order, once",
-                shard=self.id, index=entry.index, applied=state.applied_index,
-            )  # fmt: skip
+            if entry.index != state.applied_index + 1:
+                raise violation(
+                    "entries are applied in order, once",
+                    shard=self.id, index=entry.index, applied=state.applied_index,
+                )  # fmt: skip
             state.applied_index = entry.index
             state.applied_term = entry.term
             if entry.kind == EFFECTS:

@@ -234,7 +234,7 @@ class BufferedEngine:
                 self._rest.update(items)
 
     def _cache(self, items: Items) -> None:
-        if None in items.values():
+        if not all(items.values()):
             deleted = [key for key, value in items.items() if value is None]
             self._deletions += len(deleted)
             self._dropped.extend(filter(dropped_range, deleted))

@@ -94,7 +94,7 @@ def test_a_further_batch_is_made_only_of_enough_commands():
 
 
 @pytest.mark.parametrize(
-    ("limit", "value"), [("BATCH_COMMANDS_MAX", 70), ("BATCH_BYTES_MAX", 70 * 100)]
+    ("limit", "value"), [("BATCH_COMMANDS_MAX", 70), ("BATCH_BYTES_MAX", 70 * 107)]
 )
 def test_a_batch_is_bounded(monkeypatch, limit, value):
     monkeypatch.setattr(limits, limit, value)

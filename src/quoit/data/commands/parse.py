@@ -47,7 +47,7 @@ def integer(text: bytes) -> int:
 def double_or_none(text: bytes) -> float | None:
     """The nearest double, or None if `text` is not a number. Returns infinity for numbers that are too large
     for a double, and 0 for those that are too small."""
-    if b"_" in text or text.strip() != text:
+    if ord("_") in text or text.strip() != text:
         return None
     try:
         value = float(text)

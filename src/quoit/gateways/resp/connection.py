@@ -547,17 +547,17 @@ class RespConnection:
         except Exception as error:
             self._crash(error)
             return True
-        self._slots.append(reply)
         if reply is None:
+            self._slots.append(None)
             self._waiting += 1
             self.host.kick()
-        elif len(reply) > _LARGE:
-            self._held += len(reply)
+        elif (size := len(reply)) > _LARGE:
+            self._slots.append(reply)
+            self._held += size
             self._settle()
         else:
             self._base += 1
-            self._slots.clear()
-            self.gateway.output_bytes += len(reply)
+            self.gateway.output_bytes += size
             self._transport.write(reply)
             if self._congested:
                 self._weigh()

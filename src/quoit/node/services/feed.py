@@ -26,8 +26,9 @@ from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.glob import Glob
 from quoit.data.rights import decode_rights
 from quoit.data.table import COMMANDS, keys_of
-from quoit.node.dispatcher import FOLLOW, Dispatcher
+from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
+from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
 from quoit.node.services.feed_reader import (
     HEAD,

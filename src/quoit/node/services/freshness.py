@@ -35,7 +35,6 @@ _SHORT_US = 2_000_000
 """A small age makes the node ask more often for so long."""
 _PROOFS_MAX = 64
 """A replica that is further behind ignores newer proofs until it has reached the first one."""
-_PROOF = Item(None, 0, VERSIONS, [b"WATCH"], 0, 2)
 
 
 class Ask(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -117,18 +116,18 @@ class _Question(Origin):
 
     def begin(self, replica: Replica) -> None:
         """Let the replica run the read."""
-        item = Item(self, 0, VERSIONS, _PROOF.args, 0, 2)
+        item = Item(self, 0, VERSIONS, [b"WATCH"], 0, 2)
         self._service.commands.run_here(replica, item, reads=True)
         self._service.commands.set_aside(item)
 
     def deliver(self, ticket: int, reply: bytes) -> None:
-        self._service.commands.take_back(_PROOF)
+        self._service.commands.take_back()
         if reply[:1] != b"-":
             self._service.links.send(self._peer, Freshness.number, self._answer)
 
     def refuse(self, ticket: int, leader: int) -> bool:
         """The peer asks again anyway."""
-        self._service.commands.take_back(_PROOF)
+        self._service.commands.take_back()
         return True
 
 

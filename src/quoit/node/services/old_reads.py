@@ -103,7 +103,16 @@ class OldReads:
                     return reply
         arrived_us = self.freshness.stamp()
         return OldRead(
-            session, item.ticket, spec, item.args, item.db, item.proto, None, oldest_us, arrived_us
+            session,
+            item.ticket,
+            spec,
+            item.args,
+            item.db,
+            item.proto,
+            None,
+            0,
+            oldest_us,
+            arrived_us,
         )
 
     def release(self, shard: int, item: OldRead) -> bytes | None:
@@ -142,7 +151,7 @@ class OldReads:
         core = age.replica.core
         if may_wait and core.has_ready and age.proofs and age.proofs[0].index <= core.commit_index:
             # The replica applies these entries later in this turn.
-            self.commands.wants_turn = True
+            self.commands.parking.wants_turn = True
         return b"" if may_wait else None
 
     def _read(self, age: Age, item: Item, slots: list[int], now_us: int) -> bytes | None:

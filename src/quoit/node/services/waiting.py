@@ -352,7 +352,7 @@ class Waiting(Service):
             way_back.find_out(wait.tried_us)
         else:
             self._idle.append(wait.owner)
-        self.commands.take_back(wait.item)
+        self.commands.take_back()
         self.commands.answer(wait.shard, wait.item, reply)
         for line in wait.lines:
             if line.kind != _ALL and (took or line.version is None):

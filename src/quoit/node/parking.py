@@ -1,0 +1,177 @@
+"""Keeps the commands that have to wait at their client's node, and releases them burst by burst.
+
+A command waits here if its shard has no leader, if a leader has refused it, or if earlier commands of its
+pipeline must be answered first (session.py).
+"""
+
+from operator import itemgetter
+from typing import TYPE_CHECKING, Protocol
+
+import msgspec
+
+from quoit.base import limits
+from quoit.data.scripts.cache import TURN_US
+from quoit.data.table import COMMANDS
+from quoit.node.fanout import MOVED
+from quoit.node.rerouting import is_gone, route_again
+from quoit.node.session import Pipeline, Session
+from quoit.shard.batch import BLOCKED, MOMENT, SPANNING
+from quoit.shard.items import Item, OldRead
+from quoit.shard.receipts import FORGET_MS
+
+if TYPE_CHECKING:
+    from quoit.node.dispatcher import Dispatcher
+
+__all__ = ["ALONE", "FOLLOW", "OldReads", "Parking"]
+
+FOLLOW = msgspec.structs.replace(COMMANDS[b"XREAD"], arity=4)
+"""The `spec` of an attempt to read a stream of changes (services/feed.py)."""
+ALONE = (SPANNING, MOMENT, BLOCKED, FOLLOW)
+"""These commands start only when all earlier ones of their pipeline are answered."""
+_AGAIN_US_MAX = FORGET_MS * 250
+"""How long a command may wait until it is sent again. Its receipt lives much longer."""
+_AFTER_DOUBT = (
+    b"-CLUSTERDOWN an earlier command of this pipeline failed or may have run; this one did not\r\n"
+)
+_NO_LEADER = b"-CLUSTERDOWN shard %d has no leader; nothing was changed, try again\r\n"
+
+
+class OldReads(Protocol):
+    """Answers reads that accept old data. See services/old_reads.py."""
+
+    def submit(self, shard: int, item: Item, *, is_first: bool) -> bytes | Item:
+        """The reply, or the item to go on with."""
+        ...
+
+    def changed(self, keys: list[bytes] | None) -> None:
+        """Clients are told that these keys, or all, have changed."""
+        ...
+
+    def release(self, shard: int, item: OldRead) -> bytes | None:
+        """The reply, or b"" if the read has to wait, or None if it goes to the leader."""
+        ...
+
+
+class Parking:
+    """See the module's docstring.
+
+    pipelines   those that have commands waiting here (a dict used as an ordered set)
+    wants_turn  whether a read that accepts old data can go on after this turn
+    """
+
+    __slots__ = ("_commands", "pipelines", "wants_turn")
+
+    def __init__(self, commands: "Dispatcher") -> None:
+        self._commands = commands
+        self.pipelines: dict[Pipeline, None] = {}
+        self.wants_turn = False
+
+    def park(self, owner: Pipeline, shard: int, item: Item, until_us: int) -> None:
+        """Keep the item for a later burst. Without a leader it is refused at `until_us`, unless that is 0."""
+        once = item.once
+        if once is not None and once.is_again and not once.since_us:
+            once.since_us = self._commands.clock.now_us()
+        owner.waiting.append((item.origin.place(item.ticket), shard, item, until_us))
+        self.pipelines[owner] = None
+
+    def release(self, now_us: int) -> bool:
+        """Begin the next bursts. Refuse commands that have waited too long for a leader. Returns whether
+        there were too many for one turn, or another one would let some go on."""
+        self.wants_turn = False
+        room = limits.RELEASED_COMMANDS_MAX
+        for owner in list(self.pipelines):
+            if not owner.under_way and not owner.blocked and now_us >= owner.pause_us:
+                room -= len(owner.waiting)
+                self._release(owner, now_us)
+                if owner in self.pipelines:
+                    # Next time, the others come first.
+                    del self.pipelines[owner]
+                    self.pipelines[owner] = None
+                    room += len(owner.waiting)
+                if room <= 0:
+                    return True
+        return self.wants_turn
+
+    def _release(self, owner: Pipeline, now_us: int) -> None:
+        commands = self._commands
+        router, waiting = commands.router, owner.waiting
+        # Refused commands come back in any order.
+        waiting.sort(key=itemgetter(0))
+        # After a client was throttled, the window is small and doubles, so that few commands are sent in
+        # vain.
+        owner.window = min(2 * owner.window, limits.PIPELINE_COMMANDS_MAX)
+        owner.begin_burst()
+        count = 0
+        for place, (ticket, shard, item, until) in enumerate(waiting[: owner.window]):
+            if not owner.may_run:
+                break
+            if router.changes or item.spec is SPANNING:
+                shard, item = route_again(router, commands.serving, shard, item)
+                waiting[place] = (ticket, shard, item, until)
+                if item.spec.first_key == 0 and type(item.args) is list and is_gone(router, shard):
+                    # It is a part of a command on all keys (fanout.py).
+                    count += 1
+                    owner.sent()
+                    commands.answer(shard, item, MOVED)
+                    continue
+            # Much later, its receipt may be forgotten. The client may have stopped reading.
+            once = item.once
+            is_old = once is not None and 0 < once.since_us <= now_us - _AGAIN_US_MAX
+            # Reads of a disconnected client are not needed any more, unless it sends them again together with
+            # later writes.
+            is_needed = item.spec.write or once is not None or not owner.closed
+            is_doubtful = isinstance(owner, Session) and owner.is_doubtful(item)
+            is_given_up = owner.given_up and not (
+                owner.gives_back and once is not None and once.is_again
+            )
+            if is_needed and not (is_given_up or is_old or is_doubtful):
+                reply = self._release_old(owner, shard, item) if type(item) is OldRead else None
+                if reply is not None:
+                    if not reply:
+                        break
+                    count += 1
+                    owner.sent()
+                    commands.answer(shard, item, reply)
+                    continue
+                after = not isinstance(owner, Session) or shard in owner.unanswered
+                if commands.run_or_forward(owner, shard, item, after, until):
+                    count += 1
+                    continue
+                must_start_alone = item.spec in ALONE
+                late = until and (
+                    until <= now_us or commands.leaders.is_hopeless(shard, until, now_us)
+                )
+                if not late or (must_start_alone and owner.under_way):
+                    break
+            count += 1
+            owner.sent()
+            commands.counters["refused"] += 1
+            commands.answer(shard, item, _AFTER_DOUBT if is_doubtful else _NO_LEADER % shard)
+        del waiting[:count]
+        if not waiting:
+            del self.pipelines[owner]
+        elif not owner.under_way and not waiting[-1][3]:
+            # The first command has no leader to go to, so the waiting time of all of them begins.
+            deadline = self.latest_us(owner)
+            waiting[:] = [
+                (ticket, shard, item, until or deadline) for ticket, shard, item, until in waiting
+            ]
+
+    def _release_old(self, owner: Pipeline, shard: int, item: OldRead) -> bytes | None:
+        """See OldReads.release."""
+        commands = self._commands
+        if owner.under_way:
+            return None
+        spent_us = commands.scripts.spent_us
+        if spent_us > TURN_US:
+            return b""
+        reply = commands.old_reads.release(shard, item)
+        if reply:
+            owner.use(len(reply), commands.scripts.spent_us - spent_us)
+        return reply
+
+    def latest_us(self, owner: Pipeline) -> int:
+        """Until when the pipeline's next command waits for a leader."""
+        return self._commands.clock.now_us() + min(
+            self._commands.config.leader_wait_us, owner.wait_us
+        )

@@ -1,0 +1,60 @@
+"""Finds the shard of a command again after it has waited, because shards may have split or merged."""
+
+from collections.abc import Container
+
+from quoit.base.slots import META_SHARD
+from quoit.node.router import Router
+from quoit.shard.batch import EXEC, MOMENT, SPANNING, VERSIONS, Transaction, declared_keys
+from quoit.shard.items import Item
+
+__all__ = ["is_gone", "route_again"]
+
+
+def route_again(
+    router: Router, serving: Container[int], shard: int, item: Item
+) -> tuple[int, Item]:
+    """(shard, item) for a command that waited while shards may have split. If its keys are in several
+    shards now, it becomes a transaction. `serving` has the shards that this node leads."""
+    origin, ticket, spec, args, db = item.origin, item.ticket, item.spec, item.args, item.db
+    keys = declared_keys(item)
+    shards = dict.fromkeys([router.shard(key_db, key) for key_db, key in keys])
+    is_transaction = type(args) is Transaction
+    # Only a node that leads one of the shards may choose another home than the rest does. If it does not
+    # lead that any more, the next leader gives the transaction a receipt.
+    may_choose = item.once is None and shard in serving
+    if spec is SPANNING and not may_choose:
+        # The home need not have any of the keys.
+        shards[router.home_of(args.commands)] = None
+    elif not shards and (is_transaction or spec.first_key) and is_gone(router, shard):
+        # Any shard of the database can run transactions and scripts without keys.
+        shards = dict.fromkeys(router.database(db)[:1])
+    if not shards or shard == META_SHARD or (len(shards) == 1 and shard in shards):
+        return shard, item
+    if len(shards) > 1 and spec is VERSIONS:
+        shard = next(iter(shards))
+        some = [key for key in args[1:] if router.shard(db, key) == shard]
+        origin.narrow(ticket, some)
+        args = [b"WATCH", *some]
+        return shard, item.becomes(spec, args)
+    if len(shards) > 1 and spec is not SPANNING and spec is not MOMENT:
+        if spec is not EXEC:
+            args = Transaction({}, [(db, spec, args)], alone=True)
+        if origin.direct and not spec.write:
+            origin.becomes_write(shard, ticket)
+        spec = SPANNING
+    if may_choose and shard in shards:
+        to = shard
+    elif spec is SPANNING:
+        to = router.home_of(args.commands)
+    else:
+        to = next(iter(shards))
+    if to != shard and origin.direct and (spec.write or ticket in origin.joined):
+        origin.outcome_known(shard)
+        origin.unanswered[to] = origin.unanswered.get(to, 0) + 1
+    return to, item.becomes(spec, args)
+
+
+def is_gone(router: Router, shard: int) -> bool:
+    """Whether the map no longer has the shard: it was merged, or it stood for slots whose owner was not
+    known for a moment."""
+    return shard not in router.all_shards and shard != META_SHARD
