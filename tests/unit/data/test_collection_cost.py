@@ -143,7 +143,7 @@ def test_the_size_of_a_large_value_is_estimated_from_a_few_pages(key, monkeypatc
     shard.run("ZADD", "zset", *[word for name in names for word in (len(name), name)])
     shard.batch(*[[b"XADD", b"stream", b"*", b"field", name.encode()] for name in names])
     counted = int(shard.run("MEMORY", "USAGE", key)[1:])
-    monkeypatch.setattr(introspect, "_COUNTED_BYTES_MAX", 10_000, raising=False)
+    monkeypatch.setattr(introspect, "_COUNTED_BYTES_MAX", 10_000)
     monkeypatch.setattr(shard.view, "_engine_scan", None)
     shard.engine.read = 0
     for options in ((), ("SAMPLES", 0)):

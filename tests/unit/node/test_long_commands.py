@@ -85,7 +85,7 @@ def test_a_transaction_that_takes_too_long_changes_nothing(monkeypatch):
 @pytest.mark.parametrize("shards", [1, 2])
 def test_a_transaction_with_too_large_replies_changes_nothing(monkeypatch, shards):
     """A MULTI may read the same large value thousands of times."""
-    monkeypatch.setattr(limits, "TRANSACTION_REPLIES_BYTES_MAX", 10_000, raising=False)
+    monkeypatch.setattr(limits, "TRANSACTION_REPLIES_BYTES_MAX", 10_000)
     cluster = Cluster(size=1, shards=shards)
     client = Client(cluster, 1)
     first, last = (key_of(cluster, shard) for shard in (0, shards - 1))

@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.base import limits
-from quoit.node import dispatcher
+from quoit.node import dispatcher, parking
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import Claim, Counted
 from quoit.node.services.participant import End, Lock, Vote
@@ -98,7 +98,7 @@ def test_a_jump_of_the_clock_forgets_no_receipt():
 def test_a_repeated_write_does_not_run_after_its_receipt_may_be_forgotten(monkeypatch):
     """Its client does not read its replies for so long."""
     monkeypatch.setattr(receipts, "FORGET_MS", 1_000)
-    monkeypatch.setattr(dispatcher, "_AGAIN_US_MAX", 250_000, raising=False)
+    monkeypatch.setattr(parking, "_AGAIN_US_MAX", 250_000)
     cluster = Cluster()
     client, leader = Client(cluster, cluster.follower()), cluster.leader()
     lose_replies(cluster, client.number)
