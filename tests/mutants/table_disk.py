@@ -468,4 +468,14 @@ DISK_MUTANTS = [
         checks="test",
         test=_TEST_IDENTITY + "test_another_owner_is_refused_in_words",
     ),
+    Mutant(
+        id="xE19",
+        what="entries that a new leader has cut off keep all later segments on the disk",
+        module="quoit.storage.log",
+        function="_Shard.needs",
+        old="min(highest, self.last_index)",
+        new="highest",
+        checks="test",
+        test=_TEST_LOG + "test_entries_that_were_replaced_by_fewer_ones_do_not_hold_segments",
+    ),
 ]

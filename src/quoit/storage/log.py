@@ -91,6 +91,11 @@ class _Shard:
         self.damaged = (scan.must_reach, scan.must_term) if scan and scan.damaged else None
         self.keeps_promises = scan.keeps_promises if scan else False
 
+    def needs(self, highest: Index) -> bool:
+        """Whether the shard may need a segment that has its entries up to `highest`. Those beyond the last
+        index were cut off, and an idle shard may not reach their indexes again for a long time."""
+        return min(highest, self.last_index) > self.compacted[0]
+
 
 class Log:
     """See the module's docstring.
@@ -509,10 +514,10 @@ class Log:
     def _blocking(self, highest: dict[ShardId, Index]) -> ShardId | None:
         """A shard that still needs an entry of a segment, or None. Checks the previous blocker first."""
         shards, last = self._shards, self._blocker
-        if last is not None and highest.get(last, 0) > shards[last].compacted[0]:
+        if last is not None and shards[last].needs(highest.get(last, 0)):
             return last
         for shard, index in highest.items():
-            if index > shards[shard].compacted[0]:
+            if shards[shard].needs(index):
                 return shard
         return None
 
@@ -542,7 +547,7 @@ class Log:
         held: dict[ShardId, None] = {}
         for number in sorted(self._highest)[:-keep]:
             for shard, index in self._highest[number].items():
-                if index > self._shards[shard].compacted[0]:
+                if self._shards[shard].needs(index):
                     held[shard] = None
         return list(held)
 

@@ -108,6 +108,32 @@ def test_an_idle_shard_keeps_no_tail_that_is_older_than_the_limit_for_tails():
     assert max(segments) <= 3
 
 
+def test_entries_that_a_new_leader_has_replaced_keep_no_segments():
+    cluster = Cluster(shards=2, flush_log_bytes=60_000, log_tail_entries=5, segment_bytes=1 << 17)
+    old = cluster.leader(0)
+    node = cluster.nodes[old]
+    place = node.replicas[0].range
+    keys = {
+        place.slot_low <= slot_for(0, b"k%d" % number) <= place.slot_high: f"k{number}"
+        for number in range(20)
+    }
+    for other in ALL - {old}:
+        cluster.disconnect(old, other)
+    for _ in range(3):
+        Client(cluster, old).ask("SET", keys[True], "v")
+    reached = node.replicas[0].core.last_index
+    cluster.stop(old)
+    cluster.settle()
+    cluster.start(old)
+    cluster.pass_ms(500)
+    node = cluster.nodes[old]
+    assert node.replicas[0].core.last_index < reached
+    client = Client(cluster, cluster.leader(1))
+    for _ in range(50):
+        assert client.ask("SET", keys[False], "v" * 30_000) == OK
+    assert node.disk.log.segments <= 6
+
+
 @pytest.mark.slow
 def test_a_shard_without_a_quorum_does_not_keep_the_segments_of_the_others():
     cluster = Cluster(

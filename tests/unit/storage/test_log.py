@@ -162,6 +162,27 @@ def test_an_idle_shard_does_not_hold_segments() -> None:
     assert restart(disk)[1].shards[1].hard_state == HardState(3, 1)
 
 
+@pytest.mark.parametrize("by_snapshot", [False, True])
+def test_entries_that_were_replaced_by_fewer_ones_do_not_hold_segments(by_snapshot: bool) -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    write(log, update(1, entries(1, 8)))
+    for index in range(1, 60):
+        write(log, update(0, entries(index, index + 1, size=500), compacted=(index, 1)))
+    if by_snapshot:
+        write(log, update(1, reset=(4, 2)))
+    else:
+        write(log, update(1, entries(4, 5, term=2), compacted=(2, 1)))
+        assert (log.release(), log.holding(1)) == (0, [1]), "entry 3 is still needed"
+        write(log, update(1, compacted=(4, 2)))
+    assert log.holding(1) == []
+    assert log.release() > 3
+    write(log, update(1, entries(5, 6, term=2)))
+    disk.crash()
+    found = open_log(disk)[1].shards[1]
+    assert (found.compacted, found.entries, found.damaged) == ((4, 2), entries(5, 6, term=2), False)
+
+
 def test_entries_that_have_to_stay_can_move_out_of_old_segments() -> None:
     disk = new_disk()
     log, _ = open_log(disk)
