@@ -3,6 +3,8 @@ says what is missing, and goes on without it if asked to."""
 
 import os
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -23,6 +25,8 @@ _KEPT = "before-repair"
 """The files as they were before a loss was accepted. It is a directory in the data directory."""
 _NAMES = "collections.txt"
 """The file in it that names all collections that are in doubt."""
+_PARTS = ("log", "data")
+_LOCKS = ("lock", "start")
 _SHOWN = 10
 
 
@@ -55,7 +59,8 @@ def repair(
             as_json=json,
         )
     try:
-        text = _repair(directory, accept_loss, stop_at_gap)
+        with _for_owner(directory):
+            text = _repair(directory, accept_loss, stop_at_gap)
     except DataLost as error:
         fail(CONFLICT, "DATA_LOST", str(error), as_json=json)
     except (QuoitError, OSError) as error:
@@ -64,6 +69,30 @@ def repair(
         print_json("Repair", {"directory": str(directory), "result": text})
     else:
         print(text)
+
+
+@contextmanager
+def _for_owner(directory: Path) -> Iterator[None]:
+    """Afterwards, give the files that root has made to the node's user. The node could not open them."""
+    owner = (directory / "nodes.json").stat()
+    try:
+        yield
+    finally:
+        if os.geteuid() == 0 and owner.st_uid != 0:
+            for place, folders, files, descriptor in os.fwalk(directory.resolve()):
+                if Path(place) == directory.resolve():
+                    folders[:] = [n for n in folders if n in _PARTS or n.startswith(_KEPT)]
+                    files = [name for name in files if name in _LOCKS]
+                for name in folders + files:
+                    _give(name, descriptor, owner, is_folder=name in folders)
+
+
+def _give(name: str, place: int, owner: os.stat_result, *, is_folder: bool) -> None:
+    """Change the owner of a file of root, but never that of a file elsewhere to which a link leads."""
+    with suppress(FileNotFoundError):  # A node may be running already.
+        found = os.stat(name, dir_fd=place, follow_symlinks=False)
+        if found.st_uid == 0 and (is_folder or found.st_nlink == 1):
+            os.chown(name, owner.st_uid, owner.st_gid, dir_fd=place, follow_symlinks=False)
 
 
 def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
@@ -153,7 +182,7 @@ def _keep(directory: Path) -> Path:
     while kept.exists():
         number += 1
         kept = directory / f"{_KEPT}-{number}"
-    for name in ("log", "data"):
+    for name in _PARTS:
         shutil.copytree(
             directory / name, kept / name,
             ignore=shutil.ignore_patterns(SPARE), copy_function=_link,

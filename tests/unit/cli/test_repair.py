@@ -99,6 +99,24 @@ def test_files_from_before_a_repair_do_not_contain_later_writes(directory: Path)
     assert b"later" not in segment.read_bytes()
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use the files of another user")
+@pytest.mark.parametrize("more", [[], ["--accept-loss"]])
+def test_the_files_still_belong_to_the_user_of_the_node_after_root_has_repaired_them(
+    directory: Path, tmp_path_factory: pytest.TempPathFactory, more: list[str]
+) -> None:
+    damage(directory)
+    for path in (directory, *directory.rglob("*")):
+        os.chown(path, 1234, 5678)
+    foreign = tmp_path_factory.mktemp("outside") / "file"
+    foreign.touch()
+    (directory / "data" / "soft").symlink_to(foreign)
+    os.link(foreign, directory / "data" / "hard")
+    assert main.dispatch(["repair", str(directory), *more]) == (0 if more else 5)
+    own = [path.stat() for path in directory.rglob("*") if path.name not in ("soft", "hard")]
+    assert {(found.st_uid, found.st_gid) for found in own} == {(1234, 5678)}
+    assert foreign.stat().st_uid == 0
+
+
 def test_a_node_with_peers_is_left_alone(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
