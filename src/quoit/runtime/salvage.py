@@ -28,6 +28,7 @@ from quoit.data.effects import index_keys
 from quoit.data.keys import MAIN, PREFIXES, shard_ranges
 from quoit.quorum.agreement import CONFIG, Entry
 from quoit.quorum.members import decode_members
+from quoit.runtime.disk import fault
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
 from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
@@ -156,10 +157,14 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
 
 
 def _link(data: Path, tables: list[str], place: Path) -> None:
-    """Let the directory `place` have these tables, too, except for those that are missing."""
+    """Let the directory `place` have these tables, too, except for those that are missing. They are copied
+    if the file system has no hard links. Raises OSError."""
     for name in tables:
         with contextlib.suppress(FileNotFoundError):
-            (place / name).hardlink_to(data / name)
+            try:
+                (place / name).hardlink_to(data / name)
+            except OSError:
+                shutil.copyfile(data / name, place / name)
 
 
 @contextlib.contextmanager
@@ -296,9 +301,12 @@ def _fill_gaps(data: Path, source: RocksEngine, target: Engine, gaps: list[Gap])
         return
     beside = data / "beside"
     shutil.rmtree(beside, ignore_errors=True)
-    beside.mkdir()
     try:
-        _link(data, tables, beside)
+        try:
+            beside.mkdir()
+            _link(data, tables, beside)
+        except OSError as error:
+            raise fault(f"filling {beside}", error) from error
         gather_tables(str(beside))
         others = RocksEngine(str(beside), read_only=True)
         try:

@@ -277,6 +277,17 @@ def test_a_copy_of_damage_does_not_keep_a_table_from_being_read(
     engine.close()
 
 
+def test_a_file_system_without_hard_links_costs_no_more_than_another_one(
+    tmp_path: Path, stored: tuple[Path, Records], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(*args: object) -> None:
+        raise OSError(errno.EPERM, os.strerror(errno.EPERM))
+
+    monkeypatch.setattr(Path, "hardlink_to", refuse)
+    table = min((stored[0] / "data").glob("*.sst"))
+    try_blocks(tmp_path, stored, [(table.name, 1)])
+
+
 def test_large_values_are_copied_a_few_at_a_time() -> None:
     """Or a store that is larger than the memory could never be salvaged."""
     value = bytes(1024 * 1024)
