@@ -1,5 +1,6 @@
 """Scripts that would crash the process, or escape the limits of time and memory in C or Python."""
 
+import itertools
 import subprocess
 import sys
 from pathlib import Path
@@ -210,3 +211,21 @@ def test_the_time_limit_ends_a_sort_that_needs_quadratic_time(count: int, value:
         end """
     assert shard.run("EVAL", source + "return #t", 0) == b":%d\r\n" % count
     assert b"ran for too long" in shard.run("EVAL", source + "table.sort(t)", 0)
+
+
+@pytest.mark.parametrize("command", [("EVAL", "return #KEYS + #ARGV"), ("FCALL", "f")])
+@pytest.mark.parametrize("keys", [0, 5000])
+def test_the_time_limit_includes_passing_many_arguments(
+    command: tuple[str, str], keys: int
+) -> None:
+    """Lua hashes only some bytes of a long string, so similar arguments can take quadratic time."""
+    shard = Shard()
+    body = "redis.register_function('f', function(keys, args) return #keys + #args end)"
+    shard.run("FUNCTION", "LOAD", f"#!lua name=a\n{body}")
+    words = [*command, keys, *range(5000)]
+    assert shard.run(*words) == b":5000\r\n"
+    # Each look at the clock lets a millisecond pass.
+    shard.scripts.now_us = itertools.count(step=1000).__next__
+    shard.scripts.run_us_max = 20_000
+    assert shard.run(*command, 0, "few") == b":1\r\n"
+    assert b"ran for too long" in shard.run(*words)
