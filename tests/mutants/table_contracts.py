@@ -48,4 +48,9 @@ CONTRACT_MUTANTS = [
         "running.heads and", "False and",
         "test_batches.py::test_a_deletion_in_several_shards_shows_the_old_values_to_a_new_contract",
     ),
+    _mutant(
+        7, "a script's error passes for a refusal", "data.scripts.interpreter:Interpreter._reply",
+        "reply.startswith(_RESERVED, 1)", "False",
+        "test_script_errors.py::test_a_script_that_returns_clusterdown_runs_once",
+    ),
 ]  # fmt: skip

@@ -1,0 +1,26 @@
+"""A script's own errors must not pass for refusals by a node."""
+
+import pytest
+import redis
+
+SOURCE = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end return {err = ARGV[1]}"
+
+
+@pytest.mark.slow
+def test_a_script_that_returns_clusterdown_runs_once(cluster):
+    db = cluster.client()
+    with pytest.raises(redis.RedisError):
+        db.eval(SOURCE, 1, "count", "CLUSTERDOWN of the warehouse")
+    assert db.get("count") == b"1"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("ending", "count"), [("return ", 2), ("error", 1)])
+def test_a_pipeline_goes_on_after_a_script_that_says_busy(cluster, ending, count):
+    db = cluster.client()
+    keys = [f"count:{n}" for n in range(8)]
+    source = SOURCE.replace("return ", ending)
+    pipeline = db.pipeline(transaction=False).eval(source, len(keys), *keys, "BUSY with an order")
+    error, found = pipeline.incr(keys[0]).execute(raise_on_error=False)
+    assert str(error).startswith("BUSY with an order")
+    assert found == count
