@@ -60,3 +60,14 @@ def test_loadstring_refuses_a_table_with_an_error_that_the_script_can_catch() ->
 @pytest.mark.parametrize("source", ["#!", "#! \nreturn 1"])
 def test_a_library_without_an_engine_and_a_name_is_refused(source: str) -> None:
     assert Shard().run("FUNCTION", "LOAD", source) == b"-ERR Library name was not given\r\n"
+
+
+@pytest.mark.parametrize("number", ["0.1 + 0.2", "1 / 3", "1e15", "-7", "2 ^ 63", "1 / 0"])
+def test_struct_turns_a_number_into_the_same_string_as_lua(number: str) -> None:
+    source = f"local n = {number} return struct.pack('c0', n) == tostring(n)"
+    assert Shard().run("EVAL", source, 0) == b":1\r\n"
+
+
+def test_bit_and_struct_read_hexadecimal_strings() -> None:
+    source = "return bit.band('0xff', 15) + struct.pack('B', ' 0X10'):byte()"
+    assert Shard().run("EVAL", source, 0) == b":31\r\n"

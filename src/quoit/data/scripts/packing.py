@@ -66,14 +66,16 @@ def _padding(at: int, width: int, alignment: int) -> int:
 
 
 def _string(value: object) -> bytes:
-    return value if isinstance(value, bytes) else str(value).encode()
+    """A string, or a number as Lua's `tostring` writes it."""
+    return value if isinstance(value, bytes) else format(value, ".14g").encode()
 
 
 def _float(value: object) -> float:
     if isinstance(value, (int, float)):
         return value
+    text = _string(value)
     try:
-        return float(_string(value))
+        return float.fromhex(text.decode()) if b"0x" in text.lower() else float(text)
     except ValueError:
         raise ValueError("number expected, got string") from None
 
