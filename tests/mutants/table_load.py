@@ -131,4 +131,15 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_undeclared_keys.py"
         "::test_a_command_sees_what_its_client_changed_before_although_it_did_not_name_the_key",
     ),
+    Mutant(
+        id="xH30",
+        what="a read whose answer was lost is asked again after a later write with a large reply",
+        module="quoit.node.forwarding",
+        function="Forwarder._received_part",
+        old="answered[sent.shard] = max(answered.get(sent.shard, 0), request)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_order.py"
+        "::test_a_forwarded_read_whose_answer_was_lost_does_not_see_a_later_write_with_a_large_reply",
+    ),
 ]

@@ -419,6 +419,9 @@ class Forwarder:
             sent.parts.append(part)
             return
         del self.sent[request]
+        # An earlier read whose reply was lost must not be sent again now.
+        answered = sent.item.origin.owner.answered
+        answered[sent.shard] = max(answered.get(sent.shard, 0), request)
         if sent.parts:
             reply = b"".join(sent.parts)
         else:

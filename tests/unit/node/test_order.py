@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.node.frames import decode_frame
 from tests.unit.node.harness import Client, Cluster
@@ -232,6 +233,21 @@ def test_a_forwarded_read_whose_answer_was_lost_is_not_asked_again_behind_later_
     assert client.replies[answered] == (OK if later == "SET a 2" else bulk("1"))
     other.ask("SET", "a", "3")
     cluster.pass_ms(5_000)
+    assert client.replies[lost].startswith(b"-CLUSTERDOWN")
+
+
+def test_a_forwarded_read_whose_answer_was_lost_does_not_see_a_later_write_with_a_large_reply():
+    cluster = Cluster()
+    leader, entry = cluster.leader(), cluster.follower()
+    client = Client(cluster, entry)
+    large = "x" * 2 * limits.FRAME_BYTES_SOFT
+    client.ask("SET", "a", large)
+    cluster.edit = lambda source, target, frame: None if source == leader else frame
+    lost = client.send("STRLEN", "a")
+    cluster.run()
+    cluster.edit = None
+    assert client.ask("GETSET", "a", "later") == bulk(large)
+    cluster.pass_s(5)
     assert client.replies[lost].startswith(b"-CLUSTERDOWN")
 
 
