@@ -74,6 +74,11 @@ class Parking:
         owner.waiting.append((item.origin.place(item.ticket), shard, item, until_us))
         self.pipelines[owner] = None
 
+    def stalled(self) -> int:
+        """How many commands wait behind a blocking command, or for a client that does not read."""
+        blocking = self._commands.blocking
+        return sum(len(one.waiting) for one in self.pipelines if one.blocked or one in blocking)
+
     def release(self, now_us: int) -> bool:
         """Begin the next bursts. Refuse commands that have waited too long for a leader. Returns whether
         there were too many for one turn, or another one would let some go on."""

@@ -1,5 +1,7 @@
 """How many commands may wait on a node."""
 
+import pytest
+
 from quoit.node.load import WAIT_US, Load
 from tests.unit.node.harness import Client, Cluster
 
@@ -85,3 +87,27 @@ def test_commands_from_other_nodes_begin_in_parts(monkeypatch):
         counts.append(node.counters["forwards_received"] - before)
         assert node.end_turn().more == (len(counts) < 4)
     assert counts == [10, 10, 20, 30, 35]
+
+
+@pytest.mark.parametrize("reason", ["blocks", "does not read"])
+def test_commands_that_wait_for_their_own_client_leave_room_for_the_pipelines_of_others(reason):
+    cluster = Cluster(size=1, pending_commands_min=100, pending_commands_max=1_000)
+    commands = cluster.nodes[1].commands
+    stalled = Client(cluster, 1)
+    stalled.send("BLPOP", "jobs", "0" if reason == "blocks" else "0.01")
+    stalled.session.blocked = reason == "does not read"
+    for _ in range(300):
+        stalled.send("INCR", "n")
+    cluster.pass_ms(100)
+    assert commands.pending == 300 and commands.room() == 10
+
+    # The node must not come near the number at which it refuses everybody.
+    for _ in range(200):
+        stalled.send("INCR", "n")
+    cluster.pass_ms(100)
+    assert commands.room() == 1
+
+    stalled.session.blocked = False
+    Client(cluster, 1).ask("RPUSH", "jobs", "job")
+    cluster.pass_s(1)
+    assert cluster.idle() and commands.room() == 100

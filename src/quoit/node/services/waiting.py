@@ -198,6 +198,7 @@ class Waiting(Service):
         self._idle: list[Pipeline] = []
         self._look_us = self._forget_us = 0
         commands.block = self.begin
+        commands.blocking = self.of
         commands.woken = self.woken
         commands.left = self.end
 
