@@ -777,7 +777,11 @@ class RespConnection:
 
     @property
     def waits(self) -> bool:
-        """Whether this client waits for a reply, so that it is not its fault if nothing happens."""
+        """Whether this client waits for the node, so that it is not its fault if nothing happens. A client
+        that does not read, or is in a blocking command, might wait for ever."""
+        session = self.session
+        if session.blocked or session in self.host.member.waiting.of:
+            return False
         return self._waiting > 0 or self._is_paused
 
     def _report(self) -> None:
