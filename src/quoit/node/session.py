@@ -131,11 +131,12 @@ class Session(Pipeline):
     ended     the client sends nothing more. It has probably gone, so its commands do not wait for elements
     watched   the versions that the next EXEC checks. EXEC and UNWATCH replace the dict, so a late reply to a
               WATCH fills the dict that it was meant for
+    watched_bytes  the lengths of the keys in `watched`, unless that is empty
     """
 
     __slots__ = (
         "answered_us", "caches", "db", "ended", "joined", "led_only", "max_age_ms", "proto", "readonly",
-        "rights", "seen_us", "sink", "unanswered", "watched",
+        "rights", "seen_us", "sink", "unanswered", "watched", "watched_bytes",
     )  # fmt: skip
     direct = True
 
@@ -153,6 +154,7 @@ class Session(Pipeline):
         self.unanswered: dict[int, int] = {}
         self.joined: set[int] = set()
         self.watched: Watched = {}
+        self.watched_bytes = 0
 
     def once(self, ticket: int, *, write: bool, blocks: bool = False) -> Once | None:
         """What makes the command with this ticket recognizable, or None. See Numbering."""

@@ -294,3 +294,15 @@ def test_a_client_that_asks_to_hear_of_too_many_names_is_disconnected(command: s
     assert node.evicted == 1 and not node.host.failures
     client.lost()
     assert node.gateway.room.total == 0
+
+
+def test_input_counts_while_it_waits_for_the_next_pass(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(node.gateway.intake, "must_wait", lambda reader: True)
+    client = node.client()
+    pipeline = encode("ECHO", b"x" * 1000) * 100
+    client.send(pipeline)
+    assert node.gateway.room.total == len(pipeline) and client.connection.waits
+    client.connection.go_on()
+    assert node.gateway.room.total == 0 and client.transport.reading

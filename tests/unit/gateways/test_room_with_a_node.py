@@ -38,3 +38,14 @@ def test_nobody_waits_for_ever_behind_a_client_whose_commands_cannot_go_on(reaso
     for _ in range(3):
         host.wait()
     assert other.transport.reading and other.raw(request[-1:]) == b"+OK\r\n"
+
+
+def test_the_lengths_of_watched_keys_count() -> None:
+    host = _host(4096 * KB)
+    client = host.client()
+    for number in (1, 2, 2):
+        client.run("WATCH", b"%d" % number * 50 * KB)
+    assert 100 * KB < host.gateway.room.total < 110 * KB
+    client.run("UNWATCH")
+    client.run("WATCH", "short")
+    assert host.gateway.room.total == 0

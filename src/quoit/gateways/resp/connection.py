@@ -280,6 +280,7 @@ class RespConnection:
         if len(data) > PIPELINE_BYTES and gateway.intake.must_wait(self):
             self._postponed = data
             self._pause_reading()
+            self._report()
             return
         if now_ns > gateway.sample_ns and self._timed is None:
             self._take_timed(data, now_ns)
@@ -762,7 +763,9 @@ class RespConnection:
         if self._congested:
             self._set_unread(self._transport.get_write_buffer_size())
         size = self._parser.waiting_bytes() + self._backlog_bytes + self._held + self._unread
-        size += _WATCHED_BYTES * len(self.session.watched)
+        size += len(self._postponed)
+        if self.session.watched:
+            size += _WATCHED_BYTES * len(self.session.watched) + self.session.watched_bytes
         if self.multi is not None:
             size += self.multi.memory
         if self.subscriptions is not None:
@@ -782,7 +785,7 @@ class RespConnection:
         session = self.session
         if session.blocked or session in self.host.member.waiting.of:
             return False
-        return self._waiting > 0 or self._is_paused
+        return self._waiting > 0 or self._is_paused or bool(self._postponed)
 
     def _report(self) -> None:
         """Tell the gateway how much memory this client holds."""
