@@ -208,3 +208,28 @@ def test_long_commands_are_logged(monkeypatch):
     client.ask("GET", "list")
     names = [command.words[0] for command in commands.slow_log.kept]
     assert names[:2] == [b"LRANGE", b"RPUSH"]
+
+
+@pytest.mark.parametrize("reason", ["too large", "too slow"])
+def test_commands_that_are_refused_after_long_work_leave_time_for_others(reason, monkeypatch):
+    cluster = Cluster(size=1)
+    heavy, other = Client(cluster, 1), Client(cluster, 1)
+    heavy.ask("SET", "text", "x" * 20_000)
+    slow(cluster, 40_000)
+    if reason == "too large":
+        monkeypatch.setattr(limits, "ENTRY_BYTES_MAX", 10_000)
+        tickets = send_many(heavy, "COPY", "text", "to")
+    else:
+        heavy.node.replicas[0].runner.transaction_us = 1_000
+        tickets = [heavy.send_exec("SET to a", "SET to b") for _ in range(40)]
+    last = other.send("INCR", "n")
+    cluster.turn(1)
+    assert sum(ticket in heavy.replies for ticket in tickets) == 1
+    while last not in other.replies:
+        cluster.turn(1)
+        if 1 in cluster.writes:
+            cluster.persist(1)
+    assert sum(ticket in heavy.replies for ticket in tickets) <= 5
+    cluster.pass_ms(500)
+    assert all(b"nothing was changed" in heavy.replies[ticket] for ticket in tickets)
+    assert cluster.idle()
