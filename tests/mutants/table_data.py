@@ -96,6 +96,16 @@ DATA_MUTANTS = [
         test="tests/property/test_open_collections.py::test_commands_do_the_same_together_as_one_by_one[0]",
     ),
     Mutant(
+        id="xB7b",
+        what="a read hides an expired key without deleting it, because an earlier command was overdue",
+        module="quoit.shard.batch",
+        function="Runner.read",
+        old="if deadline is not None and deadline.has_passed:",
+        new="if self.deadline.has_passed:",
+        checks="test",
+        test="tests/unit/node/test_long_commands.py::test_a_read_of_an_expired_key_deletes_it_although_an_earlier_command_was_overdue",
+    ),
+    Mutant(
         id="xB8",
         what="a replica whose commands did not fit into one batch is forgotten",
         module="quoit.node.node",

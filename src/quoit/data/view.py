@@ -73,6 +73,9 @@ _ABSENT = b""
 """Marks a key that the overlay does not contain, where None marks a deleted key. No record is empty."""
 _NO_KEY = b""
 _FEW = 16
+_LARGE_BYTES = 64 << 10
+"""Every command on a record or page copies it, so no command on a larger one is certain to be short."""
+_WARY_COMMANDS = 1024
 _MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]
 
 _Undo = tuple[bytes, bytes | None, int, int]
@@ -102,6 +105,8 @@ class View:
     bytes_max  limits the effects of a batch
     deadline   that of the running command, or None if nothing may interrupt it. With one, reading a key or a
                page may raise Overdue
+    wary       how many more commands the runner has to time although they are usually short, because one has
+               read a large record or page
     is_locked  while a contract runs: whether a transaction has locked keys of a command that it calls
     may_hold   whether the running command may leave a collection open (`hold`)
     has_reopened  whether it has got an open one
@@ -143,7 +148,7 @@ class View:
         "_firsts", "_generations", "_last", "_last_raw", "_new_pages", "_now_ms", "_order",
         "_overlay", "_ranges", "_ranges_before", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
         "counts", "deadline", "deletions", "expired", "has_reopened", "held", "is_counted", "is_locked",
-        "may_hold", "saw_expired", "slot_high", "slot_low", "value_bytes_max",
+        "may_hold", "saw_expired", "slot_high", "slot_low", "value_bytes_max", "wary",
     )  # fmt: skip
 
     def __init__(
@@ -170,6 +175,7 @@ class View:
         self.is_counted = True
         self.is_locked: Callable[[int, Any, list[bytes]], bool] | None = None
         self._draws = 0
+        self.wary = 0
         self._clock: Callable[[], int] = lambda: 0
         self.expired: list[bytes] | None = None
         self._reset(0, 0, None, batch=False)
@@ -532,7 +538,11 @@ class View:
 
     def _live_record(self, physical: bytes) -> bytes | None:
         raw = self._raw(physical)
-        if raw is not None and raw[0] & EXPIRES and self.now_ms > expiry_of(raw):
+        if raw is None:
+            return None
+        if len(raw) > _LARGE_BYTES:
+            self.wary = _WARY_COMMANDS
+        if raw[0] & EXPIRES and self.now_ms > expiry_of(raw):
             self._expired(physical)
             return None
         return raw
@@ -586,6 +596,8 @@ class View:
                 raise CommandError(WRONGTYPE)
             record.payload = _joined(physical_key(db, key), record.payload, self.page)
             record.type = STRING
+            if len(record.payload) > _LARGE_BYTES:
+                self.wary = _WARY_COMMANDS
         return record
 
     def exists(self, db: int, key: bytes) -> bool:
@@ -766,13 +778,12 @@ class View:
         """A page as this batch or read sees it, or None if it does not exist."""
         if self.deadline is not None:
             self.deadline.spend(1)
-        if self._batch:
-            raw = self._overlay.get(address, _ABSENT)
-            if raw != _ABSENT:
-                return raw
-            if self._below:
-                return self._raw_below(address)
-        return self._engine_get(address)
+        raw = self._overlay.get(address, _ABSENT) if self._batch else _ABSENT
+        if raw is _ABSENT:
+            raw = self._raw_below(address) if self._below else self._engine_get(address)
+        if raw is not None and len(raw) > _LARGE_BYTES:
+            self.wary = _WARY_COMMANDS
+        return raw
 
     def page_each(self, addresses: list[bytes]) -> Iterable[bytes | None]:
         """What `page` returns for each address, in order. Reads the engine only once."""

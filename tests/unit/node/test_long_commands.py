@@ -233,3 +233,53 @@ def test_commands_that_are_refused_after_long_work_leave_time_for_others(reason,
     cluster.pass_ms(500)
     assert all(b"nothing was changed" in heavy.replies[ticket] for ticket in tickets)
     assert cluster.idle()
+
+
+LARGE = "x" * 100_000
+ELEMENTS = [f"element:{number}" for number in range(200)]
+
+
+@pytest.mark.parametrize(
+    ("before", "command"),
+    [
+        (["SET", "key", LARGE], "EXPIRE key 1000"),
+        (["SET", "key", LARGE], "GETBIT key 7"),
+        (["SET", "key", LARGE], "SETNX key other"),
+        (["SETBIT", "key", "800000", "1"], "INCR key"),
+        (["HSET", "key", "a", LARGE, "b", LARGE], "HEXISTS key a"),
+        (["RPUSH", "key", LARGE], "LLEN key"),
+        (["RPUSH", "key", *ELEMENTS], "MEMORY USAGE key"),
+        (["RPUSH", "key", *ELEMENTS], "OBJECT ENCODING key"),
+        (["RPUSH", "key", *ELEMENTS], "RENAME key other"),
+        (["RPUSH", "key", *ELEMENTS], "RENAMENX key other"),
+        (["RPUSH", "key", *ELEMENTS], "MOVE key 1"),
+    ],
+    ids=lambda words: words.split()[0] if isinstance(words, str) else words[0],
+)
+def test_short_commands_on_a_large_value_do_not_run_all_at_once(before, command):
+    """Each of them copies the value, or reads all its pages."""
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    client.ask(*before)
+    slow(cluster, 40_000)
+    replica = client.node.replicas[0]
+    ran = replica.ops
+    tickets = send_many(client, *command.split())
+    cluster.turn(1)
+    assert replica.ops - ran <= 3
+    cluster.pass_ms(500)
+    assert all(ticket in client.replies for ticket in tickets)
+    assert cluster.idle()
+
+
+def test_a_read_of_an_expired_key_deletes_it_although_an_earlier_command_was_overdue():
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    client.ask("SET", "large", LARGE)
+    client.ask("SET", "key", "value", "PX", "10")
+    slow(cluster, 6_000_000)
+    assert client.ask("MGET", *["large"] * 20).startswith(b"-ERR the command ran for too long")
+    assert client.ask("STRLEN", "large") == b":100000\r\n"
+    cluster.clock.us += 20_000
+    assert client.ask("GET", "key") == b"$-1\r\n"
+    assert client.node.replicas[0].state.counts == {0: 1}

@@ -10,6 +10,7 @@ from quoit.wire import resp
 __all__ = ["delete"]
 
 _PER_KEY = "O(N) with N the number of keys"
+_MOVED = "O(1) within a slot, otherwise O(N) with N the size of the value"
 _SAME = "ERR source and destination objects are the same"
 
 
@@ -87,6 +88,7 @@ def type_(view: View, args: list[bytes], context: Context) -> bytes:
     write=True,
     last_key=2,
     group="generic",
+    complexity=_MOVED,
     summary="Renames a key and replaces any key with the new name.",
 )
 def rename(view: View, args: list[bytes], context: Context) -> bytes:
@@ -105,6 +107,7 @@ def rename(view: View, args: list[bytes], context: Context) -> bytes:
     last_key=2,
     group="generic",
     flags=("fast",),
+    complexity=_MOVED,
     summary="Renames a key if the new name does not exist.",
 )
 def renamenx(view: View, args: list[bytes], context: Context) -> bytes:
@@ -159,6 +162,7 @@ def copy(view: View, args: list[bytes], context: Context) -> bytes:
     write=True,
     group="generic",
     flags=("fast",),
+    complexity="O(N) with N the size of the value",
     summary="Moves a key to another database.",
 )
 def move(view: View, args: list[bytes], context: Context) -> bytes:

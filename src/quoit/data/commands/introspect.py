@@ -100,6 +100,7 @@ def _are_small(count: int, values: Iterable[bytes]) -> bool:
     group="generic",
     since="2.2.3",
     subcommands={"ENCODING": 3, "FREQ": 3, "HELP": 2, "IDLETIME": 3, "REFCOUNT": 3},
+    complexity="O(1), or O(N) for ENCODING with N the size of a small value",
     summary="Returns how a value is stored.",
 )
 def object_(view: View, args: list[bytes], context: Context) -> bytes:
@@ -133,6 +134,7 @@ def object_(view: View, args: list[bytes], context: Context) -> bytes:
         name: f"ERR MEMORY {name} is not supported; see INFO memory"
         for name in ("DOCTOR", "MALLOC-STATS", "PURGE", "STATS")
     },
+    complexity="O(N) with N the size of the value, up to a megabyte",
     summary="Returns how much storage a key takes.",
 )
 def memory(view: View, args: list[bytes], context: Context) -> bytes:
