@@ -783,6 +783,7 @@ class View:
             raw = self._raw_below(address) if self._below else self._engine_get(address)
         if raw is not None and len(raw) > _LARGE_BYTES:
             self.wary = _WARY_COMMANDS
+            self.spend(len(raw) >> 10)
         return raw
 
     def page_each(self, addresses: list[bytes]) -> Iterable[bytes | None]:

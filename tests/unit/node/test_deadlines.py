@@ -1,5 +1,7 @@
 """Each command has a bound in time, and a command that passes it changes nothing."""
 
+from zlib import crc32
+
 import pytest
 
 from quoit.data.deadline import Overdue
@@ -168,3 +170,13 @@ def test_a_command_that_is_overdue_in_an_open_collection_does_not_run_again(monk
     assert long.startswith(b"-ERR the command ran for too long")
     assert len(overdue) == 1
     assert client.ask("ZCARD", "key") == b":202\r\n"
+
+
+def test_the_size_of_a_page_counts_for_the_deadline():
+    """Each lookup decodes the page again, and names with equal CRC32s share one, however many they are."""
+    client = Client(Cluster(size=1), 1)
+    stems = [b"%0100d" % number for number in range(1_000)]
+    names = [stem + crc32(stem).to_bytes(4, "little") for stem in stems]
+    client.ask("SADD", "set", *names)
+    slow(client.cluster, 6_000_000)
+    assert client.ask("SMISMEMBER", "set", *names[:20]).startswith(OVERDUE)
