@@ -366,6 +366,7 @@ def test_a_split_whose_shard_changes_first_lets_writes_go_on(cluster, monkeypatc
     cluster.pass_ms(100)
     assert replica.state.epoch == 2
     assert Client(cluster, leader).ask("SET", key, "v") == OK
+    assert replica.census is None
 
 
 def lock_late(cluster, *entries):

@@ -236,6 +236,7 @@ class Splitting(Service):
                 del self.splits[shard]
                 if replica is not None:
                     # Another entry may have changed the epoch while this change still waited for its turn.
+                    replica.census = None
                     self._unlock(replica, split)
             elif split.phase == COUNTING and split.kind == SPLIT:
                 self._count(replica, split, now_us)
