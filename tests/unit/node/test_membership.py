@@ -7,6 +7,7 @@ from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.limits import SLOTS
 from quoit.cluster.membership import Request
 from quoit.node.services.announcements import Announcements, Leading
+from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.quorum.members import Members
 from quoit.shard.state import decode_state, state_key
 from tests.unit.node.harness import Client, Cluster
@@ -104,6 +105,34 @@ def test_a_replica_is_added_from_a_snapshot(cluster):
     assert replica.state.counts == leader.state.counts
     assert replica.state.members == leader.state.members
     assert cluster.nodes[4].counters["snapshots_installed"] == 1
+
+
+@pytest.mark.only("paxos")
+def test_a_learner_gets_its_snapshot_from_a_leader_that_learns_late_that_it_was_added(cluster):
+    old = cluster.leader()
+    new, slow = [number for number in (1, 2, 3) if number != old]
+    core = cluster.nodes[new].replicas[0].core
+
+    def hide_the_commit(source, target, frame):
+        if source == old and cluster.nodes[old].replicas[0].core.members.learners:
+            frame.core.clear()
+        if target == slow and core.is_leader:
+            frame.core[:] = [one for one in frame.core if not getattr(one[1], "entries", ())]
+        return rewrite(frame, lambda one: None if isinstance(one, SnapshotChunk) else one)
+
+    cluster.edit = hide_the_commit
+    begin(cluster, "add-replica", 4)
+    while 0 not in cluster.nodes[4].replicas:
+        cluster.pass_ms(10)
+    cluster.stop(old)
+    cluster.nodes[slow].replicas[0].core.suspended = True
+    while not core.is_leader:
+        cluster.pass_ms(10)
+    cluster.pass_ms(20)
+    assert cluster.nodes[new].counters["snapshots_sent"] and not core.members.learners
+    cluster.edit = None
+    cluster.pass_s(4)
+    assert cluster.nodes[4].replicas[0].state.applied_index == core.commit_index
 
 
 def test_a_follower_is_removed_and_its_data_go(cluster):

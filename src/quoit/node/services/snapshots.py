@@ -272,9 +272,8 @@ class Snapshots(Service):
                 self.behind[sending.shard, sending.peer] = now_us + KEEP_US
             else:
                 replica.pending_snapshots.pop(sending.peer, None)
-        if self._is_wanted(sending.shard, sending.peer):
-            core = self.shards.replicas[sending.shard].core
-            core.snapshot_done(sending.peer, sending.meta.index, ok, now_us)
+            # The core may wait for a peer that is no member yet: with Paxos, until the change is applied.
+            replica.core.snapshot_done(sending.peer, sending.meta.index, ok, now_us)
         self._begin_next(now_us)
 
     def _is_wanted(self, shard: int, peer: int) -> bool:
