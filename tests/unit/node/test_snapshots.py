@@ -691,3 +691,17 @@ def test_late_frames_cause_no_second_copy(monkeypatch):
     # The leader may believe what it hears; the follower refuses the first chunk.
     assert len(watch.chunks) <= chunks + 1
     assert not cluster.members[leader].snapshots.sending
+
+
+@pytest.mark.slow
+def test_a_transfer_goes_on_although_the_rate_allows_less_than_a_chunk_a_minute(behind):
+    cluster, node = behind
+    leader = cluster.leader()
+    assert Client(cluster, leader).ask("SET", "k30", "v" * 700_000) == OK
+    cluster.members[leader].snapshots.budget.bytes_per_s = 10_000
+    cluster.start(node)
+    for _ in range(150):
+        cluster.pass_ms(1_000, tick_ms=100)
+        if installed(cluster, node):
+            break
+    assert (installed(cluster, node), cluster.nodes[leader].counters["snapshots_sent"]) == (1, 1)

@@ -5,7 +5,8 @@ data as they were at that moment, although writes continue. One chunk is on its 
 keeps it until the follower acknowledges it, so after a lost connection the transfer continues where it was. A
 transfer ends if it makes no progress for KEEP_US, because its iterators keep old files of the engine alive. A
 node runs at most TRANSFERS_MAX transfers at a time, and as many to observers. Together they send at most
-`snapshot_bytes_per_s`, which leaves disk and network to the clients.
+`snapshot_bytes_per_s`, which leaves disk and network to the clients. But a transfer waits for that limit no
+longer than half of KEEP_US, or one with a large value would begin again for ever.
 """
 
 import struct
@@ -89,7 +90,8 @@ def checksum_of(chunk: SnapshotChunk) -> int:
 
 
 class Budget:
-    """A token bucket that limits how many bytes are sent. It may go below zero by one chunk."""
+    """A token bucket that limits how many bytes are sent. It may go below zero by one chunk, and by those
+    of overdue transfers."""
 
     __slots__ = ("bytes", "bytes_per_s", "refilled_us")
 
@@ -156,6 +158,10 @@ class Sending(msgspec.Struct, kw_only=True):
     def active(self) -> bool:
         """Whether the transfer counts towards TRANSFERS_MAX."""
         return self.connected and not self.handed
+
+    def is_overdue(self, now_us: int) -> bool:
+        """Whether the transfer has stood still for so long that both ends will soon give it up."""
+        return now_us >= self.ends_us - KEEP_US // 2
 
     def sent(self, now_us: int) -> None:
         """`chunk` was sent, for the first time or again."""

@@ -200,11 +200,11 @@ class Snapshots(Service):
         self._send_ready(now_us)
 
     def _send_ready(self, now_us: int) -> None:
-        """Send the next chunks of all transfers that are ready, in turn, as far as the budget allows."""
+        """Send the next chunks of all transfers that are ready, in turn, as far as the budget allows.
+        Those that are overdue do not wait for it."""
         for sending in list(self.sending.values()):
-            if not self.budget.left():
-                return
-            if sending.ready and sending.active:
+            may_send = self.budget.left() or sending.is_overdue(now_us)
+            if may_send and sending.ready and sending.active:
                 # Move this transfer to the end, so that the others get their turn.
                 del self.sending[sending.shard, sending.peer]
                 self.sending[sending.shard, sending.peer] = sending
