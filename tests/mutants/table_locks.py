@@ -121,4 +121,15 @@ LOCK_MUTANTS = [
         test=_TEST_SPANNING
         + "test_a_lock_that_comes_after_its_transaction_has_given_up_ends_at_once",
     ),
+    Mutant(
+        id="xQ9",
+        what="a transaction leaves its receipt in a shard that has split off its first key",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._search",
+        old="if item.once is not None and home_of() != keeper:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/test_repetitions.py::"
+        + "test_a_script_counts_once_although_its_home_splits_during_the_search_for_its_keys",
+    ),
 ]

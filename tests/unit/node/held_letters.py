@@ -51,6 +51,21 @@ class HeldLetters:
         self.cluster.run()
 
 
+class HeldReads(HeldLetters):
+    """Holds the internal commands of this name that nodes forward to each other until `release`."""
+
+    def __init__(self, cluster, name):
+        super().__init__(cluster)
+        self.name = name
+
+    def _sort(self, source, target, frame):
+        found = [forward for forward in frame.forwards if forward[-1][0] == self.name]
+        if found:
+            self.held.append((source, target, encode_frame(Frame(forwards=found))))
+            frame.forwards = [forward for forward in frame.forwards if forward not in found]
+        return frame
+
+
 def key_in(cluster, shard, name="k"):
     """A key that the shard has now."""
     router = cluster.nodes[next(iter(cluster.nodes))].commands.router

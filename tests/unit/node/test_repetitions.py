@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base import limits
+from quoit.base.slots import slot_of
 from quoit.node import dispatcher, parking
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import Claim, Counted
@@ -12,7 +13,7 @@ from quoit.shard.intents import DECIDE
 from quoit.shard.receipts import FORGET_MS
 from quoit.shard.replica import Replica
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
 from tests.unit.node.test_receipts import count, lose_replies, total
 from tests.unit.node.test_splitting import merge, split
 
@@ -412,3 +413,25 @@ def test_the_time_for_which_a_node_was_frozen_is_no_wait_for_a_lock():
     letters.release()
     cluster.pass_ms(3_000)
     assert client.replies[ticket] == b":2\r\n"
+
+
+def test_a_script_counts_once_although_its_home_splits_during_the_search_for_its_keys():
+    cluster = Cluster(shards=2)
+    assert cluster.leader(0) != cluster.leader(1)
+    key = next(key for key in map(str, range(99)) if 4096 <= slot_of(key.encode()) < 8192)
+    source = (
+        f"redis.call('GET', '{key_in(cluster, 1)}') redis.call('GET', '{key_in(cluster, 1, 'z')}') "
+    )
+    source += "return redis.call('INCR', KEYS[1])"
+    first, second = (Client(cluster, cluster.leader(shard)) for shard in (0, 1))
+    reads = HeldReads(cluster, b"SHOW")
+    count(first, 1)
+    ticket = first.send("EVAL", source, "1", key)
+    cluster.run()
+    assert reads.held
+    split(cluster, 0, 4096, 2)
+    reads.release()
+    cluster.pass_ms(100)
+    assert first.replies[ticket] == b":1\r\n"
+    count(second, 1, again=1)
+    assert second.ask("EVAL", source, "1", key) == b":1\r\n"
