@@ -132,4 +132,15 @@ LOCK_MUTANTS = [
         test="tests/unit/node/test_repetitions.py::"
         + "test_a_script_counts_once_although_its_home_splits_during_the_search_for_its_keys",
     ),
+    Mutant(
+        id="xQ10",
+        what="keys expire early because their records have waited for a slower shard",
+        module="quoit.shard.borrowed",
+        function="Borrowed.add",
+        old="elif slots:",
+        new="elif False:",
+        checks="test",
+        test="tests/unit/node/test_spanning_expiry.py::"
+        + "test_a_slow_shard_does_not_change_the_expiry_times_that_a_script_sets",
+    ),
 ]

@@ -7,7 +7,7 @@ from quoit.base.slots import slot_of
 from quoit.node.services.participant import End, Lock, Prepare, Vote
 from quoit.storage.buffered import BufferedEngine
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
 
 OK = b"+OK\r\n"
 NIL = b"$-1\r\n"
@@ -175,3 +175,26 @@ def test_a_transaction_that_nobody_completes_does_not_keep_other_keys_from_expir
     scene.end()
     cluster.pass_ms(400)
     assert scene.reader.ask("DBSIZE") == b":1\r\n"
+
+
+@pytest.mark.parametrize("slow", [b"MATCHING", b"HELD"])
+def test_a_slow_shard_does_not_change_the_expiry_times_that_a_script_sets(scene, slow):
+    cluster, client = scene.cluster, scene.writer
+    near, far = key_in(cluster, 0, "z"), key_in(cluster, another_leaders_shard(cluster), "z")
+    client.ask("MSET", scene.home, near, scene.other, far, near, "v", far, "v")
+    source = """
+        local found = redis.call('KEYS', 'k*')
+        for _, key in ipairs(found) do
+            redis.call('PEXPIREAT', key, ARGV[1])
+            redis.call('PEXPIREAT', redis.call('GET', key), ARGV[1])
+        end
+        return #found"""
+    reads = HeldReads(cluster, slow)
+    ticket = client.send("EVAL", source, "0", "1800000000000")
+    cluster.run()
+    assert reads.held
+    cluster.pass_ms(1_500, tick_ms=50)
+    reads.release()
+    assert client.replies[ticket] == b":2\r\n"
+    for key in (scene.home, scene.other, near, far):
+        assert client.ask("PEXPIRETIME", key) == b":1800000000000\r\n"
