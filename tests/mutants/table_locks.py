@@ -143,4 +143,26 @@ LOCK_MUTANTS = [
         test="tests/unit/node/test_spanning_expiry.py::"
         + "test_a_slow_shard_does_not_change_the_expiry_times_that_a_script_sets",
     ),
+    Mutant(
+        id="xQ11",
+        what="a step that did not run has an unknown outcome, so its locks never end",
+        module="quoit.shard.replica",
+        function="Replica.expire_batches",
+        old="if _is_void_step(item, batch.effects):",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/test_spanning_locks.py::"
+        + "test_locks_end_if_a_decision_that_did_not_run_waits_for_an_overdue_batch",
+    ),
+    Mutant(
+        id="xQ12",
+        what="a transaction is aborted although its overdue decision is in the log",
+        module="quoit.shard.replica",
+        function="_is_void_step",
+        old="return key_of(step.shard, step.id) not in effects.transactions",
+        new="return True",
+        checks="test",
+        test="tests/unit/node/test_spanning_locks.py::"
+        + "test_an_overdue_decision_that_is_in_the_log_aborts_nothing",
+    ),
 ]

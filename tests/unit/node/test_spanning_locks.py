@@ -10,6 +10,7 @@ from quoit.shard import locks
 from quoit.shard.borrowed import Borrowed
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.test_receipts import count
 from tests.unit.node.test_spanning import settled
 
 OK = b"+OK\r\n"
@@ -234,3 +235,43 @@ def test_locks_end_soon_if_nobody_says_that_the_transaction_has_ended():
     assert ticket not in other.replies
     cluster.pass_ms(700)
     assert other.replies[ticket] == OK
+
+
+def test_locks_end_if_a_decision_that_did_not_run_waits_for_an_overdue_batch():
+    """The client has given up the transaction, and its next write is in that batch."""
+    cluster = Cluster(shards=4)
+    near, far = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    first, second, other = (Client(cluster, cluster.leader(0)) for _ in range(3))
+    count(first, 1)
+    count(second, 2)
+    votes = HeldLetters(cluster, Vote)
+    first.send("MSET", near, "1", far, "1")
+    cluster.run()
+    cluster.held = set(cluster.followers(0))
+    second.send("SET", key_in(cluster, 0, "next"), "v")
+    cluster.run()
+    votes.release()
+    cluster.pass_s(5)
+    cluster.held = set()
+    cluster.pass_s(1)
+    assert cluster.leader(0) == first.number
+    assert other.ask("MGET", near, far) == b"*2\r\n$-1\r\n$-1\r\n"
+    assert other.ask("MSET", near, "2", far, "2") == OK
+    cluster.pass_ms(100)
+    assert settled(cluster)
+
+
+def test_an_overdue_decision_that_is_in_the_log_aborts_nothing():
+    cluster = Cluster(shards=4)
+    near, far = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    client = Client(cluster, cluster.leader(0))
+    votes = HeldLetters(cluster, Vote)
+    ticket = client.send("MSET", near, "1", far, "1")
+    cluster.run()
+    cluster.held = set(cluster.followers(0))
+    votes.release()
+    cluster.pass_s(5)
+    assert client.replies[ticket].startswith(b"-UNKNOWN maybe applied")
+    cluster.held = set()
+    cluster.pass_s(1)
+    assert client.ask("MGET", near, far) == b"*2\r\n$1\r\n1\r\n$1\r\n1\r\n"
