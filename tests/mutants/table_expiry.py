@@ -20,7 +20,7 @@ EXPIRY_MUTANTS = [
         what="a transaction gives keys expiry times on another shard's clock",
         module="quoit.shard.borrowed",
         function="Borrowed.run",
-        old="abs(shard_ms - wall_ms) <= SKEW_MS",
+        old="earliest_ms <= shard_ms <= wall_ms + SKEW_MS",
         new="True",
         checks="EXPECT",
         scenario="merge-in-another-time",

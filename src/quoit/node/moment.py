@@ -141,11 +141,12 @@ class _Read:
     replies   the replies of this round, in the order of the parts
     versions  the versions that the first round found
     map       how many times the map of slots had changed when `parts` were found
+    asked_us  when the records were asked for
     """
 
     __slots__ = (
-        "attempts", "borrowed", "dispatcher", "heads", "item", "map", "moments", "parts", "replies", "shard",
-        "spec", "versions",
+        "asked_us", "attempts", "borrowed", "dispatcher", "heads", "item", "map", "moments", "parts",
+        "replies", "shard", "spec", "versions",
     )  # fmt: skip
 
     def __init__(self, moments: Moments, dispatcher: Dispatcher, shard: int, item: Item) -> None:
@@ -174,6 +175,7 @@ class _Read:
         if spec is SHOW or self.map != self.dispatcher.router.changes:
             spec = SHOW
             self._divide()
+            self.asked_us = self.dispatcher.clock.now_us()
         self.spec = spec
         name = RECHECK.name if self.heads else spec.name
         requests = [(shard, db, [name.encode(), *keys]) for (shard, db), keys in self.parts.items()]
@@ -232,7 +234,9 @@ class _Read:
             return resp.null_array(self.item.proto)
         unwatched = transaction.unwatched()
         item = self.item.becomes(EXEC, unwatched)
-        _, reply = self.borrowed.run(item, self.dispatcher.clock.wall_ms())
+        clock = self.dispatcher.clock
+        age_ms = (clock.now_us() - self.asked_us) // 1000
+        _, reply = self.borrowed.run(item, clock.wall_ms(), 0, age_ms)
         return reply
 
     def _finish(self, reply: bytes) -> None:

@@ -198,3 +198,17 @@ def test_a_slow_shard_does_not_change_the_expiry_times_that_a_script_sets(scene,
     assert client.replies[ticket] == b":2\r\n"
     for key in (scene.home, scene.other, near, far):
         assert client.ask("PEXPIRETIME", key) == b":1800000000000\r\n"
+
+
+@pytest.mark.parametrize("slow", [b"SHOW", b"RECHECK"])
+def test_a_slow_shard_does_not_change_the_expiry_times_that_a_read_returns(scene, slow):
+    client = scene.reader
+    for key in (scene.home, scene.other):
+        client.ask("SET", key, "v", "PXAT", "1800000000000")
+    reads = HeldReads(scene.cluster, slow)
+    ticket = client.send_exec(f"PEXPIRETIME {scene.home}", f"PEXPIRETIME {scene.other}")
+    scene.cluster.run()
+    assert reads.held
+    scene.cluster.pass_ms(1_500, tick_ms=50)
+    reads.release()
+    assert client.replies[ticket] == b"*2\r\n" + b":1800000000000\r\n" * 2
