@@ -165,4 +165,15 @@ LOCK_MUTANTS = [
         test="tests/unit/node/test_spanning_locks.py::"
         + "test_an_overdue_decision_that_is_in_the_log_aborts_nothing",
     ),
+    Mutant(
+        id="xQ13",
+        what="a second WATCH hides a change of a key that the first one left out after a split",
+        module="quoit.node.watching",
+        function="WatchOrigin.narrow",
+        old="self.watched[self.db, key] = _LEFT_OUT",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_splitting.py::"
+        + "test_a_second_watch_does_not_hide_a_change_after_one_that_waited_during_a_split",
+    ),
 ]

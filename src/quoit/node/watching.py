@@ -12,6 +12,8 @@ __all__ = ["NEVER", "WatchOrigin"]
 
 NEVER = (1 << 63) - 1
 """Stands for a version that WATCH has not found out. It never equals a key's version."""
+_LEFT_OUT = NEVER - 1
+"""The same after a WATCH that has answered OK, so that no later WATCH may replace it."""
 
 
 class Answerer(Protocol):
@@ -55,6 +57,10 @@ class WatchOrigin(Origin):
     def narrow(self, ticket: int, keys: list[bytes]) -> None:
         """Ask only for these keys of a part, because its shard has split. The next EXEC fails for the others,
         and the client begins again, as after any change of a watched key."""
+        asked = set(keys)
+        for key in self.parts[ticket]:
+            if key not in asked and self.watched[self.db, key] == NEVER:
+                self.watched[self.db, key] = _LEFT_OUT
         self.parts[ticket] = keys
 
     def deliver(self, ticket: int, reply: bytes) -> None:

@@ -613,3 +613,17 @@ def test_the_first_election_of_a_child_is_not_begun_again_while_votes_are_writte
     cluster.run()
     assert 1 in node.serving
     assert core.term == term
+
+
+def test_a_second_watch_does_not_hide_a_change_after_one_that_waited_during_a_split(cluster):
+    low = next(key for key in keys() if slot_of(key.encode()) < HALF)
+    high = next(key for key in keys() if slot_of(key.encode()) >= HALF)
+    client = Client(cluster, cluster.follower())
+    client.node.commands.leaders.retry_us[0] = cluster.clock.us + 2_000_000
+    ticket = client.send_watch(low, high)
+    split(cluster)
+    cluster.pass_s(2)
+    assert client.replies[ticket] == OK
+    assert Client(cluster, cluster.leader()).ask("SET", high, "theirs") == OK
+    assert client.watch(high.encode()) == OK
+    assert client.transact(f"SET {high} mine") == b"*-1\r\n"
