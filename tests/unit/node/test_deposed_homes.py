@@ -4,9 +4,9 @@ its turn ends. It must not speak about transactions in that term."""
 import msgspec
 
 from quoit.node.frames import Frame, decode_frame, encode_frame
-from quoit.node.services.participant import COORDINATOR, PARTICIPANT, Ask
+from quoit.node.services.participant import COORDINATOR, PARTICIPANT, Ask, Vote
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import another_leaders_shard, key_in
+from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
 
 
 def depose(cluster, shard):
@@ -63,3 +63,25 @@ def test_a_leader_that_has_not_heard_of_its_successor_answers_only_for_its_own_t
     frame = Frame(services=[(COORDINATOR, question) for question in questions])
     node.on_frame(old % 3 + 1, encode_frame(frame))
     assert [letter[2] for letter in letters_for_participants(node)] == [[0, term, 1]]
+
+
+def test_a_deposed_home_forgets_a_transaction_whose_outcome_it_does_not_learn():
+    cluster = Cluster(shards=2)
+    home = cluster.leader(0)
+    client = Client(cluster, home)
+    votes = HeldLetters(cluster, Vote)
+    ticket = client.send("MSET", key_in(cluster, 0), "1", key_in(cluster, 1), "1")
+    cluster.run()
+    assert votes.held
+    cluster.cut = {(home, number) for number in cluster.nodes}
+    votes.release()
+
+    def without_entries(source, target, frame):
+        if target == home:
+            frame.core = [pair for pair in frame.core if not getattr(pair[1], "entries", ())]
+        return frame
+
+    cluster.edit = without_entries
+    cluster.pass_s(5)
+    assert client.replies[ticket].startswith(b"-UNKNOWN maybe applied")
+    assert not cluster.members[home].coordinator.in_a_hurry
