@@ -26,7 +26,7 @@ Where it deviates from Redis 7.2, on purpose:
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
   - LCS is refused if its table would exceed 32 MiB.
   - A Lua script that fails changes nothing. Redis keeps what the script wrote before it failed.
-  - If a script's own error begins with BUSY and a space, CLUSTERDOWN, DISKFULL or `UNKNOWN maybe applied`, it
+  - If a script's own error begins with BUSY, CLUSTERDOWN, DISKFULL, LOADING or `UNKNOWN maybe applied`, it
     gets the code ERR before that. Clients would otherwise take it for an answer of the node.
   - Scripts have [limits](limits.md#scripts-and-transactions) of time and memory, so SCRIPT KILL never finds
     one.

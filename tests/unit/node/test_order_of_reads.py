@@ -4,6 +4,7 @@ import pytest
 
 from quoit.node.dispatcher import UNKNOWN
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 
 OK = b"+OK\r\n"
 NIL = b"$-1\r\n"
@@ -161,3 +162,15 @@ def test_a_read_does_not_come_again_after_a_write_whose_outcome_its_leader_does_
     assert client.replies[read].startswith(b"-CLUSTERDOWN")
     assert client.replies[write].startswith((OK, b"-UNKNOWN maybe applied"))
     assert client.ask("GET", "a") == ONE
+
+
+@pytest.mark.parametrize("words", [("SCAN", "0"), ("RANDOMKEY",)])
+@pytest.mark.parametrize("node", [1, 2, 3])
+def test_a_command_that_asks_one_shard_after_the_other_sees_no_later_write(words, node):
+    cluster = Cluster(shards=4)
+    key, client = key_in(cluster, 3), Client(cluster, node)
+    for _ in range(5):
+        client.ask("SET", key, "v")
+        ticket = client.send(*words)
+        client.ask("DEL", key)
+        assert key.encode() in client.replies[ticket]
