@@ -75,4 +75,14 @@ MEMBER_MUTANTS = [
         checks="EXPECT",
         scenario="removed-beside-a-silent-one",
     ),
+    Mutant(
+        id="xN7",
+        what="shards merge as soon as one report shows little load",
+        module="quoit.cluster.splits",
+        function="_needed_merge",
+        old="seen.calm_us.get(shard.id, 0) >= _CALM_US",
+        new="shard.id in seen.calm_us",
+        checks="test",
+        test="tests/unit/cluster/test_rebalancer.py::test_busy_shards_do_not_merge_in_a_short_lull",
+    ),
 ]

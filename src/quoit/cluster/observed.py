@@ -35,6 +35,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     backing_off  shard -> why no operation is requested yet: the last one failed
     quiet_us     how long no members have changed and no operation has run
     same_slots_us  how long no split or merge has begun or ended
+    calm_us      shard -> how long it and the one below have been small and idle enough to merge
     copied       (shard, node) -> bytes sent for the running job to create the node's replica, and the
                  exact size of the shard's data when the copy began, which is 0 until all of it was sent
     cooled       shards whose preferred leader was changed recently
@@ -54,6 +55,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     backing_off: dict[int, str] = {}
     quiet_us: int = 0
     same_slots_us: int = 0
+    calm_us: dict[int, int] = {}
     copied: dict[tuple[int, int], tuple[int, int]] = {}
     cooled: frozenset[int] = frozenset()
     may_cool: bool = False

@@ -17,7 +17,7 @@ from quoit.cluster.messages import NodeReport, OperationRequest, ShardReport
 from quoit.cluster.observed import Observed
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.reports import EVERY_US, Reports
-from quoit.cluster.splits import MergeRequest, SplitRequest
+from quoit.cluster.splits import MergeRequest, Pair, SplitRequest, calm_pairs
 from quoit.cluster.state import ClusterState
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
@@ -73,6 +73,7 @@ class Rebalancer(Service):
     backoffs   shard -> why no operation is requested now
     cooled     shard -> when its preferred leader was changed
     slots      the splits and merges that were under way at the last look, and since when
+    calm       the neighbours that could merge -> since when every look has found them so
     why        what holds up the job, as text for people
     proposing  a change of the record is pending
     """
@@ -120,6 +121,7 @@ class Rebalancer(Service):
         self.backoffs: dict[int, Backoff] = {}
         self.cooled: dict[int, int] = {}
         self.slots: tuple[object, int] = ((), now_us)
+        self.calm: dict[Pair, int] = {}
         self.why: list[str] = []
         self.proposing = False
         self.next_propose_us = self.decide_us = self.next_cool_us = 0
@@ -243,6 +245,8 @@ class Rebalancer(Service):
         oldest = now_us - _GRACE_US
         shards = [META_SHARD, *(shard.id for shard in state.shards)]
         silent = frozenset(id for id in shards if self.heard_us.get(id, self.began_us) < oldest)
+        calm = calm_pairs(state, self.shards, silent)
+        self.calm = {pair: self.calm.get(pair, now_us) for pair in calm}
         # A suspended process keeps its connections, so a connection alone does not show that a node works.
         away = self.liveness.is_away
         connected = frozenset((self.own, *(n for n in self.links.connected if not away(n))))
@@ -265,6 +269,7 @@ class Rebalancer(Service):
             },
             quiet_us=0 if asked else now_us - self.changed_us,
             same_slots_us=now_us - self.slots[1],
+            calm_us={pair.giver: now_us - since for pair, since in self.calm.items()},
             copied=self._copied(state),
             cooled=frozenset(
                 shard for shard, at in self.cooled.items() if now_us - at < _COOLED_US

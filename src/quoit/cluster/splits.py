@@ -4,6 +4,7 @@ The record says which splits are decided. The leader of the meta shard asks the 
 reports show both halves, and then the record follows. A split that cannot be done now is done later.
 """
 
+from collections.abc import Container, Iterator, Mapping
 from itertools import pairwise
 
 import msgspec
@@ -16,12 +17,22 @@ from quoit.cluster.state import ClusterState, holders
 from quoit.placement.shard_map import ShardRange
 
 __all__ = [
-    "MergeRequest", "SplitRequest", "growth", "merges_to_request", "needed_change", "next_change",
-    "splits_to_request",
+    "MergeRequest", "Pair", "SplitRequest", "calm_pairs", "growth", "merges_to_request", "needed_change",
+    "next_change", "splits_to_request",
 ]  # fmt: skip
 
 _CALM_US = 3_600_000_000
-"""How long no members and no slots must have changed before shards merge by themselves."""
+"""How long no members must have changed, and two shards must have been calm, before they merge by
+themselves."""
+
+
+class Pair(msgspec.Struct, frozen=True):
+    """A shard and the one below it, with the epochs of their slots. A split, a merge and a refused merge all
+    change an epoch, so the shards are another pair afterwards."""
+
+    giver: int
+    giver_epoch: int
+    taker_epoch: int
 
 
 class SplitRequest(msgspec.Struct, frozen=True, array_like=True, tag=143):
@@ -89,20 +100,27 @@ def needed_change(state: ClusterState, seen: Observed) -> BeginSplit | BeginMerg
 
 def _needed_merge(state: ClusterState, seen: Observed) -> BeginMerge | None:
     """Two small shards that have had little to do for long become one, if every node can still lead one."""
-    settings = state.settings
     if seen.quiet_us < _CALM_US or len(state.shards) <= _shards_min(state):
         return None
+    calm = (shard for shard in state.shards if seen.calm_us.get(shard.id, 0) >= _CALM_US)
+    return next((BeginMerge(shard.id) for shard in calm), None)
+
+
+def calm_pairs(
+    state: ClusterState, reports: Mapping[int, ShardReport], silent: Container[int]
+) -> Iterator[Pair]:
+    """The neighbours that have leaders, and so little data and load now that they could be one shard."""
+    settings = state.settings
     for lower, upper in pairwise(state.shards):
-        reports = [seen.shards.get(lower.id), seen.shards.get(upper.id)]
-        known = [report for report in reports if report is not None]
+        taker, giver = reports.get(lower.id), reports.get(upper.id)
+        if taker is None or giver is None or lower.id in silent or upper.id in silent:
+            continue
         if (
-            len(known) == 2
-            and known[1].bytes < limits.BATCH_BYTES_MAX // 4
-            and 2 * sum(report.bytes for report in known) < settings.split_bytes
-            and 2 * sum(report.ops for report in known) < settings.split_ops
+            giver.bytes < limits.BATCH_BYTES_MAX // 4
+            and 2 * (taker.bytes + giver.bytes) < settings.split_bytes
+            and 2 * (taker.ops + giver.ops) < settings.split_ops
         ):
-            return BeginMerge(upper.id)
-    return None
+            yield Pair(upper.id, giver.epoch, taker.epoch)
 
 
 def _needed_split(state: ClusterState, seen: Observed) -> BeginSplit | None:

@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import BeginMerge, BeginSplit, Refused
+from quoit.cluster.changes import BeginMerge, BeginSplit, EndMerge, Refused
 from quoit.cluster.messages import Load, NodeReport, ShardReport
 from quoit.cluster.reports import middle
 from quoit.quorum.members import Members
@@ -381,3 +381,50 @@ def test_calm_neighbours_merge_until_each_node_still_leads_one(monkeypatch):
     model.until_settled()
     assert len(model.state.shards) == 4
     model.check_placement()
+
+
+@pytest.fixture
+def calm_minute(monkeypatch):
+    """A minute stands for the calm hour."""
+    monkeypatch.setattr("tests.unit.cluster.model.TICK_US", 500_000)
+    monkeypatch.setattr("quoit.cluster.splits._CALM_US", 60_000_000)
+
+
+def test_a_split_in_a_calm_cluster_is_not_undone_at_once(calm_minute):
+    model = Model(1, shards=1)
+    model.run(100)
+    model.change(BeginSplit(0))
+    model.run(50)
+    assert len(model.state.shards) == 2
+    model.run(20)
+    assert len(model.state.shards) == 1
+
+
+def test_busy_shards_do_not_merge_in_a_short_lull(calm_minute):
+    """A new leader reports no load at first, either."""
+    model = Model(1, shards=2)
+    for ops, seconds in ((40_000, 100), (0, 50), (40_000, 2), (0, 50)):
+        model.shards[0].ops = model.shards[1].ops = ops
+        model.run(seconds)
+        assert len(model.state.shards) == 2
+    model.run(20)
+    assert len(model.state.shards) == 1
+
+
+def test_a_refused_merge_is_not_repeated_at_once_and_does_not_hold_up_others(calm_minute):
+    """Shard 1 has large values that its sample has missed."""
+    model = Model(1, shards=4)
+    asked = model.asked
+
+    def refuse(node, ask):
+        if ask.shard != 1:
+            asked(node, ask)
+        elif ask.epoch == model.shards[1].epoch:
+            model.shards[1].epoch += 1
+        elif 1 in model.state.merges:
+            model.change(EndMerge(1, "too much data", ask.epoch))
+
+    model.asked = refuse
+    model.run(100)
+    assert model.shards[1].epoch <= 2
+    assert len(model.state.shards) == 3
