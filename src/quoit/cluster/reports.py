@@ -1,10 +1,11 @@
 """Each node's report to the leader of the meta shard: its load, and the shards that it leads.
 
-The size of a shard is estimated from a sample (shard/sample.py), which is renewed once a minute. Plans use
-the size to compare shards, and no correctness depends on it.
+The size of a shard is estimated from a sample (shard/sample.py), which is renewed once a minute, and
+after a split or a merge. Plans use the size to compare shards, and no correctness depends on it.
 """
 
 from bisect import bisect_left, bisect_right
+from itertools import islice
 
 from quoit.cluster.membership import Membership
 from quoit.cluster.messages import Load, NodeReport, OperationRequest, ShardReport
@@ -27,12 +28,15 @@ _SLOTS_MIN = 64
 _SAMPLES_AT_ONCE = 4
 """How many shards are sampled for one report, so that a node with many shards does not sample all in one
 turn."""
+_HALVES = 2
+"""How many shards without a sample of their present slots get one just before a report."""
 
 
 class Reports(Service):
     """What this node reports.
 
     samples  shard -> a sample of its records
+    epochs   shard -> the epoch that its slots had when the sample was taken
     ops      shard -> its number of commands so far, and when that was counted
     rates    shard -> commands per second, smoothed over several seconds
     lag_us   the longest delay of a tick since the last report
@@ -56,6 +60,7 @@ class Reports(Service):
         self.membership = membership
         self.snapshots = snapshots
         self.samples: dict[int, Sample] = {}
+        self.epochs: dict[int, int] = {}
         self.ops: dict[int, tuple[int, int]] = {}
         self.rates: dict[int, float] = {}
         self.lag_us = 0
@@ -86,13 +91,29 @@ class Reports(Service):
             self.ops[shard] = (replica.ops, now_us)
             if left and self._is_old(replica, now_us):
                 left -= 1
-                self.samples[shard] = take_sample(replica, _keys(replica), now_us)
-        for known in (self.ops, self.rates, self.samples):
+                self._sample(replica, now_us)
+        for known in (self.ops, self.rates, self.samples, self.epochs):
             for shard in [shard for shard in known if shard not in serving]:
                 del known[shard]
 
+    def _sample(self, replica: Replica, now_us: int) -> None:
+        self.samples[replica.id] = take_sample(replica, _keys(replica), now_us)
+        self.epochs[replica.id] = replica.state.epoch
+
+    def _sample_of(self, replica: Replica) -> Sample | None:
+        """The shard's sample, unless that was taken from other slots."""
+        is_current = self.epochs.get(replica.id) == replica.state.epoch
+        return self.samples.get(replica.id) if is_current else None
+
+    def _sample_halves(self) -> None:
+        """Sample the halves of a split before their first report, which decides about the next split."""
+        serving = self.shards.serving.values()
+        new = (one for one in serving if one.state.epoch and self._sample_of(one) is None)
+        for replica in islice(new, _HALVES):
+            self._sample(replica, self.ticked_us)
+
     def _is_old(self, replica: Replica, now_us: int) -> bool:
-        sample = self.samples.get(replica.id)
+        sample = self._sample_of(replica)
         if sample is None:
             return True
         # The mean of a few records says little about many new ones.
@@ -100,8 +121,9 @@ class Reports(Service):
         return grown or now_us - sample.at_us >= _SAMPLE_US
 
     def report(self, version: int) -> NodeReport:
-        """The current report, for a node whose copy of the record has this version. Load, rates and samples
+        """The current report, for a node whose copy of the record has this version. Load and rates
         are those of the last second."""
+        self._sample_halves()
         shards = {
             shard: self.shard(replica)
             for shard, replica in self.shards.serving.items()
@@ -123,7 +145,7 @@ class Reports(Service):
                 under_way = OperationRequest(request.kind, shard, request.node, request.source)
             else:
                 failure = (newest.id, newest.reason)
-        sample = self.samples.get(shard)
+        sample = self._sample_of(replica)
         return ShardReport(
             replica.state.members or replica.core.members, replica.state.config_index,
             self.config.node_id, term, under_way, waits_for, failure, keys,

@@ -439,3 +439,27 @@ def test_one_large_value_in_the_sample_does_not_stand_for_many():
     client.ask("RPUSH", "{06S}list", *["x" * 2000] * 500)  # This is the first slot.
     stored, reported = sizes(cluster)
     assert reported == pytest.approx(stored, rel=0.1)
+
+
+def test_a_shard_is_not_split_again_for_a_large_value_that_it_has_given_away():
+    cluster = Cluster(3, meta_shard=True)
+    client = fill(cluster, 150)
+    assert client.ask("SET", "foo", "x" * 300_000) == OK
+    record = Record(cluster)
+    cluster.pass_s(2)
+    record.change(SetSettings(Settings(split_bytes=200_000)))
+    cluster.pass_s(25)
+    # The large value ends up alone in its slot, with one shard on each side.
+    assert len(record.state.shards) == 3
+
+
+def test_a_growing_cluster_does_not_take_new_halves_for_empty():
+    cluster = Cluster(6, absent=(4, 5, 6), founders=(1, 2, 3), meta_shard=True)
+    fill(cluster, 300)
+    record = Record(cluster)
+    cluster.pass_s(3)
+    for number in (4, 5, 6):
+        cluster.start(number)
+    record.until(lambda: len(record.state.shards) == 6)
+    widths = [shard.slot_high - shard.slot_low for shard in record.state.shards]
+    assert max(widths) < 3 * min(widths)
