@@ -108,6 +108,30 @@ def test_parent_and_child_do_not_share_a_connection(connect: Connect, url: str) 
     assert not wrong
 
 
+def test_a_child_that_ends_its_parents_pipeline_leaves_the_keys_watched(
+    connect: Connect, url: str
+) -> None:
+    """A child does so when sys.exit takes it out of a `with` block."""
+    db, key = connect(url), secrets.token_hex(4)
+    pipeline = db.pipeline()
+    pipeline.watch(key)
+    child = os.fork()
+    if not child:
+        try:
+            if isinstance(pipeline, Plain):
+                pipeline = Plain(pipeline._target, asyncio.Runner().run)
+            pipeline.reset()
+        finally:
+            os._exit(0)
+    os.waitpid(child, 0)
+    db.set(key, "newer")
+    pipeline.multi()
+    pipeline.set(key, "older")
+    with pytest.raises(redis.WatchError):
+        pipeline.execute()
+    assert db.get(key) == b"newer"
+
+
 _FORKED = """
 import ctypes, os, sys
 import quoit

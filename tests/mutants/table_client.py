@@ -88,6 +88,17 @@ CLIENT_MUTANTS = [
         test="tests/client/test_testing.py::test_a_write_leaves_a_node_that_cannot_learn_its_outcome",
     ),
     Mutant(
+        id="xA1u",
+        what="a forked child sends UNWATCH on its parent's connection",
+        module=_CAREFUL,
+        function="_Rule._is_for_nobody",
+        old="if self._bound and self._is_foreign():",
+        new="if False:",
+        checks="test",
+        test="tests/client/test_disturbed.py::"
+        "test_a_child_that_ends_its_parents_pipeline_leaves_the_keys_watched",
+    ),
+    Mutant(
         id="xA2",
         what="a forked process writes to its copy of a store in memory",
         module=_STORE,

@@ -279,6 +279,9 @@ class _Rule:
     def _is_for_nobody(self, name: Any) -> bool:
         """Whether `name` needs no server, because it ends what ended with its connection. Raises WatchError
         if the command belongs to a transaction that was lost in this way."""
+        # A pipeline that ends sends UNWATCH without taking the retry policy, which would check this.
+        if self._bound and self._is_foreign():  # type: ignore[attr-defined]
+            self._start_anew()  # type: ignore[attr-defined]
         if self.is_connected:  # type: ignore[attr-defined]
             return False
         name, bound = upper(name), self._bound
@@ -429,6 +432,10 @@ class Careful(_Rule, ConnectionBase):
         # Each connection needs a policy of its own.
         self._retry = copy.copy(policy) if isinstance(policy, Retry) else converted(policy, Retry)
         attach(self._retry, self.numbers, self._deadline)
+
+    def _is_foreign(self) -> bool:
+        """Whether the connection belongs to the parent process."""
+        return self.pid != os.getpid()
 
     def _start_anew(self) -> None:
         """Close a connection on which a command was interrupted, or which belongs to the parent process."""
