@@ -132,6 +132,24 @@ def test_a_child_that_ends_its_parents_pipeline_leaves_the_keys_watched(
     assert db.get(key) == b"newer"
 
 
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_a_child_that_drops_an_asyncio_client_leaves_its_parents_stream_open(url: str) -> None:
+    async def main() -> None:
+        one: Any = quoit.connect_async(url, single_connection_client=True)
+        await one.ping()
+        transport = one.connection._writer.transport
+        child = os.fork()
+        if not child:
+            del one
+            # Closing removes the socket from the selector, which both processes share.
+            os._exit(transport.is_closing())
+        assert os.waitpid(child, 0)[1] == 0
+        assert await one.echo("parent") == b"parent"
+        await one.aclose()
+
+    asyncio.run(main())
+
+
 _FORKED = """
 import ctypes, os, sys
 import quoit

@@ -647,6 +647,12 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             self._start_anew()
         super().__del__(*args)
 
+    def _close(self) -> None:
+        """The finalizer of a client with a single connection calls this."""
+        if self._born != _forks:
+            self._start_anew()
+        super()._close()
+
     async def disconnect(self, *args: Any, **options: Any) -> None:
         if self._is_foreign():
             self._start_anew()
