@@ -222,3 +222,16 @@ def test_a_command_goes_on_if_another_task_closes_its_connection_at_the_end_of_t
 
     asyncio.run(main())
     assert node.names == [b"SET"]
+
+
+def test_other_tasks_run_while_a_subscriber_in_memory_asks_for_messages_in_a_loop() -> None:
+    async def main() -> None:
+        db = quoit.connect_async(f"memory:{secrets.token_hex(4)}")
+        async with db, db.pubsub(ignore_subscribe_messages=True) as subscriber:
+            await subscriber.subscribe("news")
+            publisher = asyncio.ensure_future(db.publish("news", "hello"))
+            messages = [await subscriber.get_message() for _ in range(20)]
+            await publisher
+            assert [one["data"] for one in messages if one] == [b"hello"]
+
+    asyncio.run(main())

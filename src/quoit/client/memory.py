@@ -437,6 +437,8 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
                 if pipe.replies or pipe.closed:
                     break
                 if left_s <= 0:
+                    # A subscriber that asks in a loop would otherwise stop all other tasks.
+                    await asyncio.sleep(0)
                     return False
                 # In Python 3.11, asyncio.wait_for can swallow the cancellation of the task.
                 with contextlib.suppress(TimeoutError):
