@@ -2,6 +2,7 @@
 
 import _signal  # type: ignore[import-not-found]
 import asyncio
+import gc
 import itertools
 import secrets
 import signal
@@ -567,3 +568,13 @@ def test_threads_wait_until_their_own_time_is_over(name: str) -> None:
     db.rpush("q", "a")
     threads[2].join(PATIENCE_S)
     assert sorted(found) == [(0.05, None), (0.1, None), (PATIENCE_S, (b"q", b"a"))]
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_an_asyncio_client_that_is_dropped_after_its_loop_leaves_the_store(name: str) -> None:
+    subscriber = quoit.connect_async(f"memory:{name}").pubsub()
+    asyncio.run(subscriber.subscribe("news"))
+    del subscriber
+    gc.collect()
+    db = quoit.connect(f"memory:{name}")
+    assert (db.publish("news", "hello"), len(db.client_list())) == (0, 1)

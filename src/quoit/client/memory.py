@@ -343,6 +343,12 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
     def repr_pieces(self) -> list[tuple[str, Any]]:
         return [("name", self.name), ("db", self.db)]
 
+    def __del__(self, *args: Any) -> None:
+        super().__del__(*args)
+        # Without a running loop, redis-py expects the stream to close itself, as a socket does.
+        if getattr(self, "_writer", None) is not None:
+            self._channel.close()
+
     async def connect_check_health(self, *args: Any, **options: Any) -> None:
         await super().connect_check_health(*args, **options)
         self._channel.ready = True
