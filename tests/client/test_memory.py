@@ -133,6 +133,18 @@ def test_scripts_survive_an_exception_in_a_command(name: str) -> None:
     assert db.evalsha(digest, 0) == 1
 
 
+def test_notifications_go_on_after_an_exception_in_a_command(name: str) -> None:
+    db = quoit.connect(f"memory:{name}")
+    db.config_set("notify-keyspace-events", "E$")
+    with pytest.raises(MemoryError):
+        fail(db, MemoryError())
+    subscriber = db.pubsub(ignore_subscribe_messages=True)
+    subscriber.subscribe("__keyevent@0__:set")
+    db.set("k", "v")
+    messages = [subscriber.get_message() for _ in range(2)]
+    assert [one["data"] for one in messages if one] == [b"k"]
+
+
 def test_an_internal_error_is_reported_and_loses_no_data(name: str) -> None:
     db = quoit.connect(f"memory:{name}")
     db.set("k", "v")

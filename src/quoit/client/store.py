@@ -210,7 +210,9 @@ class Store:
         )  # fmt: skip
         engine.write([([], {replica.state_key: encode_state(state)})])
         scripts = dict(self.commands.scripts.sources)
+        flags = self.member.notices.chosen.flags
         self._start()
+        self.member.notices.choose(flags)
         for name, source in scripts.items():
             self.commands.scripts.add(name, source)
         self.pipes = {}
