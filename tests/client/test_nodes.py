@@ -217,7 +217,14 @@ def test_a_url_names_several_hosts(url: str, hosts: tuple[tuple[str, int], ...])
     assert found.tls == url.startswith("rediss")
 
 
-@pytest.mark.parametrize("url", ["redis://", "redis://u:secret@a:b", "redis://u:secret@", "a:1"])
+@pytest.mark.parametrize(
+    "url",
+    [
+        *("redis://", "redis://u:secret@a:b", "redis://u:secret@", "a:1"),
+        *("valkey://:secret@a", " redis://u:secret@a", "unix:///socket?password=secret"),
+        *("redis://u:secret/x@a", "redis://u:secret#x@a", "redis://u:secret?x@a"),
+    ],
+)
 def test_a_wrong_url_is_refused_without_showing_its_password(url: str) -> None:
     with pytest.raises(ValueError, match=r"host|HOST") as caught:
         quoit.connect(url)

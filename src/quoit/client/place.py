@@ -27,6 +27,7 @@ DIRECTORY = "file"
 NODES = "redis"
 PORT = 7379
 """The default port of a node."""
+_PASSWORD_PLACES = re.compile(r"(?<=:).*(?=@)|(?<=password=).*", re.DOTALL)
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -68,8 +69,9 @@ def parse(url: str) -> Place:
         return Place(DIRECTORY, name, options=options)
     if colon and scheme in ("redis", "rediss") and rest.startswith("//"):
         return _nodes(url, scheme)
+    shown = url and _PASSWORD_PLACES.sub("...", url)
     raise ValueError(
-        f"{url!r} is not the address of a store; write memory:, file:DIRECTORY or redis://HOST[,HOST...]"
+        f"{shown!r} is not the address of a store; write memory:, file:DIRECTORY or redis://HOST[,HOST...]"
     )
 
 
@@ -77,7 +79,15 @@ def _nodes(url: str, scheme: str) -> Place:
     # Errors name the hosts and not the URL, which may contain a password.
     authority, rest = re.fullmatch("[^/]*//([^/?#]*)(.*)", url, re.DOTALL).groups()  # type: ignore[union-attr]
     user, at, hosts = authority.rpartition("@")
-    found = [_host(host) for host in hosts.split(",") if host]
+    try:
+        found = [_host(host) for host in hosts.split(",") if host]
+    except ValueError:
+        if "@" not in rest:
+            raise
+        # What looks like a host is probably the beginning of the password.
+        raise ValueError(
+            "the address does not name a valid host; in a password, write / ? # as %2F %3F %23"
+        ) from None
     if not found:
         raise ValueError("the address does not name a host; write redis://host1,host2,host3")
     # redis-py reads the rest of the URL, but knows only one host.
