@@ -1,9 +1,11 @@
 """Long pipelines on a server that reads no further while its replies are not read."""
 
+import socket
 from collections.abc import Callable
 from typing import Any
 
 import pytest
+import redis
 from redis._parsers import _RESP3Parser
 
 import quoit
@@ -59,3 +61,33 @@ def test_a_long_pipeline_on_a_node_that_stands_still_ends_with_an_unknown_outcom
     with pytest.raises(quoit.OutcomeUnknown):
         _exchange(db)
     node.resume.set()
+
+
+def test_a_client_reads_while_it_sends_a_few_large_commands(connect: Connect) -> None:
+    value = bytes(12 * 1024 * 1024)
+    node = FakeNode(*[b"$%d\r\n%s\r\n" % (len(value), value)] * 2)
+    pipeline = connect(f"redis://{node.address}").pipeline(transaction=False)
+    for _ in range(2):
+        pipeline.getset("k", value)
+    assert [len(reply) for reply in pipeline.execute()] == [len(value)] * 2
+
+
+class _Refusing(FakeNode):
+    """Refuses a value as a node does: it answers, ends its side of the connection, and reads the rest."""
+
+    def _answer(self, client: socket.socket, command: list[Any]) -> bool:
+        if command[0] != b"MULTI":
+            return super()._answer(client, command)
+        client.sendall(b"+OK\r\n-ERR Protocol error: the limit is 16777216\r\n")
+        client.shutdown(socket.SHUT_WR)
+        while client.recv(65536):
+            pass
+        return False
+
+
+def test_a_long_transaction_tells_why_the_node_refused_it(connect: Connect) -> None:
+    pipeline = connect(f"redis://{_Refusing().address}", retry=None).pipeline()
+    for _ in range(COUNT):
+        pipeline.set("k", VALUE)
+    with pytest.raises(redis.DataError, match="the limit is"):
+        pipeline.execute()

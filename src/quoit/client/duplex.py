@@ -23,7 +23,9 @@ import redis
 __all__ = ["send_in_parts", "while_reading"]
 
 _CHUNKS = 8
-"""redis-py packs commands into chunks of about 6 kB. So few of them fit into the kernel's buffers."""
+"""redis-py packs commands into chunks of about 6 kB, but does not divide a large value."""
+_BUFFERED_BYTES = 64 * 1024
+"""So much fits into the kernel's buffers."""
 _READ_BYTES = 64 * 1024
 _UNLIMITED = 1 << 60
 _RECORD_BYTES = 16 * 1024
@@ -67,11 +69,16 @@ class _Received:
         return len(data)
 
 
+def _is_long(chunks: list[bytes]) -> bool:
+    """Whether the server may stop reading the chunks because its replies to the first ones are unread."""
+    return len(chunks) > 1 and sum(map(len, chunks)) > _BUFFERED_BYTES
+
+
 def while_reading(connection: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
-    """What redis-py should send instead of `chunks`: the same if they are few. Otherwise it is an iterator
-    that sends them itself and yields nothing, so that redis-py only has to deal with the errors."""
+    """What redis-py should send instead of `chunks`: the same if they are short. Otherwise it is an
+    iterator that sends them itself, so that redis-py only has to deal with the errors."""
     sock = connection._sock
-    if not isinstance(chunks, list) or len(chunks) <= _CHUNKS:
+    if not isinstance(chunks, list) or not _is_long(chunks):
         return chunks
     # Eventlet removes poll(), and a simulated cluster has no sockets.
     if not hasattr(select, "poll") or not hasattr(sock, "fileno"):
@@ -86,20 +93,23 @@ def _send(parser: Any, sock: socket.socket, chunks: list[bytes]) -> Iterator[byt
     most = _RECORD_BYTES if isinstance(sock, ssl.SSLSocket) else None
     poll = select.poll()
     poll.register(sock, select.POLLIN | select.POLLOUT)
+    has_ended = False
     for chunk in chunks:
         rest = memoryview(chunk)
-        while rest:
+        while rest and not has_ended:
             events = poll.poll(None if timeout_s is None else timeout_s * 1000)
             if not events:
                 raise TimeoutError
             if events[0][1] & ~select.POLLOUT:
                 data = _at_once(sock, sock.recv, _READ_BYTES)
-                if data == b"":
-                    raise BrokenPipeError(errno.EPIPE, os.strerror(errno.EPIPE))
-                if data is not None:
+                has_ended = data == b""
+                if data:
                     replies.append(data)
             if events[0][1] & select.POLLOUT:
                 rest = rest[_at_once(sock, sock.send, rest[:most]) or 0 :]
+        if rest:
+            # A node that refuses a value reads on after its last reply, which tells the reason.
+            sock.sendall(rest)
     if replies:
         # redis-py's own parser has the socket in a buffer object.
         _Received(parser if hasattr(parser, "read_from_socket") else parser._buffer, replies)
@@ -127,7 +137,7 @@ async def send_in_parts(connection: Any, chunks: Any) -> None:
     reader = connection._reader
     if isinstance(chunks, (str, bytes)):
         chunks = [chunks.encode() if isinstance(chunks, str) else chunks]
-    if not isinstance(chunks, list) or len(chunks) <= _CHUNKS:
+    if not isinstance(chunks, list) or not _is_long(chunks):
         await _write(connection, chunks)
         return
     # asyncio receives while it sends, but only until this limit is reached.
