@@ -2,6 +2,7 @@
 
 import socket
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -10,7 +11,7 @@ from redis._parsers import _RESP3Parser
 
 import quoit
 from quoit.client import duplex
-from tests.client.fake import STAND_STILL, FakeNode
+from tests.client.fake import HANG_UP, STAND_STILL, FakeNode
 
 Connect = Callable[..., Any]
 
@@ -91,3 +92,30 @@ def test_a_long_transaction_tells_why_the_node_refused_it(connect: Connect) -> N
         pipeline.set("k", VALUE)
     with pytest.raises(redis.DataError, match="the limit is"):
         pipeline.execute()
+
+
+def test_a_blocking_command_extends_the_time_for_sending_the_rest_of_its_pipeline(
+    connect: Connect,
+) -> None:
+    """A node reads only so many commands while the first one waits."""
+    time_outs = []
+
+    class Node(FakeNode):
+        def _answer(self, client: socket.socket, command: list[Any]) -> bool:
+            if command[0] == b"BLPOP":
+                time_outs.append(connection.socket_timeout)
+            return super()._answer(client, command)
+
+    node = Node()
+    db = connect(f"redis://{node.address}", socket_timeout=100)
+    db.set("k", "v")
+    (connection,) = db.connection_pool._available_connections
+    for answers in ([b"_\r\n"], [HANG_UP]):
+        node.answers.extend(answers)
+        pipeline = db.pipeline(transaction=False)
+        pipeline.blpop(["q"], 20)
+        for _ in range(COUNT):
+            pipeline.set("k", VALUE)
+        with suppress(quoit.OutcomeUnknown):
+            pipeline.execute()
+        assert (time_outs.pop(), connection.socket_timeout) == (120, 100)

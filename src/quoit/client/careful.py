@@ -537,6 +537,9 @@ class Careful(_Rule, ConnectionBase):
             command = self._with_batch(command)
         self._is_sending = True
         try:
+            # While a command blocks, the node may not read the rest of its pipeline.
+            if blocks_s and self._extend(blocks_s):
+                self.update_current_socket_timeout(self.socket_timeout)
             super().send_packed_command(while_reading(self, command), False)
         except BROKEN as error:
             raise_own(error)
@@ -550,9 +553,9 @@ class Careful(_Rule, ConnectionBase):
             raise self._unsent(sending, redis.ConnectionError(_CLOSED)) from None
         finally:
             self._is_sending = False
+            if self._usual_s and not self.is_connected:
+                self._wait_as_usual()
         self._sent = sending
-        if blocks_s and self._extend(blocks_s):
-            self.update_current_socket_timeout(self.socket_timeout)
 
     def read_response(self, *args: Any, **kwargs: Any) -> Any:
         """Return the next reply. Raises OutcomeUnknown if a write gets none."""
@@ -740,6 +743,8 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             command = self._with_batch(command)
         self._is_sending = True
         try:
+            if blocks_s:
+                self._extend(blocks_s)
             if self.is_open():
                 await send_in_parts(self, command)
         except BaseException as error:
@@ -759,9 +764,9 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             raise self._unsent(sending, error, complete=complete) from None
         finally:
             self._is_sending = False
+            if self._usual_s and not self.is_connected:
+                self._wait_as_usual()
         self._sent = sending
-        if blocks_s:
-            self._extend(blocks_s)
 
     async def read_response(self, *args: Any, **kwargs: Any) -> Any:
         if self._answered:
