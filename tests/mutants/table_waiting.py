@@ -231,5 +231,16 @@ WAITING_MUTANTS = [
         checks="node",
         options=_CACHES,
     ),
+    Mutant(
+        id="xW37",
+        what="a client that hangs up during its first attempt loses the element, although it has waited",
+        module=_WAITING,
+        function="Waiting._finish",
+        old="wait.has_waited or ",
+        new="",
+        checks="test",
+        test=_TEST_WAITING
+        + "test_an_element_goes_back_if_a_client_hangs_up_that_has_waited_behind_another",
+    ),
     *MESSAGE_MUTANTS,
 ]

@@ -999,3 +999,21 @@ def test_a_writer_whose_leader_does_not_answer_is_told_to_ask_again(cluster, cou
     cluster.edit = None
     assert client.ask("SQL.BEGIN", "db", "0", "me", "WAIT", "100").startswith(b"*4\r\n")
     assert cluster.idle()
+
+
+def test_an_element_goes_back_if_a_client_hangs_up_that_has_waited_behind_another(cluster):
+    """The attempt that takes the element is its first one."""
+    first, second = [Client(cluster, cluster.follower()) for _ in range(2)]
+    other = Client(cluster, cluster.leader())
+    for client in (first, second):
+        client.send("BLPOP", "q", "0")
+        cluster.pass_ms(50)
+    first.node.commands.close_session(first.session)
+    push_and_hold_the_pop(cluster, "a", "b")
+    second.session.ended = True
+    cluster.members[second.number].waiting.end(second.session)
+    cluster.held = set()
+    cluster.pass_ms(100)
+    assert second.replies == {1: NIL}
+    assert other.ask("LRANGE", "q", "0", "-1") == BOTH
+    assert cluster.idle()

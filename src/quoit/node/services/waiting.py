@@ -141,6 +141,11 @@ class _Wait(Origin):
         keys = [(self.item.db, key) for key in keys_of(self.spec, self.args)]
         return keys[:1] if self.spec.name in MOVING else keys
 
+    @property
+    def has_waited(self) -> bool:
+        """Whether it has been in line. Behind other commands, that is so before its first attempt."""
+        return bool(self.lines)
+
     def is_stuck(self, now_us: int) -> bool:
         """Whether it uses several shards, and has waited too long for one of them."""
         return self.spans and 0 < self.stuck_us <= now_us
@@ -343,7 +348,7 @@ class Waiting(Service):
         can_return = wait.spec.name in RETURNABLE
         # A script may send its commands, end its input, and read the replies. Clients that count never do.
         has_gone = session.closed or (
-            session.ended and (wait.attempts > 1 or wait.item.once is not None)
+            session.ended and (wait.has_waited or wait.item.once is not None)
         )
         if can_return and took and has_gone:
             self._give_back(wait, reply)
