@@ -1017,3 +1017,38 @@ def test_an_element_goes_back_if_a_client_hangs_up_that_has_waited_behind_anothe
     assert second.replies == {1: NIL}
     assert other.ask("LRANGE", "q", "0", "-1") == BOTH
     assert cluster.idle()
+
+
+def test_clients_that_wait_behind_another_outlast_a_time_without_a_leader(cluster):
+    here = cluster.follower()
+    clients = [Client(cluster, here) for _ in range(3)]
+    for client, seconds in zip(clients, ("1", "0", "0"), strict=True):
+        client.send("BLPOP", "q", seconds)
+        cluster.pass_ms(20)
+    for other in cluster.nodes.keys() - {here}:
+        cluster.disconnect(here, other)
+    cluster.pass_s(4)
+    assert [client.replies for client in clients] == [{1: NIL}, {}, {}]
+    for other in cluster.nodes.keys() - {here}:
+        cluster.connect(here, other)
+    Client(cluster, cluster.leader()).ask("RPUSH", "q", "a", "b")
+    cluster.pass_s(2)
+    assert [client.replies[1] for client in clients] == [NIL, pair("q", "a"), pair("q", "b")]
+
+
+def test_a_client_behind_another_waits_on_while_its_key_has_another_type(cluster):
+    first, second, other = [Client(cluster, cluster.follower()) for _ in range(3)]
+    for client in (first, second):
+        client.send("BLPOP", "q", "0")
+        cluster.pass_ms(20)
+    other.ask("SET", "q", "text")
+    cluster.disconnect(first.number, cluster.leader())
+    cluster.pass_ms(20)
+    first.node.commands.close_session(first.session)
+    cluster.connect(first.number, cluster.leader())
+    cluster.pass_ms(300)
+    assert not second.replies
+    other.ask("DEL", "q")
+    other.ask("RPUSH", "q", "a")
+    cluster.pass_ms(100)
+    assert second.replies == {1: pair("q", "a")}

@@ -96,7 +96,7 @@ class _Wait(Origin):
     item      the client's command
     deadline_us  when the time is over; 0 if never
     kind      the lines in which it waits, see `_kind`
-    lines     these lines, after the first attempt
+    lines     these lines, once it waits
     attempts  how many attempts there were
     trying    whether one is under way
     once      the number of the latest one, or None; tried_us: when it began
@@ -276,14 +276,12 @@ class Waiting(Service):
                 versions = nothing.versions
         elif not (
             reply in (resp.NULL2, resp.NULL3, resp.NULL_ARRAY2)
-            or (reply.startswith(_REFUSALS) and (wait.attempts > 1 or wait.over is not None))
+            or (reply.startswith(_REFUSALS) and (wait.has_waited or wait.over is not None))
             # It changes no data, and a writer that has got the lock learns so when it asks again.
             or (reply == UNKNOWN and wait.spec.name == "SQL.BEGIN")
             # Another client has written something else into the key since.
             or (
-                reply.startswith(b"-WRONGTYPE")
-                and wait.attempts > 1
-                and wait.spec.name not in MOVING
+                reply.startswith(b"-WRONGTYPE") and wait.has_waited and wait.spec.name not in MOVING
             )
         ):
             self._finish(wait, reply, took=reply[:1] != b"-")
