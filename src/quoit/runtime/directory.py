@@ -114,8 +114,9 @@ class DirectoryLock:
 
     place     a path to the directory that stays right if the directory is moved. Use it for everything in
               the directory: at the old path there may already be the store of another process
-    found_ns  when the last process before this one took the directory, as the file's modification time
-    taken_ns  when this one did
+    found_ns  when the last node before this process began to use the directory, as the modification time of
+              the file `lock` (upgraded_file.py)
+    taken_ns  the modification time that this process leaves there. It is the same until `mark_used`
     """
 
     def __init__(self, directory: Path, *, yields: bool = False) -> None:
@@ -130,6 +131,15 @@ class DirectoryLock:
             self._say_yields()
         else:
             os.ftruncate(self._fd, 0)
+        # A process that stops early, such as a node with a wrong flag, must not pass for an older release.
+        with contextlib.suppress(OSError):
+            os.utime(self._fd, ns=(self.found_ns, self.found_ns))
+        self.taken_ns = os.fstat(self._fd).st_mtime_ns
+
+    def mark_used(self) -> None:
+        """Let later processes notice that a node has used the directory."""
+        with contextlib.suppress(OSError):
+            os.utime(self._fd)
         self.taken_ns = os.fstat(self._fd).st_mtime_ns
 
     def _say_yields(self) -> None:

@@ -160,6 +160,7 @@ class DataDirectory:
         """For how long no older release has used the directory."""
         now_ms = self._clock.wall_ms()
         since_ms = 0 if is_new else read_upgraded(self.files, self.lock.found_ns, now_ms)
+        self.lock.mark_used()
         self.note_upgraded(since_ms, is_new=is_new)
         # The clock may say 1970, so it does not tell how long ago "never" is.
         return (now_ms - since_ms) * 1000 if since_ms else _EVER_US

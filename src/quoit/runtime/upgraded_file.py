@@ -1,6 +1,6 @@
 """`upgraded.json` in a data directory: since when no older release has used it (cluster/levels.py).
 
-Every process that takes a directory truncates the file `lock`, and so changes its modification time. This
+A node of any release changes the modification time of the file `lock` when it opens a directory. This
 release writes down the time that it leaves there. If the next process finds another one, a release that does
 not know this file was here in between, and the wait begins anew. So it does if the file is lost.
 """

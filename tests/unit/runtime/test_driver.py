@@ -765,6 +765,46 @@ def test_a_clock_that_is_set_while_the_node_runs_does_not_end_the_way_back(tmp_p
     run(main)
 
 
+def test_a_start_that_is_refused_does_not_count_as_an_older_release(tmp_path):
+    """Otherwise a new cluster would wait a day for its level after one wrong flag."""
+
+    async def main():
+        driver = Driver(options(tmp_path, hold_level=True))
+        await driver.start()
+        # The file system may have coarse times, so let this process have begun long ago.
+        os.utime(tmp_path / "n1" / "lock", ns=(1, 1))
+        driver.directory.lock.taken_ns = 1
+        await driver.stop()
+        wrong = Driver(options(tmp_path, shards=5))
+        with pytest.raises(BadRequest, match="number of shards"):
+            await wrong.start()
+        wrong.directory.lock.release()
+        driver = Driver(options(tmp_path, hold_level=True))
+        await driver.start()
+        await driver.stop()
+        assert driver.directory.upgraded_ms == 0
+
+    run(main)
+
+
+def test_a_node_leaves_a_trace_for_newer_releases_even_on_a_full_disk(tmp_path, monkeypatch):
+    def full(*args):
+        raise DiskFull("no room")
+
+    async def main():
+        driver = Driver(options(tmp_path))
+        await driver.start()
+        await driver.stop()
+        os.utime(tmp_path / "n1" / "lock", ns=(1, 1))
+        monkeypatch.setattr(opening, "write_upgraded", full)
+        driver = Driver(options(tmp_path))
+        await driver.start()
+        await driver.stop()
+        assert (tmp_path / "n1" / "lock").stat().st_mtime_ns != 1
+
+    run(main)
+
+
 async def _counting_turns(tmp_path):
     """An idle driver whose ticks have stopped, and a list that gets an item for each of its turns."""
     driver = Driver(options(tmp_path))
