@@ -3,6 +3,7 @@
 
 import gc
 import os
+import signal
 import sys
 from importlib import import_module
 from io import TextIOWrapper
@@ -64,8 +65,16 @@ def _open_streams() -> None:
             setattr(sys, name, os.fdopen(descriptor, "r" if name == "stdin" else "w"))
 
 
+def _end_on_sigterm() -> None:
+    """Let SIGTERM end the first process of a container as it ends any other. The kernel discards the signals
+    for which that process has no handler, so a node that was still starting would run until it is killed."""
+    if os.getpid() == 1:
+        signal.signal(signal.SIGTERM, lambda number, frame: os._exit(128 + number))
+
+
 def run() -> None:
     """Run the command line of this process and exit. docs/reference/cli.md lists the exit codes."""
+    _end_on_sigterm()
     # Imports make many objects and hardly any garbage. Frequent collections would only delay the start.
     gc.set_threshold(50_000)
     _open_streams()
