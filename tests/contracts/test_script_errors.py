@@ -3,6 +3,8 @@
 import pytest
 import redis
 
+import quoit
+
 SOURCE = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end return {err = ARGV[1]}"
 
 
@@ -24,3 +26,9 @@ def test_a_pipeline_goes_on_after_a_script_that_says_busy(cluster, ending, count
     error, found = pipeline.incr(keys[0]).execute(raise_on_error=False)
     assert str(error).startswith("BUSY with an order")
     assert found == count
+
+
+@pytest.mark.parametrize("text", ["UNKNOWN_USER ada", "LOADING the truck"])
+def test_an_error_of_a_script_is_no_unknown_outcome(text):
+    with quoit.connect("memory:") as db, pytest.raises(redis.ResponseError, match=text):
+        db.eval(SOURCE, 1, "count", text)

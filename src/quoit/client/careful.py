@@ -109,7 +109,7 @@ def _refused(sent: Sent, error: redis.ResponseError, unread: float) -> Exception
             if sent is Sent.PIPELINE
             else redis.DataError(text)
         )
-    if text.startswith("UNKNOWN"):
+    if text.startswith("UNKNOWN "):
         return OutcomeUnknown(text.removeprefix("UNKNOWN").strip())
     if isinstance(error, redis.exceptions.ClusterDownError) and sent is not Sent.PIPELINE:
         return redis.ConnectionError(text)
