@@ -66,4 +66,9 @@ USER_MUTANTS = [
         "if rights is None or rights.reads_all:", "if True:",
         "tests/users/test_secrecy.py::test_pages_and_cursors_of_scan_are_the_same_with_and_without_other_keys",
     ),
+    _mutant(
+        11, "a join without the secret gets lines in the audit log", "gateways.admin.guard:Guard._refusal",
+        "return await self._unproven_join(request)", "return None",
+        "tests/unit/gateways/admin/test_audit.py::test_joins_without_a_login_or_the_secret_cannot_fill_the_log",
+    ),
 ]  # fmt: skip

@@ -22,6 +22,7 @@ from quoit.gateways.admin.answers import Wrong, error, not_from_a_page
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.browsers import is_browser, is_console, is_foreign
 from quoit.gateways.admin.log_in import checked
+from quoit.gateways.admin.nodes import proven_join
 from quoit.gateways.admin.relay import Relay
 from quoit.gateways.admin.sessions import Sessions, token_of
 from quoit.gateways.admin.trust import Trust
@@ -70,8 +71,10 @@ class Guard:
             return error(
                 421, "WRONG_HOST", "only this machine can use this port; send Host: localhost"
             )
-        if _is_public(request) or self._trust.needs_no_password(request):
+        if _is_public(request):
             return None
+        if self._trust.needs_no_password(request):
+            return await self._unproven_join(request)
         if self._trust.is_owner(request):
             request[USER] = DEFAULT  # As on the socket in the data directory.
             return None
@@ -87,6 +90,17 @@ class Guard:
             return error(403, "FORBIDDEN", f"this needs a user with the rule +{right}")
         if name is not None:
             request[USER] = name
+        return None
+
+    async def _unproven_join(self, request: web.Request) -> web.Response | None:
+        """The response to a request to join that does not prove the secret. It is only counted, or a used
+        token or the nodes' key would be enough to push all lines out of the audit log."""
+        if (request.method, request.path) == ("POST", "/v1/nodes"):
+            try:
+                await proven_join(request, self._trust)
+            except Wrong as wrong:
+                self._logins.audit.count("login.failed", "unknown", address=request.remote)
+                return wrong.answer
         return None
 
     def may(self, name: str | None, right: str) -> bool:

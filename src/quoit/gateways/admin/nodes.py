@@ -47,6 +47,7 @@ __all__ = [
     "change_for",
     "find_record",
     "node_routes",
+    "proven_join",
     "settings_change",
 ]
 
@@ -189,6 +190,27 @@ def find_record(member: Member, state: ClusterState, name: str) -> NodeRecord:
     raise Wrong(error(404, "NO_SUCH_NODE", f"there is no node {name!r}; there are: {known}"))
 
 
+async def proven_join(request: web.Request, trust: Trust) -> Joins:
+    """The body of a request to join. Raises Wrong unless it proves that its sender has the secret."""
+    body: Joins = await asked(request, Joins)
+    if not (body.token or is_loopback(request.remote or "") or trust.is_node(request)):
+        text = "joining from another machine needs a token; create one with: quoit node token"
+        raise Wrong(error(403, "TOKEN_NEEDED", text))
+    options = trust.host.options
+    fields = msgspec.structs.asdict(body)
+    proofs = (
+        join_proof(secret, options.node.cluster_id, fields)
+        for secret in accepted_secrets(options.secret)
+    )
+    if not any(hmac.compare_digest(one.encode(), body.proof.encode()) for one in proofs):
+        text = (
+            "the new node has another cluster secret; nothing was changed; start it with "
+            "--secret-file FILE and the same file as on the other nodes"
+        )
+        raise Wrong(error(403, "WRONG_SECRET", text))
+    return body
+
+
 class NodeRoutes:
     """The handlers of the routes above."""
 
@@ -218,24 +240,7 @@ class NodeRoutes:
 
     async def join(self, request: web.Request) -> web.Response:
         try:
-            body = await asked(request, Joins)
-            if not (body.token or is_loopback(request.remote or "") or self.trust.is_node(request)):
-                text = (
-                    "joining from another machine needs a token; create one with: quoit node token"
-                )
-                return error(403, "TOKEN_NEEDED", text)
-            options = self.host.options
-            fields = msgspec.structs.asdict(body)
-            proofs = (
-                join_proof(secret, options.node.cluster_id, fields)
-                for secret in accepted_secrets(options.secret)
-            )
-            if not any(hmac.compare_digest(one.encode(), body.proof.encode()) for one in proofs):
-                text = (
-                    "the new node has another cluster secret; nothing was changed; start it with "
-                    "--secret-file FILE and the same file as on the other nodes"
-                )
-                return error(403, "WRONG_SECRET", text)
+            body = await proven_join(request, self.trust)
             record = NodeRecord(
                 id=body.id, name=body.name, zone=body.zone, weight=body.weight, host=body.host,
                 peer_port=body.peer_port, resp_port=body.resp_port, admin_port=body.admin_port,

@@ -13,7 +13,9 @@ from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.gateways.admin import server as admin_server
+from quoit.gateways.admin.keys import KEY_HEADER, key_of
 from quoit.gateways.admin.server import serve_admin
+from quoit.gateways.admin.trust import TOKEN_HEADER, Trust
 from quoit.runtime.driver import Driver
 from tests.unit.runtime.test_driver import Client, options
 from tests.unit.runtime.test_erasure import until
@@ -106,8 +108,8 @@ async def one_node(tmp_path, password=""):
     try:
         async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
 
-            async def post(path, **body):
-                async with session.post(path, json=body) as response:
+            async def post(path, headers=None, **body):
+                async with session.post(path, json=body, headers=headers) as response:
                     return response.status
 
             yield driver.audit, post
@@ -133,6 +135,23 @@ def test_requests_without_a_login_are_only_counted(tmp_path, monkeypatch):
 
     asyncio.run(main())
     assert [(one["what"], one.get("times")) for one in events(tmp_path)] == [("login.failed", 5)]
+
+
+@pytest.mark.parametrize("headers", [{TOKEN_HEADER: "used.1"}, {KEY_HEADER: key_of(b"s", "node")}])
+def test_joins_without_a_login_or_the_secret_cannot_fill_the_log(tmp_path, monkeypatch, headers):
+    """A used token stays visible in a node's command line, and the nodes' key travels without TLS."""
+    monkeypatch.setattr(admin_server, "is_loopback", lambda address: False)
+    monkeypatch.setattr(Trust, "_token", lambda _, request: request.headers.get(TOKEN_HEADER, ""))
+    monkeypatch.setattr(Trust, "_is_used", lambda _, digest: True)
+    node = {"host": "h", "peer_port": 1, "resp_port": 2, "admin_port": 3}
+
+    async def main():
+        async with one_node(tmp_path, "password") as (audit, post):
+            assert await post("/v1/nodes", headers, **node) == 403
+            assert await post("/v1/nodes", headers, name="x") == 400
+            assert audit.files() == []
+
+    asyncio.run(main())
 
 
 def test_nothing_is_operated_while_the_audit_log_cannot_be_written(tmp_path):
