@@ -25,8 +25,8 @@ USER = web.RequestKey("user", str)
 
 _SHOWN = frozenset(
     (
-        "at", "dry_run", "host", "id", "job", "kind", "minutes", "name", "node", "peer_port", "slot",
-        "source", "weight", "zone", *Settings.__struct_fields__,
+        "at", "dry_run", "host", "id", "job", "kind", "minutes", "name", "node", "observer", "peer_port",
+        "replaces", "slot", "source", "user", "weight", "zone", *Settings.__struct_fields__,
     )
 )  # fmt: skip
 """The fields of a request's body that go into the log. Others may be secret."""

@@ -168,3 +168,14 @@ def test_nothing_is_operated_while_the_audit_log_cannot_be_written(tmp_path):
 
     asyncio.run(main())
     assert [one["path"] for one in events(tmp_path)] == ["/v1/nodes/n1/set"] * 2
+
+
+def test_the_log_says_whom_a_certificate_is_for_and_whom_a_join_removes(tmp_path):
+    async def main():
+        async with one_node(tmp_path) as (_, post):
+            await post("/v1/certificates", user="ada")
+            await post("/v1/nodes", replaces=2, observer=True)
+
+    asyncio.run(main())
+    certificate, _, join, _ = events(tmp_path)
+    assert (certificate["user"], join["replaces"], join["observer"]) == ("ada", 2, True)
