@@ -257,7 +257,7 @@ def _request(route: Route, shared: set[tuple[int, str]]) -> str:
         for status, when in route.errors.items()
     ]
     cells = (
-        f"`{route.method} {route.path.replace(':[0-9]+', '')}`",
+        f"`{route.method} {route.path.replace(':[0-9]{1,18}', '')}`",
         ". ".join(does) + ".",
         "" if route.answer is None else _shape(route.answer),
         ", ".join(errors),

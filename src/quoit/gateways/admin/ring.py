@@ -117,10 +117,10 @@ def ring_routes(host: Host) -> list[Route]:
         Route("POST", "/v1/ring/revert", routes.revert, "Undo a job: move the replicas back",
               body=Revert, answer=Begun, status=202, errors=_CHANGES),
         Route("GET", "/v1/jobs", routes.jobs, "The 20 newest jobs", answer=list[JobView]),
-        Route("GET", "/v1/jobs/{job:[0-9]+}", routes.job, "One job; only the newest one has a log",
+        Route("GET", "/v1/jobs/{job:[0-9]{1,18}}", routes.job, "One job; only the newest one has a log",
               {"live": "return 421 unless this node knows the job's progress"}, answer=JobView,
               errors=_JOB),
-        Route("POST", "/v1/jobs/{job:[0-9]+}/cancel", routes.cancel,
+        Route("POST", "/v1/jobs/{job:[0-9]{1,18}}/cancel", routes.cancel,
               "Cancel a job; replicas that it has moved stay where they are", body=Nothing, answer=JobView,
               errors=_JOB),
     ]  # fmt: skip

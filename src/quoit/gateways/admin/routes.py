@@ -80,7 +80,7 @@ def openapi(routes: list[Route], version: str) -> dict[str, Any]:
     schemas = dict(zip(map(repr, shapes), found, strict=True))
     paths: dict[str, dict[str, Any]] = {}
     for route in routes:
-        path = re.sub(r"\{(\w+):[^}]*\}", r"{\1}", route.path)
+        path = re.sub(r"\{(\w+):[^/]*\}", r"{\1}", route.path)
         paths.setdefault(path, {})[route.method.lower()] = _operation(route, path, schemas)
     return {
         "openapi": "3.1.0",

@@ -105,7 +105,7 @@ _ERRORS = errors(404, 409, 421, 503)
 def shard_routes(host: Host) -> list[Route]:
     """The routes for operations on shards, and for joining."""
     routes = ShardRoutes(host)
-    shard = "/v1/shards/{shard:[0-9]+}"
+    shard = "/v1/shards/{shard:[0-9]{1,18}}"
     return [
         Route("GET", "/v1/cluster", routes.cluster, "The settings that all nodes of the cluster share",
               answer=ClusterView),

@@ -380,3 +380,12 @@ def test_the_cluster_is_whole_or_would_not_be_without_a_node() -> None:
         assert (status, "2 of 3 voters and needs 3" in text) == (503, True)
 
     ask(questions)
+
+
+def test_an_endless_number_in_a_path_is_not_found() -> None:
+    async def questions(driver: FakeDriver, get: Client) -> None:
+        for path in ("/v1/jobs/{}", "/v1/shards/{}/operation"):
+            status, _, _ = await get(path.format("9" * 5000))
+            assert status == 404
+
+    ask(questions)
