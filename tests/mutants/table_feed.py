@@ -59,4 +59,15 @@ FEED_MUTANTS = [
         checks="PAST",
         test=_FOLLOWS,
     ),
+    Mutant(
+        id="xFE6",
+        what="a copy empties its target when the master of its source restarts without data",
+        module="quoit.copying.store",
+        function="Store.has_left",
+        old="identity not in known",
+        new="False",
+        checks="test",
+        test="tests/real/test_copy.py::"
+        "test_a_source_that_restarts_without_its_data_does_not_empty_the_target",
+    ),
 ]

@@ -136,16 +136,18 @@ def _check_direction(source: Store, target: Store) -> None:
 
 
 def _resume(source: Store, ledger: Ledger, operator: Operator) -> None:
-    if ledger.recall("run_id") not in (None, source.run_id):
+    has_left = patiently(partial(source.has_left, ledger.recall("identity") or source.identity))
+    if has_left or ledger.recall("run_id") not in (None, source.run_id):
         # The target may have the only copy of what the earlier run has written.
         ledger.disown()
         operator.say(
-            "the source has restarted since the earlier copy and may have lost data, so only --replace "
-            "overwrites what was copied then, and only --delete deletes it"
+            "the source or its master has restarted since the earlier copy and may have lost data, so only "
+            "--replace overwrites what was copied then, and only --delete deletes it"
         )
     elif ledger.is_resumed:
         operator.say("continuing an earlier copy; keys that are equal are not written again")
     ledger.note("run_id", source.run_id)
+    ledger.note("identity", source.identity)
 
 
 def _probe(source: Store, target: Store, ledger: Ledger) -> None:

@@ -148,8 +148,21 @@ class Store:
         self.ahead_ms = int(1000 * (theirs - min(max(theirs, before), time.time())))
 
     def may_have_lost_data(self) -> bool:
-        """Whether this is a Redis that has restarted since `greet`, or was replaced by another one."""
-        return not self.is_quoit and self.info("server").get("run_id", "") != self.run_id
+        """Whether this is a Redis that has restarted since `greet`, or was replaced by another one, or whose
+        master has."""
+        if self.is_quoit:
+            return False
+        has_restarted = self.info("server").get("run_id", "") != self.run_id
+        return has_restarted or self.has_left(self.identity)
+
+    def has_left(self, identity: str) -> bool:
+        """Whether this is a replica whose data do not continue those that it had with this identity. After a
+        failover that loses nothing, Redis keeps the old identity as its second one."""
+        if self.is_quoit:
+            return False
+        info = self.info("replication")
+        known = [info[name] for name in ("master_replid", "master_replid2") if name in info]
+        return info.get("role") == "slave" and bool(known) and identity not in known
 
     def has_evicted(self) -> bool:
         """Whether this is a Redis that has dropped keys to make room for others."""
