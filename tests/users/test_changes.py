@@ -1,6 +1,7 @@
 """The change feed as clients see it, `quoit.changes` and `quoit.once`."""
 
 import asyncio
+import sys
 from contextlib import suppress
 
 import pytest
@@ -157,6 +158,12 @@ def test_a_task_takes_effect_once():
     assert db.get("count") == b"1" and 0 < db.ttl("once:task") <= 100
     with pytest.raises(ValueError, match="id of a task"):
         quoit.once(db, None, fail)
+
+
+def test_a_task_can_be_remembered_for_longer_than_a_key_can_live():
+    db = quoit.connect("memory:task-for-ever")
+    done = [quoit.once(db, 1, lambda tx: tx.incr("count"), keep_s=sys.maxsize) for _ in range(2)]
+    assert done == [True, False] and db.get("count") == b"1"
 
 
 def test_a_store_in_memory_says_that_it_keeps_no_changes():

@@ -17,6 +17,8 @@ Writes = Callable[[Any], object]
 """Gets a pipeline and queues commands in it."""
 
 _WEEK_S = 7 * 86400
+_FOREVER_S = 10**12
+"""A server refuses an expiry time that overflows only in EXEC, when the task's writes have taken effect."""
 
 
 @overload
@@ -56,7 +58,7 @@ def once(
         raise ValueError("keep_s must be a whole number of seconds, at least 1")
     key = b"once:" + (id if isinstance(id, bytes) else str(id).encode())
     commit = commit_if_async if isinstance(db, redis.asyncio.Redis) else commit_if
-    return commit(db, key, None, "1", writes, watches, keep_s)
+    return commit(db, key, None, "1", writes, watches, min(keep_s, _FOREVER_S))
 
 
 def commit_if(
