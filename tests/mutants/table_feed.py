@@ -70,4 +70,14 @@ FEED_MUTANTS = [
         test="tests/real/test_copy.py::"
         "test_a_source_that_restarts_without_its_data_does_not_empty_the_target",
     ),
+    Mutant(
+        id="xFE7",
+        what="a task commits although it has ended the watch of its key",
+        module="quoit.client.once",
+        function="_may_have_unwatched",
+        old='not tx.watching or "WATCH" in sent',
+        new="False",
+        checks="test",
+        test="tests/users/test_changes.py::test_a_task_that_ends_its_watch_still_takes_effect_once",
+    ),
 ]

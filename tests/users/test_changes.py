@@ -3,6 +3,7 @@
 import asyncio
 import sys
 from contextlib import suppress
+from operator import methodcaller
 
 import pytest
 import redis
@@ -214,6 +215,36 @@ def test_a_task_cannot_write_outside_its_transaction(writes, watches):
         quoit.once(db, "task", writes, *watches)
     assert not db.keys()
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("steps", ["unwatch", "reset", "unwatch watch"])
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_a_task_that_ends_its_watch_still_takes_effect_once(steps, is_overtaken):
+    url = f"memory:{steps.replace(' ', '-')}-{is_overtaken}"
+    db = quoit.connect(url)
+    calls = [methodcaller(step, *["other"] * (step == "watch")) for step in steps.split()]
+
+    def count(tx, task):
+        if is_overtaken:
+            assert quoit.once(db, task, lambda tx: tx.incr("count"))
+        tx.multi()
+        tx.incr("count")
+
+    def writes(tx):
+        for call in calls:
+            call(tx)
+        count(tx, 1)
+
+    async def writes_async(tx):
+        for call in calls:
+            await call(tx)
+        count(tx, 2)
+
+    async def main():
+        return await quoit.once(quoit.connect_async(url), 2, writes_async, "other")
+
+    assert [quoit.once(db, 1, writes, "other"), asyncio.run(main())] == [not is_overtaken] * 2
+    assert db.get("count") == b"2"
 
 
 @pytest.mark.parametrize("node", [1, 2, 3])

@@ -9,7 +9,7 @@ from typing import Any, overload
 import redis
 import redis.asyncio
 
-from quoit.client.kinds import HARMLESS, kind_of
+from quoit.client.kinds import HARMLESS, kind_of, upper
 
 __all__ = ["Writes", "commit_if", "commit_if_async", "once"]
 
@@ -79,13 +79,17 @@ def commit_if(
                     return False
                 if not watches:
                     _begin(tx)
-                with _guarded(tx):
+                with _guarded(tx) as sent:
                     result = writes(tx)
                 if inspect.iscoroutine(result):
                     result.close()
                     raise TypeError(
                         "a coroutine function needs a client for asyncio; nothing was changed"
                     )
+                if _may_have_unwatched(tx, sent):
+                    tx.immediate_execute_command("WATCH", key)
+                    if not _equals(tx.immediate_execute_command("GET", key), old):
+                        return False
                 _begin(tx)
                 tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError:
@@ -111,9 +115,13 @@ async def commit_if_async(
                     return False
                 if not watches:
                     _begin(tx)
-                with _guarded(tx):
+                with _guarded(tx) as sent:
                     if inspect.iscoroutine(result := writes(tx)):
                         await result
+                if _may_have_unwatched(tx, sent):
+                    await tx.immediate_execute_command("WATCH", key)
+                    if not _equals(await tx.immediate_execute_command("GET", key), old):
+                        return False
                 _begin(tx)
                 await tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError:
@@ -122,14 +130,16 @@ async def commit_if_async(
 
 
 @contextmanager
-def _guarded(tx: Any) -> Iterator[None]:
+def _guarded(tx: Any) -> Iterator[set[str]]:
     """Refuse writes that would take effect without the key. A write to a watched key would even make the
-    transaction begin again for ever."""
+    transaction begin again for ever. Yields the names of the commands that have run at once."""
     run = tx.immediate_execute_command
+    sent: set[str] = set()
 
     def read(*args: Any, **options: Any) -> Any:
         if kind_of(args[0]) not in HARMLESS:
             raise ValueError(f"call tx.multi() before {args[0]}; nothing was changed")
+        sent.add(upper(args[0]))
         return run(*args, **options)
 
     def execute(*args: Any, **options: Any) -> None:
@@ -137,9 +147,15 @@ def _guarded(tx: Any) -> Iterator[None]:
 
     tx.immediate_execute_command, tx.execute = read, execute
     try:
-        yield
+        yield sent
     finally:
         del tx.immediate_execute_command, tx.execute
+
+
+def _may_have_unwatched(tx: Any, sent: set[str]) -> bool:
+    """Whether `writes` may have ended the watch of the key, with `tx.unwatch()`, `tx.reset()`, or by catching
+    the error of a lost connection. A later WATCH of other keys would hide that."""
+    return not tx.watching or "WATCH" in sent
 
 
 def _begin(tx: Any) -> None:
