@@ -167,6 +167,18 @@ def test_a_task_can_be_remembered_for_longer_than_a_key_can_live():
     assert done == [True, False] and db.get("count") == b"1"
 
 
+def test_a_wait_for_changes_ends_well_before_a_plain_client_times_out(monkeypatch):
+    """The connections of redis-py 8 wait 5 seconds for a reply, even if the command blocks."""
+    db = quoit.connect("memory:short-waits")
+
+    def xread(streams, count, block):
+        assert 0 < block <= 2500
+        return [[STREAM, [("1-1", {"key": "a", "type": "none"})]]]
+
+    monkeypatch.setattr(db, "xread", xread)
+    assert next(quoit.changes(db)).key == "a"
+
+
 def test_a_store_in_memory_says_that_it_keeps_no_changes():
     with pytest.raises(redis.ResponseError, match="keeps no changes"):
         next(quoit.changes(quoit.connect("memory:")))

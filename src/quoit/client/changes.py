@@ -19,7 +19,8 @@ __all__ = ["Change", "Changes", "changes"]
 
 _OFFSETS = b"changes:"
 _COUNT = 200
-_BLOCK_MS = 5000
+_BLOCK_MS = 2000
+"""A client that does not come from `quoit.connect` gives up after 5 seconds, by default of redis-py 8."""
 
 
 @dataclass(frozen=True, slots=True)
