@@ -142,4 +142,15 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_order.py"
         "::test_a_forwarded_read_whose_answer_was_lost_does_not_see_a_later_write_with_a_large_reply",
     ),
+    Mutant(
+        id="xH45",
+        what="commands behind blocking ones fill the node, which then refuses the push that would end them",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.has_room_behind",
+        old="session.may_run and not session.waiting",
+        new="True",
+        checks="test",
+        test="tests/unit/gateways/test_stalled_commands.py"
+        "::test_transactions_behind_blocking_commands_leave_room_for_the_push_that_ends_them",
+    ),
 ]

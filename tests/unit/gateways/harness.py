@@ -79,6 +79,9 @@ class FakeNode:
     def room(self) -> int:
         return self.free
 
+    def has_room_behind(self, session: Session) -> bool:
+        return True
+
     def submit(self, session: Session, ticket: int, spec: Spec, args: list[bytes]) -> bytes | None:
         self.submitted += 1
         item = Item(session, ticket, spec, args, session.db, session.proto)

@@ -131,6 +131,7 @@ class ClusterCommands:
         self._own = host.member.status().node_id
         self._shares = Shares()
         self.room = self._inner.room
+        self.has_room_behind = self._inner.has_room_behind
         self.submit_transaction = self._inner.submit_transaction
         self.submit_script = self._inner.submit_script
         self.reply = self._inner.reply

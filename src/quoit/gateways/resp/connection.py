@@ -331,7 +331,7 @@ class RespConnection:
             if self._counted:
                 self._report()
             return
-        if self.completing or (self._backlog and not self.guest):
+        if self.completing or ((self._backlog or self._lacks_room()) and not self.guest):
             self._backlog += commands
         elif self.guest:
             self._run_guest(commands)
@@ -452,6 +452,7 @@ class RespConnection:
         special = self._special
         waiting = 0
         room = self.host.commands.room() - self._waiting
+        has_room_behind = self.host.commands.has_room_behind
         size = 0
         spec: Spec | None = None
         self._running = True
@@ -496,7 +497,7 @@ class RespConnection:
                 ticket += 1
                 if reply is None:
                     waiting += 1
-                    if waiting >= room and commands:
+                    if commands and (waiting >= room or not has_room_behind(session)):
                         commands.extend(self._backlog)
                         self._backlog, commands = commands, deque()  # This ends the loop.
                     continue
@@ -722,7 +723,12 @@ class RespConnection:
                 and bool(self._waiting > 1 or self._backlog or self._parser.waiting_bytes())
             )
             or self._held > settings.held_bytes_max
+            or (self._lacks_room() and bool(self._backlog or self._parser.waiting_bytes()))
         )
+
+    def _lacks_room(self) -> bool:
+        """Whether the next command has to wait here, and not in the node, for the replies to earlier ones."""
+        return self._waiting > 0 and not self.host.commands.has_room_behind(self.session)
 
     def _pause_reading(self) -> None:
         if not self._reading_paused and self._phase < DRAINING and not self._eof:

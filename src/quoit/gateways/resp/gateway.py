@@ -87,6 +87,10 @@ class Commands(Protocol):
         """How many commands of a client may wait for replies now, at least 1."""
         ...
 
+    def has_room_behind(self, session: Session) -> bool:
+        """Whether another command may follow those of the session that have no reply."""
+        ...
+
     def submit_transaction(
         self, session: Session, ticket: int, commands: list[tuple[int, Spec, list[bytes]]]
     ) -> bytes | None:

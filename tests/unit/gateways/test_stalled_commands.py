@@ -1,0 +1,71 @@
+"""Commands that wait for their own client, perhaps for ever, must not use up the room of the others."""
+
+import msgspec
+import pytest
+
+from tests.unit.gateways.harness import Client, encode
+from tests.unit.gateways.test_gone_while_blocked import Host
+
+KB = 1024
+VALUE = b"x" * 300 * KB
+"""As the largest request, this is nearly a third of what may wait on the node."""
+
+
+def _host() -> Host:
+    host = Host()
+    host.commands.config = msgspec.structs.replace(host.commands.config, pending_bytes_max=960 * KB)
+    return host
+
+
+def _send(client: Client, requests: list[bytes]) -> None:
+    """Take requests from the list and send them, for as long as the node reads."""
+    while requests and client.transport.reading:
+        client.send(requests.pop(0))
+
+
+@pytest.mark.parametrize("together", [True, False])
+def test_transactions_behind_blocking_commands_leave_room_for_the_push_that_ends_them(
+    together: bool,
+) -> None:
+    host = _host()
+    workers, other = [host.client() for _ in range(5)], host.client()
+    begin = encode("BLPOP", "jobs", 0) + encode("MULTI") + encode("APPEND", "a", VALUE)
+    for worker in workers:
+        worker.raw(begin + encode("EXEC") if together else begin)
+    if not together:
+        for worker in workers:
+            _send(worker, [encode("EXEC")])
+    host.turn()
+    assert other.run("SET", "b", 1) == b"+OK\r\n" and host.commands.room() > 1
+    assert other.run("RPUSH", "jobs", *"12345") == b":5\r\n"
+    assert other.run("STRLEN", "a") == b":%d\r\n" % (5 * len(VALUE))
+    assert host.cluster.idle() and all(worker.transport.reading for worker in workers)
+
+
+@pytest.mark.parametrize("reason", ["blocks", "does not read"])
+def test_large_writes_of_a_stalled_client_leave_room_for_the_pipelines_of_others(
+    reason: str,
+) -> None:
+    host = _host()
+    host.gateway.settings.unread_bytes_max = 100 * KB
+    stalled, other = host.client(), host.client()
+    other.run("SET", "big", VALUE)
+    if reason == "blocks":
+        stalled.send(encode("BLPOP", "jobs", 0))
+    else:
+        # The writes wait for the WATCH, and then until the client has read the large reply.
+        stalled.send(encode("GET", "big") + encode("WATCH", "n"))
+    requests = [encode("APPEND", "a", VALUE)] * 4
+    _send(stalled, requests)
+    if reason == "does not read":
+        stalled.transport.buffer = len(VALUE)
+        stalled.connection.pause_writing()
+    host.turn()
+    assert other.run("EXISTS", "a") == b":0\r\n" and host.commands.room() > 1
+
+    stalled.transport.unjam()
+    other.run("RPUSH", "jobs", "job")
+    for _ in range(4):
+        _send(stalled, requests)
+        host.turn()
+    assert other.run("STRLEN", "a") == b":%d\r\n" % (4 * len(VALUE))
