@@ -49,3 +49,31 @@ def test_the_lengths_of_watched_keys_count() -> None:
     client.run("UNWATCH")
     client.run("WATCH", "short")
     assert host.gateway.room.total == 0
+
+
+@pytest.mark.parametrize("before", [b"", encode("SET", "a", 1)], ids=["alone", "in a pipeline"])
+@pytest.mark.parametrize(
+    "keys", [[b"k" * 200 * KB], [b"%d" % number for number in range(200)]], ids=["long", "many"]
+)
+def test_the_keys_of_a_blocking_command_count_until_it_ends(
+    before: bytes, keys: list[bytes]
+) -> None:
+    host = _host(4096 * KB)
+    client, other = host.client(), host.client()
+    client.raw(before + encode("BLPOP", "jobs", *keys, 0))
+    assert 190 * KB < host.gateway.room.total < 220 * KB
+    other.run("RPUSH", "jobs", "job")
+    assert client.taken().endswith(b"job\r\n") and host.gateway.room.total == 0
+
+
+def test_clients_whose_blocking_commands_hold_too_much_are_disconnected() -> None:
+    host = _host(1024 * KB)
+    worker, clients = host.client(), [host.client() for _ in range(8)]
+    worker.run("BLPOP", *(f"queue{number}" for number in range(40)), 0)
+    assert host.gateway.room.total == 0
+    for number, client in enumerate(clients):
+        client.run("BLPOP", b"%d" % number * 300 * KB, 0)
+        for one in clients:
+            if one.transport.aborted and one.transport.protocol is not None:
+                one.lost()
+    assert len(host.member.waiting.of) == 4 and not worker.transport.aborted

@@ -65,6 +65,10 @@ runs."""
 _COMMAND_BYTES = 300
 """About what a command in the backlog takes besides its arguments."""
 _WATCHED_BYTES = 300
+_AWAITED_BYTES = 1000
+"""About what the node keeps for each key of a blocking command, besides its name."""
+_BLOCKING_BYTES_MIN = 64 * 1024
+"""Smaller blocking commands do not count, so that the workers of a job queue are not disconnected as idle."""
 _SUBSCRIBER_BYTES_MAX = 32 * 1024 * 1024
 """A subscriber with more unread messages than this is disconnected, as by Redis."""
 
@@ -118,6 +122,8 @@ class RespConnection:
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE
     _gave_way  whether the backlog and `_ordered` wait for the next pass of the event loop (intake.py)
     _blocking  the ticket of the latest blocking command that takes something, such as BLPOP
+    _large_waits  (ticket, bytes) of the large commands that may block, oldest first. Only the first one
+                  without a reply can have begun; the node's limits cover the others
     _congested  whether the transport is above its high-water mark. Then `_transport` is a Gathering
     _unread   the reply bytes that the gateway counts for this client while it is congested
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
@@ -129,10 +135,10 @@ class RespConnection:
 
     __slots__ = (
         "_after", "_backlog", "_backlog_bytes", "_base", "_blocking", "_congested", "_counted",
-        "_crowded", "_eof", "_gave_way", "_held", "_is_paused", "_later", "_linger_bytes", "_ordered",
-        "_parser", "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special", "_timed",
-        "_transport", "_unread", "_waiting", "_wants_turn", "caching", "client", "completing", "former",
-        "gateway", "guest", "host", "multi", "no_evict", "publishing", "rights", "session", "skip",
+        "_crowded", "_eof", "_gave_way", "_held", "_is_paused", "_large_waits", "_later", "_linger_bytes",
+        "_ordered", "_parser", "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special",
+        "_timed", "_transport", "_unread", "_waiting", "_wants_turn", "caching", "client", "completing",
+        "former", "gateway", "guest", "host", "multi", "no_evict", "publishing", "rights", "session", "skip",
         "subscriptions", "trusted", "user",
     )  # fmt: skip
 
@@ -180,6 +186,7 @@ class RespConnection:
         self._eof = False
         self._congested = self._crowded = self._is_paused = self._gave_way = False
         self._blocking = -1
+        self._large_waits: list[tuple[int, int]] = []
         self._unread = 0
         self._counted = 0
         self._postponed = b""
@@ -497,6 +504,8 @@ class RespConnection:
                 ticket += 1
                 if reply is None:
                     waiting += 1
+                    if spec is not None and spec.waits is not None:
+                        self._count_wait(ticket - 1, args)
                     if commands and (waiting >= room or not has_room_behind(session)):
                         commands.extend(self._backlog)
                         self._backlog, commands = commands, deque()  # This ends the loop.
@@ -552,6 +561,8 @@ class RespConnection:
         if reply is None:
             self._slots.append(None)
             self._waiting += 1
+            if spec.waits is not None:
+                self._count_wait(self._base, args)
             self.host.kick()
         elif (size := len(reply)) > _LARGE:
             self._slots.append(reply)
@@ -770,6 +781,11 @@ class RespConnection:
             self._set_unread(self._transport.get_write_buffer_size())
         size = self._parser.waiting_bytes() + self._backlog_bytes + self._held + self._unread
         size += len(self._postponed)
+        large_waits = self._large_waits
+        while large_waits and large_waits[0][0] < self._base:
+            del large_waits[0]
+        if large_waits:
+            size += large_waits[0][1]
         if self.session.watched:
             size += _WATCHED_BYTES * len(self.session.watched) + self.session.watched_bytes
         if self.multi is not None:
@@ -779,6 +795,13 @@ class RespConnection:
         if self.caching is not None:
             size += self.caching.memory
         return size
+
+    def _count_wait(self, ticket: int, args: list[bytes]) -> None:
+        """Count a command that may block, until it has its reply. The node's limits leave it out."""
+        size = sum(map(len, args)) + _AWAITED_BYTES * len(args)
+        if size >= _BLOCKING_BYTES_MIN:
+            self._large_waits.append((ticket, size))
+            self.holds_more()
 
     def holds_more(self) -> None:
         """The present command makes the node keep something for this client."""

@@ -1,5 +1,6 @@
 """Limits the memory that all clients of a node hold together: requests that are not complete, commands that
-wait for EXEC or for earlier replies, replies that nobody has read, subscriptions, and tracked prefixes.
+wait for EXEC or for earlier replies, large blocking commands, replies that nobody has read, subscriptions,
+and tracked prefixes.
 
 Each connection says when it holds more or less than before. There is no other work until three quarters of
 the limit are in use. Then:
