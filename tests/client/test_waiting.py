@@ -235,3 +235,39 @@ def test_other_tasks_run_while_a_subscriber_in_memory_asks_for_messages_in_a_loo
             assert [one["data"] for one in messages if one] == [b"hello"]
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("was_subscribed", [False, True])
+def test_a_task_waits_for_messages_in_memory_while_it_has_no_channels(was_subscribed: bool) -> None:
+    """Servers of websockets have one task that reads, while others subscribe and unsubscribe."""
+
+    async def main() -> None:
+        db = quoit.connect_async(f"memory:{secrets.token_hex(4)}")
+        async with db, db.pubsub() as subscriber:
+            await subscriber.connect()
+            if was_subscribed:
+                await subscriber.subscribe("old")
+                await subscriber.unsubscribe("old")
+                for _ in range(2):
+                    assert await subscriber.get_message()
+            assert await subscriber.get_message() is None
+            reader = asyncio.ensure_future(subscriber.get_message(timeout=PATIENCE_S))
+            await _turns(5)
+            await subscriber.subscribe("new")
+            assert (await reader)["channel"] == b"new"
+
+    asyncio.run(main())
+
+
+def test_a_thread_waits_for_messages_in_memory_after_it_has_left_its_last_channel(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    name = secrets.token_hex(4)
+    subscriber = quoit.connect(f"memory:{name}").pubsub()
+    subscriber.subscribe("old")
+    subscriber.unsubscribe("old")
+    for _ in range(2):
+        subscriber.parse_response()
+    # Another thread subscribes while this one waits.
+    monkeypatch.setattr(store_named(name), "wait", lambda *_: subscriber.subscribe("new"))
+    assert subscriber.parse_response() == [b"subscribe", b"new", 1]

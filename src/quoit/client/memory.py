@@ -40,7 +40,8 @@ class _Channel:
     left    an exception of the program has ended a transaction in its middle
     user    the thread that has sent a command and not put the connection back, or 0
     owes    nobody has read a reply since the last command was sent
-    listens  the client has been a subscriber. Those send commands without reading the replies first
+    listens  the client has been a subscriber, or has asked for messages. Such clients send commands without
+             reading the replies first, and go on reading while they have no channels
     """
 
     served: RespConnection
@@ -112,13 +113,13 @@ class _Channel:
         return False
 
     def must_wait(self, reader: Any) -> bool:
-        """Whether the client has subscribed to something, watches the others (MONITOR), or has sent a
-        blocking command, and nothing has come."""
+        """Whether the client is a subscriber, watches the others (MONITOR), or has sent a blocking command,
+        and nothing has come."""
         if self.pipe.replies:
             return False
         served = self.served
         waits = (
-            served.subscriptions is not None
+            self.is_subscriber()
             or served.is_waiting
             or served.session.id in served.gateway.monitors.clients
         )
@@ -393,6 +394,9 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
         disconnect_on_error: bool = True,
         **options: Any,
     ) -> Any:
+        if options.get("push_request") and self._writer is not None:
+            # PubSub.run reads before another task subscribes to the first channel.
+            self._channel.listens = True
         while True:
             reply = await self._read(not disable_decoding, timeout, disconnect_on_error)
             if not _is_news(reply):
