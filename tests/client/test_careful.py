@@ -320,6 +320,19 @@ def test_commands_of_a_lost_transaction_are_not_run_alone(connect: Connect) -> N
     assert second.names == [b"INCRBY"]
 
 
+def test_a_refused_exec_is_not_sent_again_without_its_transaction(connect: Connect) -> None:
+    first, second = FakeNode(b"+OK\r\n", b"+QUEUED\r\n", DOWN), FakeNode(DOWN)
+    one = connect(both(first, second)).client()
+    one.execute_command("MULTI")
+    one.execute_command("SET", "k", "v")
+    with pytest.raises(redis.WatchError, match="begin it again"):
+        one.execute_command("EXEC")
+    assert second.names == []
+    # A later command that is refused goes to another node as usual.
+    first.answers.append(b":1\r\n")
+    assert one.incr("n") == 1
+
+
 def test_an_asyncio_client_can_be_used_in_several_event_loops() -> None:
     node = FakeNode()
     db = quoit.connect_async(f"redis://{node.address}")

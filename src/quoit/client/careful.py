@@ -133,6 +133,7 @@ class _Rule:
     _usual_s   the time-out that a blocking command has replaced, or 0
     _bound     whether WATCH or MULTI was sent. The connection cannot be opened again while this is true.
     _multi     whether MULTI was sent as a single command
+    _is_exec   whether what was sent last is EXEC as a single command
     _before    `_bound`, `_multi` and `db` before the last command that changed them
     _pooled    whether that was a command of a pooled client, whose next commands belong to the transaction
     _stopped   whether an exception of the program has come since then
@@ -154,6 +155,7 @@ class _Rule:
     _usual_s = 0.0
     _bound = False
     _multi = False
+    _is_exec = False
     _before: tuple[bool, bool, Any] = (False, False, 0)
     _pooled = False
     _stopped = False
@@ -221,6 +223,7 @@ class _Rule:
 
     def _begin(self, sending: Sent, replies: int) -> None:
         """Number the commands that will be sent next. Those of a login are not counted."""
+        self._is_exec = False
         if self._logs_in:
             return
         depth, watched = 1, False
@@ -267,6 +270,9 @@ class _Rule:
         text, numbers = str(error), self.numbers
         if self._age_ms and not isinstance(error, redis.exceptions.ClusterDownError):
             self.note_answer()
+        if self._is_exec and isinstance(error, redis.exceptions.ClusterDownError):
+            # Another node would get the EXEC without the commands that were queued.
+            return redis.WatchError(f"nothing of the transaction was run ({text}); begin it again")
         if self._sent not in HARMLESS and numbers.can_repeat():
             if text.startswith("UNKNOWN maybe applied"):
                 numbers.stop_waiting()
@@ -308,6 +314,7 @@ class _Rule:
                 self._bound = self._multi = True
             case "EXEC" | "DISCARD":
                 self._bound = self._multi = False
+                self._is_exec = upper(name) == "EXEC"
             case "UNWATCH":
                 self._bound = self._multi
             case "SELECT" if not self._multi:
