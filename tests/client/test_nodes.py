@@ -217,6 +217,12 @@ def test_a_url_names_several_hosts(url: str, hosts: tuple[tuple[str, int], ...])
     assert found.tls == url.startswith("rediss")
 
 
+@pytest.mark.parametrize("password", ["se[cr]et", "se[cret", "se\u2100cret"])
+def test_a_password_may_contain_what_is_special_in_the_name_of_a_host(password: str) -> None:
+    """urllib would refuse these, and quote the password or a part of it."""
+    assert place.parse(f"redis://u:{password}@a").options == {"username": "u", "password": password}
+
+
 @pytest.mark.parametrize(
     "url",
     [

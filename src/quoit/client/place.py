@@ -28,6 +28,8 @@ NODES = "redis"
 PORT = 7379
 """The default port of a node."""
 _PASSWORD_PLACES = re.compile(r"(?<=:).*(?=@)|(?<=password=).*", re.DOTALL)
+_REFUSED_BY_URLLIB = re.compile(r"[\[\]]|[^\x00-\x7f]")
+"""Characters that urllib may refuse in a password, with an error that quotes it."""
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -90,6 +92,7 @@ def _nodes(url: str, scheme: str) -> Place:
         ) from None
     if not found:
         raise ValueError("the address does not name a host; write redis://host1,host2,host3")
+    user = _REFUSED_BY_URLLIB.sub(lambda match: urllib.parse.quote(match[0]), user)
     # redis-py reads the rest of the URL, but knows only one host.
     options = parse_url(f"{scheme}://{user}{at}localhost{rest}")
     for name in ("host", "port", "connection_class"):
