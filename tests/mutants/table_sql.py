@@ -143,4 +143,15 @@ SQL_MUTANTS = [
         test="tests/sql/test_transactions.py::"
         + "test_a_statement_behind_a_commit_sees_what_another_process_has_committed_since",
     ),
+    Mutant(
+        id="xSQLd7",
+        what="rows get the names that their columns had before the table changed",
+        module="quoit.client.sql.session",
+        function="Session._run",
+        old="columns[0] = _present_columns(cursor, sql, bindings)",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_transactions.py::"
+        + "test_a_result_has_the_columns_of_the_changed_table",
+    ),
 ]

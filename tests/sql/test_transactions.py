@@ -129,6 +129,20 @@ def test_set_replaces_a_database_even_by_one_with_the_same_counters(
     assert column(con, "select name from sqlite_master") == []
 
 
+@pytest.mark.parametrize("limit", [0, 1])
+@pytest.mark.parametrize("by_another", [True, False])
+def test_a_result_has_the_columns_of_the_changed_table(
+    process: Connect, by_another: bool, limit: int
+) -> None:
+    con = process()
+    con.executescript("create table t(a, b); insert into t values('a', 'b')")
+    con.execute("select * from t limit ?", (limit,))
+    (process() if by_another else con).execute("alter table t drop column a")
+    cursor = con.execute("select * from t limit ?", (limit,))
+    assert [one[0] for one in cursor.description or ()] == ["b"]
+    assert cursor.fetchall() == [("b",)] * limit
+
+
 def test_other_values_are_not_overwritten(db: redis.Redis, process: Connect) -> None:
     db.set("shop", "x")
     with pytest.raises(sqlite3.DatabaseError, match="not a database"):

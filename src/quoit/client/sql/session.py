@@ -12,7 +12,7 @@ import sqlite3
 import threading
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
@@ -233,8 +233,8 @@ class Session:
             if not columns:
                 if text.stripped(sql[len(first) :]):
                     raise sqlite3.ProgrammingError("You can only execute one statement at a time.")
-                # apsw does not know the columns any more after the last row.
-                columns.append(cursor.get_description())
+                # Not `get_description`, which would return the same again later.
+                columns.append([one[:2] for one in cursor.description])
             return True
 
         if word == "VACUUM" and "INTO" in map(str.upper, text.words(sql)):
@@ -245,7 +245,10 @@ class Session:
             sqlite.set_progress_handler(self._progress, _STEPS)
             if word in _CHECKED:
                 sqlite.authorizer = _authorize
-            rows = cursor.execute(sql, bindings, can_cache=word not in _CHECKED).fetchall()
+            cursor.execute(sql, bindings, can_cache=word not in _CHECKED)
+            if columns and columns[0] and word not in _CHECKED:
+                columns[0] = _present_columns(cursor, sql, bindings)
+            rows = cursor.fetchall()
         finally:
             cursor.close(force=True)
             sqlite.set_progress_handler(None)
@@ -371,6 +374,24 @@ class Session:
         self._explicit, self._committing = self.in_transaction, False
         self._abort()
         self.shared = self.shared.in_child()
+
+
+def _present_columns(cursor: apsw.Cursor, sql: str, bindings: Any) -> Columns:
+    """The columns of a statement that has begun to run. They may differ from those before, because SQLite
+    notices only then that a table has changed."""
+    with suppress(apsw.ExecutionCompleteError):
+        return cursor.get_description()
+    # There is no row, so apsw has already let go of the statement. Prepare it again without running it.
+    found: list[Columns] = []
+
+    def describe(cursor: apsw.Cursor, *_: object) -> bool:
+        found.append(cursor.get_description())
+        return False
+
+    cursor.exec_trace = describe
+    with suppress(apsw.ExecTraceAbort):
+        cursor.execute(sql, bindings)
+    return found[0]
 
 
 def _authorize(action: int, name: str | None, value: str | None, *_: object) -> int:
