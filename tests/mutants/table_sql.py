@@ -148,10 +148,20 @@ SQL_MUTANTS = [
         what="rows get the names that their columns had before the table changed",
         module="quoit.client.sql.session",
         function="Session._run",
-        old="columns[0] = _present_columns(cursor, sql, bindings)",
+        old="columns = _present_columns(cursor, sql, bindings)",
         new="pass",
         checks="test",
         test="tests/sql/test_transactions.py::"
         + "test_a_result_has_the_columns_of_the_changed_table",
+    ),
+    Mutant(
+        id="xSQLd8",
+        what="an error in the comment behind COMMIT parts rows from their tasks",
+        module="quoit.client.sql.session",
+        function="Session._run",
+        old="return len(first) == len(sql)",
+        new="return True",
+        checks="test",
+        test="tests/sql/test_tasks.py::" + "test_what_follows_a_commit_cannot_fail_it_halfway",
     ),
 ]

@@ -133,6 +133,15 @@ def test_tasks_wait_while_a_constraint_refuses_the_commit(con: Connection, db: r
     assert column(con) == mails(db) == [1, 2]
 
 
+def test_what_follows_a_commit_cannot_fail_it_halfway(con: Connection, db: redis.Redis) -> None:
+    order(con, 1)
+    with pytest.raises(sqlite3.ProgrammingError):
+        con.execute("commit; -- with a parameter too many", (1,))
+    assert con.in_transaction
+    con.execute("commit; /*")
+    assert column(con) == mails(db) == [1]
+
+
 def test_a_command_that_fails_undoes_everything(
     con: Connection, db: redis.Redis, process: Connect
 ) -> None:

@@ -227,15 +227,17 @@ class Session:
 
     def _run(self, sql: str, word: str, bindings: Any) -> Result:
         sqlite = self.sqlite
-        columns: list[Columns] = []
+        columns: Columns = ()
+        statement = sql
 
         def check(cursor: apsw.Cursor, first: str, values: Any) -> bool:
-            if not columns:
-                if text.stripped(sql[len(first) :]):
-                    raise sqlite3.ProgrammingError("You can only execute one statement at a time.")
-                # Not `get_description`, which would return the same again later.
-                columns.append([one[:2] for one in cursor.description])
-            return True
+            nonlocal columns, statement
+            if text.stripped(sql[len(first) :]):
+                raise sqlite3.ProgrammingError("You can only execute one statement at a time.")
+            # Not `get_description`, which would return the same again later.
+            columns = [one[:2] for one in cursor.description]
+            statement = first
+            return len(first) == len(sql)
 
         if word == "VACUUM" and "INTO" in map(str.upper, text.words(sql)):
             raise sqlite3.NotSupportedError("VACUUM INTO is not supported; use `quoit sql export`")
@@ -246,9 +248,12 @@ class Session:
             if word in _CHECKED:
                 sqlite.authorizer = _authorize
             cursor.execute(sql, bindings, can_cache=word not in _CHECKED)
-            if columns and columns[0] and word not in _CHECKED:
-                columns[0] = _present_columns(cursor, sql, bindings)
+            if columns and word not in _CHECKED:
+                columns = _present_columns(cursor, sql, bindings)
             rows = cursor.fetchall()
+        except apsw.ExecTraceAbort:
+            # apsw would go on with the comment behind the statement, and could fail after a commit.
+            return self._run(statement, word, bindings)
         finally:
             cursor.close(force=True)
             sqlite.set_progress_handler(None)
@@ -257,9 +262,7 @@ class Session:
         if self._file.failure is not None:
             # PRAGMA integrity_check, for example, takes an error of the file for a result.
             raise self._file.failure
-        return Result(
-            columns[0] if columns else (), rows, sqlite.changes(), sqlite.last_insert_rowid()
-        )
+        return Result(columns, rows, sqlite.changes(), sqlite.last_insert_rowid())
 
     def _progress(self) -> bool:
         self._prolong()
