@@ -164,4 +164,15 @@ SQL_MUTANTS = [
         checks="test",
         test="tests/sql/test_tasks.py::" + "test_what_follows_a_commit_cannot_fail_it_halfway",
     ),
+    Mutant(
+        id="xSQLd9",
+        what="an import renumbers rows",
+        module="quoit.cli.sqlite_file",
+        function="_convert",
+        old='copy.execute("vacuum into ?",',
+        new='copy.execute("vacuum").execute("vacuum into ?",',
+        checks="test",
+        test="tests/unit/cli/test_sql.py::"
+        + "test_an_import_keeps_the_rowids_when_it_changes_the_size_of_pages",
+    ),
 ]

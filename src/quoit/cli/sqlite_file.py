@@ -95,6 +95,10 @@ def _convert(source: sqlite3.Connection, path: Path) -> None:
         copy.execute("pragma synchronous = off")
         source.backup(copy)
         _pragma(copy, "journal_mode = delete")
-        if _pragma(copy, "page_size") != PAGE_BYTES:
-            copy.execute(f"pragma page_size = {PAGE_BYTES}")
-            copy.execute("vacuum")
+        if _pragma(copy, "page_size") == PAGE_BYTES:
+            return
+        resized = path.with_name("resized")
+        copy.execute(f"pragma page_size = {PAGE_BYTES}")
+        # A plain VACUUM renumbers rows, to which a full-text index or the program may refer.
+        copy.execute("vacuum into ?", (str(resized),))
+    resized.replace(path)

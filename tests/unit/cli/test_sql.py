@@ -48,6 +48,16 @@ def test_a_file_goes_in_and_out(sql, tmp_path, pragmas):
             assert copy.execute(form).fetchone() == (PAGE_BYTES, "delete")
 
 
+@pytest.mark.parametrize("journal", ["delete", "wal"])
+def test_an_import_keeps_the_rowids_when_it_changes_the_size_of_pages(sql, tmp_path, journal):
+    with make(tmp_path / "in.db", "page_size = 8192", f"journal_mode = {journal}") as source:
+        source.execute("delete from t where rowid = 1")
+        assert sql("import", "shop", tmp_path / "in.db") == 0
+    assert sql("export", "shop", tmp_path / "out.db") == 0
+    with closing(sqlite3.connect(tmp_path / "out.db")) as copy:
+        assert copy.execute("select rowid, x from t").fetchall() == [(2, "Ada")]
+
+
 def test_nothing_is_overwritten_unasked_or_by_a_bad_file(sql, tmp_path, quoit_memory):
     client, good, bad = quoit_memory.client(), tmp_path / "good.db", tmp_path / "bad.db"
     with make(good):
