@@ -316,6 +316,25 @@ def test_shared_statements_that_change_nothing_do_not_keep_the_lock(
     assert remote_of(process()).begin(0) is not None
 
 
+def test_a_statement_that_runs_again_waits_for_the_lock_instead_of_sharing_a_commit(
+    con: Connection, url: str, process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Behind the next commit of its process, it would lose against the other process again."""
+    shared, shares = con._open().shared, []
+    begin = shared.begin
+
+    def noted(writer: Writer, until_s: float, *, alone: bool) -> bool:
+        shares.append(alone)
+        return begin(writer, until_s, alone=alone)
+
+    def meanwhile() -> None:
+        process().execute("insert into t values(5)")
+        monkeypatch.setattr(shared, "begin", noted)
+
+    statement_behind_an_applied_commit(url, meanwhile, "insert into t values(2)", monkeypatch)
+    assert (shares, column(con)) == ([True, False], [1, 2, 5])
+
+
 def test_a_signal_handler_does_not_wait_for_the_commit_that_it_has_interrupted(
     con: Connection, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

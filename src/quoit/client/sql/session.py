@@ -170,9 +170,10 @@ class Session:
         if word == "CREATE" and {b"temp", b"temporary"} & {*map(text.name_in, text.words(sql))}:
             self._has_temporary = True
         alone = not (self._explicit or word in _CONTROL or self._has_temporary)
+        shares = alone
         while True:
             try:
-                outcome = self._attempt(sql, word, bindings, until_s, alone=alone)
+                outcome = self._attempt(sql, word, bindings, until_s, alone=shares)
                 succeeded = isinstance(outcome, Result)
                 if self.sqlite.in_transaction:
                     self._explicit = True
@@ -187,7 +188,8 @@ class Session:
                 # Nobody has seen anything of a statement that commits by itself, so it can run again.
                 if not alone or time.monotonic() >= until_s:
                     raise
-                self._committing = False
+                # Behind another commit of this process, it would lose again while other processes wait.
+                shares = self._committing = False
                 self._reset()
                 self._leave()
         if isinstance(outcome, Result):
