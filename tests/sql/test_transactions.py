@@ -335,6 +335,27 @@ def test_a_statement_that_runs_again_waits_for_the_lock_instead_of_sharing_a_com
     assert (shares, column(con)) == ([True, False], [1, 2, 5])
 
 
+def test_a_process_keeps_its_place_for_the_next_thread_when_one_gives_up(
+    con: Connection, process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quoit.data.writers.PLACE_MS", 600_000)
+    monkeypatch.setattr("quoit.data.writers.LOCK_MS", 600_000)
+    con.execute("insert into t values(1)")
+    busy, later = process(timeout=0), remote_of(process())
+    begin = remote_of(busy).begin
+
+    def with_another_thread(*arguments: Any) -> Any:
+        busy._open().shared._turns.append(Writer())
+        return begin(*arguments)
+
+    monkeypatch.setattr(remote_of(busy), "begin", with_another_thread)
+    with pytest.raises(**_LOCKED):
+        busy.execute("insert into t values(2)")
+    assert later.begin(0) is None
+    con.commit()
+    assert begin(0) is not None
+
+
 def test_a_signal_handler_does_not_wait_for_the_commit_that_it_has_interrupted(
     con: Connection, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

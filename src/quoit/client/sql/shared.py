@@ -117,6 +117,8 @@ class Shared:
                 return True
         while not self._ask(min(_ASK_S, until_s - time.monotonic())):
             if time.monotonic() >= until_s:
+                # The next thread takes over the process's place. It may have too little time for a new one.
+                self._pass_turn(writer)
                 return False
         writer.snapshot = self.cache.snapshot()
         writer.old_length = writer.snapshot.length
