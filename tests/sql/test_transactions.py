@@ -356,6 +356,26 @@ def test_a_process_keeps_its_place_for_the_next_thread_when_one_gives_up(
     assert begin(0) is not None
 
 
+def test_a_writer_prolongs_its_lock_while_it_fetches_pages(
+    process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fill(process(), 20)
+    con, other, kept = process(cache_mb=0.01), remote_of(process()), []
+    read = remote_of(con).read
+
+    def slow(*arguments: Any) -> Any:
+        kept.append(other.begin(0) is None)
+        other.end()
+        lose_lock(con)
+        con._open().shared._asked_s -= 5
+        return read(*arguments)
+
+    monkeypatch.setattr(remote_of(con), "read", slow)
+    con.execute("drop table big")
+    assert len(kept) > 5
+    assert all(kept)
+
+
 def test_a_signal_handler_does_not_wait_for_the_commit_that_it_has_interrupted(
     con: Connection, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

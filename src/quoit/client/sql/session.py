@@ -308,13 +308,13 @@ class Session:
         self._show(read or writer.snapshot, writer)
 
     def _show(self, snapshot: Snapshot, writer: Writer | None = None) -> None:
-        committed = partial(self.shared.cache.page, snapshot)
         if writer is None:
-            self._file.show(committed, snapshot.length, writable=False)
-        else:
-            below = writer.below
             self._file.show(
-                lambda n: below.get(n) or committed(n), writer.old_length, writable=True
+                partial(self.shared.cache.page, snapshot), snapshot.length, writable=False
+            )
+        else:
+            self._file.show(
+                partial(self.shared.page, writer, snapshot), writer.old_length, writable=True
             )
         self._snapshot = snapshot
         if self._epoch != snapshot.epoch:

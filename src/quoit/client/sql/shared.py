@@ -129,6 +129,13 @@ class Shared:
         if time.monotonic() - self._asked_s > _ASK_S:
             self._ask(0.0)
 
+    def page(self, writer: Writer, snapshot: Snapshot, number: int) -> bytes:
+        """A page as `writer` sees it on top of the snapshot. Raises Conflict or an error of redis-py."""
+        if writer.parent is None:
+            # A single step of SQLite, as in DROP TABLE, may fetch pages for longer than the lock lasts.
+            self.prolong()
+        return writer.below.get(number) or self.cache.page(snapshot, number)
+
     def commit(
         self, writer: Writer, pages: dict[int, bytes], length: int, tasks: Sequence[Task]
     ) -> None:
