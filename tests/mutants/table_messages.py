@@ -299,4 +299,26 @@ MESSAGE_MUTANTS = [
         checks="node",
         options={**_ALONE, "cachers": 4, "safety_us": 8_000_000, "faults": []},
     ),
+    Mutant(
+        id="xW40",
+        what="subscribers do not learn that a deposed leader has dropped their messages",
+        module=_REPLICA,
+        function="Replica.expire_batches",
+        old="self.host.drop_messages(orphan.messages)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_channels.py::"
+        "test_subscribers_learn_that_a_deposed_leader_has_dropped_a_notification",
+    ),
+    Mutant(
+        id="xW41",
+        what="a transaction's messages vanish if the next leader has deleted its decision",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._decided",
+        old="reply in (UNKNOWN, running.reply)",
+        new="reply == UNKNOWN",
+        checks="test",
+        test="tests/unit/node/test_channels.py::"
+        "test_subscribers_learn_that_a_deposed_coordinator_has_dropped_a_message",
+    ),
 ]

@@ -7,6 +7,8 @@ from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
 from tests.unit.node.test_receipts import lose_replies
 
+_WRITES_AND_PUBLISHES = "redis.call('SET', KEYS[1], 1) return redis.call('PUBLISH', 'news', 'text')"
+
 
 class Subscriber:
     """A client of a node. Its replies to SUBSCRIBE come first."""
@@ -351,3 +353,87 @@ def test_subscribers_learn_that_a_slow_connection_has_dropped_the_last_messages(
     assert (len(client.got), client.missed) == (got, 1)
     publish(cluster, 1, b"cnews")
     assert (len(client.got), client.missed) == (got + 1, 1)
+
+
+def cut_off_unheard(cluster, node, *, breaks):
+    """The other nodes have got a log write of `node` and are still making it durable. Cut `node` off before
+    it hears of the result. Returns a function that ends the cut."""
+    others = [one for one in cluster.nodes if one != node]
+    for one in others:
+        if breaks:
+            cluster.disconnect(node, one)
+        else:
+            cluster.slow |= {(node, one), (one, node)}
+    cluster.held = set()
+
+    def heal():
+        for one in others if breaks else ():
+            cluster.connect(node, one)
+        cluster.release()
+        cluster.pass_ms(500, 20)
+
+    return heal
+
+
+@pytest.mark.parametrize("breaks", [False, True])
+def test_subscribers_learn_that_a_deposed_leader_has_dropped_a_notification(cluster, breaks):
+    old, here = cluster.leader(), cluster.follower()
+    cluster.members[here].notices.choose("K$")
+    subscribers = [Subscriber(cluster, one, b"c__keyspace@0__:k") for one in (old, here)]
+    unconcerned = Subscriber(cluster, cluster.followers()[1], b"cnews")
+    cluster.pass_ms(100)
+    client = Client(cluster, here)
+    cluster.held = set(cluster.followers())
+    client.ask("SET", "k", "1")
+    heal = cut_off_unheard(cluster, old, breaks=breaks)
+    cluster.pass_s(5)
+    heal()
+    assert client.replies == {1: b"+OK\r\n"}
+    assert [(one.got, one.missed) for one in subscribers] == [([], 1)] * 2
+    assert breaks or not unconcerned.missed
+
+
+def test_subscribers_learn_that_a_snapshot_hides_the_outcome_of_a_message(cluster, monkeypatch):
+    old = cluster.leader()
+    subscriber = Subscriber(cluster, cluster.follower(), b"cnews")
+    cluster.held = set(cluster.followers())
+    Client(cluster, old).ask("EVAL", _WRITES_AND_PUBLISHES, "1", "k")
+    heal = cut_off_unheard(cluster, old, breaks=True)
+    cluster.pass_ms(1_500, 20)
+    replica = cluster.nodes[old].replicas[0]
+    resolve = type(replica)._resolve
+
+    def resolve_without_entry(self, batch):
+        with monkeypatch.context() as patch:
+            patch.setattr(type(self.core), "term_at", lambda core, index: None)
+            resolve(self, batch)
+
+    monkeypatch.setattr(type(replica), "_resolve", resolve_without_entry)
+    heal()
+    assert (subscriber.got, subscriber.missed) == ([], 1)
+
+
+@pytest.mark.only("raft")
+@pytest.mark.parametrize("away_ms", [2_500, 5_000])
+def test_subscribers_learn_that_a_deposed_coordinator_has_dropped_a_message(away_ms):
+    """After the shorter time, the next leader has deleted the decision when the old one applies it."""
+    cluster = Cluster(shards=2)
+    cluster.pass_ms(300)
+    old = cluster.leader()
+    keys = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    subscriber = Subscriber(cluster, cluster.follower(), b"cnews")
+    cluster.run()
+    coordinator = cluster.nodes[old].commands.coordinate.__self__
+    decide = coordinator._decide
+
+    def decide_slowly(name, running):
+        cluster.held = set(cluster.followers())
+        decide(name, running)
+
+    coordinator._decide = decide_slowly
+    Client(cluster, old).ask("EVAL", _WRITES_AND_PUBLISHES, "2", *keys)
+    heal = cut_off_unheard(cluster, old, breaks=False)
+    cluster.pass_ms(away_ms, 50)
+    heal()
+    assert Client(cluster, old).ask("GET", keys[0]) == b"$1\r\n1\r\n"
+    assert len(subscriber.got) + subscriber.missed == 1

@@ -8,7 +8,8 @@ observer has let a subscription wait in vain, later ones do not wait for it unti
 
 Messages between two nodes are numbered. If some are missing because a connection broke or was too slow, the
 receiving node disconnects its subscribers, as Redis does with a slow one. They subscribe again and look at
-the data. Without this, a client could wait for ever for a message that was lost without a word.
+the data. Without this, a client could wait for ever for a message that was lost without a word. The same
+happens if a node gives up the messages of a write because it cannot learn whether that was committed.
 
 A name begins with a letter for its kind: "c" for a channel, "p" for a pattern, "s" for a sharded channel.
 """
@@ -146,7 +147,8 @@ class _Peer:
 
 class Channels(Service):
     """clients  name -> its subscribers on this node, in the order in which they came
-    _own     how many there are
+    dropped  how many messages this process has given up (see `drop`)
+    _own     how many subscribers there are
     _peers   peer -> what is known of it. Releases up to f19666d never say anything
     _published  how many messages this process has had. A peer that it meets later has missed them
     _changes  how often this node's subscriptions have changed
@@ -161,11 +163,13 @@ class Channels(Service):
         self.links = links
         self.shards = shards
         self.clients: dict[bytes, dict[Subscriber, None]] = {}
+        self.dropped = 0
         self._own = _Names()
         self._peers: dict[int, _Peer] = {}
         self._published = self._changes = self._overdue = 0
         self._waiting: deque[tuple[int, int, Callable[[], None]]] = deque()
         commands.publish = self.publish_all
+        commands.drop_messages = self.drop
 
     # Clients
 
@@ -212,6 +216,22 @@ class Channels(Service):
         """Send what scripts have published."""
         for name, text in messages:
             self.publish(name, text)
+
+    def drop(self, messages: list[Message]) -> None:
+        """Give up the messages of a write that may have been committed. The nodes that would have got one of
+        them disconnect their subscribers."""
+        if not messages:
+            return
+        self.dropped += len(messages)
+        self._published += 1
+        names = dict.fromkeys(name for name, _ in messages)
+        for number, peer in self._peers.items():
+            known = peer.names if number in self.links.connected else None
+            if known is None or any(map(known.receivers, names)):
+                peer.sent += 1
+                peer.lacks = True
+        if any(map(self._own.receivers, names)):
+            self._miss()
 
     def receivers(self, name: bytes) -> int:
         """How many subscriptions would get a message on the channel `name`."""
