@@ -321,4 +321,15 @@ MESSAGE_MUTANTS = [
         test="tests/unit/node/test_channels.py::"
         "test_subscribers_learn_that_a_deposed_coordinator_has_dropped_a_message",
     ),
+    Mutant(
+        id="xW42",
+        what="the reply to a blocked XREAD stays in a cache although its stream was named before",
+        module="quoit.gateways.resp.caching",
+        function="Caching.forget",
+        old="self._blocked[key] = True",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::"
+        "test_a_stream_that_was_named_during_the_wait_is_named_again_after_the_reply",
+    ),
 ]

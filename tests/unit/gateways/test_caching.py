@@ -6,6 +6,7 @@ import pytest
 
 from quoit.gateways.resp.caching import Options
 from tests.unit.gateways.harness import Client, Place, encode
+from tests.unit.gateways.test_gone_while_blocked import Host
 
 
 def changed(*keys: bytes) -> bytes:
@@ -288,3 +289,39 @@ def test_a_new_prefix_is_compared_once_with_each_known_one(reader: Client) -> No
     caching.change(Options(prefixes=tuple(Prefix(b"%d:" % number) for number in range(50))))
     assert reader.run("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "b") == b"+OK\r\n"
     assert Prefix.comparisons <= 50
+
+
+def _clients_of_a_node() -> tuple[Client, Client]:
+    """A reader and a writer on a real node, where commands can block."""
+    host = Host()
+    reader = host.client()
+    reader.run("HELLO", "3")
+    return reader, host.client()
+
+
+def test_a_client_that_waits_for_a_stream_hears_of_changes_and_gets_messages() -> None:
+    reader, writer = _clients_of_a_node()
+    reader.run("CLIENT", "TRACKING", "ON")
+    reader.run("SUBSCRIBE", "news")
+    reader.run("GET", "a")
+    assert reader.run("XREAD", "BLOCK", "0", "STREAMS", "s", "$") == b""
+    writer.run("SET", "a", "1")
+    assert reader.taken() == changed(b"a")
+    writer.run("PUBLISH", "news", "text")
+    assert reader.taken().endswith(b"text\r\n")
+
+
+@pytest.mark.parametrize("mode", [(), ("BCAST",)])
+@pytest.mark.parametrize("flushes", [False, True])
+def test_a_stream_that_was_named_during_the_wait_is_named_again_after_the_reply(
+    mode: tuple[str, ...], flushes: bool
+) -> None:
+    reader, writer = _clients_of_a_node()
+    reader.run("CLIENT", "TRACKING", "ON", *mode)
+    reader.run("XREAD", "BLOCK", "0", "STREAMS", "s", "t", "0", "0")
+    if flushes:
+        writer.run("SET", "a", "1")
+        writer.run("FLUSHDB")
+    writer.run("XADD", "s", "1-1", "field", "value")
+    again = changed(b"s", b"t") if flushes else changed(b"s")
+    assert reader.taken().endswith(b"value\r\n" + again)

@@ -1,7 +1,7 @@
 """CLIENT TRACKING on one connection: which keys the client's cache may contain, and how the client learns
 that they have changed."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -43,9 +43,10 @@ class Caching:
     next   what CLIENT CACHING has said about the next command
     broken whether the client that should get the names has gone
     memory about how many bytes the prefixes take
+    _blocked  the keys of the latest read that may block -> whether the client was told to forget them since
     """
 
-    __slots__ = ("_connection", "broken", "memory", "next", "options")
+    __slots__ = ("_blocked", "_connection", "broken", "memory", "next", "options")
 
     def __init__(self, connection: "RespConnection", options: Options) -> None:
         self._connection: RespConnection | None = connection
@@ -53,6 +54,7 @@ class Caching:
         self.next: bool | None = None
         self.broken = False
         self.memory = 0
+        self._blocked: dict[bytes, bool] = {}
 
     def begin(self) -> None:
         """Hear of changes from now on."""
@@ -99,6 +101,18 @@ class Caching:
             self._connection.host.member.tracking.look_again(self, keys)
         return reply
 
+    def blocks(self, spec: Spec, args: list[bytes]) -> Callable[[bytes], bytes]:
+        """Names do not wait for the reply to this read, because it may block for ever. Returns a function that
+        repeats the names of its keys after the reply, which would otherwise stay in the cache."""
+        self._blocked = blocked = dict.fromkeys(keys_of(spec, args), False)
+
+        def repeat_names(reply: bytes) -> bytes:
+            named = [key for key, is_named in blocked.items() if is_named]
+            blocked.clear()
+            return reply + _invalidation(resp.bulk_array(named)) if named else reply
+
+        return repeat_names
+
     def changed_late(self, commands: Sequence[tuple[Spec, list[bytes]]]) -> None:
         """A transaction with these commands has changed what is tracked, but only after its reads had run.
         The client has to forget those that were not noted."""
@@ -127,10 +141,18 @@ class Caching:
         proto = target.session.proto
         names = resp.null(proto) if keys is None else resp.bulk_array(list(keys))
         if proto == 3:
-            target.push(message([resp.bulk(b"invalidate"), names], proto))
+            if self._blocked and target is source:
+                for key in self._blocked if keys is None else keys:
+                    if key in self._blocked:
+                        self._blocked[key] = True
+            target.push(_invalidation(names))
         elif target.subscriptions and CHANNEL + INVALIDATE in target.subscriptions.names:
             words = [resp.bulk(b"message"), resp.bulk(INVALIDATE)]
             target.push(message([*words, resp.NULL_ARRAY2 if keys is None else names], proto))
+
+
+def _invalidation(names: bytes) -> bytes:
+    return message([resp.bulk(b"invalidate"), names], 3)
 
 
 def _read_keys(commands: Sequence[tuple[Spec, list[bytes]]]) -> list[bytes]:

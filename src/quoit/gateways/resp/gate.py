@@ -74,7 +74,7 @@ def _run_now(
 ) -> bytes | None:
     if spec.handler is None:
         return answer_own(connection, spec, args, ticket)
-    if spec.waits is not None and spec.write:
+    if spec.waits is not None:
         connection.may_block(ticket)
     if connection.rights is not None:
         return connection.gateway.access.submit(connection, connection.rights, spec, args, ticket)
@@ -95,6 +95,8 @@ def _run_cached(
     reply = _run_now(connection, spec, args, ticket)
     if keys and reply is None:
         connection.change_reply(ticket, lambda reply: caching.answered(keys, reply))
+    if spec.waits is not None and not spec.write and reply is None:
+        connection.change_reply(ticket, caching.blocks(spec, args))
     return reply
 
 
