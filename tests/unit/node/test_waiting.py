@@ -1052,3 +1052,41 @@ def test_a_client_behind_another_waits_on_while_its_key_has_another_type(cluster
     other.ask("RPUSH", "q", "a")
     cluster.pass_ms(100)
     assert second.replies == {1: pair("q", "a")}
+
+
+def pass_commits(cluster, count):
+    """Time passes, and each log write takes 10 ms."""
+    cluster.held = set(cluster.nodes)
+    for _ in range(count):
+        cluster.pass_ms(10)
+        for number in list(cluster.writes):
+            cluster.persist(number)
+    cluster.held = set()
+
+
+@pytest.mark.parametrize("at_leader", [True, False])
+@pytest.mark.parametrize("elements", [1, 100])
+def test_a_client_at_the_end_of_a_long_line_gets_nil_only_if_nothing_is_left(
+    cluster, at_leader, elements
+):
+    here = cluster.leader() if at_leader else cluster.follower()
+    first, *others, last = (Client(cluster, here) for _ in range(30))
+    for client in (first, *others):
+        client.ask("BLPOP", "q", "0")
+    last.ask("BLPOP", "q", "0.06")
+    Client(cluster, here).send("RPUSH", "q", *map(str, range(elements)))
+    pass_commits(cluster, 12)
+    assert first.replies == {1: pair("q", "0")}
+    assert (last.replies[1] == NIL) == (elements == 1)
+
+
+@pytest.mark.parametrize("here", [1, 2, 3])
+def test_a_short_wait_for_keys_of_several_shards_gets_what_is_there(here):
+    cluster = Cluster(shards=2)
+    cluster.pass_ms(300)
+    keys = key_in(cluster, 0), key_in(cluster, 1)
+    client = Client(cluster, here)
+    client.ask("RPUSH", keys[1], "a")
+    ticket = client.send("BLPOP", *keys, "0.001")
+    pass_commits(cluster, 8)
+    assert client.replies[ticket] == pair(keys[1], "a")

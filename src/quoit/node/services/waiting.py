@@ -17,6 +17,9 @@ for a client that has gone meanwhile, it goes back (returning.py).
 
 A command with keys in several shards is stuck while one of them has no leader. It keeps its place, but those
 behind it that do not need all of these shards may pass it.
+
+A line serves one command per commit. So a command whose time ends while the line is moving looks once out of
+turn, because there may be enough for all.
 """
 
 import heapq
@@ -62,6 +65,9 @@ _GUESS_US = 1_000_000
 several shards."""
 _STUCK_US = 1_000_000
 """A command is stuck if no leader has run it for so long. An ordinary election takes less time."""
+_GRACE_US = 200_000
+"""How long an attempt may go on undisturbed although the command's time is over. Ending the wait aborts a
+transaction over several shards, and keeps any attempt from going to another leader."""
 _FORGET_US = 3 * _REPEAT_US
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
@@ -177,6 +183,11 @@ class _Line:
         self.routed = -1
         self.since_us = self.look_us = 0
 
+    def is_moving(self, now_us: int) -> bool:
+        """Whether the first command is looking, and has not waited too long for a leader."""
+        first = next(iter(self.waits))
+        return first.trying and now_us < first.stuck_us
+
 
 class Waiting(Service):
     """of      session -> its blocking command
@@ -215,8 +226,7 @@ class Waiting(Service):
         self.commands.set_aside(item)
         self.of[item.origin] = wait
         if wait.deadline_us:
-            self._count += 1
-            heapq.heappush(self.due, (wait.deadline_us, self._count, wait))
+            self._end_at(wait.deadline_us, wait)
         once = item.once
         if (
             once is not None
@@ -239,6 +249,10 @@ class Waiting(Service):
             self._line_up(wait)
         else:
             self._try(wait)
+
+    def _end_at(self, at_us: int, wait: _Wait) -> None:
+        self._count += 1
+        heapq.heappush(self.due, (at_us, self._count, wait))
 
     def _pipeline(self) -> Pipeline:
         if self._idle:
@@ -524,7 +538,7 @@ class Waiting(Service):
         while self.due and self.due[0][0] <= now_us:
             _, _, wait = heapq.heappop(self.due)
             if self.of.get(wait.item.origin) is wait:
-                self.end(wait.item.origin)
+                self._time_out(wait, now_us)
         if now_us < self._look_us:
             return
         self._look_us = now_us + _LOOK_US
@@ -537,6 +551,18 @@ class Waiting(Service):
                 for physical, peers in list(replica.wanted.items()):
                     if all(now_us - since_us > _FORGET_US for since_us in peers.values()):
                         del replica.wanted[physical]
+
+    def _time_out(self, wait: _Wait, now_us: int) -> None:
+        """The command's time is over. If there may be something for it, it gets one last attempt."""
+        if wait.kind == _ALL:
+            self.end(wait.item.origin)
+        elif wait.trying and now_us < wait.tried_us + _GRACE_US:
+            self._end_at(wait.tried_us + _GRACE_US, wait)
+        elif not wait.trying and any(line.is_moving(now_us) for line in wait.lines):
+            self._end_at(now_us + _GRACE_US, wait)
+            self._try(wait)
+        else:
+            self.end(wait.item.origin)
 
     def _look_at_lines(self, now_us: int) -> None:
         """Ask again about the keys whose leaders have changed, or were asked long ago."""
