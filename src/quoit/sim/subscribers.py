@@ -9,7 +9,7 @@ unique. It is also the name of a key, which all but a plain PUBLISH create.
  * A message that is published after the confirmation arrives, unless the subscriber is disconnected. No later
    one takes its place. This does not hold if its sender dies, if the subscriber's node could not reach the
    sender before it confirmed, or if a write was answered from its receipt.
- * A node disconnects its subscribers only if a connection to it has broken.
+ * A node disconnects its subscribers only if a connection to it has broken, or a leader has dropped messages.
 """
 
 from collections.abc import Callable
@@ -112,6 +112,11 @@ class News:
             return False
         return node == receiver or self.network.links[node, receiver].connected
 
+    def has_dropped_messages(self) -> bool:
+        """Whether some process has given up messages because it did not learn the outcome of their write."""
+        senders = [one for message in self.messages.values() for one in message.senders.values()]
+        return any(one.channels.dropped for one in [*self.running().values(), *senders])
+
     def has_lost_a_connection(self, node: int) -> bool:
         """Whether a connection to this node has ever broken."""
         links = self.network.links.values()
@@ -196,7 +201,7 @@ class Subscription:
 
     def miss(self) -> None:
         """The node disconnects the client."""
-        if not self.news.has_lost_a_connection(self.node):
+        if not (self.news.has_lost_a_connection(self.node) or self.news.has_dropped_messages()):
             self.news.fail(f"node {self.node} disconnects a subscriber although its links hold")
         self.client.place.saw("subscribers_disconnected")
         self.end()

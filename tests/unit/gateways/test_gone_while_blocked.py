@@ -77,3 +77,13 @@ def test_a_node_with_much_work_keeps_reading_from_a_client_that_only_blocks(befo
     client = host.client()
     client.raw(before + encode("blpop", "jobs", 0))
     assert client.connection.session in host.member.waiting.of and client.transport.reading
+
+
+def test_a_killed_client_takes_nothing_while_its_last_replies_are_being_sent() -> None:
+    host = Host()
+    worker, other = host.client(), host.client()
+    worker.raw(encode("BLPOP", "jobs", 0))
+    host.turn()
+    assert other.run("CLIENT", "KILL", "ID", worker.connection.session.id) == b":1\r\n"
+    other.run("RPUSH", "jobs", "job")
+    assert other.run("LLEN", "jobs") == b":1\r\n"

@@ -506,7 +506,13 @@ class RespConnection:
                     waiting += 1
                     if spec is not None and spec.waits is not None:
                         self._count_wait(ticket - 1, args)
-                    if commands and (waiting >= room or not has_room_behind(session)):
+                    if commands and (
+                        waiting >= room
+                        or (
+                            (session.waiting or not session.may_run)
+                            and not has_room_behind(session)
+                        )
+                    ):
                         commands.extend(self._backlog)
                         self._backlog, commands = commands, deque()  # This ends the loop.
                     continue
@@ -1084,6 +1090,9 @@ class RespConnection:
     def kill(self) -> None:
         """Disconnect for CLIENT KILL. Without `abort`, a client that does not read would stay, and so would
         its replies."""
+        # The transport may report the end much later, and a blocking command must take nothing meanwhile.
+        self.session.ended = True
+        self.host.member.waiting.end(self.session)
         if self._congested:
             self.abort()
         else:
