@@ -180,3 +180,15 @@ def test_the_size_of_a_page_counts_for_the_deadline():
     client.ask("SADD", "set", *names)
     slow(client.cluster, 6_000_000)
     assert client.ask("SMISMEMBER", "set", *names[:20]).startswith(OVERDUE)
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize("option", ["BY", "GET"])
+def test_the_length_of_a_pattern_of_sort_counts_for_the_deadline(option, shards):
+    """SORT copies the name of the field for each element."""
+    client = Client(Cluster(size=1, shards=shards), 1)
+    client.ask("RPUSH", "list", *MANY[:20])
+    slow(client.cluster, 6_000_000)
+    assert client.ask("SORT", "list", "ALPHA", option, "{list}*->" + "f" * 100_000).startswith(
+        OVERDUE
+    )

@@ -94,9 +94,10 @@ def _elements(view: View, db: int, key: bytes, descending: bool) -> tuple[int, l
     return type_, found[::-1] if descending else found
 
 
-def _place(pattern: bytes, element: bytes) -> tuple[bytes, bytes]:
+def _place(view: View, pattern: bytes, element: bytes) -> tuple[bytes, bytes]:
     """(key, field of a hash) that `pattern` names with `*` replaced by the element. The field may be
     empty."""
+    view.spend(1 + (len(pattern) + len(element) >> 10))
     head, _, tail = pattern.partition(b"*")
     rest, _, field = tail.partition(b"->")
     return head + element + (rest if field else tail), field
@@ -111,8 +112,8 @@ def _require(view: View, db: int, patterns: list[bytes], elements: list[bytes]) 
     room = Room()
     for pattern in patterns:
         if b"*" in pattern:
-            view.spend(len(elements))
-            keys.update(dict.fromkeys([room.take(_place(pattern, one)[0]) for one in elements]))
+            names = [room.take(_place(view, pattern, one)[0]) for one in elements]
+            keys.update(dict.fromkeys(names))
     view.require(db, list(keys))
 
 
@@ -121,8 +122,7 @@ def _named(view: View, db: int, pattern: bytes, element: bytes) -> bytes | None:
     if b"*" not in pattern:
         view.spend(1)
         return element if pattern == b"#" else None
-    key, field = _place(pattern, element)
-    view.spend(len(key) >> 10)
+    key, field = _place(view, pattern, element)
     record = view.get(db, key)
     if record is None:
         return None
