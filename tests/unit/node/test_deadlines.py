@@ -192,3 +192,11 @@ def test_the_length_of_a_pattern_of_sort_counts_for_the_deadline(option, shards)
     assert client.ask("SORT", "list", "ALPHA", option, "{list}*->" + "f" * 100_000).startswith(
         OVERDUE
     )
+
+
+@pytest.mark.parametrize("command", ["GEOPOS", "GEOHASH"])
+def test_decoding_very_many_positions_has_a_deadline(command):
+    client = Client(Cluster(size=1), 1)
+    client.ask("GEOADD", "key", "13", "38", "here")
+    slow(client.cluster, 6_000_000)
+    assert client.ask(command, "key", *["here"] * 600).startswith(OVERDUE)

@@ -1,6 +1,6 @@
 """Commands on positions on the earth, which are members of sorted sets with geohashes as scores."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from itertools import islice
 
 import msgspec
@@ -89,6 +89,15 @@ def geoadd(view: View, args: list[bytes], context: Context) -> bytes:
     return add_members(view, args[1], pairs, options, context)
 
 
+def _places(view: View, db: int, key: bytes, names: list[bytes]) -> Iterator[Place | None]:
+    """The position of each member, or None if it does not exist."""
+    members = SortedSet(view, db, key)
+    for name in names:
+        view.spend(1)
+        score = members.get(name)
+        yield None if score is None else decode(score)
+
+
 @command(
     "GEOPOS",
     -2,
@@ -99,11 +108,10 @@ def geoadd(view: View, args: list[bytes], context: Context) -> bytes:
 )
 def geopos(view: View, args: list[bytes], context: Context) -> bytes:
     """GEOPOS key [member ...]: null for each member that does not exist."""
-    members = SortedSet(view, context.db, args[1])
-    scores = [members.get(member) for member in args[2:]]
+    places = _places(view, context.db, args[1], args[2:])
     null = resp.null_array(context.proto)
     return resp.array(
-        [null if score is None else _coordinates(decode(score), context.proto) for score in scores]
+        [null if place is None else _coordinates(place, context.proto) for place in places]
     )
 
 
@@ -117,11 +125,10 @@ def geopos(view: View, args: list[bytes], context: Context) -> bytes:
 )
 def geohash(view: View, args: list[bytes], context: Context) -> bytes:
     """GEOHASH key [member ...]: null for each member that does not exist."""
-    members = SortedSet(view, context.db, args[1])
-    scores = [members.get(member) for member in args[2:]]
+    places = _places(view, context.db, args[1], args[2:])
     null = resp.null(context.proto)
     return resp.array(
-        [null if score is None else resp.bulk(geohash_text(*decode(score))) for score in scores]
+        [null if place is None else resp.bulk(geohash_text(*place)) for place in places]
     )
 
 
