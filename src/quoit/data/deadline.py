@@ -4,11 +4,13 @@ The view and the collections report how much they read and change, and the clock
 work. So short commands never ask it, and a simulation asks it at the same points each time.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from itertools import islice
+from typing import Any, TypeVar
 
 from quoit.data.errors import CommandError
 
-__all__ = ["WALK_WORK", "Deadline", "Overdue"]
+__all__ = ["WALK_WORK", "Deadline", "Overdue", "sorted_in_runs"]
 
 _LOOK_WORK = 512
 """The work between two looks at the clock. A key, a page, each change of a page, and each KiB of a value
@@ -16,6 +18,10 @@ count as one."""
 WALK_WORK = 64
 """What an iteration over a collection counts, even over an empty one. SDIFF and its relatives compare all
 members of their result with each source."""
+_RUN = 16_384
+"""Sorting this many items takes a few milliseconds."""
+
+_Item = TypeVar("_Item")
 
 
 class Overdue(CommandError):
@@ -59,3 +65,23 @@ class Deadline:
             if self._now_us() > self._until_us:
                 self.has_passed = True
                 raise Overdue(self._most_us)
+
+
+def sorted_in_runs(
+    items: Iterable[_Item],
+    spend: Callable[[int], None],
+    key: Callable[[_Item], Any] | None = None,
+    *,
+    reverse: bool = False,
+) -> list[_Item]:
+    """Like `sorted`, but reports its work to `spend`, which may raise Overdue. Nothing can interrupt Python's
+    sort, so this sorts short runs first. Merging them in the end is much quicker than sorting all items."""
+    found: list[Any] = []
+    left = iter(items)
+    while run := list(islice(left, _RUN)):
+        spend(len(run))
+        run.sort(key=key, reverse=reverse)
+        found += run
+    if len(found) > _RUN:
+        found.sort(key=key, reverse=reverse)
+    return found

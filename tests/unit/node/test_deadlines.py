@@ -1,10 +1,11 @@
 """Each command has a bound in time, and a command that passes it changes nothing."""
 
+from operator import itemgetter
 from zlib import crc32
 
 import pytest
 
-from quoit.data.deadline import Overdue
+from quoit.data.deadline import Overdue, sorted_in_runs
 from quoit.data.view import View
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_batches import key_of
@@ -200,3 +201,22 @@ def test_decoding_very_many_positions_has_a_deadline(command):
     client.ask("GEOADD", "key", "13", "38", "here")
     slow(client.cluster, 6_000_000)
     assert client.ask(command, "key", *["here"] * 600).startswith(OVERDUE)
+
+
+@pytest.mark.parametrize("command", ["SORT list", "SORT list ALPHA", "ZUNION 1 set"])
+def test_sorting_very_many_elements_has_a_deadline(command):
+    """Reading them takes only a small part of the time."""
+    client = Client(Cluster(size=1), 1)
+    numbers = [str(number) for number in range(1_000)]
+    client.ask("RPUSH", "list", *numbers)
+    client.ask("SADD", "set", *numbers)
+    slow(client.cluster, 6_000_000)
+    limit = ["LIMIT", "0", "1"] if command.startswith("SORT") else []
+    assert client.ask(*command.split(), *limit).startswith(OVERDUE)
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_sorting_in_runs_is_stable(reverse):
+    pairs = [(number * 7 % 10, number) for number in range(40_000)]
+    found = sorted_in_runs(pairs, lambda work: None, itemgetter(0), reverse=reverse)
+    assert found == sorted(pairs, key=itemgetter(0), reverse=reverse)

@@ -9,6 +9,7 @@ from quoit.base.limits import SLOTS
 from quoit.data.collections import Hash, List, Map, SortedSet
 from quoit.data.commands.parse import integer
 from quoit.data.commands.values import Room, bounded, values_reply
+from quoit.data.deadline import sorted_in_runs
 from quoit.data.errors import SYNTAX, WRONGTYPE, CommandError
 from quoit.data.record import HASH, LIST, SET, SORTED_SET, STRING, TYPE
 from quoit.data.table import Context, command
@@ -145,14 +146,14 @@ def _sorted(view: View, db: int, elements: list[bytes], options: _Options) -> li
     weights = bounded(_named(view, db, by, one) for one in elements) if by else list(elements)
     if options.alphabetic:
         # Elements without a weight come first.
-        pairs = [
+        texts = (
             (b"" if weight is None else b"=" + weight, one)
             for weight, one in zip(weights, elements, strict=True)
-        ]
-        pairs.sort(key=lambda pair: pair[0], reverse=options.descending)
+        )
+        pairs = sorted_in_runs(texts, view.spend, lambda pair: pair[0], reverse=options.descending)
         return [one for _, one in pairs]
-    numbers = [(_weight(weight), one) for weight, one in zip(weights, elements, strict=True)]
-    return [one for _, one in sorted(numbers, reverse=options.descending)]
+    numbers = ((_weight(weight), one) for weight, one in zip(weights, elements, strict=True))
+    return [one for _, one in sorted_in_runs(numbers, view.spend, reverse=options.descending)]
 
 
 def _sort(view: View, args: list[bytes], context: Context, storing: bool) -> bytes:

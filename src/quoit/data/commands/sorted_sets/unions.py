@@ -6,6 +6,7 @@ from copy import copy
 from quoit.data.collections import Map, SortedSet
 from quoit.data.commands.parse import at_least, double, integer
 from quoit.data.commands.sorted_sets.scored import GROUP, MEMBERS_PER_READ, members_reply, store
+from quoit.data.deadline import sorted_in_runs
 from quoit.data.errors import SYNTAX, CommandError
 from quoit.data.record import SET, TYPE
 from quoit.data.table import Context, Handler, command, numbered_keys
@@ -127,7 +128,7 @@ def _combiner(name: str) -> Handler:
     def combine(view: View, args: list[bytes], context: Context) -> bytes:
         """ZUNION numkeys key [key ...] [WEIGHTS ...] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]: members."""
         scores, with_scores = _combine(view, args[1:], context, name, b"WITHSCORES")
-        found = sorted(scores.items(), key=lambda pair: (pair[1], pair[0]))
+        found = sorted_in_runs(scores.items(), view.spend, lambda pair: (pair[1], pair[0]))
         return members_reply(found, bool(with_scores), context.proto)
 
     return combine
