@@ -6,6 +6,7 @@ import pytest
 from tests.unit.data.conftest import Shard
 
 from quoit.base import limits
+from quoit.data.collections import SortedSet
 
 LARGE = b"x" * 20_000
 TIMES = 200
@@ -83,3 +84,12 @@ def test_a_long_consumer_name_is_copied_only_as_often_as_a_batch_allows(
     before = dict(shard.engine)
     assert run_in_little_memory(shard, *command).startswith(b"-ERR too much would change")
     assert shard.engine == before
+
+
+def test_a_sorted_set_that_fits_into_no_batch_is_refused_before_it_is_built(
+    shard: Shard, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Building it takes much longer than reading its members, and nothing can interrupt that."""
+    shard.run("SADD", "set", *range(8_000))
+    monkeypatch.delattr(SortedSet, "replace")
+    assert shard.run("ZUNIONSTORE", "to", 1, "set").startswith(b"-ERR too much would change")

@@ -1,6 +1,8 @@
 """What the commands on sorted sets share: replies of members with scores, and storing a result."""
 
 from quoit.data.collections import SortedSet
+from quoit.data.collections.pages import INLINE_BYTES
+from quoit.data.errors import BatchFull
 from quoit.data.view import View
 from quoit.wire import resp
 
@@ -19,6 +21,8 @@ GROUP = "sorted-set"
 TO_MEMBER = "O(log N) with N the number of members"
 MEMBERS_PER_READ = 32
 """Reading this many members in sequence takes about as long as finding one by its rank."""
+_MEMBER_BYTES = 22
+"""What the pages of a sorted set need at least for a member, besides two copies of its name."""
 
 Scored = tuple[bytes, float]
 """A member with its score."""
@@ -46,7 +50,12 @@ def members_reply(found: list[Scored], with_scores: bool, proto: int) -> bytes:
 
 
 def store(view: View, db: int, key: bytes, scores: dict[bytes, float]) -> bytes:
-    """Replace a key by a sorted set, or only delete it if there are no members. Replies with their number."""
+    """Replace a key by a sorted set, or only delete it if there are no members. Replies with their number.
+    Raises BatchFull."""
+    paged_bytes = 2 * sum(map(len, scores)) + _MEMBER_BYTES * len(scores)
+    if paged_bytes > max(view.bytes_max, 2 * INLINE_BYTES):
+        # Nothing could interrupt the building of millions of members.
+        raise BatchFull
     view.delete(db, key)
     members = SortedSet(view, db, key)
     members.replace(scores)
