@@ -407,3 +407,8 @@ def test_the_table_is_complete():
         assert spec.complexity.startswith("O(")
         assert not (spec.write and spec.fanout in ("each", "sum")), "writes over shards are atomic"
         assert bool(spec.first_key) or spec.fanout
+
+
+def test_sort_by_an_empty_pattern_does_not_sort(shard):
+    shard.run("RPUSH", "list", 3, 1, 2)
+    assert shard.run("SORT", "list", "BY", "") == shard.run("LRANGE", "list", 0, -1)

@@ -53,7 +53,8 @@ def _options(args: list[bytes], storing: bool) -> _Options:
         elif option in (b"BY", b"GET") and more:
             at += 1
             if option == b"BY":
-                found.by = args[at]
+                # Like any pattern without `*`, an empty one keeps the order.
+                found.by = args[at] or b"nosort"
             else:
                 found.gets.append(args[at])
         elif option == b"STORE" and more and storing:
