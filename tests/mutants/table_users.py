@@ -71,4 +71,9 @@ USER_MUTANTS = [
         "return await self._unproven_join(request)", "return None",
         "tests/unit/gateways/admin/test_audit.py::test_joins_without_a_login_or_the_secret_cannot_fill_the_log",
     ),
+    _mutant(
+        12, "the clients of a deleted user become a new user of that name",
+        "gateways.resp.access:Access._users_changed", "if skipped else set()", "if False else set()",
+        _REVOCATION + "test_a_client_of_a_deleted_user_does_not_become_the_new_user_of_that_name",
+    ),
 ]  # fmt: skip

@@ -151,3 +151,36 @@ def test_a_forbidden_exec_ends_the_transaction(cluster):
     cluster.add("shop", "-exec")
     assert shop("EXEC").startswith("EXECABORT")
     assert shop("EXISTS a") == 0
+
+
+def behind_the_back_of_node_3(cluster, *commands):
+    cluster.partition(3)
+    cluster.run(3)
+    admin = cluster.line()
+    for command in commands:
+        assert admin(command) in (1, b"OK")
+    cluster.heal()
+    cluster.run(3)
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [(">old", "on >new"), ("nopass", "on >new"), ("nopass", "off nopass")]
+)
+def test_a_client_of_a_deleted_user_does_not_become_the_new_user_of_that_name(cluster, old, new):
+    assert cluster.line()(f"ACL SETUSER shop on {old} +@all ~shop:*") == b"OK"
+    shop = cluster.line(3)
+    assert shop("AUTH shop old") == b"OK"
+    behind_the_back_of_node_3(cluster, "ACL DELUSER shop", f"ACL SETUSER shop {new} +@all ~bank:*")
+    assert shop.pipe.closed
+
+
+def test_clients_stay_if_their_user_cannot_have_been_replaced(cluster):
+    admin, default, shop = cluster.line(), cluster.line(3), cluster.line(3)
+    admin("ACL SETUSER shop on >first +@all ~shop:*")
+    assert shop("AUTH shop first") == b"OK"
+    assert admin("ACL SETUSER shop resetpass >second") == b"OK"
+    behind_the_back_of_node_3(
+        cluster, "ACL SETUSER shop >third", "ACL SETUSER shop -set", "ACL SETUSER default >root"
+    )
+    assert shop("SET shop:a 1").startswith("NOPERM")
+    assert default("PING") == b"PONG"

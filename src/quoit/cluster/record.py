@@ -138,7 +138,8 @@ class ClusterRecord(Service):
     spread_us     when this node last sent all peers the record
     confirmed_us  when the meta shard's leader last announced the version of this copy
     is_heard  whether the copy comes from the cluster in this life, and not from some node's file alone
-    users_changed  is called when the first copy arrives, and when a newer one has other users
+    users_changed  is called when the first copy arrives, and when a newer one has other users. It is told
+                   whether versions were skipped
     """
 
     number = 8
@@ -177,7 +178,7 @@ class ClusterRecord(Service):
         self.found_us = 0
         self.proposed: Proposal | None = None
         self.is_heard = remembered is None
-        self.users_changed: Callable[[], None] = lambda: None
+        self.users_changed: Callable[[bool], None] = lambda skipped: None
         if remembered is not None:
             self.state = remembered
             self._follow(ClusterState(), remembered)
@@ -269,7 +270,7 @@ class ClusterRecord(Service):
         self.changed = True
         self._follow(before, state)
         if before.users != state.users or not before.nodes:
-            self.users_changed()
+            self.users_changed(state.version != before.version + 1)
         self.trace("cluster_changed", version=state.version, epoch=state.epoch)
         if META_SHARD in self.shards.serving:
             self._spread(encode_cluster(state))

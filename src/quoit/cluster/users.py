@@ -97,8 +97,9 @@ class Users(Service):
         """False for a store in memory, which has no record."""
         return self.cluster.config.meta_shard
 
-    def follow(self, changed: Callable[[], None], is_drained: Callable[[], bool]) -> None:
-        """Call `changed` as soon as this node has its first record, or one with other users."""
+    def follow(self, changed: Callable[[bool], None], is_drained: Callable[[], bool]) -> None:
+        """Call `changed` as soon as this node has its first record, or one with other users. Its argument
+        says whether the node has skipped versions of the record."""
         self.cluster.users_changed = changed
         self.is_drained = is_drained
 

@@ -60,7 +60,7 @@ class Access:
         if self.users is not users:
             self.users = users
             users.follow(self._users_changed, self._is_drained)
-            self._users_changed()
+            self._users_changed(False)
 
     # Logging in
 
@@ -191,13 +191,16 @@ class Access:
 
     # Changes
 
-    def _users_changed(self) -> None:
+    def _users_changed(self, skipped: bool) -> None:
         if self.users is None:
             return
         had_record, self._has_record = self._has_record, self.users.has_record
         before = self.logins.replace(self.users.all)
+        replaced = _maybe_replaced(before, self.logins.stored) if skipped else set()
         for client in list(self._clients.values()):
-            if self._has_left_something(client, before):
+            if client.user in replaced and client in self.changing:
+                client.finish()  # It still gets the reply to its own change.
+            elif client.user in replaced or self._has_left_something(client, before, replaced):
                 _drop(client)
                 continue
             if client.guest and self.logins.is_open:
@@ -219,11 +222,14 @@ class Access:
                 continue
             self._restrict(client)
 
-    def _has_left_something(self, client: "RespConnection", before: dict[str, User]) -> bool:
+    def _has_left_something(
+        self, client: "RespConnection", before: dict[str, User], replaced: set[str]
+    ) -> bool:
         """Whether commands are under way that the client sent as another user, whose rights have changed."""
         for name, ticket in client.former.items():
             old, new = before.get(name, self.logins.first), self.logins.user(name)
-            if (new is None or new.selectors != old.selectors) and client.unanswered(ticket):
+            has_changed = new is None or name in replaced or new.selectors != old.selectors
+            if has_changed and client.unanswered(ticket):
                 return True
         return False
 
@@ -269,6 +275,20 @@ class Access:
         elif self.logins.user(client.user) is None and client not in self.changing:
             client.kill()
         return False
+
+
+def _maybe_replaced(before: dict[str, User], after: dict[str, User]) -> set[str]:
+    """The users that may have been deleted and added again between two records, so that their clients could
+    not log in any more. Each hash has its own salt, so a user who still has one of them is the same."""
+    found = set()
+    for name, old in before.items():
+        new = after.get(name)
+        if name == DEFAULT or new is None or new == old or set(old.passwords) & set(new.passwords):
+            continue
+        only_certificates = not (old.nopass or old.passwords or new.passwords)
+        if not (new.on and (new.nopass or only_certificates)):
+            found.add(name)
+    return found
 
 
 def _drop(client: "RespConnection") -> None:
