@@ -76,4 +76,9 @@ USER_MUTANTS = [
         "gateways.resp.access:Access._users_changed", "if skipped else set()", "if False else set()",
         _REVOCATION + "test_a_client_of_a_deleted_user_does_not_become_the_new_user_of_that_name",
     ),
+    _mutant(
+        13, "MONITOR shows the passwords of other servers", "gateways.resp.monitor:Monitors.show",
+        "word.lower() in _SECRET_SETTINGS", 'word.lower() == b"requirepass"',
+        "tests/users/test_secrecy.py::test_monitor_shows_no_password_of_another_server",
+    ),
 ]  # fmt: skip

@@ -220,6 +220,19 @@ def test_monitor_shows_no_password(cluster):
     assert b'"GET"' in monitor.take()
 
 
+def test_monitor_shows_no_password_of_another_server(cluster):
+    monitor, client = cluster.line(), cluster.line()
+    monitor("MONITOR")
+    for command in (
+        "CONFIG SET MasterAuth sesame", "CONFIG SET tls-key-file-pass sesame",
+        "CONFIG SET tls-client-key-file-pass sesame", "MIGRATE h 1 k 0 1 AUTH sesame",
+        "MIGRATE h 1 k 0 1 auth2 ada sesame", "SENTINEL SET m auth-pass sesame",
+        "SENTINEL CONFIG SET sentinel-pass sesame", "CONFIG SET timeout 0",
+    ):  # fmt: skip
+        client(command)
+    assert b'"timeout"' in monitor.take()
+
+
 @pytest.mark.parametrize("command", ["KEYS *", "SCAN 0 COUNT 1000", "RANDOMKEY"])
 def test_a_receipt_does_not_keep_the_names_of_other_keys(cluster, command):
     admin = cluster.line()

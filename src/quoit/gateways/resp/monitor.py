@@ -9,8 +9,15 @@ if TYPE_CHECKING:
 
 __all__ = ["Monitors"]
 
-_HIDDEN = frozenset(("ACL", "AUTH", "HELLO", "MONITOR", "QUIT"))
+_HIDDEN = frozenset(("ACL", "AUTH", "HELLO", "MIGRATE", "MONITOR", "QUIT"))
 """Commands with passwords, and those that Redis does not show either."""
+_SECRET_SETTINGS = frozenset(
+    (
+        b"auth-pass", b"masterauth", b"requirepass", b"sentinel-pass", b"tls-client-key-file-pass",
+        b"tls-key-file-pass",
+    )
+)  # fmt: skip
+"""The passwords in CONFIG and SENTINEL. Tools for Redis also send those that quoit lacks."""
 _BYTES_MAX = 16 * 1024
 """Longer arguments are cut off."""
 _ALL_BYTES_MAX = 64 * 1024
@@ -41,7 +48,9 @@ class Monitors:
         """The client `source` has sent this command."""
         if spec.name in _HIDDEN or (spec.name == "CLIENT" and args[1].upper() == b"ONCE"):
             return
-        if spec.name == "CONFIG" and b"requirepass" in (word.lower() for word in args[2:]):
+        if spec.name in ("CONFIG", "SENTINEL") and any(
+            word.lower() in _SECRET_SETTINGS for word in args[2:]
+        ):
             return
         now_ms = source.host.commands.wall_ms
         words = " ".join(_quoted(args))
