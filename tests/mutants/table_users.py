@@ -81,4 +81,8 @@ USER_MUTANTS = [
         "word.lower() in _SECRET_SETTINGS", 'word.lower() == b"requirepass"',
         "tests/users/test_secrecy.py::test_monitor_shows_no_password_of_another_server",
     ),
+    _mutant(
+        14, "the audit log cuts the rules of a user", "runtime.audit:Audit.record", " | whole", "",
+        "tests/users/test_audited.py::test_the_audit_log_has_all_rules_and_all_deleted_users",
+    ),
 ]  # fmt: skip

@@ -28,6 +28,7 @@ from typing import Any
 
 import structlog
 
+from quoit.base import limits
 from quoit.base.errors import DiskFault, QuoitError
 from quoit.runtime.disk import RealDisk
 
@@ -54,6 +55,8 @@ _NAME = re.compile(r"audit-\d{12}\.log")
 _HASH = b',"hash":"'
 _OWN_FIELDS = frozenset(("n", "at", "node", "hash", "times"))
 _SECRET_FIELDS = frozenset(("password", "passwords", "secret", "token", "proof", "value"))
+_WHOLE_FIELDS = ("rules", "users")
+"""`record` never cuts these, because their last word may be the one that matters."""
 
 logger = structlog.get_logger("quoit")
 
@@ -121,7 +124,12 @@ class Audit:
     def record(self, what: str, by: str, **facts: object) -> None:
         """Write a line durably, before the change that it describes. Blocks for one sync. Raises NotAudited.
         Facts whose names announce a secret, such as `password`, are left out."""
-        self._append([_event(what, by, facts, _TEXT_MAX)])
+        whole = {name: str(facts[name]) for name in _WHOLE_FIELDS if name in facts}
+        if any(len(text) > limits.USERS_BYTES_MAX for text in whole.values()):
+            raise NotAudited(
+                "ERR this change is too long for the audit log, so nothing was changed; send it in parts"
+            )
+        self._append([_event(what, by, facts, _TEXT_MAX) | whole])
 
     def count(self, what: str, by: str, **facts: object) -> None:
         """Note an event that may come very often. Equal ones within a minute become one line with the field

@@ -1,0 +1,34 @@
+"""The audit log has the whole of each change of users."""
+
+import json
+
+import pytest
+
+from quoit.base import limits
+from quoit.runtime.audit import Audit
+
+
+@pytest.fixture
+def admin(cluster):
+    return cluster.line()
+
+
+@pytest.fixture
+def audit(admin, tmp_path):
+    admin.connection.gateway.access.logins.audit = found = Audit(tmp_path, "n1", lambda: 0)
+    return found
+
+
+def test_the_audit_log_has_all_rules_and_all_deleted_users(admin, audit):
+    words = [f"~shop:{number}:*" for number in range(200)]
+    assert admin("ACL", "SETUSER", "shop", *words, "+@all") == b"OK"
+    assert admin("ACL", "DELUSER", *words, "shop") == 1
+    added, deleted = map(json.loads, audit.read(audit.files()[0]).splitlines())
+    assert added["rules"].split() == [*words, "+@all"]
+    assert deleted["users"].split() == [*words, "shop"]
+
+
+def test_a_change_that_is_too_long_for_the_audit_log_is_refused(cluster, admin, audit):
+    cluster.add("shop", "+@all", node=2)
+    assert "too long" in admin("ACL", "DELUSER", "x" * limits.USERS_BYTES_MAX, "shop")
+    assert b"shop" in admin("ACL USERS") and not audit.files()
