@@ -85,4 +85,9 @@ USER_MUTANTS = [
         14, "the audit log cuts the rules of a user", "runtime.audit:Audit.record", " | whole", "",
         "tests/users/test_audited.py::test_the_audit_log_has_all_rules_and_all_deleted_users",
     ),
+    _mutant(
+        15, "a change of users outlives the right to make it", "gateways.resp.commands.acl:_change",
+        "elif not is_owner and", "elif False and",
+        _REVOCATION + "test_a_change_of_users_that_waits_for_its_hashes_ends_with_its_right",
+    ),
 ]  # fmt: skip

@@ -184,3 +184,23 @@ def test_clients_stay_if_their_user_cannot_have_been_replaced(cluster):
     )
     assert shop("SET shop:a 1").startswith("NOPERM")
     assert default("PING") == b"PONG"
+
+
+@pytest.mark.parametrize("revocation", ["ACL DELUSER ada", "ACL SETUSER ada -acl"])
+@pytest.mark.parametrize("hangs_up", [False, True])
+def test_a_change_of_users_that_waits_for_its_hashes_ends_with_its_right(
+    cluster, revocation, hangs_up
+):
+    cluster.add("ada", "+@all ~* &*")
+    admin, ada, waiting = cluster.line(), cluster.line(2, "ada"), []
+    ada.connection.gateway.access.logins.offload = lambda *job: waiting.append(job)
+    ada.send("ACL SETUSER eve on >sesame +@all ~*")
+    cluster.run(0.1)
+    if hangs_up:
+        ada.connection.connection_lost(None)
+    assert admin(revocation) in (1, b"OK")
+    ((work, done),) = waiting
+    done(work())
+    cluster.run(1)
+    assert b"eve" not in admin("ACL USERS")
+    assert hangs_up or ada.take().startswith("NOPERM")

@@ -12,7 +12,7 @@ from quoit.cluster.users import AclChange
 from quoit.data.categories import ADMIN_PORT, CATEGORIES, categories, parts
 from quoit.data.commands.parse import integer
 from quoit.data.errors import CommandError
-from quoit.data.rights import rights_of
+from quoit.data.rights import Denial, rights_of
 from quoit.data.table import COMMANDS, subcommand_error
 from quoit.data.users import (
     DEFAULT,
@@ -169,6 +169,7 @@ def _change(
     access = connection.gateway.access
     users, audit, by = access.users, access.logins.audit, connection.user
     address = connection.address("peername")
+    is_owner = connection.trusted and by == DEFAULT
     if users is None or not users.can_change:
         raise CommandError("ERR a store in memory has no users; use a directory or a cluster")
     if ticket < 0:
@@ -193,6 +194,9 @@ def _change(
     def propose(change: AclChange | bytes) -> None:
         if isinstance(change, bytes):
             answer(change)
+        elif not is_owner and (denial := _denial(by, access.logins.user(by), change)):
+            # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
+            answer(resp.error(f"NOPERM {denial.text(by)}"))
         else:
             users.change(change, lambda outcome: answer(_reply(outcome, success)))
         connection.kick()
@@ -209,6 +213,13 @@ def _change(
     connection.change_reply(ticket, go_on)
     access.changing.add(connection)
     access.logins.offload(audited, propose)
+
+
+def _denial(name: str, user: User | None, change: AclChange) -> Denial | None:
+    """Why this user may not make the change. None stands for a user who was deleted."""
+    rights = rights_of(name, user or User())
+    args = [b"ACL", b"DELUSER" if isinstance(change, DeleteUsers) else b"SETUSER"]
+    return rights.denial(COMMANDS[b"ACL"], args) if rights is not None else None
 
 
 def _reply(outcome: str, success: bytes) -> bytes:
