@@ -81,7 +81,9 @@ export async function connect() {
   hangUp();
   if (document.hidden && ui.live) return;
   try {
-    change({ session: await call('/v1/session') });
+    const session = await call('/v1/session');
+    if (ui.session && ui.session.user !== session.user) leave(); // All tabs share the cookie.
+    change({ session });
   } catch (error) {
     lost(error);
     return;
