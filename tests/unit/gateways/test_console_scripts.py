@@ -51,3 +51,8 @@ def shown(tmp_path):
 def test_a_tab_forgets_its_values_when_another_user_has_logged_in(shown):
     before, after = shown(("ada", "bank", "secret"), ("shop", "bank", None))
     assert "secret" in before and "secret" not in after
+
+
+def test_no_command_is_offered_whose_key_would_steer_a_terminal(shown):
+    plain, erasing = shown(("ada", "it's ä", "v"), ("ada", "a\x15b\n", "v"))
+    assert "quoit kv get" in plain and "quoit kv get" not in erasing

@@ -29,6 +29,8 @@ function pretty(text) {
   }
 }
 
+/** A terminal may obey these in pasted text, even between quotes. */
+const CONTROL = /\p{Cc}/u;
 const COLUMNS = { hash: ['field', 'value'], zset: ['member', 'score'], list: ['index', 'value'], set: ['member'], stream: ['id', 'fields'] };
 function Value(db, id) {
   const { parts = [], raw } = ui.form, path = `/v1/keys/${encodeURIComponent(id)}?${query({ db, offset: parts.at(-1) })}`;
@@ -43,7 +45,7 @@ function Value(db, id) {
     ${Pager(parts, k.next, (places) => edit({ parts: places }))}
     <p class="pager">${Button('Read again', () => { expire('value', 'keys'); change(); })}
       ${!!k.text && pretty(k.text) !== k.text && Button(raw ? 'Show as JSON' : 'Show as stored', () => edit({ raw: !raw }))}</p>
-    ${typed && Command(`quoit kv get ${k.key[0] === '-' ? '-- ' : ''}${quoted(k.key)}`)}`;
+    ${typed && !CONTROL.test(k.key) && Command(`quoit kv get ${k.key[0] === '-' ? '-- ' : ''}${quoted(k.key)}`)}`;
 }
 
 export function DataView() {
