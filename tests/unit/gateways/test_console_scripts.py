@@ -56,3 +56,9 @@ def test_a_tab_forgets_its_values_when_another_user_has_logged_in(shown):
 def test_no_command_is_offered_whose_key_would_steer_a_terminal(shown):
     plain, erasing = shown(("ada", "it's ä", "v"), ("ada", "a\x15b\n", "v"))
     assert "quoit kv get" in plain and "quoit kv get" not in erasing
+
+
+def test_deeply_nested_json_is_shown_as_stored(shown):
+    nested = "[" * 500 + "]" * 500
+    flat, deep = shown(("ada", "flat", '{"a":[null]}'), ("ada", "deep", nested))
+    assert '{\n  "a": [' in flat and nested in deep

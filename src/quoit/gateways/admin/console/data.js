@@ -19,10 +19,14 @@ const dump = (hex, offset) => (hex.match(/.{1,32}/g) ?? []).map((line, row) => {
   return `${(offset + row * 16).toString(16).padStart(8, '0')}  ${pairs.join(' ').padEnd(47)}  ${letters.replace(/[^ -~]/g, '·')}`;
 }).join('\n');
 
+const isDeeper = (value, most) => most < 0 || (value instanceof Object && Object.values(value).some((one) => isDeeper(one, most - 1)));
+
 /** JSON with indentation, unless that would show other data, such as a rounded number. */
 function pretty(text) {
   try {
-    const indented = JSON.stringify(JSON.parse(text), null, 2);
+    const value = JSON.parse(text);
+    if (isDeeper(value, 32)) return text; // The indentation grows with the square of the depth.
+    const indented = JSON.stringify(value, null, 2);
     return indented.replace(/\s/g, '') === text.replace(/\s/g, '') ? indented : text;
   } catch {
     return text;
