@@ -98,4 +98,14 @@ HISTORY_MUTANTS = [
         checks="PAST",
         test=_OLD + "test_history_bytes_removes_the_oldest_entries_and_the_gap_is_reported",
     ),
+    Mutant(
+        id="xHM9",
+        what="a store does not tell a backup that it has lost keys",
+        module="quoit.backup.source",
+        function="Source.has_lost_keys",
+        old='bool(self._ask("LOST"))',
+        new="False",
+        checks="PAST",
+        test="tests/real/test_backup_places.py::test_nothing_goes_while_the_store_has_lost_keys",
+    ),
 ]

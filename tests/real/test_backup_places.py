@@ -9,6 +9,7 @@ from contextlib import closing
 from datetime import timedelta
 
 import pytest
+import redis
 
 import quoit
 from quoit.backup import bucket
@@ -22,6 +23,7 @@ from quoit.backup.source import Source
 from quoit.cli.main import dispatch
 from quoit.data.keys import physical_key
 from quoit.data.record import decode_record
+from quoit.runtime.lost import note_loss
 from quoit.storage.memory import MemoryEngine
 from tests.real import s3_server
 from tests.real.nodes import until
@@ -199,6 +201,30 @@ def test_nothing_goes_within_an_hour_or_while_the_newest_backup_is_damaged(tmp_p
     assert backup("create", tmp_path, "--keep", "1d")["code"] == "DAMAGED"
     assert old <= files(tmp_path)
     assert backup("create", tmp_path, "--keep", "1d", "--full")["removed"]
+
+
+def test_nothing_goes_while_the_store_has_lost_keys(tmp_path, backup, capsys):
+    data, place = tmp_path / "data", tmp_path / "place"
+    words = ["create", str(place), "--url", f"file:{data}", "--keep", "1h"]
+    # This is what the salvage of a damaged engine leaves behind.
+    note_loss(data / "data.damaged-1", "a bad block", [(b"m\0\0\0", b"m\0\0\1")])
+    with closing(quoit.connect(f"file:{data}")) as db:
+        db.set("key", "v")
+        for _ in range(3):
+            made = backup(*words)
+            let_pass(place, 2)
+        assert made["removed"] == 0 and made["lost"]
+        assert dispatch(["backup", *words]) == 0
+    assert "has lost keys" in capsys.readouterr().err
+    assert len(list(place.glob("at-*"))) >= 4
+
+
+def test_a_store_of_an_older_release_counts_as_whole():
+    class Older:
+        def execute_command(self, *words):
+            raise redis.ResponseError("unknown subcommand 'LOST'. Try HISTORY HELP.")
+
+    assert not Source(Older()).has_lost_keys()
 
 
 @pytest.mark.parametrize("lost", [0, 1])

@@ -16,6 +16,7 @@ __all__ = ["WAIT_S", "Gone", "Source"]
 
 WAIT_S = 60.0
 _PAUSE_S = 0.05
+_NO_BACKUP = "no backup was made: "
 
 
 class Gone(Exception):
@@ -42,6 +43,19 @@ class Source:
     def record(self) -> ClusterState:
         """The cluster's record."""
         return decode_cluster(self._ask("RECORD"))
+
+    def has_lost_keys(self) -> bool:
+        """Whether damage has cost the node that answers some keys (runtime/lost.py), which a base leaves out.
+        False if it runs an older release, which does not tell."""
+        try:
+            return bool(self._ask("LOST"))
+        except BackupError as error:
+            reason = str(error).removeprefix(_NO_BACKUP)
+            if "unknown subcommand" in reason:
+                return False
+            raise type(error)(
+                f"the store does not say whether it has lost keys: {reason}"
+            ) from None
 
     def heads(self) -> list[Head]:
         """Heads that have all slots, and all writes that were acknowledged before this call."""
@@ -73,7 +87,7 @@ class Source:
     def pause(self, end_s: float, reason: str) -> None:
         """Wait before the next attempt, unless the monotonic clock has reached `end_s`."""
         if time.monotonic() >= end_s:
-            raise Unavailable(f"no backup was made: {reason}")
+            raise Unavailable(_NO_BACKUP + reason)
         time.sleep(_PAUSE_S)
 
     def _ask(self, *words: Any) -> Any:
@@ -91,7 +105,7 @@ class Source:
                 if str(error).startswith("GONE"):
                     raise Gone(str(error)) from None
                 if not (isinstance(error, TryAgainError) or str(error).startswith("TRYAGAIN")):
-                    raise BackupError(f"no backup was made: {error}") from None
+                    raise BackupError(f"{_NO_BACKUP}{error}") from None
                 self.pause(end_s, str(error))
             else:
                 self._has_answered = True

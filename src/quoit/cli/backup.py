@@ -69,6 +69,11 @@ _ANSWER_S = 30.0
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _AGAIN_S = 60.0
 """With --every, a run that has failed is repeated after this time at the latest."""
+_LOST = (
+    "warning: the store has lost keys to damage on its disk (`quoit status` says more). This backup may lack "
+    "them, or parts of large values, and a restore will not say so. Older backups may still have them, so "
+    "none is removed until you accept the loss"
+)
 
 
 @app.command()
@@ -112,11 +117,13 @@ def create(
                 backup = create_backup(
                     source, archive, full=full and is_first, chain_s=keep_s / 2, progress=progress
                 )
-        is_first, removed = False, 0
-        try:
-            removed = prune(archive, keep_s) if keep else 0
-        finally:
-            _print_backup(backup, removed, json)
+            is_first, removed, has_lost = False, 0, False
+            try:
+                # This comes after the backup, whose reads may be the first to find the damage.
+                has_lost = source.has_lost_keys()
+                removed = prune(archive, keep_s) if keep and not has_lost else 0
+            finally:
+                _print_backup(backup, removed, has_lost, json)
 
     if every_s is None:
         with _errors(place, json):
@@ -283,9 +290,9 @@ def _errors(place: str, as_json: bool) -> Iterator[None]:
         fail(shared.FAILED, "FAILED", str(error), as_json=as_json)
 
 
-def _print_backup(backup: Backup, removed: int, as_json: bool) -> None:
+def _print_backup(backup: Backup, removed: int, has_lost: bool, as_json: bool) -> None:
     if as_json:
-        print_json("Backup", {**_facts(backup), "removed": removed})
+        print_json("Backup", {**_facts(backup), "removed": removed, "lost": has_lost})
     else:
         print(f"backed up as of {_time(backup.moment)}: {_kind(backup)}, {size(backup.size)}")
         if backup.previous and backup.restores != [(backup.previous + 1, backup.moment)]:
@@ -296,6 +303,8 @@ def _print_backup(backup: Backup, removed: int, as_json: bool) -> None:
         if removed:
             print(f"removed {removed:,} old backup{'s' * (removed > 1)}")
     sys.stdout.flush()
+    if has_lost and not as_json:
+        print(_LOST, file=sys.stderr)
 
 
 def _report(found: Survey, as_json: bool) -> None:

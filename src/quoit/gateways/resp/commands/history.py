@@ -1,5 +1,5 @@
-"""HISTORY: what `quoit backup` reads from a store. Except for SHARDS, each reply is one string of msgpack.
-node/services/history.py defines them, and RECORD is the cluster's record (cluster/state.py)."""
+"""HISTORY: what `quoit backup` reads from a store. Except for LOST and SHARDS, each reply is one string of
+msgpack. node/services/history.py defines them, and RECORD is the cluster's record (cluster/state.py)."""
 
 from typing import TYPE_CHECKING
 
@@ -25,6 +25,8 @@ _HELP = (
     "    The first part of a copy of the shard, or the part that the one before has named.",
     "LOG <shard> <index>",
     "    Some of the shard's committed entries after this one.",
+    "LOST",
+    "    1 if damage to this node's disk has cost keys and the loss is not accepted yet, otherwise 0.",
     "PASS <shard>",
     "    Writes an entry that changes nothing, and says how far the shard is then.",
     "RECORD",
@@ -42,7 +44,7 @@ _KINDS = {b"BASE": BASE, b"LOG": LOG, b"PASS": PASS}
     -2,
     group="server",
     flags=("admin",),
-    subcommands={"BASE": -3, "HELP": 2, "LOG": 4, "PASS": 3, "RECORD": 2, "SHARDS": 2},
+    subcommands={"BASE": -3, "HELP": 2, "LOG": 4, "LOST": 2, "PASS": 3, "RECORD": 2, "SHARDS": 2},
     summary="Reads the data and the logs of the shards, for backups.",
 )
 def history(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes | None:
@@ -52,6 +54,8 @@ def history(connection: "RespConnection", args: list[bytes], ticket: int) -> byt
         return resp.simple_array(_HELP)
     if not member.history.is_kept:
         raise CommandError("ERR a store in memory has no history; use a directory or a cluster")
+    if name == b"LOST":
+        return resp.integer(1 if member.lost else 0)
     if name == b"SHARDS":
         return resp.array(
             [resp.integer(one) for one in commands.router.all_shards if one != UNHEARD]
