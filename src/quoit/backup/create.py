@@ -58,17 +58,32 @@ def create(
     archive.claim(_origin(heads))
     if last is not None and not _has_chain(last, ages):
         last, full = None, True
+    if last is not None and not last.previous:
+        # Its run may have been interrupted before this step. A fault of the old chain must not stop backups.
+        with suppress(Conflict, Damaged):
+            _close_chain(source, archive, _before(archive, last, ages), last)
     if last is not None and not full:
         is_small = last.more_bytes <= max(last.full_bytes, _CHAIN_BYTES_MIN)
         if is_small and ages[last.full_moment] < chain_s:
             return _Run(source, archive, last, progress).complete(heads)
     backup = _Run(source, archive, None, progress, reuses=not full, after=last).complete(heads)
-    if last is not None and last.moment < (first := backup.restores[0][0]) - 1:
-        # The old chain gets the moments until the new one begins.
-        closing = _Run(source, archive, last, lambda part, size: None)
-        closing.follow_all(first - 1)
-        closing.finish(first - 1, last.origin)
+    _close_chain(source, archive, last, backup)
     return backup
+
+
+def _close_chain(source: Source, archive: Archive, last: Backup | None, full: Backup) -> None:
+    """Give the chain that ends with `last` the moments until the next one begins, unless it has them."""
+    if last is not None and last.moment < (end := full.restores[0][0] - 1):
+        closing = _Run(source, archive, last, lambda part, size: None)
+        closing.follow_all(end)
+        closing.finish(end, last.origin)
+
+
+def _before(archive: Archive, full: Backup, ages: dict[int, float]) -> Backup | None:
+    """The newest backup before a full one, if it can be continued."""
+    earlier = {moment: age_s for moment, age_s in ages.items() if moment < full.moment}
+    last = _newest(archive, earlier)
+    return last if last is not None and _has_chain(last, earlier) else None
 
 
 def _newest(archive: Archive, ages: dict[int, float]) -> Backup | None:

@@ -259,6 +259,25 @@ def test_an_interrupted_run_keeps_its_bases(archive):
     assert copied == [0, 1, 1]
 
 
+def test_the_next_run_closes_the_chain_that_an_interrupted_one_has_left_open(archive):
+    cluster = Cluster()
+    write(cluster, "old")
+    back_up(cluster, archive)
+    between = write(cluster, "between")
+    write(cluster, "new")
+
+    def before(*words):
+        if len(archive.moments()) > 1:
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        create(Source(Through(cluster, 1, before)), archive, full=True)
+    assert len(restorable(archive)) == 2
+    back_up(cluster, archive)
+    assert len(restorable(archive)) == 1
+    assert values(archive, between) == {b"between"}
+
+
 def test_two_runs_at_the_same_time_both_count(archive):
     cluster = Cluster(shards=2)
     write(cluster, "0")
