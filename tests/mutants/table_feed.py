@@ -80,4 +80,14 @@ FEED_MUTANTS = [
         checks="test",
         test="tests/users/test_changes.py::test_a_task_that_ends_its_watch_still_takes_effect_once",
     ),
+    Mutant(
+        id="xFE8",
+        what="the feed begins with a shard that has ended, and misses the one that has its slots",
+        module=_READER,
+        function="FeedReader._heads",
+        old="head.position.shard in taken",
+        new="False",
+        checks="PAST",
+        test=_TESTS + "test_a_merge_and_the_same_split_between_two_heads_hide_no_shard",
+    ),
 ]

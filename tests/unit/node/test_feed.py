@@ -126,6 +126,30 @@ def test_a_waiting_consumer_follows_a_split():
     assert consumer.read_all() == written
 
 
+def test_a_merge_and_the_same_split_between_two_heads_hide_no_shard(monkeypatch):
+    cluster = Cluster(1)
+    split(cluster)
+    service, late = cluster.members[1].feed, []
+    ask = service._ask
+
+    def delay_one(question, done):
+        if question.shard == 0 and not late:
+            late.append(partial(ask, question, done))
+        else:
+            ask(question, done)
+
+    monkeypatch.setattr(service, "_ask", delay_one)
+    consumer = Consumer(cluster)
+    written = write(cluster, "old")
+    consumer.send()
+    merge(cluster)
+    split(cluster, child=2)
+    written += write(cluster, "new")
+    late[0]()
+    consumer.take()
+    assert consumer.read_all() == written
+
+
 def test_the_feed_waits_for_a_shard_that_lags():
     cluster = Cluster(shards=2)
     client, consumer = Client(cluster, cluster.leader(1)), Consumer(cluster)

@@ -176,6 +176,9 @@ class FeedReader:
         ranges = [(head.position.slot_low, head.position.slot_high + 1) for head in heads]
         if [0, *(end for _, end in ranges)] != [*(low for low, _ in ranges), SLOTS]:
             raise Stalled  # Slots are changing hands.
+        taken = {giver for head in heads for giver in head.position.taken}
+        if any(head.position.shard in taken for head in heads):
+            raise Stalled  # It has ended since its reply, and a new shard has its slots.
         return heads
 
     def _begin(self) -> Asking[None]:
