@@ -130,7 +130,7 @@ LOCK_MUTANTS = [
         new="if False:",
         checks="test",
         test="tests/unit/node/test_repetitions.py::"
-        + "test_a_script_counts_once_although_its_home_splits_during_the_search_for_its_keys",
+        + "test_a_multi_without_keys_counts_once_although_its_database_moves_during_the_search",
     ),
     Mutant(
         id="xQ10",

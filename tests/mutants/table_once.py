@@ -163,4 +163,14 @@ ONCE_MUTANTS = [
         checks="EXPECT",
         scenario="split-while-leaving",
     ),
+    Mutant(
+        id="xI40",
+        what="a transaction on a whole database leaves its receipt in the wrong half of a split",
+        module="quoit.node.services.coordinator",
+        function="Coordinator.begin",
+        old="if self._has_other_home(replica, item):",
+        new="if False:",
+        checks="test",
+        test=_MORE + "test_a_transaction_on_a_whole_database_counts_once_although_its_shard_splits",
+    ),
 ]

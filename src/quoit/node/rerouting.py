@@ -7,7 +7,7 @@ from quoit.node.router import Router
 from quoit.shard.batch import EXEC, MOMENT, SPANNING, VERSIONS, Transaction, declared_keys
 from quoit.shard.items import Item
 
-__all__ = ["is_gone", "route_again"]
+__all__ = ["has_fixed_home", "is_gone", "route_again"]
 
 
 def route_again(
@@ -22,7 +22,7 @@ def route_again(
     # Only a node that leads one of the shards may choose another home than the rest does. If it does not
     # lead that any more, the next leader gives the transaction a receipt.
     may_choose = item.once is None and shard in serving
-    if spec is SPANNING and not may_choose:
+    if (spec is SPANNING and not may_choose) or (spec is EXEC and has_fixed_home(router, item)):
         # The home need not have any of the keys.
         shards[router.home_of(args.commands)] = None
     elif not shards and (is_transaction or spec.first_key) and is_gone(router, shard):
@@ -52,6 +52,15 @@ def route_again(
         origin.outcome_known(shard)
         origin.unanswered[to] = origin.unanswered.get(to, 0) + 1
     return to, item.becomes(spec, args)
+
+
+def has_fixed_home(router: Router, item: Item) -> bool:
+    """Whether a repetition of this transaction looks for its receipt in the shard `Router.home_of` names.
+    A MULTI whose commands use no shard runs where its watched keys are, or its connection's database."""
+    transaction: Transaction = item.args
+    return item.once is not None and (
+        transaction.alone or bool(router.transaction({}, transaction.commands))
+    )
 
 
 def is_gone(router: Router, shard: int) -> bool:

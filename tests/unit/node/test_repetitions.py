@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.base import limits
-from quoit.base.slots import slot_of
+from quoit.base.slots import home_slot, slot_of
 from quoit.node import dispatcher, parking
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import Claim, Counted
@@ -15,7 +15,7 @@ from quoit.shard.replica import Replica
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
 from tests.unit.node.test_receipts import count, lose_replies, total
-from tests.unit.node.test_splitting import merge, split
+from tests.unit.node.test_splitting import merge, split, split_before_arrival
 
 OK = b"+OK\r\n"
 
@@ -435,3 +435,46 @@ def test_a_script_counts_once_although_its_home_splits_during_the_search_for_its
     assert first.replies[ticket] == b":1\r\n"
     count(second, 1, again=1)
     assert second.ask("EVAL", source, "1", key) == b":1\r\n"
+
+
+@pytest.mark.parametrize(
+    ("db", "lines", "reply"),
+    [(0, ["DBSIZE", "INCR a"], b"*2\r\n:1\r\n:1\r\n"), (1, ["FLUSHDB"], b"*1\r\n" + OK)],
+)
+def test_a_transaction_on_a_whole_database_counts_once_although_its_shard_splits(db, lines, reply):
+    cluster = Cluster()
+    first = Client(cluster, cluster.follower())
+    second, other = Client(cluster, cluster.leader()), Client(cluster, cluster.leader())
+    first.session.db = second.session.db = other.session.db = db
+    assert other.ask("SET", "earlier", "1") == OK
+    count(first, 1)
+    ticket = first.send_exec(*lines)
+    split_before_arrival(cluster, first, min(home_slot(1), slot_of(b"a")))
+    assert first.replies[ticket] == reply
+    assert other.ask("SET", "later", "1") == OK
+    count(second, 1, again=1)
+    assert second.transact(*lines) == reply
+    assert other.ask("EXISTS", "later") == b":1\r\n"
+    assert cluster.idle()
+
+
+def test_a_multi_without_keys_counts_once_although_its_database_moves_during_the_search():
+    cluster = Cluster(shards=2)
+    home = cluster.nodes[1].commands.router.home[1]
+    assert cluster.leader(0) != cluster.leader(1)
+    calls = ["'SELECT',0", *(f"'GET','{key_in(cluster, 1 - home, name)}'" for name in "yz")]
+    source = "".join(f"redis.call({call});" for call in [*calls, "'SELECT',1"])
+    line = f"EVAL {source}return(redis.call('INCR','n')) 0"
+    first, second = (Client(cluster, cluster.leader(shard)) for shard in (home, 1 - home))
+    first.session.db = second.session.db = 1
+    reads = HeldReads(cluster, b"SHOW")
+    count(first, 1)
+    ticket = first.send_exec(line)
+    cluster.run()
+    assert reads.held
+    split(cluster, home, home_slot(1), 2)
+    reads.release()
+    cluster.pass_ms(100)
+    assert first.replies[ticket] == b"*1\r\n:1\r\n"
+    count(second, 1, again=1)
+    assert second.transact(line) == b"*1\r\n:1\r\n"
