@@ -9,6 +9,7 @@ from quoit.node.service import Service
 from quoit.quorum.core import SharedCore
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 
 TICK_US, IDLE_US = 10_000, 60_000
 
@@ -185,3 +186,14 @@ def test_heartbeats_keep_their_pace_at_rest_if_the_election_time_out_is_short():
     cluster = Cluster(3, idle_tick_us=IDLE_US, election_timeout_us=240_000)
     cluster.pass_ms(7_200, tick_ms=60)
     assert beats_in(cluster, 600) == 10
+
+
+def test_nodes_rest_again_after_a_transaction_over_several_shards():
+    cluster = Cluster(3, shards=2, idle_tick_us=IDLE_US)
+    client = Client(cluster, cluster.leader())
+    assert client.ask("MSET", key_in(cluster, 0), "1", key_in(cluster, 1), "1") == b"+OK\r\n"
+    restless = set(cluster.nodes)
+    for _ in range(100):
+        cluster.pass_ms(60, tick_ms=60)
+        restless -= {number for number, node in cluster.nodes.items() if node.left_out}
+    assert not restless
