@@ -6,10 +6,11 @@ import pytest
 
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.service import Service
+from quoit.node.services.participant import Done
 from quoit.quorum.core import SharedCore
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import key_in
+from tests.unit.node.held_letters import HeldLetters, key_in
 
 TICK_US, IDLE_US = 10_000, 60_000
 
@@ -197,3 +198,21 @@ def test_nodes_rest_again_after_a_transaction_over_several_shards():
         cluster.pass_ms(60, tick_ms=60)
         restless -= {number for number, node in cluster.nodes.items() if node.left_out}
     assert not restless
+
+
+def test_a_resting_home_forgets_a_decision_that_is_confirmed_late():
+    cluster = Cluster(3, shards=2, idle_tick_us=IDLE_US)
+    client = Client(cluster, cluster.leader())
+    locks = client.node.replicas[0].locks
+    letters = HeldLetters(cluster, Done)
+    assert client.ask("MSET", key_in(cluster, 0), "1", key_in(cluster, 1), "1") == b"+OK\r\n"
+    assert client.ask("SET", key_in(cluster, 0), "2") == b"+OK\r\n"
+    for _ in range(200):
+        cluster.pass_ms(60, tick_ms=60)
+        if client.node.left_out:
+            break
+    assert client.node.left_out
+    assert locks.decisions
+    letters.release()
+    cluster.pass_ms(1_200, tick_ms=60)
+    assert not locks.decisions
