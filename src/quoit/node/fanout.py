@@ -31,6 +31,8 @@ MOVED = resp.error(SLOTS_MOVED)
 slots now must be asked."""
 _OLDER_RELEASE = b"-EXECABORT this node does not know one of the commands"
 MOVING = b"-TRYAGAIN shards are splitting or merging; nothing was changed, try again\r\n"
+_REPEATED_READS = ("DBSIZE", "KEYS")
+"""Later commands of the client wait for the reply to these, because they run again after MOVED."""
 _OWN_PAGE_KEYS = 1000
 _OWN_PAGES = (20, 40)
 """A SCAN for a user's own keys ends early after the keys of this many full pages. The number of keys and the
@@ -142,6 +144,18 @@ class _FanOut(Origin):
         self.until_us = self.until_us or now_us + self.dispatcher.config.leader_wait_us
         return now_us < self.until_us
 
+    def _ask_again(self, ask: Callable[[], None]) -> None:
+        """Call `ask` at the next tick. The client's later commands wait, so that this one cannot see them."""
+        session = self.session
+        session.sent()
+        session.hold()
+
+        def again() -> None:
+            session.came_back()
+            ask()
+
+        self.dispatcher.repeat(again)
+
 
 class _Gather(_FanOut):
     """Combines the replies to all parts of a command.
@@ -200,6 +214,8 @@ class _Gather(_FanOut):
             low, high = slots[shard]
             guarded = [guard.name.encode(), b"%d" % low, b"%d" % high, *self.args]
             self._send(shard, Item(self, number, guard, guarded, self.db, self.proto))
+        if spec.name in _REPEATED_READS:
+            session.hold()
 
     def _change_together(self) -> None:
         """Let a transaction over all shards change the libraries."""
@@ -237,7 +253,7 @@ class _Gather(_FanOut):
                         (*self.slots[one], part) for one, part in answered if part != MOVED
                     ]
                 if self.write or not self.session.closed:
-                    self.dispatcher.repeat(self.ask)
+                    self._ask_again(self.ask)
                 return
             self.parts = [MOVING if part == MOVED else part for part in self.parts]
         self._finish()
@@ -299,7 +315,7 @@ class _Any(_FanOut):
         self._received(ticket)
         if reply == MOVED and self._may_repeat():
             self.rest = list(self.dispatcher.router.database(self.db))
-            self.dispatcher.repeat(self.ask)
+            self._ask_again(self.ask)
         elif self.rest and reply in (resp.NULL2, resp.NULL3):
             self.ask()
         else:
@@ -345,7 +361,7 @@ class _Scan(_FanOut):
         self._received(ticket)
         if reply == MOVED and self._may_repeat():
             self.shard = self._shard_at(self.cursor)
-            self.dispatcher.repeat(self.ask)
+            self._ask_again(self.ask)
         elif (answer := self._add(reply)) is None:
             self.shard = self._shard_at(self.cursor)
             self.ask()

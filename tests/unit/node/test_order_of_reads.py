@@ -5,6 +5,7 @@ import pytest
 from quoit.node.dispatcher import UNKNOWN
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
+from tests.unit.node.test_splitting import HALF, merge, split, split_before_arrival
 
 OK = b"+OK\r\n"
 NIL = b"$-1\r\n"
@@ -174,3 +175,35 @@ def test_a_command_that_asks_one_shard_after_the_other_sees_no_later_write(words
         ticket = client.send(*words)
         client.ask("DEL", key)
         assert key.encode() in client.replies[ticket]
+
+
+@pytest.mark.parametrize("words", [("SCAN", str(HALF << 32)), ("RANDOMKEY",)])
+def test_a_command_whose_shard_was_merged_sees_no_later_write(words):
+    cluster = Cluster()
+    split(cluster)
+    key, client = key_in(cluster, 1), Client(cluster, 1)
+    client.ask("SET", key, "v")
+    # The commands wait at the client's node, because the client does not read its replies.
+    client.send_watch(key)
+    client.session.blocked = True
+    read = client.send(*words)
+    client.send("DEL", key)
+    merge(cluster)
+    client.session.blocked = False
+    cluster.pass_ms(100)
+    assert key.encode() in client.replies[read]
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize(
+    ("read", "reply"), [("DBSIZE", b":1\r\n"), ("KEYS b", b"*1\r\n$1\r\nb\r\n")]
+)
+def test_a_command_on_all_keys_sees_no_later_write_although_its_shard_splits(read, reply):
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    client.ask("SET", "b", "v")
+    ticket = client.send(*read.split())
+    client.send("DEL", "b")
+    split_before_arrival(cluster, client)
+    assert client.replies[ticket] == reply
+    assert cluster.idle()
