@@ -291,9 +291,13 @@ class _Gather(_FanOut):
 
 
 class _Any(_FanOut):
-    """Asks one shard after the other, in random order, until one has a result."""
+    """Asks one shard after the other, in random order, until one has a result.
 
-    __slots__ = ("args", "db", "rest")
+    rest  the shards that were not asked yet
+    map   how often the map of slots had changed when they were listed
+    """
+
+    __slots__ = ("args", "db", "map", "rest")
 
     def __init__(
         self, dispatcher: Dispatcher, session: Session, ticket: int, spec: Spec, args: list[bytes]
@@ -301,6 +305,7 @@ class _Any(_FanOut):
         super().__init__(dispatcher, session, ticket, spec)
         self.args = args
         self.db = session.db
+        self.map = dispatcher.router.changes
         self.rest = list(dispatcher.router.database(session.db))
         for last in range(len(self.rest) - 1, 0, -1):
             other = dispatcher.rng.randrange(0, last + 1)
@@ -313,10 +318,13 @@ class _Any(_FanOut):
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         self._received(ticket)
-        if reply == MOVED and self._may_repeat():
-            self.rest = list(self.dispatcher.router.database(self.db))
+        router = self.dispatcher.router
+        is_empty = reply in (resp.NULL2, resp.NULL3)
+        if (reply == MOVED or (is_empty and self.map != router.changes)) and self._may_repeat():
+            self.map = router.changes
+            self.rest = list(router.database(self.db))
             self._ask_again(self.ask)
-        elif self.rest and reply in (resp.NULL2, resp.NULL3):
+        elif self.rest and is_empty:
             self.ask()
         else:
             self.dispatcher.reply(self.session, self.ticket, reply)

@@ -638,3 +638,13 @@ def split_before_arrival(cluster, client, at=HALF):
     split(cluster, at=at)
     cluster.frames += late
     cluster.pass_ms(100)
+
+
+def test_randomkey_finds_the_only_key_although_it_moves_to_a_new_shard(cluster):
+    client = Client(cluster, cluster.follower())
+    assert slot_of(b"a") >= HALF
+    client.ask("SET", "a", "v")
+    ticket = client.send("RANDOMKEY")
+    split_before_arrival(cluster, client)
+    assert client.replies[ticket] == b"$1\r\na\r\n"
+    assert cluster.idle()
