@@ -478,4 +478,15 @@ DISK_MUTANTS = [
         checks="test",
         test=_TEST_LOG + "test_entries_that_were_replaced_by_fewer_ones_do_not_hold_segments",
     ),
+    Mutant(
+        id="xE20",
+        what="a newer table hides that an older one cannot be opened, so the salvage loses all of that",
+        module="quoit.runtime.table_end",
+        function="_errors",
+        old='list(engine.scan(key, key + b"\\0"))',
+        new="None",
+        checks="test",
+        test="tests/unit/runtime/test_table_end.py::"
+        "test_a_table_gets_back_its_end_although_a_newer_one_has_its_first_and_last_key",
+    ),
 ]

@@ -21,7 +21,7 @@ Sources: table/format.cc, table/block_based/block_builder.cc of RocksDB 9.8; for
 import re
 import struct
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 
 from quoit.base.errors import EngineDamaged
@@ -114,7 +114,7 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
             if renewed is None:
                 break
             replace_whole(path, renewed)
-            if _is_accepted(data, last):
+            if _is_accepted(data, int(path.stem), first, last):
                 found.append(name)
                 break
         else:
@@ -124,30 +124,28 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
 
 def _tables(data: Path) -> tuple[list[tuple[str, bytes, bytes]], set[str]]:
     """(name, first key, last key) of each table, and the names of those that may have a damaged end."""
-    engine = RocksEngine(str(data), read_only=True)
-    unreadable = set()
-    try:
+    with closing(RocksEngine(str(data), read_only=True)) as engine:
         tables = engine.tables()
-        for name, first, _ in tables:
-            try:
-                engine.get(first)
-            except EngineDamaged:
-                unreadable.add(name)
-        return tables, unreadable
-    finally:
-        engine.close()
+        return tables, {name for name, first, _ in tables if _errors(engine, first)}
 
 
-def _is_accepted(data: Path, key: bytes) -> bool:
-    """Whether RocksDB takes the table with this key for the one that it has written."""
-    engine = RocksEngine(str(data), read_only=True)
-    try:
-        engine.get(key)
-    except EngineDamaged as error:
-        return "unique ID" not in str(error)
-    finally:
-        engine.close()
-    return True
+def _is_accepted(data: Path, file: int, first: bytes, last: bytes) -> bool:
+    """Whether RocksDB takes the table with this number and these keys for the one that it has written."""
+    with closing(RocksEngine(str(data), read_only=True)) as engine:
+        errors = _errors(engine, first) + _errors(engine, last)
+    return not any(f"unique ID on table file {file}." in error for error in errors)
+
+
+def _errors(engine: RocksEngine, key: bytes) -> list[str]:
+    """The damage in the tables that may have this key. A read ends at the newest table that has it. A scan
+    opens the older ones as well, but it may report the damage of a table that does not have the key."""
+    errors = []
+    for read in (lambda: engine.get(key), lambda: list(engine.scan(key, key + b"\0"))):
+        try:
+            read()
+        except EngineDamaged as error:
+            errors.append(str(error))
+    return errors
 
 
 def find_sessions(data: Path) -> list[bytes]:

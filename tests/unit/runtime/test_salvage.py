@@ -222,15 +222,22 @@ def test_an_unreadable_table_does_not_keep_others_from_being_copied(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("knows_session", [False, True])
 def test_a_table_without_index_and_copy_costs_what_it_may_have_had(
-    tmp_path: Path, stored: tuple[Path, Records]
+    tmp_path: Path,
+    stored: tuple[Path, Records],
+    monkeypatch: pytest.MonkeyPatch,
+    knows_session: bool,
 ) -> None:
+    """It costs nothing if the table can get a new end."""
+    if not knows_session:
+        monkeypatch.setattr("quoit.runtime.salvage.find_sessions", lambda data: [b"1" * 20])
     path, model = stored
     shutil.copytree(path, tmp_path, dirs_exist_ok=True)
     shutil.rmtree(tmp_path / "data" / "spare")
     oldest = min((tmp_path / "data").glob("*.sst"))
     lost = check(tmp_path, model, oldest.name, oldest.stat().st_size // BLOCK)
-    assert 0 < lost < len(model) // 4
+    assert lost == 0 if knows_session else 0 < lost < len(model) // 4
 
 
 def merged(stored: Path, place: Path) -> Path:

@@ -1,10 +1,12 @@
 """The index of a table is written again from its records."""
 
 import random
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from quoit.runtime.spares import SparedEngine
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.storage.engine import RocksEngine
 
@@ -45,3 +47,36 @@ def test_a_table_that_may_have_hidden_older_data_stays_as_it_is(tmp_path: Path) 
     newest.write_bytes(content[:-100] + bytes(100))
     assert renew_ends(tmp_path, find_sessions(tmp_path)) == []
     assert newest.read_bytes()[-100:] == bytes(100)
+
+
+def two_tables(engine: RocksEngine, data: Path) -> tuple[Path, dict[bytes, bytes]]:
+    """Write a table, and a newer one with its first and last key. Returns the older one and all records."""
+    rng = random.Random(1)
+    model = {b"m%03d" % number: rng.randbytes(300) for number in range(100)}
+    newer = {b"m000": b"new", b"m099": b"new"}
+    for records in (model, newer):
+        engine.write([([], dict(records))])
+        RocksEngine.flush(engine)
+    return min(data.glob("*.sst")), model | newer
+
+
+def spoil_end(table: Path) -> None:
+    content = table.read_bytes()
+    at = content.rindex(b"rocksdb.")
+    table.write_bytes(content[:at] + bytes(8) + content[at + 8 :])
+
+
+def read_all(data: Path) -> dict[bytes, bytes]:
+    with closing(RocksEngine(str(data), read_only=True)) as engine:
+        return dict(engine.scan(b"", b"\xff"))
+
+
+@pytest.mark.parametrize("kind", [RocksEngine, SparedEngine], ids=["no copy", "copy of the damage"])
+def test_a_table_gets_back_its_end_although_a_newer_one_has_its_first_and_last_key(
+    tmp_path: Path, kind: type[RocksEngine]
+) -> None:
+    with closing(kind(str(tmp_path))) as engine:
+        table, model = two_tables(engine, tmp_path)
+        spoil_end(table)
+    assert renew_ends(tmp_path, [b"1" * 20, *find_sessions(tmp_path)]) == [table.name]
+    assert read_all(tmp_path) == model
