@@ -82,6 +82,11 @@ def _has_whole_end(table: bytes) -> bool:
     return True
 
 
+def _has_new_end(table: bytes) -> bool:
+    """Whether this module has written the whole end of a table. RocksDB's own ends have more blocks."""
+    return _end(table)[1].keys() == {b"rocksdb.index", b"rocksdb.properties"}
+
+
 def _has_no_range_deletions(table: bytes) -> bool:
     """Whether the damaged end of a table still says that the table deletes no ranges."""
     name = b"range-deletions"
@@ -103,7 +108,12 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
         table = bytes(read_around(path))
         # Without its range deletions, a table would no longer hide what older tables have.
         is_oldest = all(last < low or high < first for _, low, high in tables[place + 1 :])
-        if _has_whole_end(table) or not (is_oldest or _has_no_range_deletions(table)):
+        is_whole = _has_whole_end(table)
+        if is_whole and _has_new_end(table):
+            # The process may have ended while it tried a wrong session.
+            if _is_accepted(data, int(path.stem), first, last):
+                continue
+        elif is_whole or not (is_oldest or _has_no_range_deletions(table)):
             continue
         number = _find_number(table)
         index = _read_index(table, last, number)

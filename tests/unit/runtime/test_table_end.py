@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from quoit.runtime import table_end
 from quoit.runtime.spares import SparedEngine
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.storage.engine import RocksEngine
@@ -80,3 +81,24 @@ def test_a_table_gets_back_its_end_although_a_newer_one_has_its_first_and_last_k
         spoil_end(table)
     assert renew_ends(tmp_path, [b"1" * 20, *find_sessions(tmp_path)]) == [table.name]
     assert read_all(tmp_path) == model
+
+
+def test_a_repair_that_ends_while_it_tries_a_wrong_session_can_be_repeated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def stop(*args: object) -> None:
+        raise SystemExit
+
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        older, model = two_tables(engine, tmp_path)
+        engine.write([([], {b"m050": b"new"})])
+        engine.flush()
+    tables = [older, max(tmp_path.glob("*.sst"))]
+    for table in tables:
+        spoil_end(table)
+        with monkeypatch.context() as patch, pytest.raises(SystemExit):
+            patch.setattr(table_end, "_is_accepted", stop)
+            renew_ends(tmp_path, [b"1" * 20])
+        assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
+        assert renew_ends(tmp_path, find_sessions(tmp_path)) == []
+    assert read_all(tmp_path) == model | {b"m050": b"new"}
