@@ -489,4 +489,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_table_end.py::"
         "test_a_table_gets_back_its_end_although_a_newer_one_has_its_first_and_last_key",
     ),
+    Mutant(
+        id="xE21",
+        what="a node whose log is damaged saves only the writes from before the flush that it has begun",
+        module="quoit.runtime.upkeep",
+        function="Upkeep._empty_buffer",
+        old="range(2)",
+        new="range(1)",
+        checks="test",
+        test=_TEST_DAMAGE_ALONE
+        + "test_damage_that_the_log_meets_while_the_node_runs_costs_no_write",
+    ),
 ]

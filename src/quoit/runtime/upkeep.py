@@ -97,12 +97,17 @@ class Upkeep:
             if not self._runner.ended:
                 self._engine.erase()
 
+    def _empty_buffer(self) -> None:
+        # The first round may only finish what the node has begun for a flush, without the writes since.
+        for _ in range(2):
+            while not self._engine.settle(_RECORDS_AT_ONCE):
+                pass
+
     def save(self) -> None:
         """Write everything to the disk, because the process ends without `close`. Blocks. If that fails, the
         next start depends on the log."""
         with suppress(QuoitError, TimeoutError):
-            while not self._engine.settle(_RECORDS_AT_ONCE):
-                pass
+            self._empty_buffer()
             # A flush may be under way in that thread.
             self._executor.submit(self._engine.flush).result(_SAVE_S)
 
@@ -110,8 +115,7 @@ class Upkeep:
         """Write everything to the disk, so that the next start has no entries to apply again, and close the
         engine. Calls `damaged` if the next start has to repair it."""
         try:
-            while not self._engine.settle(_RECORDS_AT_ONCE):
-                pass
+            self._empty_buffer()
             with suppress(DiskFull):
                 self._engine.flush()
         except EngineDamaged as error:

@@ -192,12 +192,18 @@ def test_damage_to_log_and_engine_costs_no_write_that_either_has(tmp_path: Path)
     run(main)
 
 
-def test_damage_that_the_log_meets_while_the_node_runs_costs_no_write(tmp_path: Path) -> None:
+@pytest.mark.parametrize("settling", [False, True])
+def test_damage_that_the_log_meets_while_the_node_runs_costs_no_write(
+    tmp_path: Path, settling: bool
+) -> None:
     async def main() -> None:
         driver = Driver(long(tmp_path))
         await driver.start()
         client = Client(driver)
         for number in range(20):
+            if settling and number == 5:
+                # A flush has begun to empty the buffer, so later writes belong to the next one.
+                assert not driver.directory.engine.settle(1)
             assert await client.ask("SET", f"k{number}", value(number)) == OK
         with open(min((tmp_path / "n1" / "log").glob("*.log")), "r+b") as file:
             file.seek(file.read().index(value(7).encode()))
