@@ -143,6 +143,17 @@ def test_a_result_has_the_columns_of_the_changed_table(
     assert cursor.fetchall() == [("b",)] * limit
 
 
+@pytest.mark.parametrize(("cached_statements", "comment"), [(0, 1), (128, 20_000)])
+def test_a_column_that_was_added_is_not_reported_as_a_duplicate(
+    process: Connect, cached_statements: int, comment: int
+) -> None:
+    """SQLite gives this statement a column of results, and apsw does not cache it."""
+    con = process(cached_statements=cached_statements)
+    con.execute("create table t(a)")
+    con.execute(f"alter table t /* {'x' * comment} */ add column b not null")
+    assert column(process(), "select name from pragma_table_info('t')") == ["a", "b"]
+
+
 def test_other_values_are_not_overwritten(db: redis.Redis, process: Connect) -> None:
     db.set("shop", "x")
     with pytest.raises(sqlite3.DatabaseError, match="not a database"):

@@ -250,7 +250,8 @@ class Session:
             if word in _CHECKED:
                 sqlite.authorizer = _authorize
             cursor.execute(sql, bindings, can_cache=word not in _CHECKED)
-            if columns and word not in _CHECKED:
+            # Some forms of ALTER have a column, too. They cannot be prepared again once they have run.
+            if columns and word not in _CHECKED and word != "ALTER":
                 columns = _present_columns(cursor, sql, bindings)
             rows = cursor.fetchall()
         except apsw.ExecTraceAbort:
