@@ -175,4 +175,15 @@ SQL_MUTANTS = [
         test="tests/unit/cli/test_sql.py::"
         + "test_an_import_keeps_the_rowids_when_it_changes_the_size_of_pages",
     ),
+    Mutant(
+        id="xSQLd10",
+        what="an export ignores a journal that has appeared meanwhile",
+        module="quoit.cli.sql",
+        function="_publish",
+        old="_check_target(file, replace, json)\n    if not replace:",
+        new="if not replace:",
+        checks="test",
+        test="tests/unit/cli/test_sql.py::"
+        + "test_an_export_respects_a_file_that_appears_meanwhile",
+    ),
 ]

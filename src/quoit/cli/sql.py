@@ -138,9 +138,7 @@ def export(
                 os.fsync(target.fileno())
             if not version:
                 fail(NOT_FOUND, "NOT_FOUND", missing, as_json=json)
-            if file.exists():
-                shutil.copymode(file, partial_file)
-            partial_file.replace(file)
+            _publish(partial_file, file, replace, json)
     except OSError as error:
         fail(FAILED, "FAILED", f"cannot write {file}: {error.strerror or error}", as_json=json)
     _report("Exported", name, file, file.stat().st_size, json)
@@ -155,6 +153,23 @@ def _check_target(file: Path, replace: bool, json: bool) -> None:
         if journal.exists() and journal.stat().st_size:
             message = f"{journal} exists, and SQLite would apply it to the new file"
             fail(CONFLICT, "CONFLICT", message, "choose another name", as_json=json)
+
+
+def _publish(complete: Path, file: Path, replace: bool, json: bool) -> None:
+    """Give a download its name. Raises OSError."""
+    # The file or a journal may have appeared during the download.
+    _check_target(file, replace, json)
+    if not replace:
+        try:
+            # Unlike a rename, this never overwrites a file.
+            os.link(complete, file)
+            return
+        except OSError:
+            # Unless the file has just appeared, the file system has no hard links.
+            _check_target(file, replace, json)
+    if file.exists():
+        shutil.copymode(file, complete)
+    complete.replace(file)
 
 
 def _report(kind: str, name: str, file: Path, length: int, json: bool) -> None:

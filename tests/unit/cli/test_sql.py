@@ -1,6 +1,7 @@
 """`quoit sql`, and the transfers behind it."""
 
 import io
+import os
 import random
 import shutil
 import sqlite3
@@ -76,6 +77,36 @@ def test_nothing_is_overwritten_unasked_or_by_a_bad_file(sql, tmp_path, quoit_me
         [b"shop"],
         -1,
     )
+
+
+@pytest.fixture
+def imported(sql, tmp_path):
+    with make(tmp_path / "in.db"):
+        assert sql("import", "shop", tmp_path / "in.db") == 0
+    return tmp_path / "in.db"
+
+
+@pytest.mark.parametrize(("name", "options"), [("out.db", []), ("out.db-wal", ["--replace"])])
+def test_an_export_respects_a_file_that_appears_meanwhile(
+    sql, imported, tmp_path, monkeypatch, name, options
+):
+    def slow(*arguments):
+        (tmp_path / name).write_bytes(b"theirs")
+        return download(*arguments)
+
+    monkeypatch.setattr("quoit.cli.sql.download", slow)
+    assert sql("export", "shop", tmp_path / "out.db", *options) == 5
+    assert sorted(tmp_path.iterdir()) == [imported, tmp_path / name]
+    assert (tmp_path / name).read_bytes() == b"theirs"
+
+
+def test_an_export_needs_no_hard_links(sql, imported, tmp_path, monkeypatch):
+    def refuse(*_):
+        raise PermissionError
+
+    monkeypatch.setattr(os, "link", refuse)
+    assert sql("export", "shop", tmp_path / "out.db") == 0
+    assert (tmp_path / "out.db").read_bytes() == imported.read_bytes()
 
 
 @pytest.mark.parametrize("name", ["shop", "{a}b", "a}b", "{}", "a{"])
