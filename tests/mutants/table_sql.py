@@ -186,4 +186,14 @@ SQL_MUTANTS = [
         test="tests/unit/cli/test_sql.py::"
         + "test_an_export_respects_a_file_that_appears_meanwhile",
     ),
+    Mutant(
+        id="xSQLd11",
+        what="a power cut can take the name of an exported file",
+        module="quoit.cli.sql",
+        function="_sync_names",
+        old="sync(directory)",
+        new="pass",
+        checks="test",
+        test="tests/unit/cli/test_sql.py::" + "test_an_export_makes_the_name_of_its_file_durable",
+    ),
 ]

@@ -1,5 +1,6 @@
 """`quoit sql` opens a shell on a SQLite database in a store, and imports and exports such databases."""
 
+import errno
 import os
 import shutil
 import sqlite3
@@ -12,6 +13,7 @@ from typing import Annotated
 import redis
 import typer
 
+from quoit.backup.place import sync
 from quoit.cli.cluster_client import size
 from quoit.cli.progress import showing
 from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
@@ -139,6 +141,7 @@ def export(
             if not version:
                 fail(NOT_FOUND, "NOT_FOUND", missing, as_json=json)
             _publish(partial_file, file, replace, json)
+        _sync_names(file.parent)
     except OSError as error:
         fail(FAILED, "FAILED", f"cannot write {file}: {error.strerror or error}", as_json=json)
     _report("Exported", name, file, file.stat().st_size, json)
@@ -170,6 +173,15 @@ def _publish(complete: Path, file: Path, replace: bool, json: bool) -> None:
     if file.exists():
         shutil.copymode(file, complete)
     complete.replace(file)
+
+
+def _sync_names(directory: Path) -> None:
+    try:
+        sync(directory)
+    except OSError as error:
+        # The user may only be allowed to write there, and some file systems cannot sync a directory.
+        if error.errno not in (errno.EACCES, errno.EINVAL):
+            raise
 
 
 def _report(kind: str, name: str, file: Path, length: int, json: bool) -> None:

@@ -1,5 +1,6 @@
 """`quoit sql`, and the transfers behind it."""
 
+import errno
 import io
 import os
 import random
@@ -98,6 +99,24 @@ def test_an_export_respects_a_file_that_appears_meanwhile(
     assert sql("export", "shop", tmp_path / "out.db", *options) == 5
     assert sorted(tmp_path.iterdir()) == [imported, tmp_path / name]
     assert (tmp_path / name).read_bytes() == b"theirs"
+
+
+@pytest.mark.parametrize("options", [[], ["--replace"]])
+@pytest.mark.parametrize(("error", "code"), [(0, 0), (errno.EINVAL, 0), (errno.EIO, 1)])
+def test_an_export_makes_the_name_of_its_file_durable(
+    sql, imported, tmp_path, monkeypatch, options, error, code
+):
+    durable = []
+
+    def fsync(descriptor):
+        if os.path.samestat(os.fstat(descriptor), tmp_path.stat()):
+            durable.extend(os.listdir(descriptor))
+            if error:
+                raise OSError(error, os.strerror(error))
+
+    monkeypatch.setattr(os, "fsync", fsync)
+    assert sql("export", "shop", tmp_path / "out.db", *options) == code
+    assert "out.db" in durable
 
 
 def test_an_export_needs_no_hard_links(sql, imported, tmp_path, monkeypatch):
