@@ -387,6 +387,17 @@ def test_a_writer_prolongs_its_lock_while_it_fetches_pages(
     assert all(kept)
 
 
+@pytest.mark.parametrize("step", ["task", "savepoint a"])
+def test_a_writer_prolongs_its_lock_with_tasks_and_savepoints(
+    con: Connection, process: Connect, step: str
+) -> None:
+    con.execute("insert into t values(1)")
+    lose_lock(con)
+    con._open().shared._asked_s -= 5
+    con.redis.rpush("{shop}tasks", 1) if step == "task" else con.execute(step)
+    assert remote_of(process()).begin(0) is None
+
+
 def test_a_signal_handler_does_not_wait_for_the_commit_that_it_has_interrupted(
     con: Connection, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -208,7 +208,7 @@ class Session:
         elif word == "BEGIN" and not self._explicit:
             if {"IMMEDIATE", "EXCLUSIVE"} & {*map(str.upper, text.words(sql))}:
                 file.denied = apsw.SQLITE_LOCK_RESERVED
-        elif word not in _CONTROL:
+        elif word not in _CONTROL or word == "SAVEPOINT":
             self._prolong()
         while True:
             try:
@@ -291,6 +291,8 @@ class Session:
                 self._begin_writing(time.monotonic() + self.timeout_s, alone=False)
             except _Locked:
                 raise self._fail_statement(_locked()) from None
+        else:
+            self._prolong()
         self._tasks.queued.append(task)
 
     def _begin_writing(self, until_s: float, *, alone: bool) -> None:
