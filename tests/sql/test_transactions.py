@@ -1,5 +1,6 @@
 """Snapshots, conflicts, shared commits, interruptions, and what would break a commit."""
 
+import gc
 import itertools
 import os
 import random
@@ -7,6 +8,7 @@ import sqlite3
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -545,6 +547,25 @@ def test_a_connection_that_is_dropped_lets_the_next_writer_in(con: Connection, u
     quoit.sql.connect(url, "shop").execute("insert into t values(1)")
     with con:
         con.execute("insert into t values(2)")
+    assert column(con) == [2]
+
+
+@pytest.mark.parametrize("sql", ["insert into t values(1)", "select 1; select 2"])
+def test_a_connection_that_is_dropped_after_an_error_needs_no_garbage_collector(
+    con: Connection, url: str, sql: str
+) -> None:
+    def careless() -> None:
+        own = quoit.sql.connect(url, "shop")
+        own.execute("insert into t values(1)")
+        with suppress(sqlite3.Error):
+            own.execute(sql)
+
+    gc.disable()
+    try:
+        careless()
+        quoit.sql.connect(url, "shop", 0, isolation_level=None).execute("insert into t values(2)")
+    finally:
+        gc.enable()
     assert column(con) == [2]
 
 

@@ -194,7 +194,11 @@ class Session:
                 self._leave()
         if isinstance(outcome, Result):
             return outcome
-        raise self._fail_statement(outcome)
+        try:
+            raise self._fail_statement(outcome)
+        finally:
+            # The error refers to this frame. In a cycle, a dropped connection would stay the writer.
+            del outcome
 
     def _attempt(
         self, sql: str, word: str, bindings: Any, until_s: float, *, alone: bool
