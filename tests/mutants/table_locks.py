@@ -176,4 +176,15 @@ LOCK_MUTANTS = [
         test="tests/unit/node/test_splitting.py::"
         + "test_a_second_watch_does_not_hide_a_change_after_one_that_waited_during_a_split",
     ),
+    Mutant(
+        id="xQ20",
+        what="a search asks for more names than fit into a frame",
+        module="quoit.node.search",
+        function="Search.go_on",
+        old="max(self.names.values()) > limits.LENT_BYTES_MAX",
+        new="False",
+        checks="test",
+        test=_TEST_UNDECLARED_KEYS
+        + "test_the_names_of_missing_keys_count_as_needed_from_their_shard",
+    ),
 ]

@@ -41,12 +41,13 @@ class Search:
     patterns  (database, pattern) if they use all keys that match. They can only be read when the whole
               database is locked, so the search ends there
     bytes     shard -> size of what it has shown
+    names     shard -> size of the names that it was asked for
     ended     whether `found` or `failed` was called
     """
 
     __slots__ = (
         "borrowed", "bytes", "clock", "ended", "failed", "found", "item", "keys", "later", "moments",
-        "patterns", "reader", "router", "until_us",
+        "names", "patterns", "reader", "router", "until_us",
     )  # fmt: skip
 
     def __init__(
@@ -75,6 +76,7 @@ class Search:
         self.keys: list[Key] = []
         self.patterns: list[tuple[int, bytes | None]] = []
         self.bytes: dict[int, int] = {}
+        self.names: dict[int, int] = {}
         self.ended = False
 
     def go_on(self) -> None:
@@ -98,7 +100,13 @@ class Search:
             return
         parts: dict[tuple[int, int], list[bytes]] = {}
         for db, key in missing:
-            parts.setdefault((self.router.shard(db, key), db), []).append(key)
+            shard = self.router.shard(db, key)
+            parts.setdefault((shard, db), []).append(key)
+            self.names[shard] = self.names.get(shard, 0) + len(key)
+        if max(self.names.values()) > limits.LENT_BYTES_MAX:
+            # The names must fit into one frame, now and when the keys are locked.
+            self._read_less()
+            return
         requests = [(shard, db, [self.reader, *keys]) for (shard, db), keys in parts.items()]
         self.moments.ask(requests, partial(self._answered, parts))
 
@@ -116,12 +124,18 @@ class Search:
                 now_ms = self.clock.now_us() // 1000
                 self.borrowed.add([(db, key) for key in keys], decode_lent(reply), now_ms)
         if too_much or max(self.bytes.values()) > limits.LENT_BYTES_MAX:
-            if not self.borrowed.ahead:
-                self._fail(resp.error(TOO_MUCH_LENT))
-                return
-            # Go on with what was locked, and read only what the commands certainly need.
-            self.borrowed.forget()
-            self.bytes = {}
+            self._read_less()
+        else:
+            self.go_on()
+
+    def _read_less(self) -> None:
+        """Go on with what was locked, and read only what the commands certainly need. Fail if that was
+        already too much for one shard."""
+        if not self.borrowed.ahead:
+            self._fail(resp.error(TOO_MUCH_LENT))
+            return
+        self.borrowed.forget()
+        self.bytes, self.names = {}, {}
         self.go_on()
 
     def give_up(self, now_us: int) -> bool:

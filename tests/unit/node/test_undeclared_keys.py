@@ -432,3 +432,18 @@ def test_a_search_goes_on_beside_the_long_commands_of_others():
         if cluster.writes:
             cluster.persist(1)
     assert client.replies[ticket] == b"$5\r\nfound\r\n"
+
+
+def test_the_names_of_missing_keys_count_as_needed_from_their_shard(monkeypatch):
+    """They would otherwise make a frame so large that the other node closes the connection."""
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 20_000)
+    cluster = Cluster(shards=2)
+    client = Client(cluster, cluster.leader())
+    source = (
+        "for i = 1, ARGV[1] do redis.call('GET', ('x'):rep(1000) .. i) end "
+        "return redis.call('INCR', 'count')"
+    )
+    assert client.ask("EVAL", source, "0", "60").startswith(b"-ERR too much is needed from one")
+    # The guesses would be too much, but what the script needs is not.
+    assert client.ask("EVAL", source, "0", "10") == b":1\r\n"
+    assert settled(cluster)
