@@ -307,3 +307,20 @@ def test_scripts_over_several_shards_let_the_node_send_its_heartbeats():
         cluster.pass_ms(10)
     assert [client.replies.get(ticket) for client, ticket in asked] == [b":1\r\n"] * 12
     assert max(spans) < 100_000
+
+
+def test_the_libraries_of_a_restore_share_the_time_of_one_command():
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    for number in range(10):
+        source = f"#!lua name=l{number}\nredis.register_function('f{number}', type)"
+        client.ask("FUNCTION", "LOAD", source)
+    payload = client.ask("FUNCTION", "DUMP").split(b"\r\n", 1)[1][:-2]
+    assert client.ask("FUNCTION", "DELETE", "l0") == b"+OK\r\n"
+    # Each library seems to take a second or more.
+    scripts = client.node.commands.scripts
+    scripts.now_us = iter(range(0, 1 << 40, 1_000_000)).__next__
+    assert b"ran for too long" in client.ask("FUNCTION", "RESTORE", payload, "FLUSH")
+    scripts.now_us = cluster.clock.now_us
+    assert client.ask("FCALL", "f0", "0").startswith(b"-ERR Function not found")
+    assert client.ask("FCALL", "f9", "0") == b"$5\r\ntable\r\n"

@@ -2,9 +2,11 @@
 
 import msgspec
 
+from quoit.base import limits
 from quoit.data.commands.dump import LIBRARIES, open_, seal
 from quoit.data.commands.parse import integer_or_none
 from quoit.data.commands.scripting import FLAGS_OF_CALLS, give_way, keys_and_arguments, keys_of_call
+from quoit.data.deadline import Overdue
 from quoit.data.errors import CommandError
 from quoit.data.glob import Glob
 from quoit.data.scripts.cache import Usage, digest
@@ -213,7 +215,11 @@ def _restore(view: View, args: list[bytes], context: Context) -> None:
             raise CommandError(f"ERR Library {_plain(name)} already exists")
         if policy == b"FLUSH" or name in names:
             delete(view, name, one)
+    # Loading each library may take as long as a script.
+    until_us = context.scripts.now_us() + limits.TRANSACTION_US
     for source in sources:
+        if context.scripts.now_us() > until_us:
+            raise Overdue(limits.TRANSACTION_US)
         _load(view, [source], context)
 
 
