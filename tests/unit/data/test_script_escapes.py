@@ -229,3 +229,10 @@ def test_the_time_limit_includes_passing_many_arguments(
     shard.scripts.run_us_max = 20_000
     assert shard.run(*command, 0, "few") == b":1\r\n"
     assert b"ran for too long" in shard.run(*words)
+
+
+def test_the_time_limit_ends_slow_searches_in_a_single_character() -> None:
+    shard = Shard()
+    shard.scripts.run_us_max = 200
+    reply = shard.run("EVAL", "return ('a'):find(('a*'):rep(300) .. 'b')", 0)
+    assert b"ran for too long" in reply

@@ -119,7 +119,8 @@ local function steps(size, pattern)
     end
     weights[pattern], known = weight, known + 1
   end
-  return size ^ weight.power * weight.factor
+  -- Even a single character can be matched by each of the items in turn.
+  return (size == 1 and 2 or size) ^ weight.power * weight.factor
 end
 
 -- Match `items` at `from`. Returns the position after the match or nil, a function that returns a capture by its
