@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterator
 from itertools import islice
 
+from quoit.base.limits import KEY_BYTES_MAX
 from quoit.data.collections.hash import Hash
 from quoit.data.collections.list import List
 from quoit.data.collections.map import Map
@@ -64,6 +65,8 @@ class Guesses:
         """Keys whose names are formed like that of `key`, with the elements next to the one in its name, or
         with the following numbers if the keys `used` suggest that. Each kind has at most 2 * `count`."""
         found: list[bytes] = []
+        if len(key) > KEY_BYTES_MAX:
+            return found  # No such key can exist, and the search for its number would take long.
         start, end = self._element_in(key)
         if start < end:
             members, place = self.places[key[start:end]]

@@ -6,6 +6,7 @@ from quoit.base import limits
 from quoit.node.services import coordinator, participant
 from quoit.node.services.participant import Vote
 from quoit.shard.borrowed import Borrowed
+from quoit.shard.guesses import Guesses
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters
 from tests.unit.node.test_spanning import key_in, settled
@@ -447,3 +448,26 @@ def test_the_names_of_missing_keys_count_as_needed_from_their_shard(monkeypatch)
     # The guesses would be too much, but what the script needs is not.
     assert client.ask("EVAL", source, "0", "10") == b":1\r\n"
     assert settled(cluster)
+
+
+def test_a_search_does_not_gather_names_without_end(monkeypatch):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 20_000)
+    search, found = Borrowed.search, []
+
+    def noted(borrowed, *args):
+        try:
+            return search(borrowed, *args)
+        finally:
+            found.append(len(borrowed.used))
+
+    monkeypatch.setattr(Borrowed, "search", noted)
+    cluster = Cluster(shards=2)
+    source = "for i = 1, 500 do redis.pcall('GET', ('x'):rep(1000) .. i) end"
+    reply = Client(cluster, cluster.leader()).ask("EVAL", source, "0")
+    assert reply.startswith(b"-ERR too much is needed from one")
+    assert 0 < max(found) < 100
+
+
+def test_nothing_is_guessed_from_a_name_that_is_too_long_for_a_key():
+    start = b"x" * limits.KEY_BYTES_MAX
+    assert Guesses().relatives(start + b"2", {start + b"1": None}, 4) == []

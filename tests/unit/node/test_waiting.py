@@ -1075,9 +1075,9 @@ def test_a_client_at_the_end_of_a_long_line_gets_nil_only_if_nothing_is_left(
         client.ask("BLPOP", "q", "0")
     last.ask("BLPOP", "q", "0.06")
     Client(cluster, here).send("RPUSH", "q", *map(str, range(elements)))
-    pass_commits(cluster, 12)
+    pass_commits(cluster, 70)
     assert first.replies == {1: pair("q", "0")}
-    assert (last.replies[1] == NIL) == (elements == 1)
+    assert last.replies[1] == (NIL if elements == 1 else pair("q", "29"))
 
 
 @pytest.mark.parametrize("here", [1, 2, 3])

@@ -102,8 +102,8 @@ class Caching:
         return reply
 
     def blocks(self, spec: Spec, args: list[bytes]) -> Callable[[bytes], bytes]:
-        """Names do not wait for the reply to this read, because it may block for ever. Returns a function that
-        repeats the names of its keys after the reply, which would otherwise stay in the cache."""
+        """Names do not wait for the reply to this read, because it may block for ever. Returns a function
+        that repeats the names of its keys after the reply, which would otherwise stay in the cache."""
         self._blocked = blocked = dict.fromkeys(keys_of(spec, args), False)
 
         def repeat_names(reply: bytes) -> bytes:

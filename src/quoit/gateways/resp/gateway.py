@@ -120,6 +120,11 @@ class Teller(Protocol):
     """What can describe a node and its cluster (`quoit.cluster.member.Member`)."""
 
     @property
+    def lost(self) -> str:
+        """What damage to the node's disk has cost, as text for people; empty if nothing is lost."""
+        ...
+
+    @property
     def channels(self) -> Channels:
         """What clients have subscribed to."""
         ...

@@ -18,8 +18,8 @@ for a client that has gone meanwhile, it goes back (returning.py).
 A command with keys in several shards is stuck while one of them has no leader. It keeps its place, but those
 behind it that do not need all of these shards may pass it.
 
-A line serves one command per commit. So a command whose time ends while the line is moving looks once out of
-turn, because there may be enough for all.
+A line serves one command per commit. So a command whose time ends while the line is moving keeps its place a
+little longer, because there may be enough for all.
 """
 
 import heapq
@@ -68,6 +68,8 @@ _STUCK_US = 1_000_000
 _GRACE_US = 200_000
 """How long an attempt may go on undisturbed although the command's time is over. Ending the wait aborts a
 transaction over several shards, and keeps any attempt from going to another leader."""
+_OVERTIME_US = 1_000_000
+"""How long a command may stay in a moving line after its time is over."""
 _FORGET_US = 3 * _REPEAT_US
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
@@ -553,14 +555,17 @@ class Waiting(Service):
                         del replica.wanted[physical]
 
     def _time_out(self, wait: _Wait, now_us: int) -> None:
-        """The command's time is over. If there may be something for it, it gets one last attempt."""
+        """The command's time is over. If there may be something for it, it may stay until its turn."""
         if wait.kind == _ALL:
             self.end(wait.item.origin)
         elif wait.trying and now_us < wait.tried_us + _GRACE_US:
             self._end_at(wait.tried_us + _GRACE_US, wait)
-        elif not wait.trying and any(line.is_moving(now_us) for line in wait.lines):
-            self._end_at(now_us + _GRACE_US, wait)
-            self._try(wait)
+        elif (
+            not wait.trying
+            and now_us < wait.deadline_us + _OVERTIME_US
+            and any(line.is_moving(now_us) for line in wait.lines)
+        ):
+            self._end_at(now_us + 1, wait)
         else:
             self.end(wait.item.origin)
 
