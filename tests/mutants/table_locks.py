@@ -129,8 +129,8 @@ LOCK_MUTANTS = [
         old="if item.once is not None and home_of() != keeper:",
         new="if False:",
         checks="test",
-        test="tests/unit/node/test_repetitions.py::"
-        + "test_a_multi_without_keys_counts_once_although_its_database_moves_during_the_search",
+        test="tests/unit/node/test_homes_of_receipts.py::test_a_write_counts_once_whenever_its_shard_changes"
+        + "[paxos-watched-scripts-in-a-database-split-searching-True]",
     ),
     Mutant(
         id="xQ10",

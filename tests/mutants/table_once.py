@@ -11,6 +11,10 @@ _REPLICA = "quoit.shard.replica"
 _DISPATCHER = "quoit.node.dispatcher"
 _KNOWN = "tests/unit/node/test_receipts.py::"
 _MORE = "tests/unit/node/test_repetitions.py::"
+_HOMES = (
+    "tests/unit/node/test_homes_of_receipts.py::"
+    "test_a_write_counts_once_whenever_its_shard_changes[paxos-{}]"
+)
 
 _REPEATS: dict[str, Any] = {
     "safety_us": 5_000_000, "clients": 1, "pipeliners": 0, "readers": 0, "collectors": 0, "transactors": 0,
@@ -168,9 +172,49 @@ ONCE_MUTANTS = [
         what="a transaction on a whole database leaves its receipt in the wrong half of a split",
         module="quoit.node.services.coordinator",
         function="Coordinator.begin",
-        old="if self._has_other_home(replica, item):",
+        old="if replica.state.epoch and has_other_home(self.commands.router, replica.id, item):",
         new="if False:",
         checks="test",
         test=_MORE + "test_a_transaction_on_a_whole_database_counts_once_although_its_shard_splits",
+    ),
+    Mutant(
+        id="xI41",
+        what="a shard runs a MULTI whose home it has split off",
+        module=_DISPATCHER,
+        function="Dispatcher._is_right",
+        old="item.spec is EXEC and has_other_home(self.router, replica.id, item)",
+        new="False",
+        checks="test",
+        test=_HOMES.format("multi-on-a-database-split-repetition-on-its-way-True"),
+    ),
+    Mutant(
+        id="xI42",
+        what="a MULTI stays in the queue of a shard that has split off its home",
+        module=_DISPATCHER,
+        function="Dispatcher.slots_moved",
+        old="partial(self._is_right, replica)",
+        new="replica.owns",
+        checks="test",
+        test=_HOMES.format("script-with-rights-split-queued-True"),
+    ),
+    Mutant(
+        id="xI43",
+        what="watched scripts without keys leave their receipt beside the watched keys",
+        module=_DISPATCHER,
+        function="Dispatcher.submit_on",
+        old="if transaction.commands or once",
+        new="if once",
+        checks="test",
+        test=_HOMES.format("watched-scripts-split-done-False"),
+    ),
+    Mutant(
+        id="xI44",
+        what="scripts follow keys that were watched in another database",
+        module=_DISPATCHER,
+        function="Dispatcher.submit_on",
+        old=" or may_lose_home(self.router, transaction)",
+        new="",
+        checks="test",
+        test=_HOMES.format("watched-scripts-after-select-split-on-its-way-True"),
     ),
 ]

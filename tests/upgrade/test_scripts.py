@@ -1,5 +1,7 @@
 """Scripts and functions over several shards while nodes of two releases lead them."""
 
+import itertools
+
 import pytest
 
 from tests.upgrade.releases import RELEASED, cluster_of
@@ -102,3 +104,24 @@ def test_scripts_over_several_shards_are_short_while_an_older_release_locks_thei
     cluster.lead(1, 0)
     cluster.lead(3, 1)
     assert ask().startswith(b"-ERR the script ran for too long (at most 5000 ms")
+
+
+def test_a_split_shard_accepts_scripts_without_keys_where_an_older_node_sends_them(old, new):
+    cluster = cluster_of({1: new, 2: new, 3: old})
+    cluster.pass_ms(3000)
+    cluster.lead(1)
+    assert cluster.members[1].splitting.begin(0, 8192, 1, 0) == ""
+    cluster.pass_ms(2000)
+    cluster.lead(1, 1)
+    client = cluster.client(3)
+    evaluate = old.part("data.table").COMMANDS[b"EVAL"]
+    # Database 1 and the key "a" are in the new shard, database 0 begins in the old one.
+    for own_db, db, watched in itertools.product((0, 1), (0, 1), (False, True)):
+        client.session.db = own_db
+        if watched:
+            assert client.watch(b"a") == b"+OK\r\n"
+        client.ticket += 1
+        queue = [(db, evaluate, [b"EVAL", b"return redis.call('SET', 'n', 1)", b"0"])]
+        client.node.commands.submit_transaction(client.session, client.ticket, queue)
+        cluster.pass_ms(200)
+        assert client.replies[client.ticket] == b"*1\r\n+OK\r\n"

@@ -314,7 +314,7 @@ class Forwarder:
                 except PeerFault as error:
                     origin.deliver(request, resp.error(f"EXECABORT {error}"))
                     continue
-                self._received_transaction(origin, kind, message, once, flags)
+                self._received_transaction(origin, kind, message, once, flags, db)
                 continue
             spec = VERSIONS if flags & WATCH_VERSIONS else find(args[0]) if args else None
             known = 0 <= db < DATABASES or (db == META_DB and args[0] in INTERNAL)
@@ -350,6 +350,7 @@ class Forwarder:
         message: TransactionForward,
         once: Once | None,
         flags: int,
+        first_db: int,
     ) -> None:
         commands: list[tuple[int, Spec, list[bytes]]] = []
         for db, args in message.commands:
@@ -367,7 +368,7 @@ class Forwarder:
             return
         watched = {(db, key): version for db, key, version in message.watched}
         transaction = Transaction(watched, commands, message.alone, message.rights)
-        item = Item(origin, message.request, kind, transaction, 0, message.proto, once)
+        item = Item(origin, message.request, kind, transaction, first_db, message.proto, once)
         self._receive(origin, message.shard, item, True)
 
     def _receive(self, origin: RemoteOrigin, shard: int, item: Item, after_write: bool) -> None:

@@ -7,7 +7,7 @@ from quoit.node.router import Router
 from quoit.shard.batch import EXEC, MOMENT, SPANNING, VERSIONS, Transaction, declared_keys
 from quoit.shard.items import Item
 
-__all__ = ["has_fixed_home", "is_gone", "route_again"]
+__all__ = ["has_other_home", "is_gone", "may_lose_home", "route_again"]
 
 
 def route_again(
@@ -22,7 +22,7 @@ def route_again(
     # Only a node that leads one of the shards may choose another home than the rest does. If it does not
     # lead that any more, the next leader gives the transaction a receipt.
     may_choose = item.once is None and shard in serving
-    if (spec is SPANNING and not may_choose) or (spec is EXEC and has_fixed_home(router, item)):
+    if (spec is SPANNING and not may_choose) or (spec is EXEC and (args.commands or item.once)):
         # The home need not have any of the keys.
         shards[router.home_of(args.commands)] = None
     elif not shards and (is_transaction or spec.first_key) and is_gone(router, shard):
@@ -54,12 +54,32 @@ def route_again(
     return to, item.becomes(spec, args)
 
 
-def has_fixed_home(router: Router, item: Item) -> bool:
-    """Whether a repetition of this transaction looks for its receipt in the shard `Router.home_of` names.
-    A MULTI whose commands use no shard runs where its watched keys are, or its connection's database."""
+def has_other_home(router: Router, shard: int, item: Item) -> bool:
+    """Whether the shard's leader must send a transaction back, because a repetition would look for its
+    receipt in another shard.
+
+    If its commands use no shard, nodes of releases up to 93147119 send it to the shard of its watched keys,
+    or else to that of `item.db`. Unless that is its home anyway, they would never find another one."""
+    if item.once is None:
+        return False
     transaction: Transaction = item.args
-    return item.once is not None and (
-        transaction.alone or bool(router.transaction({}, transaction.commands))
+    commands = transaction.commands
+    if router.home_of(commands) == shard:
+        return False
+    if transaction.alone or router.transaction({}, commands):
+        return True
+    return not transaction.watched and bool(commands) and item.db == commands[0][0]
+
+
+def may_lose_home(router: Router, transaction: Transaction) -> bool:
+    """Whether a split could move the transaction's home although `has_other_home` does not notice it, and
+    its watched keys stay. The first shard always remains the first one of database 0."""
+    commands = transaction.commands
+    db = commands[0][0] if commands and transaction.watched else 0
+    return (
+        db != 0
+        and all(watched_db != db for watched_db, _ in transaction.watched)
+        and not router.transaction({}, commands)
     )
 
 

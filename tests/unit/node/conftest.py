@@ -25,6 +25,7 @@ ON_ONE_PROTOCOL = {
     "test_full_disk.py",
     "test_history.py",
     "test_holdings.py",
+    "test_homes_of_receipts.py",
     "test_kept_replies.py",
     "test_large_removals.py",
     "test_later_writes.py",
