@@ -217,4 +217,14 @@ ONCE_MUTANTS = [
         checks="test",
         test=_HOMES.format("watched-scripts-after-select-split-on-its-way-True"),
     ),
+    Mutant(
+        id="xI45",
+        what="the only shard changes its libraries without a receipt",
+        module="quoit.node.fanout",
+        function="fan_out",
+        old=" or needs_receipt:",
+        new=":",
+        checks="test",
+        test=_HOMES.format("function-split-done-True"),
+    ),
 ]

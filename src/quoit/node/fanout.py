@@ -98,6 +98,10 @@ def led_here(
     return [shard for shard in shards if leaders[shard] in (0, dispatcher.config.node_id)]
 
 
+def _changes_libraries(spec: Spec, args: list[bytes]) -> bool:
+    return spec.name == "FUNCTION" and args[1].upper() in CHANGES_LIBRARIES
+
+
 class _FanOut(Origin):
     """session   the client's
     spec      the client's command
@@ -190,7 +194,7 @@ class _Gather(_FanOut):
         if self.session.given_up:
             return
         router, session, spec = self.dispatcher.router, self.session, self.spec
-        changes = spec.name == "FUNCTION" and self.args[1].upper() in CHANGES_LIBRARIES
+        changes = _changes_libraries(spec, self.args)
         if changes and len(router.all_shards) > 1 and not self.apart:
             self._change_together()
             return
@@ -443,7 +447,13 @@ def fan_out(
     router = dispatcher.router
     db = session.db
     kind = spec.fanout
-    if not kind or spec.name in ("FLUSHDB", "FLUSHALL"):
+    # The parts of a `_Gather` do not have the client's number, so a repetition would not be recognized.
+    needs_receipt = (
+        _changes_libraries(spec, args)
+        and len(router.all_shards) == 1
+        and session.once(ticket, write=True) is not None
+    )
+    if not kind or spec.name in ("FLUSHDB", "FLUSHALL") or needs_receipt:
         transaction = Transaction({}, [(db, spec, args)], alone=True)
         shards = router.transaction({}, transaction.commands)
         return dispatcher.submit_on(session, ticket, transaction, shards)

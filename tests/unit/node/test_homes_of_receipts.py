@@ -68,6 +68,7 @@ WRITES = {
     "script": Write([(1, _OTHER)], ONE, "alone", db=1),
     "script-with-rights": Write([(1, _OTHER)], ONE, "rights", db=1),
     "flush": Write([(1, "FLUSHDB")], OK, "alone", db=1),
+    "function": Write([(0, "FUNCTION DELETE lib")], OK, "alone", shards=1),
     "multi": Write([(0, "INCR a"), (0, f"INCR {STAYS}")], multi(ONE, ONE)),
     "multi-on-all-keys": Write([(0, "FLUSHDB"), (0, "INCR a")], multi(OK, ONE), shards=1),
     "multi-on-a-database": Write(
@@ -149,6 +150,10 @@ def test_a_write_counts_once_whenever_its_shard_changes(name, change, moment, co
     number = next(number for number, node in cluster.nodes.items() if not node.serving)
     first, second, other = (Client(cluster, number) for _ in range(3))
     other.ask("RPUSH", "{a}list", "1", "2")
+    if name == "function":
+        other.ask(
+            "FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() end)"
+        )
     other.session.db = 1
     assert other.ask("SET", "earlier", "1") == OK
     first.session.db = write.db
