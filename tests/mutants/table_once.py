@@ -227,4 +227,15 @@ ONCE_MUTANTS = [
         checks="test",
         test=_HOMES.format("function-split-done-True"),
     ),
+    Mutant(
+        id="xI46",
+        what="writes leave the parking together with an earlier DBSIZE, which may be asked again",
+        module="quoit.node.parking",
+        function="Parking._release",
+        old=" or (holds and owner.under_way)",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_order_of_reads.py::"
+        + "test_a_parked_command_on_all_keys_sees_no_later_write_after_a_split",
+    ),
 ]

@@ -23,7 +23,7 @@ from quoit.shard.items import Item, Origin
 from quoit.shard.replica import Replica
 from quoit.wire import resp
 
-__all__ = ["MOVED", "MOVING", "Dispatcher", "fan_out", "led_here"]
+__all__ = ["MOVED", "MOVING", "Dispatcher", "fan_out", "holds_pipeline", "led_here"]
 
 
 MOVED = resp.error(SLOTS_MOVED)
@@ -292,6 +292,12 @@ class _Gather(_FanOut):
                 bodies.append(body)
             return b"*%d\r\n%b" % (count, b"".join(bodies))
         return min(self.parts)
+
+
+def holds_pipeline(item: Item) -> bool:
+    """Whether the item is a part of a command for whose reply the later ones of its client have to wait."""
+    origin = item.origin
+    return type(origin) is _Gather and origin.spec.name in _REPEATED_READS
 
 
 class _Any(_FanOut):

@@ -12,7 +12,7 @@ import msgspec
 from quoit.base import limits
 from quoit.data.scripts.cache import TURN_US
 from quoit.data.table import COMMANDS
-from quoit.node.fanout import MOVED
+from quoit.node.fanout import MOVED, holds_pipeline
 from quoit.node.rerouting import is_gone, route_again
 from quoit.node.session import Pipeline, Session
 from quoit.shard.batch import BLOCKED, MOMENT, SPANNING
@@ -107,9 +107,14 @@ class Parking:
         owner.window = min(2 * owner.window, limits.PIPELINE_COMMANDS_MAX)
         owner.begin_burst()
         count = 0
+        holds = False
         for place, (ticket, shard, item, until) in enumerate(waiting[: owner.window]):
-            if not owner.may_run:
+            if not owner.may_run or (holds and owner.under_way):
                 break
+            # All parts of a command leave together.
+            holds = holds_pipeline(item) and (
+                place + 1 == len(waiting) or waiting[place + 1][0] != ticket
+            )
             if router.changes or item.spec is SPANNING:
                 shard, item = route_again(router, commands.serving, shard, item)
                 waiting[place] = (ticket, shard, item, until)
@@ -152,6 +157,8 @@ class Parking:
             owner.sent()
             commands.counters["refused"] += 1
             commands.answer(shard, item, _AFTER_DOUBT if is_doubtful else _NO_LEADER % shard)
+        if holds and owner.under_way:
+            owner.hold()
         del waiting[:count]
         if not waiting:
             del self.pipelines[owner]

@@ -207,3 +207,22 @@ def test_a_command_on_all_keys_sees_no_later_write_although_its_shard_splits(rea
     split_before_arrival(cluster, client)
     assert client.replies[ticket] == reply
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.parametrize(
+    ("read", "reply"), [("DBSIZE", b":1\r\n"), ("KEYS b", b"*1\r\n$1\r\nb\r\n")]
+)
+def test_a_parked_command_on_all_keys_sees_no_later_write_after_a_split(read, reply, shards):
+    cluster = Cluster(shards=shards)
+    client = Client(cluster, next(one for one, node in cluster.nodes.items() if not node.serving))
+    client.ask("SET", "b", "v")
+    client.send_watch("b")
+    ticket = client.send(*read.split())
+    client.send("DEL", "b")
+    client.session.blocked = True
+    cluster.run()
+    client.session.blocked = False
+    split_before_arrival(cluster, client, HALF // 2, child=2)
+    assert client.replies[ticket] == reply
+    assert cluster.idle()

@@ -629,13 +629,13 @@ def test_a_second_watch_does_not_hide_a_change_after_one_that_waited_during_a_sp
     assert client.transact(f"SET {high} mine") == b"*-1\r\n"
 
 
-def split_before_arrival(cluster, client, at=HALF):
-    """The only shard splits while the commands that the client has just sent are on their way to it."""
+def split_before_arrival(cluster, client, at=HALF, child=1):
+    """The first shard splits while the commands that the client has just sent are on their way to it."""
     cluster.slow = {(client.number, cluster.leader())}
     cluster.run()
     late, cluster.waiting, cluster.slow = cluster.waiting, [], set()
     assert late
-    split(cluster, at=at)
+    split(cluster, at=at, child=child)
     cluster.frames += late
     cluster.pass_ms(100)
 
