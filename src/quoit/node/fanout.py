@@ -31,7 +31,7 @@ MOVED = resp.error(SLOTS_MOVED)
 slots now must be asked."""
 _OLDER_RELEASE = b"-EXECABORT this node does not know one of the commands"
 MOVING = b"-TRYAGAIN shards are splitting or merging; nothing was changed, try again\r\n"
-_REPEATED_READS = ("DBSIZE", "KEYS")
+_REPEATED = ("DBSIZE", "FUNCTION", "KEYS")
 """Later commands of the client wait for the reply to these, because they run again after MOVED."""
 _OWN_PAGE_KEYS = 1000
 _OWN_PAGES = (20, 40)
@@ -218,7 +218,7 @@ class _Gather(_FanOut):
             low, high = slots[shard]
             guarded = [guard.name.encode(), b"%d" % low, b"%d" % high, *self.args]
             self._send(shard, Item(self, number, guard, guarded, self.db, self.proto))
-        if spec.name in _REPEATED_READS:
+        if spec.name in _REPEATED:
             session.hold()
 
     def _change_together(self) -> None:
@@ -297,7 +297,7 @@ class _Gather(_FanOut):
 def holds_pipeline(item: Item) -> bool:
     """Whether the item is a part of a command for whose reply the later ones of its client have to wait."""
     origin = item.origin
-    return type(origin) is _Gather and origin.spec.name in _REPEATED_READS
+    return type(origin) is _Gather and origin.spec.name in _REPEATED
 
 
 class _Any(_FanOut):

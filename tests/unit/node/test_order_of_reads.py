@@ -226,3 +226,14 @@ def test_a_parked_command_on_all_keys_sees_no_later_write_after_a_split(read, re
     split_before_arrival(cluster, client, HALF // 2, child=2)
     assert client.replies[ticket] == reply
     assert cluster.idle()
+
+
+def test_a_function_can_be_called_right_behind_its_load_although_the_only_shard_splits():
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    library = "#!lua name=lib\nredis.register_function('f', function() return 7 end)"
+    client.send("FUNCTION", "LOAD", library)
+    ticket = client.send("FCALL", "f", "1", "b")
+    split_before_arrival(cluster, client)
+    assert client.replies[ticket] == b":7\r\n"
+    assert cluster.idle()
