@@ -83,7 +83,7 @@ ONCE_MUTANTS = [
         old="shard = self.router.home_of(transaction.commands)",
         new="pass",
         checks="test",
-        test=_MORE + "test_an_exec_is_recognized_although_its_watched_key_is_forgotten",
+        test=_HOMES.format("watched-scripts-split-done-True"),
     ),
     Mutant(
         id="xI7",
@@ -170,12 +170,12 @@ ONCE_MUTANTS = [
     Mutant(
         id="xI40",
         what="a transaction on a whole database leaves its receipt in the wrong half of a split",
-        module="quoit.node.services.coordinator",
-        function="Coordinator.begin",
-        old="if replica.state.epoch and has_other_home(self.commands.router, replica.id, item):",
+        module="quoit.node.rerouting",
+        function="has_other_home",
+        old="if transaction.alone or router.transaction({}, commands):",
         new="if False:",
         checks="test",
-        test=_MORE + "test_a_transaction_on_a_whole_database_counts_once_although_its_shard_splits",
+        test=_HOMES.format("multi-on-a-database-split-repetition-on-its-way-True"),
     ),
     Mutant(
         id="xI41",
@@ -185,7 +185,7 @@ ONCE_MUTANTS = [
         old="item.spec is EXEC and has_other_home(self.router, replica.id, item)",
         new="False",
         checks="test",
-        test=_HOMES.format("multi-on-a-database-split-repetition-on-its-way-True"),
+        test=_HOMES.format("multi-of-scripts-split-on-its-way-True"),
     ),
     Mutant(
         id="xI42",
