@@ -76,6 +76,17 @@ DATA_MUTANTS = [
         scenario="away-while-level-rises",
     ),
     Mutant(
+        id="xB5b",
+        what="sealing that an earlier release began goes on to the newest protocol, without its day",
+        module="quoit.cluster.levels",
+        function="Levels._next_level",
+        old="min(newest, self._highest_seal()) if self._left_us() else newest",
+        new="0 if self._left_us() and self._highest_seal() <= self.cluster.state.level else newest",
+        checks="test",
+        test="tests/unit/cluster/test_levels.py::"
+        + "test_directories_that_an_earlier_release_sealed_wait_for_the_next_protocol",
+    ),
+    Mutant(
         id="xB6",
         what="a command that fails leaves half of its change in a collection that stays open",
         module="quoit.data.view",
