@@ -219,10 +219,17 @@ def test_nothing_goes_while_the_store_has_lost_keys(tmp_path, backup, capsys):
     assert len(list(place.glob("at-*"))) >= 4
 
 
-def test_a_store_of_an_older_release_counts_as_whole():
+@pytest.mark.parametrize(
+    "error",
+    [
+        redis.ResponseError("unknown subcommand 'LOST'. Try HISTORY HELP."),
+        redis.exceptions.NoPermissionError("User b has no permissions to run 'history|lost'"),
+    ],
+)
+def test_a_store_that_does_not_tell_of_its_losses_counts_as_whole(error):
     class Older:
         def execute_command(self, *words):
-            raise redis.ResponseError("unknown subcommand 'LOST'. Try HISTORY HELP.")
+            raise error
 
     assert not Source(Older()).has_lost_keys()
 

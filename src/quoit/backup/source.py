@@ -46,9 +46,11 @@ class Source:
 
     def has_lost_keys(self) -> bool:
         """Whether damage has cost the node that answers some keys (runtime/lost.py), which a base leaves out.
-        False if it runs an older release, which does not tell."""
+        False if it runs an older release, or if the user has only the subcommands that a backup needs."""
         try:
             return bool(self._ask("LOST"))
+        except NoPermissionError:
+            return False
         except BackupError as error:
             reason = str(error).removeprefix(_NO_BACKUP)
             if "unknown subcommand" in reason:
