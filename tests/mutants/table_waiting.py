@@ -18,6 +18,7 @@ _TEST_EXPIRY = "tests/unit/node/test_expiry.py::"
 _TEST_CONNECTION = "tests/unit/gateways/test_connection.py::"
 _TEST_DRIVER = "tests/unit/runtime/test_driver.py::"
 _TEST_WAITING = "tests/unit/node/test_waiting.py::"
+_TEST_GONE = "tests/unit/gateways/test_gone_while_blocked.py::"
 _TEST_MESSAGES = "tests/unit/gateways/test_messages.py::"
 _WAITING = "quoit.node.services.waiting"
 _RETURNING = "quoit.node.services.returning"
@@ -241,6 +242,17 @@ WAITING_MUTANTS = [
         checks="test",
         test=_TEST_WAITING
         + "test_an_element_goes_back_if_a_client_hangs_up_that_has_waited_behind_another",
+    ),
+    Mutant(
+        id="xW43",
+        what="the next command of a client that has hung up while it waited loses an element",
+        module=_WAITING,
+        function="Waiting._finish",
+        old="session in self._gone",
+        new="(session in self._gone and wait.has_waited)",
+        checks="test",
+        test=_TEST_GONE
+        + "test_a_client_that_hangs_up_while_it_waits_takes_nothing_with_its_next_commands",
     ),
     *MESSAGE_MUTANTS,
 ]

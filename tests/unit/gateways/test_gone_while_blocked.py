@@ -87,3 +87,22 @@ def test_a_killed_client_takes_nothing_while_its_last_replies_are_being_sent() -
     assert other.run("CLIENT", "KILL", "ID", worker.connection.session.id) == b":1\r\n"
     other.run("RPUSH", "jobs", "job")
     assert other.run("LLEN", "jobs") == b":1\r\n"
+
+
+@pytest.mark.parametrize("has_waited", [True, False])
+def test_a_client_that_hangs_up_while_it_waits_takes_nothing_with_its_next_commands(
+    has_waited: bool,
+) -> None:
+    """A client that ends its input at once may be a script that still reads the replies."""
+    host = Host()
+    worker, other = host.client(), host.client()
+    other.run("RPUSH", "mails", "mail")
+    worker.send(encode("BLPOP", "jobs", 0) + encode("BLPOP", "mails", 0))
+    if has_waited:
+        host.turn()
+    assert worker.connection.eof_received()
+    host.turn()
+    assert other.run("LLEN", "mails") == b":%d\r\n" % has_waited
+    assert (b"mail" in worker.taken()) != has_waited
+    worker.lost()
+    assert not host.member.waiting._gone

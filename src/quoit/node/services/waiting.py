@@ -197,6 +197,7 @@ class Waiting(Service):
     returns  the elements that go back
     due     (deadline, number, wait): a heap, also of waits that have ended
     _awake  the lines whose next commands have to look
+    _gone   the sessions that are not closed yet, but whose clients will read no more replies
     """
 
     number = 17
@@ -211,6 +212,7 @@ class Waiting(Service):
         self.due: list[tuple[int, int, _Wait]] = []
         self.returns = Returns(commands)
         self._awake: deque[_Line] = deque()
+        self._gone: dict[Session, None] = {}
         self._count = 0
         self._next_pipeline = FIRST_WAITING
         self._idle: list[Pipeline] = []
@@ -361,10 +363,9 @@ class Waiting(Service):
         wait.owner.given_up = wait.owner.gives_back = False
         can_return = wait.spec.name in RETURNABLE
         # A script may send its commands, end its input, and read the replies. Clients that count never do.
-        has_gone = session.closed or (
-            session.ended and (wait.has_waited or wait.item.once is not None)
-        )
-        if can_return and took and has_gone:
+        if session.ended and (wait.has_waited or wait.item.once is not None):
+            self._note_gone(session)
+        if can_return and took and (session.closed or session in self._gone):
             self._give_back(wait, reply)
             reply = wait.null
         elif can_return and reply == UNKNOWN and (way_back := self._return_of(wait)).can_repeat:
@@ -378,8 +379,15 @@ class Waiting(Service):
             if line.kind != _ALL and (took or line.version is None):
                 self._wake(line)
 
+    def _note_gone(self, session: Session) -> None:
+        """What the session's blocking commands take goes back, also for the later ones of its pipeline."""
+        if not session.closed:
+            self._gone[session] = None
+
     def end(self, session: Session, reply: bytes = b"") -> None:
         """End the session's wait, if there is one, with this reply or null."""
+        if session.closed:
+            self._gone.pop(session, None)
         wait = self.of.get(session)
         if wait is None:
             return
