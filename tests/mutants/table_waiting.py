@@ -254,5 +254,16 @@ WAITING_MUTANTS = [
         test=_TEST_GONE
         + "test_a_client_that_hangs_up_while_it_waits_takes_nothing_with_its_next_commands",
     ),
+    Mutant(
+        id="xW44",
+        what="a stopping node pops an element for a client that it has disconnected",
+        module=_WAITING,
+        function="Waiting.leave",
+        old="self._disconnect(wait, close)",
+        new="close()",
+        checks="test",
+        test=_TEST_GONE
+        + "test_a_client_that_a_stopping_node_disconnects_takes_nothing_while_its_last_replies_are_sent",
+    ),
     *MESSAGE_MUTANTS,
 ]

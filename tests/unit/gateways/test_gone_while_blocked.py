@@ -106,3 +106,21 @@ def test_a_client_that_hangs_up_while_it_waits_takes_nothing_with_its_next_comma
     assert (b"mail" in worker.taken()) != has_waited
     worker.lost()
     assert not host.member.waiting._gone
+
+
+@pytest.mark.parametrize("is_looking", [True, False])
+def test_a_client_that_a_stopping_node_disconnects_takes_nothing_while_its_last_replies_are_sent(
+    is_looking: bool,
+) -> None:
+    host = Host()
+    worker, other = host.client(), host.client()
+    other.run("RPUSH", "mails", "mail")
+    worker.send(encode("BLPOP", "jobs", 0) + encode("BLPOP", "mails", 0))
+    if not is_looking:
+        host.turn()
+    worker.connection.leave()
+    host.turn()
+    assert worker.transport.closed and not worker.taken()
+    other.run("RPUSH", "jobs", "job")
+    assert other.run("LLEN", "jobs") == other.run("LLEN", "mails") == b":1\r\n"
+    assert not host.member.waiting.of

@@ -567,7 +567,7 @@ def test_a_node_that_stops_sends_its_clients_elsewhere(cluster, gets_something):
     cluster.held = set()
     cluster.run()
     assert (client.replies, closed) == (
-        ({1: pair("q", "a")}, []) if gets_something else ({}, [True])
+        ({1: pair("q", "a")}, []) if gets_something else ({1: b""}, [True])
     )
 
 

@@ -305,8 +305,7 @@ class Waiting(Service):
             self._finish(wait, reply, took=reply[:1] != b"-")
             return
         if wait.close is not None:
-            wait.close()
-            self._finish(wait, b"")
+            self._disconnect(wait, wait.close)
             return
         is_late = wait.deadline_us and self.clock.now_us() >= wait.deadline_us
         if wait.over is not None or is_late or wait.item.origin.ended:
@@ -409,8 +408,18 @@ class Waiting(Service):
             wait.close = close
             wait.owner.given_up = True
         else:
-            close()
+            self._disconnect(wait, close)
         return True
+
+    def _disconnect(self, wait: _Wait, close: Callable[[], None]) -> None:
+        """Close the client's connection, and end its wait. The transport may report the end much later, and
+        no element may go to the client meanwhile."""
+        session = wait.item.origin
+        session.ended = True
+        self._note_gone(session)
+        close()
+        if self.of.get(session) is wait:
+            self._finish(wait, b"")
 
     def _return_of(self, wait: _Wait) -> Return:
         counted = wait.item.once is not None
