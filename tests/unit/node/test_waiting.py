@@ -1090,3 +1090,18 @@ def test_a_short_wait_for_keys_of_several_shards_gets_what_is_there(here):
     ticket = client.send("BLPOP", *keys, "0.001")
     pass_commits(cluster, 8)
     assert client.replies[ticket] == pair(keys[1], "a")
+
+
+@pytest.mark.parametrize("here", [1, 2, 3])
+def test_a_short_wait_for_streams_of_several_shards_gets_what_is_there(here):
+    cluster = Cluster(shards=2)
+    cluster.pass_ms(300)
+    keys = key_in(cluster, 0), key_in(cluster, 1)
+    client = Client(cluster, here)
+    client.ask("XADD", keys[1], "1-1", "field", "value")
+    cluster.slow = {(one, other) for one in cluster.nodes for other in cluster.nodes}
+    ticket = client.send("XREAD", "BLOCK", "1", "STREAMS", *keys, "0", "0")
+    cluster.pass_ms(20)
+    cluster.release()
+    cluster.pass_ms(50)
+    assert client.replies[ticket].endswith(b"value\r\n")

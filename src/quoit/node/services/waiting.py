@@ -573,12 +573,12 @@ class Waiting(Service):
 
     def _time_out(self, wait: _Wait, now_us: int) -> None:
         """The command's time is over. If there may be something for it, it may stay until its turn."""
-        if wait.kind == _ALL:
-            self.end(wait.item.origin)
-        elif wait.trying and now_us < wait.tried_us + _GRACE_US:
+        takes_turns = wait.kind != _ALL
+        if wait.trying and (takes_turns or wait.spans) and now_us < wait.tried_us + _GRACE_US:
             self._end_at(wait.tried_us + _GRACE_US, wait)
         elif (
-            not wait.trying
+            takes_turns
+            and not wait.trying
             and now_us < wait.deadline_us + _OVERTIME_US
             and any(line.is_moving(now_us) for line in wait.lines)
         ):
