@@ -153,4 +153,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_stalled_commands.py"
         "::test_transactions_behind_blocking_commands_leave_room_for_the_push_that_ends_them",
     ),
+    Mutant(
+        id="xH71",
+        what="a busy worker or subscriber is disconnected as idle, because it always holds the same",
+        module="quoit.gateways.resp.room",
+        function="Room._look",
+        old="progress.get(client) == client.progress",
+        new="True",
+        checks="test",
+        test="tests/unit/gateways/test_room_with_a_node.py"
+        "::test_a_client_that_always_holds_the_same_is_idle_only_if_it_gets_nothing",
+    ),
 ]

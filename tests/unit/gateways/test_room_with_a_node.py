@@ -77,3 +77,28 @@ def test_clients_whose_blocking_commands_hold_too_much_are_disconnected() -> Non
             if one.transport.aborted and one.transport.protocol is not None:
                 one.lost()
     assert len(host.member.waiting.of) == 4 and not worker.transport.aborted
+
+
+@pytest.mark.parametrize("is_active", [True, False])
+@pytest.mark.parametrize("kind", ["worker", "subscriber"])
+def test_a_client_that_always_holds_the_same_is_idle_only_if_it_gets_nothing(
+    kind: str, is_active: bool
+) -> None:
+    host = _host(4096 * KB)
+    client, other, first, second = (host.client() for _ in range(4))
+    names = [f"name{number}" for number in range(100)]
+    client.run(*(("BLPOP", *names, 0) if kind == "worker" else ("SUBSCRIBE", *names)))
+    request = encode("SET", "a", b"x" * 3000 * KB)
+    first.send(request[: 2000 * KB])
+    second.send(request[: 1200 * KB])
+    first.send(request[2000 * KB : 2001 * KB])
+    assert second.transport.reading and not first.transport.reading
+
+    if is_active:
+        other.run("RPUSH" if kind == "worker" else "PUBLISH", "name0", "news")
+        assert client.taken().endswith(b"news\r\n")
+        if kind == "worker":
+            client.run("BLPOP", *names, 0)
+    second.send(request[1200 * KB : 1600 * KB])
+    host.wait()
+    assert client.transport.aborted != is_active

@@ -114,6 +114,7 @@ class RespConnection:
     _base     the ticket of _slots[0]
     _waiting  the number of missing replies in _slots
     _held     the number of reply bytes in _slots
+    _pushed   the number of messages so far that answer no command
     _after    ticket -> a function that changes the reply before it is sent
     _later    functions to call when the present commands have their slots
     _running  whether commands are running, so that not all of them have their slots
@@ -136,10 +137,10 @@ class RespConnection:
     __slots__ = (
         "_after", "_backlog", "_backlog_bytes", "_base", "_blocking", "_congested", "_counted",
         "_crowded", "_eof", "_gave_way", "_held", "_is_paused", "_large_waits", "_later", "_linger_bytes",
-        "_ordered", "_parser", "_phase", "_postponed", "_reading_paused", "_running", "_slots", "_special",
-        "_timed", "_transport", "_unread", "_waiting", "_wants_turn", "caching", "client", "completing",
-        "former", "gateway", "guest", "host", "multi", "no_evict", "publishing", "rights", "session", "skip",
-        "subscriptions", "trusted", "user",
+        "_ordered", "_parser", "_phase", "_postponed", "_pushed", "_reading_paused", "_running", "_slots",
+        "_special", "_timed", "_transport", "_unread", "_waiting", "_wants_turn", "caching", "client",
+        "completing", "former", "gateway", "guest", "host", "multi", "no_evict", "publishing", "rights",
+        "session", "skip", "subscriptions", "trusted", "user",
     )  # fmt: skip
 
     def __init__(
@@ -174,6 +175,7 @@ class RespConnection:
         self._base = 0
         self._waiting = 0
         self._held = 0
+        self._pushed = 0
         self._backlog: deque[list[bytes]] = deque()
         self._backlog_bytes = 0
         self._after: dict[int, Callable[[bytes], bytes]] = {}
@@ -822,6 +824,11 @@ class RespConnection:
             return False
         return self._waiting > 0 or self._is_paused or bool(self._postponed)
 
+    @property
+    def progress(self) -> int:
+        """See Holder."""
+        return self.next_ticket + self._base + self._pushed
+
     def _report(self) -> None:
         """Tell the gateway how much memory this client holds."""
         size = self.measure()
@@ -908,6 +915,7 @@ class RespConnection:
         not wait for that to a last one that may block for ever."""
         if self._phase >= DRAINING:
             return
+        self._pushed += 1
         slots: list[Any] = self._slots
         count = len(slots)
         if count and slots[-1] is None and self._base + count - 1 == self._blocking:

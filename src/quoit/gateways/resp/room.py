@@ -45,6 +45,11 @@ class Holder(Protocol):
         """Whether the client waits for a reply of the node."""
         ...
 
+    @property
+    def progress(self) -> int:
+        """A number that grows with each of the client's commands, replies and messages."""
+        ...
+
     def measure(self) -> int:
         """The bytes that this client holds now."""
         ...
@@ -70,6 +75,7 @@ class Room:
     _waiting  the clients from which the node does not read, in the order in which they came
     _called  whether `later` will call `_let_go_on`
     _seen    what the clients held at the last look, while some are waiting; else None
+    _seen_progress  their `progress` at that time. A busy client may hold the same at each look
     _seen_sender  the client that had the turn at the last look
     """
 
@@ -83,6 +89,7 @@ class Room:
         self._waiting: dict[Holder, None] = {}
         self._called = False
         self._seen: dict[Holder, int] | None = None
+        self._seen_progress: dict[Holder, int] = {}
         self._seen_sender: Holder | None = None
 
     def change_limit(self, limit: int, percent: int = 0) -> None:
@@ -159,12 +166,16 @@ class Room:
         """Disconnect clients that only hold memory for which others wait."""
         self._measure()
         seen, self._seen = self._seen or {}, None
+        progress, self._seen_progress = self._seen_progress, {}
         if not self._waiting:
             return
         idle = [
             client
             for client, size in self._sizes.items()
-            if client not in self._waiting and not client.waits and seen.get(client) == size
+            if client not in self._waiting
+            and not client.waits
+            and seen.get(client) == size
+            and progress.get(client) == client.progress
         ]
         if self._sender in idle or self._sends_slowly(seen):
             self._sender = None
@@ -176,6 +187,7 @@ class Room:
 
     def _look_later(self) -> None:
         self._seen = dict(self._sizes)
+        self._seen_progress = {client: client.progress for client in self._sizes}
         self._seen_sender = self._sender
         self.later(_LOOK_S, self._look)
 
