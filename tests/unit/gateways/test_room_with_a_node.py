@@ -102,3 +102,11 @@ def test_a_client_that_always_holds_the_same_is_idle_only_if_it_gets_nothing(
     second.send(request[1200 * KB : 1600 * KB])
     host.wait()
     assert client.transport.aborted != is_active
+
+
+@pytest.mark.parametrize("streams", [50, 70])
+def test_the_ids_of_streams_do_not_count_as_keys(streams: int) -> None:
+    host = _host(4096 * KB)
+    names = [f"stream{number}" for number in range(streams)]
+    host.client().run("XREAD", "BLOCK", 0, "STREAMS", *names, *"$" * streams)
+    assert host.member.waiting.of and bool(host.gateway.room.total) == (streams > 60)

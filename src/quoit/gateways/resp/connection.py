@@ -507,7 +507,7 @@ class RespConnection:
                 if reply is None:
                     waiting += 1
                     if spec is not None and spec.waits is not None:
-                        self._count_wait(ticket - 1, args)
+                        self._count_wait(ticket - 1, spec, args)
                     if commands and (
                         waiting >= room
                         or (
@@ -570,7 +570,7 @@ class RespConnection:
             self._slots.append(None)
             self._waiting += 1
             if spec.waits is not None:
-                self._count_wait(self._base, args)
+                self._count_wait(self._base, spec, args)
             self.host.kick()
         elif (size := len(reply)) > _LARGE:
             self._slots.append(reply)
@@ -804,9 +804,10 @@ class RespConnection:
             size += self.caching.memory
         return size
 
-    def _count_wait(self, ticket: int, args: list[bytes]) -> None:
+    def _count_wait(self, ticket: int, spec: Spec, args: list[bytes]) -> None:
         """Count a command that may block, until it has its reply. The node's limits leave it out."""
-        size = sum(map(len, args)) + _AWAITED_BYTES * len(args)
+        keys = len(args) // 2 if spec.group == "stream" else len(args)  # Each stream has an id.
+        size = sum(map(len, args)) + _AWAITED_BYTES * keys
         if size >= _BLOCKING_BYTES_MIN:
             self._large_waits.append((ticket, size))
             self.holds_more()
