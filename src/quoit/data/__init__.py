@@ -24,6 +24,7 @@ Where it deviates from Redis 7.2, on purpose:
     70,000 members in several steps, and other clients may see a part of it. Not in a script or a MULTI.
   - INCRBYFLOAT does not read hexadecimal numbers.
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
+  - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
   - LCS is refused if its table would exceed 32 MiB.
   - A Lua script that fails changes nothing. Redis keeps what the script wrote before it failed.
   - If a script's own error begins with BUSY, CLUSTERDOWN, DISKFULL, LOADING or `UNKNOWN maybe applied`, it

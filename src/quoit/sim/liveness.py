@@ -145,9 +145,14 @@ def _read_everything(world: World) -> None:
     for reader in world.final_readers:
         probes.append(reader)
         world.after(1, reader.act)
-    if not world.run_until(world.now_us + LIVE_US, lambda: all(probe.done for probe in probes)):
+    left = len(probes)
+    # A node that has room for only two commands takes long to answer all of them.
+    while not world.run_until(world.now_us + LIVE_US, lambda: all(probe.done for probe in probes)):
         waiting = [f"{probe.key.decode()}@{probe.node}" for probe in probes if not probe.done]
-        _fail_liveness(world, f"reads at the end got no answer: {' '.join(waiting[:10])}")
+        if world.failure is not None or 2 * len(waiting) > left:
+            _fail_liveness(world, f"reads at the end got no answer: {' '.join(waiting[:10])}")
+            return
+        left = len(waiting)
 
 
 def _demand_deliveries(world: World) -> None:

@@ -124,3 +124,30 @@ def test_a_client_that_a_stopping_node_disconnects_takes_nothing_while_its_last_
     other.run("RPUSH", "jobs", "job")
     assert other.run("LLEN", "jobs") == other.run("LLEN", "mails") == b":1\r\n"
     assert not host.member.waiting.of
+
+
+def test_an_element_goes_back_if_its_client_is_killed_during_the_first_attempt() -> None:
+    host = Host()
+    worker, other = host.client(), host.client()
+    other.run("RPUSH", "jobs", "job")
+    worker.send(encode("BLPOP", "jobs", 0))
+    worker.connection.kill()
+    host.turn()
+    assert other.run("LLEN", "jobs") == b":1\r\n"
+
+
+def test_a_blocked_client_gets_the_invalidations_that_another_one_redirects_to_it() -> None:
+    host = Host()
+    target, reader, writer = host.client(), host.client(), host.client()
+    target.run("HELLO", 3)
+    reader.run("CLIENT", "TRACKING", "ON", "REDIRECT", target.connection.session.id)
+    reader.run("GET", "a")
+    target.run("BLPOP", "jobs", 0)
+    writer.run("SET", "a", 1)
+    assert b"invalidate" in target.taken()
+
+
+def test_a_wrong_blmove_fails_at_once_although_others_wait() -> None:
+    host = Host()
+    host.client().run("BLPOP", "jobs", 0)
+    assert host.client().run("BLMOVE", "jobs", "d", "UP", "LEFT", 0) == b"-ERR syntax error\r\n"

@@ -5,6 +5,8 @@ import pytest
 
 from tests.unit.gateways.harness import Client, encode
 from tests.unit.gateways.test_gone_while_blocked import Host
+from tests.unit.node.harness import Client as NodeClient
+from tests.unit.node.harness import Cluster
 
 KB = 1024
 VALUE = b"x" * 300 * KB
@@ -69,3 +71,17 @@ def test_large_writes_of_a_stalled_client_leave_room_for_the_pipelines_of_others
         _send(stalled, requests)
         host.turn()
     assert other.run("STRLEN", "a") == b":%d\r\n" % (4 * len(VALUE))
+
+
+def test_commands_that_lack_a_leader_wait_for_it_together_beside_a_stalled_client() -> None:
+    cluster = Cluster(pending_bytes_max=960 * KB)
+    stalled, other = NodeClient(cluster, 1), NodeClient(cluster, 1)
+    stalled.ask("BLPOP", "jobs", "0")
+    stalled.send("SET", "a", "x" * 200 * KB)
+    cluster.stop(2)
+    cluster.stop(3)
+    cluster.pass_s(7)
+    other.send("SET", "b", "1")
+    has_room_behind = cluster.nodes[1].commands.has_room_behind
+    assert other.session.waiting and has_room_behind(other.session)
+    assert not has_room_behind(stalled.session)

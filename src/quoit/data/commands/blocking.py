@@ -98,6 +98,13 @@ for _name, _handler, _group, _since, _like in (
     )(_handler)
 
 
+def _after_directions(args: list[bytes]) -> float:
+    """Like `_last`. A BLMOVE with wrong directions must not wait in line before it fails."""
+    is_left(args[3])
+    is_left(args[4])
+    return _last(args)
+
+
 @command(
     "BLMOVE",
     6,
@@ -106,7 +113,7 @@ for _name, _handler, _group, _since, _like in (
     group="list",
     since="6.2.0",
     flags=("denyoom", "blocking"),
-    waits=_last,
+    waits=_after_directions,
     summary="Like LMOVE, but waits if there is nothing to move.",
 )
 def blmove(view: View, args: list[bytes], context: Context) -> bytes:

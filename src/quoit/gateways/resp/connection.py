@@ -806,6 +806,7 @@ class RespConnection:
 
     def _count_wait(self, ticket: int, spec: Spec, args: list[bytes]) -> None:
         """Count a command that may block, until it has its reply. The node's limits leave it out."""
+        self.may_block(ticket)
         keys = len(args) // 2 if spec.group == "stream" else len(args)  # Each stream has an id.
         size = sum(map(len, args)) + _AWAITED_BYTES * keys
         if size >= _BLOCKING_BYTES_MIN:
@@ -1100,8 +1101,7 @@ class RespConnection:
         """Disconnect for CLIENT KILL. Without `abort`, a client that does not read would stay, and so would
         its replies."""
         # The transport may report the end much later, and a blocking command must take nothing meanwhile.
-        self.session.ended = True
-        self.host.member.waiting.end(self.session)
+        self.host.member.waiting.dismiss(self.session)
         if self._congested:
             self.abort()
         else:

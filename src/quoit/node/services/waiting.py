@@ -383,6 +383,12 @@ class Waiting(Service):
         if not session.closed:
             self._gone[session] = None
 
+    def dismiss(self, session: Session) -> None:
+        """The node disconnects the client, so it must take nothing any more."""
+        session.ended = True
+        self._note_gone(session)
+        self.end(session)
+
     def end(self, session: Session, reply: bytes = b"") -> None:
         """End the session's wait, if there is one, with this reply or null."""
         if session.closed:
