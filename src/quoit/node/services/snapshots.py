@@ -71,7 +71,8 @@ class Snapshots(Service):
     refused    (shard, peer) -> until when no other snapshot begins, because the follower refused the first
                chunk of the last one. Another shard there may still have the slots
     behind     (shard, peer) -> until when the log is kept for a follower that has its snapshot and needs the
-               entries after it; later while it is connected
+               entries after it; later while it is connected. Another transfer ends this only if the
+               follower accepts it, because a request for a snapshot may arrive after the last one's end
     copies     (shard, peer) -> the cost of the peer's new replica since the cluster's current job began
     job        the number of that job, or 0 if none is running
     """
@@ -141,7 +142,7 @@ class Snapshots(Service):
                 running.term = core.term
                 return  # The running transfer is new enough, even if this node was elected again meanwhile.
             del self.sending[key]
-            replica.pending_snapshots.pop(peer, None)
+            self._release_log(replica, peer)
         self.queue[key] = now_us
         self._begin_next(now_us)
 
@@ -195,8 +196,7 @@ class Snapshots(Service):
             ends_us=now_us + KEEP_US,
             connected=peer in self.links.connected,
         )
-        replica.pending_snapshots[peer] = state.applied_index
-        self.behind.pop((replica.id, peer), None)
+        replica.pending_snapshots.setdefault(peer, state.applied_index)
         self._send_ready(now_us)
 
     def _send_ready(self, now_us: int) -> None:
@@ -260,6 +260,9 @@ class Snapshots(Service):
             self._end(sending, ok=ack.answer == INSTALLED, now_us=now_us)
             return
         sending.acknowledged(now_us)
+        replica = self.shards.replicas.get(ack.shard)
+        if self.behind.pop((ack.shard, peer), 0) and replica is not None:
+            replica.pending_snapshots[peer] = sending.meta.index
         if sending.handed:
             self._begin_next(now_us)
         self._send_ready(now_us)
@@ -271,10 +274,16 @@ class Snapshots(Service):
             if ok:
                 self.behind[sending.shard, sending.peer] = now_us + KEEP_US
             else:
-                replica.pending_snapshots.pop(sending.peer, None)
+                self._release_log(replica, sending.peer)
             # The core may wait for a peer that is no member yet: with Paxos, until the change is applied.
             replica.core.snapshot_done(sending.peer, sending.meta.index, ok, now_us)
         self._begin_next(now_us)
+
+    def _release_log(self, replica: Replica, peer: int) -> None:
+        """No longer keep the log for `peer`, unless it gets a snapshot or catches up after one."""
+        key = (replica.id, peer)
+        if key not in self.sending and key not in self.behind:
+            replica.pending_snapshots.pop(peer, None)
 
     def _is_wanted(self, shard: int, peer: int) -> bool:
         """Whether the peer is still a member, and no other node leads the shard. A leader often loses its
@@ -317,7 +326,7 @@ class Snapshots(Service):
             wanted = self._is_wanted(shard, peer)
             if not wanted or core.keeps_up(peer) or now_us >= until_us:
                 del self.behind[shard, peer]
-                replica.pending_snapshots.pop(peer, None)
+                self._release_log(replica, peer)
 
     def _copy(self, shard: int, peer: int) -> Copy:
         return self.copies.setdefault((shard, peer), Copy(shard, peer))
