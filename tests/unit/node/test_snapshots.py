@@ -707,6 +707,25 @@ def test_a_transfer_goes_on_although_the_rate_allows_less_than_a_chunk_a_minute(
     assert (installed(cluster, node), cluster.nodes[leader].counters["snapshots_sent"]) == (1, 1)
 
 
+def without_entries_for(node):
+    def edit(source, target, frame):
+        if target == node:
+            frame.core[:] = [one for one in frame.core if not getattr(one[1], "entries", ())]
+        return frame
+
+    return edit
+
+
+def assert_caught_up_after_one_snapshot(cluster, node):
+    leader = cluster.leader()
+    cluster.edit = None
+    cluster.pass_s(2)
+    cores = [cluster.nodes[number].replicas[0].core for number in (leader, node)]
+    assert cores[0].last_index == cores[1].last_index
+    assert installed(cluster, node) == 1
+    assert not cluster.nodes[leader].replicas[0].pending_snapshots
+
+
 @pytest.mark.parametrize("late", [False, True])
 def test_a_late_request_for_a_snapshot_does_not_cost_a_follower_the_entries_after_its_own(late):
     """A follower asks for a snapshot in answer to each heartbeat. That answer waits for a log write, so the
@@ -719,27 +738,40 @@ def test_a_late_request_for_a_snapshot_does_not_cost_a_follower_the_entries_afte
         for number in range(KEYS):
             assert client.ask("SET", f"k{number}", "v" * 100) == OK
 
-    def lose_entries(source, target, frame):
-        if target == node:
-            frame.core[:] = [one for one in frame.core if not getattr(one[1], "entries", ())]
-        return frame
-
     cluster.stop(node)
     write()
     cluster.still = {node}
     cluster.start(node)
     cluster.pass_ms(300)
     write()
-    cluster.edit = lose_entries
+    cluster.edit = without_entries_for(node)
     if late:
         cluster.nodes[leader].replicas[0].send_heartbeats(cluster.clock.us)
     cluster.still = set()
     cluster.run()
     assert installed(cluster, node) == 1
     write()
-    cluster.edit = None
-    cluster.pass_s(2)
-    cores = [cluster.nodes[number].replicas[0].core for number in (leader, node)]
-    assert cores[0].last_index == cores[1].last_index
+    assert_caught_up_after_one_snapshot(cluster, node)
+
+
+def test_the_log_is_kept_for_a_follower_that_lacks_few_but_large_entries_after_its_snapshot():
+    cluster = Cluster(flush_log_bytes=2_000, log_tail_entries=5, log_tail_bytes=4_000)
+    leader, node = cluster.leader(), cluster.follower()
+    client = Client(cluster, leader)
+
+    def write(count):
+        for number in range(count):
+            assert client.ask("SET", f"k{number}", "v" * 1_000) == OK
+
+    cluster.stop(node)
+    write(20)
+    cluster.still = {node}
+    cluster.start(node)
+    cluster.pass_ms(300)
+    write(20)
+    cluster.edit = without_entries_for(node)
+    cluster.still = set()
+    cluster.pass_ms(20)
     assert installed(cluster, node) == 1
-    assert not cluster.nodes[leader].replicas[0].pending_snapshots
+    write(3)
+    assert_caught_up_after_one_snapshot(cluster, node)

@@ -101,6 +101,7 @@ class Snapshots(Service):
         self.job = 0
         self.next_transfer = first_transfer
         self.chunk_records = config.snapshot_chunk_records
+        self.tail_bytes = config.log_tail_bytes
         self.budget = Budget(config.snapshot_bytes_per_s, clock.now_us())
 
     def serve(self, job: int, bytes_per_s: int) -> None:
@@ -320,13 +321,20 @@ class Snapshots(Service):
             replica = self.shards.replicas.get(shard)
             if replica is None:
                 continue  # `replica_changed` will say so.
-            core = replica.core
             if peer in self.links.connected:
                 until_us = self.behind[shard, peer] = now_us + KEEP_US
             wanted = self._is_wanted(shard, peer)
-            if not wanted or core.keeps_up(peer) or now_us >= until_us:
+            if not wanted or self._has_caught_up(replica, peer) or now_us >= until_us:
                 del self.behind[shard, peer]
                 self._release_log(replica, peer)
+
+    def _has_caught_up(self, replica: Replica, peer: int) -> bool:
+        """Whether the entries that the follower lacks are few, and fit easily into the tail that the log
+        keeps for any connected follower."""
+        core = replica.core
+        lacking = core.commit_index - core.reached(peer)
+        held = core.last_index - core.first_index + 1
+        return core.keeps_up(peer) and 2 * lacking * core.log_bytes() <= self.tail_bytes * held
 
     def _copy(self, shard: int, peer: int) -> Copy:
         return self.copies.setdefault((shard, peer), Copy(shard, peer))
