@@ -221,3 +221,15 @@ def test_a_new_connection_does_not_trust_what_the_old_one_has_read(url: str) -> 
         end_s = time.monotonic() + PATIENCE_S
         while db.get("key") != value:
             assert time.monotonic() < end_s
+
+
+def test_a_task_can_watch_further_keys(tmp_path: Path) -> None:
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+
+    def writes(tx: Any) -> None:
+        tx.watch("second")
+        tx.multi()
+        tx.incr("count")
+
+    assert [quoit.once(db, "task", writes, "first") for _ in range(2)] == [True, False]
+    assert db.get("count") == b"1"

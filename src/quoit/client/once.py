@@ -88,7 +88,8 @@ def commit_if(
                     )
                 if _may_have_unwatched(tx, sent):
                     tx.immediate_execute_command("WATCH", key)
-                    if not _equals(tx.immediate_execute_command("GET", key), old):
+                    # redis-py's cache refuses a read without `keys`.
+                    if not _equals(tx.immediate_execute_command("GET", key, keys=[key]), old):
                         return False
                 _begin(tx)
                 tx.set(key, new, ex=keep_s).execute()
