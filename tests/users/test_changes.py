@@ -210,8 +210,12 @@ def test_a_consumer_keeps_its_place_if_a_flush_deletes_its_offset(cluster, start
 
 @pytest.mark.parametrize(
     ("writes", "watches"),
-    [(lambda tx: tx.incr("count"), ["other"]), (lambda tx: tx.incr("count").execute(), [])],
-    ids=["before multi", "own execute"],
+    [
+        (lambda tx: tx.incr("count"), ["other"]),
+        (lambda tx: tx.incr("count").execute(), []),
+        (lambda tx: tx.incr("count").discard(), []),
+    ],
+    ids=["before multi", "own execute", "discard"],
 )
 def test_a_task_cannot_write_outside_its_transaction(writes, watches):
     url = "memory:outside-the-transaction"

@@ -48,8 +48,8 @@ def once(
 
     With `watches`, `writes` may read these keys first, and has to call `tx.multi()` before it writes. It is
     called again if one of them changes meanwhile. If a command fails, the others take effect, as in any
-    MULTI, and the id counts as done. A write before `tx.multi()` raises ValueError, and so does
-    `tx.execute()`.
+    MULTI, and the id counts as done. A write before `tx.multi()` raises ValueError, and so do
+    `tx.execute()` and `tx.discard()`.
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function."""
     if not isinstance(id, str | bytes | int) or id in ("", b""):
@@ -146,11 +146,15 @@ def _guarded(tx: Any) -> Iterator[set[str]]:
     def execute(*args: Any, **options: Any) -> None:
         raise ValueError("only queue the writes, without tx.execute(); nothing was changed")
 
-    tx.immediate_execute_command, tx.execute = read, execute
+    def discard() -> None:
+        # redis-py would queue it, and the key would then be set outside the transaction.
+        raise ValueError("raise an exception instead of tx.discard(); nothing was changed")
+
+    tx.immediate_execute_command, tx.execute, tx.discard = read, execute, discard
     try:
         yield sent
     finally:
-        del tx.immediate_execute_command, tx.execute
+        del tx.immediate_execute_command, tx.execute, tx.discard
 
 
 def _may_have_unwatched(tx: Any, sent: set[str]) -> bool:
