@@ -14,6 +14,7 @@ import redis
 
 import quoit
 from quoit.client import numbers
+from quoit.client.simulated import SimulatedCluster
 from quoit.client.store import Pipe, store_named
 from tests.client.fake import SILENCE, FakeNode
 from tests.real.nodes import PATIENCE_S, until
@@ -233,3 +234,15 @@ def test_a_task_can_watch_further_keys(tmp_path: Path) -> None:
 
     assert [quoit.once(db, "task", writes, "first") for _ in range(2)] == [True, False]
     assert db.get("count") == b"1"
+
+
+@pytest.mark.parametrize("last", [("SELECT", 1), ("SET", "other", 1)])
+def test_a_node_that_dies_between_commands_does_not_undo_the_last_one(last: Any) -> None:
+    """The cache notices the death when it looks for news, and no reply is missing then."""
+    cluster = SimulatedCluster()
+    db = cluster.client(single_connection_client=True, protocol=3, cache_config=cache.CacheConfig())
+    db.select(1 if last[0] == "SET" else 0)
+    db.execute_command(*last)
+    cluster.kill(1)
+    assert db.incr("count") == 1
+    assert cluster.client(db=1).get("count") == b"1"

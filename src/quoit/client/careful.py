@@ -597,6 +597,11 @@ class Careful(_Rule, ConnectionBase):
             if kwargs.get("timeout") == 0 and type(error) is redis.TimeoutError:
                 raise_own(error)
                 raise  # The cache has looked for news, and another thread had read them.
+            if kwargs.get("push_request"):
+                # No reply is missing, so the last command is neither undone nor in doubt.
+                raise_own(error)
+                self.avoid()
+                raise
             self._failed()
             raise_own(error)
             self.avoid()
