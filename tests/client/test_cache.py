@@ -246,3 +246,25 @@ def test_a_node_that_dies_between_commands_does_not_undo_the_last_one(last: Any)
     cluster.kill(1)
     assert db.incr("count") == 1
     assert cluster.client(db=1).get("count") == b"1"
+
+
+def test_a_transaction_fails_if_its_node_dies_after_watch() -> None:
+    """The cache looks for news before each command, and redis-py would connect again for that."""
+    cluster = SimulatedCluster()
+    db = cluster.client(single_connection_client=True, protocol=3, cache_config=cache.CacheConfig())
+    db.execute_command("WATCH", "key")
+    cluster.kill(1)
+    with pytest.raises(redis.WatchError):
+        db.execute_command("MULTI")
+
+
+def test_a_transaction_fails_if_its_connection_is_closed_after_watch(node: FakeNode) -> None:
+    db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
+    node.answers.extend((b"+OK\r\n", b"$1\r\n1\r\n", b"$1\r\n2\r\n"))
+    with db.pipeline() as pipeline:
+        pipeline.watch("a")
+        assert pipeline.get("a") == b"1"
+        pipeline.connection._conn.disconnect()
+        assert db.get("a") == b"2", "no news can come on the closed connection"
+        with pytest.raises(redis.WatchError):
+            pipeline.get("a")

@@ -128,4 +128,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test=_TEST_MEMORY + "test_a_recursion_that_uses_the_store_loses_no_data",
     ),
+    Mutant(
+        id="xA5",
+        what="a client with a cache opens the connection of a lost transaction again",
+        module="quoit.client.careful",
+        function="_Rule._check_login",
+        old="if self._bound:",
+        new="if False:",
+        checks="test",
+        test="tests/client/test_cache.py::"
+        "test_a_transaction_fails_if_its_connection_is_closed_after_watch",
+    ),
 ]

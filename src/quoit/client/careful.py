@@ -505,6 +505,11 @@ class Careful(_Rule, ConnectionBase):
     def can_read(self, timeout: float = 0) -> bool:
         """Whether something has come. While this connection waits for a reply, the answer is False: with
         redis-py's cache, other threads ask as well, and would take the reply."""
+        if self._bound and not self.is_connected:
+            # The cache asks before each command. redis-py would connect, and the transaction would go on
+            # without its WATCH.
+            self.forget_cached()
+            return False
         try:
             if self._unread <= 0 and not timeout and self.is_cached_socket():
                 return self.has_input()
