@@ -1,6 +1,7 @@
 """redis-py's cache: it answers reads by itself, and hears of every change."""
 
 import asyncio
+import os
 import random
 import select
 import time
@@ -268,3 +269,23 @@ def test_a_transaction_fails_if_its_connection_is_closed_after_watch(node: FakeN
         assert db.get("a") == b"2", "no news can come on the closed connection"
         with pytest.raises(redis.WatchError):
             pipeline.get("a")
+
+
+@pytest.mark.parametrize("is_single", [False, True])
+def test_a_forked_child_leaves_the_news_to_its_parent(node: FakeNode, is_single: bool) -> None:
+    """Otherwise the parent would keep the old value for ever."""
+    node.answers.extend((b"$1\r\n1\r\n", b"$1\r\n2\r\n", b"$1\r\n2\r\n"))
+    options = {"protocol": 3, "cache_config": cache.CacheConfig()}
+    db = quoit.connect(f"redis://{node.address}", single_connection_client=is_single, **options)
+    assert db.get("a") == b"1"
+    connection = db.connection or db.connection_pool._available_connections[0]
+    node.open[0].sendall(_CHANGED)
+    assert select.select([connection._conn._sock], [], [], PATIENCE_S)[0], "the news have come"
+    child = os.fork()
+    if not child:
+        try:
+            os._exit(db.get("a") != b"2")
+        finally:
+            os._exit(2)
+    assert os.waitpid(child, 0)[1] == 0
+    assert db.get("a") == b"2"

@@ -139,4 +139,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_cache.py::"
         "test_a_transaction_fails_if_its_connection_is_closed_after_watch",
     ),
+    Mutant(
+        id="xA6",
+        what="a forked child with a cache reads from its parent's connection",
+        module="quoit.client.careful",
+        function="Careful._is_foreign",
+        old="self.pid != os.getpid()",
+        new="False",
+        checks="test",
+        test="tests/client/test_cache.py::test_a_forked_child_leaves_the_news_to_its_parent",
+    ),
 ]

@@ -58,6 +58,9 @@ class QuickPool(PoolBase):
             self._lock = threading.RLock()
             events: Any = self._event_dispatcher
             events._lock = threading.RLock()
+        if (cache := getattr(self, "cache", None)) is not None:
+            # Only the connections that are forgotten here hear of changes of its values.
+            cache.flush()
         super().reset()
 
     def make_connection(self) -> Any:
