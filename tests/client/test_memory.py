@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from threading import get_ident
 from types import SimpleNamespace
 from typing import Any
@@ -590,3 +590,38 @@ def test_an_asyncio_client_that_is_dropped_after_its_loop_leaves_the_store(name:
     gc.collect()
     db = quoit.connect(f"memory:{name}")
     assert (db.publish("news", "hello"), len(db.client_list())) == (0, 1)
+
+
+def test_a_waiting_thread_gets_the_element_that_another_thread_is_delivering(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """For a moment the command waits no longer, but its reply has not been written."""
+    db = quoit.connect(f"memory:{name}")
+    store = store_of(db)
+    connection = db.connection_pool.get_connection()
+    connection.send_command("BLPOP", "q", 0)
+    pipe, lock = connection._sock.pipe, store.lock
+    delivers, may_go_on = threading.Event(), threading.Event()
+    write = pipe.write
+
+    def write_late(data: bytes) -> None:
+        delivers.set()
+        may_go_on.wait(PATIENCE_S)
+        write(data)
+
+    @contextmanager
+    def wait_for_the_store() -> Iterator[None]:
+        may_go_on.set()
+        with lock:
+            yield
+
+    monkeypatch.setattr(pipe, "write", write_late)
+    producer = threading.Thread(target=db.rpush, args=("q", "a"))
+    producer.start()
+    assert delivers.wait(PATIENCE_S)
+    monkeypatch.setattr(store, "lock", wait_for_the_store())
+    try:
+        assert connection.read_response() == [b"q", b"a"]
+    finally:
+        may_go_on.set()
+        producer.join(PATIENCE_S)

@@ -149,4 +149,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_cache.py::test_a_forked_child_leaves_the_news_to_its_parent",
     ),
+    Mutant(
+        id="xA7",
+        what="a thread gives up its blocking command while another one delivers the reply",
+        module="quoit.client.memory",
+        function="_Channel.must_wait",
+        old="with self.store.lock:",
+        new="if True:",
+        checks="test",
+        test=_TEST_MEMORY
+        + "test_a_waiting_thread_gets_the_element_that_another_thread_is_delivering",
+    ),
 ]

@@ -115,15 +115,14 @@ class _Channel:
     def must_wait(self, reader: Any) -> bool:
         """Whether the client is a subscriber, watches the others (MONITOR), or has sent a blocking command,
         and nothing has come."""
-        if self.pipe.replies:
+        if self.pipe.replies or self.is_used(reader):
             return False
         served = self.served
-        waits = (
-            self.is_subscriber()
-            or served.is_waiting
-            or served.session.id in served.gateway.monitors.clients
-        )
-        return waits and not self.is_used(reader)
+        if self.is_subscriber() or served.session.id in served.gateway.monitors.clients:
+            return True
+        # Another thread may have ended the blocking command, and not have written its reply yet.
+        with self.store.lock:
+            return served.is_waiting
 
     def _no_reply(self) -> redis.ConnectionError:
         closed = f"the store closed the connection{self.reason}"
@@ -320,14 +319,14 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         channel, reader = self._sock, self._parser._reader
         if channel is None or reader is None:
             raise redis.ConnectionError("maybe applied: the connection was closed before the reply")
-        if channel.must_wait(reader):
-            try:
+        try:
+            if channel.must_wait(reader):
                 channel.store.wait(channel.served, channel.pipe, None)
-            except BaseException:
-                # Otherwise the command would go on waiting, and the next one would get its reply.
-                if disconnect_on_error:
-                    self.disconnect()
-                raise
+        except BaseException:
+            # Otherwise the command would go on waiting, and the next one would get its reply.
+            if disconnect_on_error:
+                self.disconnect()
+            raise
         return channel.next_reply(reader, decode)
 
 
