@@ -625,3 +625,20 @@ def test_a_waiting_thread_gets_the_element_that_another_thread_is_delivering(
     finally:
         may_go_on.set()
         producer.join(PATIENCE_S)
+
+
+def test_a_transaction_fails_if_its_client_is_closed_after_watch(
+    connect: Callable[..., Any], name: str
+) -> None:
+    db = connect(f"memory:{name}")
+    pipeline, unused = db.pipeline(), db.pipeline()
+    pipeline.watch("k")
+    unused.watch("k")
+    (db.close if isinstance(db, redis.Redis) else db.aclose)()
+    db.set("k", "newer")
+    pipeline.multi()
+    pipeline.set("k", "older")
+    with pytest.raises(redis.WatchError):
+        pipeline.execute()
+    unused.reset()
+    assert db.get("k") == b"newer"

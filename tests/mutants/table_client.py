@@ -113,7 +113,7 @@ CLIENT_MUTANTS = [
         what="the pool hands out a connection in the middle of a transaction",
         module="quoit.client.memory",
         function="_Channel.is_used",
-        old="        or (self.left and self._in_transaction())\n",
+        old="        or (self.left and self.in_transaction())\n",
         new="",
         checks="test",
         test=_TEST_MEMORY + "test_a_pooled_client_can_send_a_transaction_as_single_commands",
@@ -159,5 +159,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test=_TEST_MEMORY
         + "test_a_waiting_thread_gets_the_element_that_another_thread_is_delivering",
+    ),
+    Mutant(
+        id="xA8",
+        what="a transaction in memory goes on without its WATCH after its connection was closed",
+        module="quoit.client.memory",
+        function="_Common._check_transaction",
+        old="if self._was_bound:",
+        new="if False:",
+        checks="test",
+        test=_TEST_MEMORY + "test_a_transaction_fails_if_its_client_is_closed_after_watch",
     ),
 ]

@@ -68,13 +68,14 @@ class _Channel:
         if self.served.subscriptions is not None:
             self.listens = True
         self.owes = True
-        return self.store.feed(self.served, data) or not self.ready or self._in_transaction()
+        return self.store.feed(self.served, data) or not self.ready or self.in_transaction()
 
     def is_subscriber(self) -> bool:
         """Whether the client has ever subscribed. One thread may then send while another one reads."""
         return self.listens or self.served.subscriptions is not None
 
-    def _in_transaction(self) -> bool:
+    def in_transaction(self) -> bool:
+        """Whether the client watches keys or has sent MULTI."""
         return bool(self.served.session.watched) or self.served.multi is not None
 
     def next_reply(self, reader: Any, decode: bool) -> Any:
@@ -102,7 +103,7 @@ class _Channel:
         for that. A transaction would not survive it, so raises WatchError if there is no other way."""
         if self.is_subscriber():
             return False
-        if not self._in_transaction():
+        if not self.in_transaction():
             return True
         if self.served.is_waiting:
             self.owes = False
@@ -139,7 +140,7 @@ class _Channel:
             or pipe.closed
             or not self.ready
             or self.store.damaged
-            or (self.left and self._in_transaction())
+            or (self.left and self.in_transaction())
             or reader.has_data()
         )
 
@@ -147,7 +148,7 @@ class _Channel:
         """Notice whether the pool gets this connection back because of an exception."""
         self.user = 0
         # Without one, the next commands of a pooled client belong to its transaction (careful.py).
-        if self._in_transaction():
+        if self.in_transaction():
             error = sys.exc_info()[1]
             self.left = error is not None and not isinstance(error, redis.RedisError)
 
@@ -179,10 +180,12 @@ class _Common:
 
     _begins  whether the next thing to be sent is a new command or pipeline of redis-py, which has read all
              earlier replies unless it was interrupted. Libraries may send several commands before they read
+    _was_bound  whether the connection was closed after WATCH or MULTI, and the program has not learned that
     """
 
     db: Any
     _begins = False
+    _was_bound = False
 
     def __init__(self, **options: Any) -> None:
         super().__init__(**options)
@@ -205,11 +208,21 @@ class _Common:
         self._begins = False
         return must
 
-    def _keep_database(self, channel: _Channel | None) -> None:
+    def _keep_state(self, channel: _Channel | None) -> None:
         """Let the next connection use the database that the client has selected on this one, as in
-        careful.py."""
+        careful.py. Also remember whether a transaction ends with this one."""
         if channel is not None and channel.ready:
             self.db = channel.served.session.db
+            self._was_bound = channel.in_transaction() and not channel.pipe.closed
+
+    def _check_transaction(self) -> None:
+        """Call this before connecting for a command. Raises ConnectionError if the command would go on with a
+        transaction that has lost its WATCH. A pipeline turns that into WatchError."""
+        if self._was_bound:
+            self._was_bound = False
+            raise redis.ConnectionError(
+                "nothing was changed: the connection was closed after WATCH or MULTI"
+            )
 
 
 class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
@@ -228,6 +241,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         return [("name", self.name), ("db", self.db)]
 
     def connect_check_health(self, *args: Any, **options: Any) -> None:
+        self._was_bound = False
         if self._sock is None:
             self.forget_cached()
         try:
@@ -239,7 +253,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         self._sock.ready = True
 
     def disconnect(self, *args: Any, **options: Any) -> None:
-        self._keep_database(self._sock)
+        self._keep_state(self._sock)
         super().disconnect(*args, **options)
 
     def _connect(self) -> _Channel:
@@ -271,6 +285,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         if self._sock is None:
+            self._check_transaction()
             self.connect_check_health(check_health=False)
         uninterrupted(self._send, command)
 
@@ -285,6 +300,10 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
 
     def can_read(self, timeout: float = 0) -> bool:
         if self._sock is None:
+            if self._was_bound:
+                # redis-py's cache asks before each command, as in careful.py.
+                self.forget_cached()
+                return False
             self.connect()
         channel, reader = self._sock, self._parser._reader
         if channel.user not in (0, get_ident()) and not channel.is_subscriber():
@@ -350,12 +369,13 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
             self._channel.close()
 
     async def connect_check_health(self, *args: Any, **options: Any) -> None:
+        self._was_bound = False
         await super().connect_check_health(*args, **options)
         self._channel.ready = True
 
     async def disconnect(self, *args: Any, **options: Any) -> None:
         if self._writer is not None:
-            self._keep_database(self._channel)
+            self._keep_state(self._channel)
         await super().disconnect(*args, **options)
 
     async def _connect(self) -> None:
@@ -374,6 +394,7 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
         if self._writer is not None and self._must_reopen(self._channel):
             await self.disconnect(nowait=True)
         if self._writer is None:
+            self._check_transaction()
             await self.connect_check_health(check_health=False)
         uninterrupted(self._channel.send, command)
 
