@@ -209,6 +209,7 @@ def test_nodes_with_tls_are_reached_if_their_certificate_is_right(
         ("redis://redis:1,b/0", (("redis", 1), ("b", place.PORT))),
         ("redis://u:p@[::1]:1,[::1],b:2?db=1", (("::1", 1), ("::1", place.PORT), ("b", 2))),
         ("rediss://a,b", (("a", place.PORT), ("b", place.PORT))),
+        ("redis://a:1, b:2", (("a", 1), ("b", 2))),
     ],
 )
 def test_a_url_names_several_hosts(url: str, hosts: tuple[tuple[str, int], ...]) -> None:

@@ -82,7 +82,7 @@ def _nodes(url: str, scheme: str) -> Place:
     authority, rest = re.fullmatch("[^/]*//([^/?#]*)(.*)", url, re.DOTALL).groups()  # type: ignore[union-attr]
     user, at, hosts = authority.rpartition("@")
     try:
-        found = [_host(host) for host in hosts.split(",") if host]
+        found = [_host(host.strip()) for host in hosts.split(",") if host.strip()]
     except ValueError:
         if "@" not in rest:
             raise
