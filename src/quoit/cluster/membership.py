@@ -17,10 +17,12 @@ from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.seams import Clock, Trace
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.state import OBSERVERS_LEVEL
+from quoit.detector.peer import PeerState
 from quoit.node.config import NodeConfig
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
+from quoit.node.services.liveness import Liveness
 from quoit.node.shards import Shards
 from quoit.quorum.members import Members, quorums
 from quoit.shard.replica import Replica
@@ -31,8 +33,8 @@ STEP_WORDS = {"learn": "gets the data", "vote": "votes", "lead": "leads", "leave
 """What a node does in each kind of step, for people."""
 KINDS = ("add-replica", "remove-replica", "move", "leader")
 _AWAY_US = 30_000_000
-"""How long a step waits for a node that is not connected, can store nothing, or shall lead and does not keep
-up."""
+"""How long a step waits for a node that is not connected, does not answer, can store nothing, or shall lead
+and does not keep up."""
 _QUERY_US = 100_000
 _HANDOVERS_MAX = 5
 
@@ -76,7 +78,7 @@ class Operation(msgspec.Struct):
     """Why it ended; empty if it is done."""
     next: int = 0
     since_us: int = 0
-    """When the current step began, or when its node was last connected."""
+    """When the current step began, or when its node could last take part."""
     queried_us: int = 0
     holds: int | None = None
     """The applied index that the step's node reported last; -1 if it has no replica."""
@@ -158,6 +160,7 @@ class Membership(Service):
         shards: Shards,
         commands: Dispatcher,
         cluster: ClusterRecord,
+        liveness: Liveness,
         trace: Trace,
         first_id: int,
     ) -> None:
@@ -167,6 +170,7 @@ class Membership(Service):
         self.shards = shards
         self.commands = commands
         self.cluster = cluster
+        self.liveness = liveness
         self.trace = trace
         self.next_id = first_id
         self.operations: dict[int, Operation] = {}
@@ -357,21 +361,17 @@ class Membership(Service):
             operation.waits_for = "the end of the shard's split"
             return
         core = replica.core
-        connected = node in self.links.connected or node == self.config.node_id
         if what != "leave":
-            if connected and not operation.is_blocked:
+            absence = self._absence(node)
+            if not absence and not operation.is_blocked:
                 operation.since_us = now_us if what != "lead" else operation.since_us
             elif now_us - operation.since_us > _AWAY_US:
                 # While this operation runs, no other one can give the replica to another node.
-                why = (
-                    "can store nothing: its disk is full or hangs"
-                    if connected
-                    else "is not connected"
-                )
+                why = absence or "can store nothing: its disk is full or hangs"
                 self._end(operation, "failed", f"node {node} {why}")
                 return
-            elif not connected:
-                operation.waits_for = f"node {node}, which is not connected"
+            elif absence:
+                operation.waits_for = f"node {node}, which {absence}"
                 return
         if what == "learn" and not self._may_vote(operation, node):
             return
@@ -406,6 +406,15 @@ class Membership(Service):
             if operation.is_blocked:
                 operation.waits_for = f"node {node}, whose disk is full or hangs"
             self._query(operation, node, now_us)
+
+    def _absence(self, node: int) -> str:
+        """How the node is absent, as text for people; "" if it is there."""
+        if node not in self.links.connected and node != self.config.node_id:
+            return "is not connected"
+        # A suspended process keeps its connections, and so does a node that can receive but not send.
+        liveness = self.liveness
+        is_heard = liveness.state_of(node) is PeerState.LIVE or node in liveness.returned()
+        return "" if is_heard else "does not answer"
 
     def _may_vote(self, operation: Operation, node: int) -> bool:
         """Whether the node is known not to be an observer. This node's copy of the record may be too old to

@@ -278,6 +278,18 @@ def test_a_node_that_can_store_nothing_gets_no_replica_and_another_one_can_have_
     finish(cluster, begin(cluster, "add-replica", 5))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_learner", [False, True])
+def test_a_silent_node_whose_connections_last_does_not_block_other_operations(cluster, is_learner):
+    operation = begin(cluster, "add-replica", 4)
+    while is_learner and not operation.step:
+        cluster.pass_ms(10)
+    cluster.cut |= {(4, other) for other in cluster.nodes}
+    cluster.pass_s(35)
+    assert (operation.state, operation.reason) == ("failed", "node 4 does not answer")
+    finish(cluster, begin(cluster, "add-replica", 5))
+
+
 def test_the_whole_shard_moves_to_other_nodes():
     cluster = Cluster(6, founders=(1, 2, 3))
     client = Client(cluster, 6)
