@@ -201,3 +201,14 @@ def test_functions(url: str) -> None:
             yield run(con, sql)
 
     both(url, play)
+
+
+def test_a_collation_may_return_a_large_difference(url: str) -> None:
+    def play(con: Any) -> Any:
+        con.create_collation("numbers", lambda a, b: int(a) - int(b))
+        con.execute("create table c(x text collate numbers unique)")
+        for number in (1, 5 * 10**9, 9 * 10**9, 3 * 10**9, 2):
+            yield run(con, "insert or replace into c values(?)", (number,))
+        yield run(con, "select x from c order by x"), run(con, "pragma integrity_check")
+
+    both(url, play, isolation_level=None)

@@ -257,10 +257,8 @@ class Connection:
 
     def create_collation(self, name: str, callback: Callable[[str, str], int] | None, /) -> None:
         """Let SQL sort with `callback`, or remove the collation if that is None."""
-        guarded = (
-            None if callback is None else values.guarded(callback, "collation raised exception")
-        )
-        self._open().sqlite.create_collation(name, guarded)
+        compare = None if callback is None else values.collation(callback)
+        self._open().sqlite.create_collation(name, compare)
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
         """Call this function with the text of each statement, before its parameters are filled in."""

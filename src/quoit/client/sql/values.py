@@ -3,6 +3,7 @@ Row are used as they are, so what a program or a framework has registered there 
 
 import contextlib
 import functools
+import operator
 import re
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -12,7 +13,16 @@ import apsw
 
 from quoit.client.interrupts import is_own
 
-__all__ = ["Columns", "bindings", "converted", "error_for", "guarded", "names_of", "row_maker"]
+__all__ = [
+    "Columns",
+    "bindings",
+    "collation",
+    "converted",
+    "error_for",
+    "guarded",
+    "names_of",
+    "row_maker",
+]
 
 Columns = Sequence[tuple[str, str | None]]
 """The name and the declared type of each column."""
@@ -106,6 +116,15 @@ def guarded(function: Callable[..., Any], what: str) -> Callable[..., Any]:
             raise sqlite3.OperationalError(f"user-defined {what}") from error
 
     return call
+
+
+def collation(compare: Callable[[str, str], int]) -> Callable[[str, str], int]:
+    """A collation of the program, for apsw, which accepts only results of 32 bits."""
+
+    def sign(first: str, second: str) -> int:
+        return max(-1, min(operator.index(compare(first, second)), 1))
+
+    return guarded(sign, "collation raised exception")
 
 
 def names_of(columns: Columns, detect_types: int) -> tuple[str, ...]:
