@@ -196,4 +196,15 @@ SQL_MUTANTS = [
         checks="test",
         test="tests/unit/cli/test_sql.py::" + "test_an_export_makes_the_name_of_its_file_durable",
     ),
+    Mutant(
+        id="xSQLd12",
+        what="a change commits although its collation has failed",
+        module="quoit.client.sql.session",
+        function="Session._attempt",
+        old="isinstance(error, CollationError) and",
+        new="False and",
+        checks="test",
+        test="tests/sql/test_transactions.py::"
+        + "test_a_change_whose_collation_has_failed_is_not_committed",
+    ),
 ]

@@ -443,6 +443,27 @@ def test_what_would_break_commits_is_refused(con: Connection, process: Connect, 
     assert column(process()) == [1]
 
 
+@pytest.mark.parametrize("level", ["", None])
+def test_a_change_whose_collation_has_failed_is_not_committed(
+    process: Connect, level: str | None
+) -> None:
+    con = process(isolation_level=level)
+    con.create_collation("numbers", lambda a, b: int(a) - int(b))
+    con.executescript("create table t(x text collate numbers unique); insert into t values(1)")
+    with pytest.raises(sqlite3.OperationalError, match="collation"):
+        con.execute("insert or replace into t values('word')")
+    process(timeout=0).execute("create table other(x)")
+    with suppress(sqlite3.OperationalError):
+        con.commit()
+    con.rollback()
+    assert column(con) == ["1"]
+    con.execute("insert into t values(2)")
+    with pytest.raises(sqlite3.OperationalError, match="collation"):
+        con.execute("select x from t where x = 'word'")
+    con.commit()
+    assert column(con) == ["1", "2"]
+
+
 def test_vacuum_shrinks_the_value(con: Connection, db: redis.Redis, process: Connect) -> None:
     fill(con, 50)
     other = process()

@@ -26,7 +26,7 @@ from quoit.client.sql.file import File, open_sqlite
 from quoit.client.sql.remote import Task
 from quoit.client.sql.shared import Shared, Writer, unknown
 from quoit.client.sql.tasks import Tasks
-from quoit.client.sql.values import Columns, error_for
+from quoit.client.sql.values import CollationError, Columns, error_for
 
 __all__ = ["CHANGES", "Result", "Session"]
 
@@ -228,6 +228,9 @@ class Session:
             except _OF_STATEMENTS as error:
                 if file.failure is not None:
                     raise file.failure from None
+                if isinstance(error, CollationError) and word != "SELECT":
+                    # The statement may have changed the wrong rows, or damaged an index.
+                    raise
                 if not (file.denied and isinstance(error, apsw.BusyError)):
                     return error_for(error) if isinstance(error, apsw.Error) else error
 
@@ -427,7 +430,7 @@ def _locked() -> sqlite3.OperationalError:
 
 def _has_answered(error: BaseException) -> bool:
     """Whether the store is there. Otherwise the program should not have to wait for it again."""
-    return isinstance(error, Conflict | redis.ResponseError)
+    return isinstance(error, Conflict | CollationError | redis.ResponseError)
 
 
 def _translated(error: BaseException, *, committing: bool) -> BaseException:

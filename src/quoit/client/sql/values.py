@@ -14,6 +14,7 @@ import apsw
 from quoit.client.interrupts import is_own
 
 __all__ = [
+    "CollationError",
     "Columns",
     "bindings",
     "collation",
@@ -41,6 +42,10 @@ _KINDS: dict[type, type[sqlite3.Error]] = {
     apsw.CorruptError: sqlite3.DatabaseError,
     apsw.NotADBError: sqlite3.DatabaseError,
 }
+
+
+class CollationError(sqlite3.OperationalError):
+    """A collation has failed. SQLite cannot stop for that: it has taken the texts for equal, and gone on."""
 
 
 def error_for(error: apsw.Error) -> sqlite3.Error:
@@ -104,8 +109,10 @@ def bindings(parameters: Any) -> Any:
     return [_adapted(value, place) for place, value in enumerate(parameters, 1)]
 
 
-def guarded(function: Callable[..., Any], what: str) -> Callable[..., Any]:
-    """A function of the program, for SQLite. Its errors fail only the statement."""
+def guarded(
+    function: Callable[..., Any], what: str, kind: type[Exception] = sqlite3.OperationalError
+) -> Callable[..., Any]:
+    """A function of the program, for SQLite. Its errors become errors of this kind."""
 
     def call(*arguments: Any) -> Any:
         try:
@@ -113,7 +120,7 @@ def guarded(function: Callable[..., Any], what: str) -> Callable[..., Any]:
         except Exception as error:
             if is_own(error):
                 raise
-            raise sqlite3.OperationalError(f"user-defined {what}") from error
+            raise kind(f"user-defined {what}") from error
 
     return call
 
@@ -124,7 +131,7 @@ def collation(compare: Callable[[str, str], int]) -> Callable[[str, str], int]:
     def sign(first: str, second: str) -> int:
         return max(-1, min(operator.index(compare(first, second)), 1))
 
-    return guarded(sign, "collation raised exception")
+    return guarded(sign, "collation raised exception", CollationError)
 
 
 def names_of(columns: Columns, detect_types: int) -> tuple[str, ...]:
