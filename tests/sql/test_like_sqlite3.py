@@ -212,3 +212,14 @@ def test_a_collation_may_return_a_large_difference(url: str) -> None:
         yield run(con, "select x from c order by x"), run(con, "pragma integrity_check")
 
     both(url, play, isolation_level=None)
+
+
+@pytest.mark.parametrize("level", ["", "IMMEDIATE"])
+def test_a_change_that_cannot_be_prepared_begins_no_transaction(url: str, level: str) -> None:
+    statements = [
+        "insert into missing values(1)", "create table missing(x)", "rollback", "select * from missing",
+        "update t set", "insert into t(x) values(?)", "rollback",
+        "insert into t(x) values(abs(-9223372036854775808))", "rollback",
+        "insert into t(x) values(1)", "delete from nowhere", "commit", "select x from t",
+    ]  # fmt: skip
+    both(url, lambda con: (run(con, sql) for sql in statements), isolation_level=level)

@@ -289,11 +289,19 @@ class Connection:
     def _run(self, sql: str, bindings: Any = (), *, begins: bool = False) -> Result:
         session = self._open()
         with session.turn():
-            if begins and self._isolation_level is not None and not session.in_transaction:
+            begins = begins and self._isolation_level is not None and not session.in_transaction
+            if begins:
                 self._run(f"BEGIN {self._isolation_level}")
             if self._trace is not None:
                 self._trace(sql)
-            return session.execute(sql, bindings)
+            try:
+                return session.execute(sql, bindings)
+            except sqlite3.OperationalError as error:
+                # sqlite3 prepares the statement first, and begins no transaction if that fails.
+                is_invalid = getattr(error, "sqlite_errorname", "").startswith("SQLITE_ERROR")
+                if begins and is_invalid and not session.has_run:
+                    self.rollback()
+                raise
 
     def _end(self, sql: str) -> None:
         session = self._open()

@@ -68,6 +68,7 @@ class _Locked(Exception):
 class Session:
     """One connection of SQLite. Its methods raise the exceptions of sqlite3, and OutcomeUnknown.
 
+    has_run      the latest statement has got as far as running
     _turn        see `turn`
     _mutex       is held during a call
     _snapshot    what SQLite sees, or None between transactions
@@ -83,6 +84,7 @@ class Session:
     def __init__(self, shared: Shared, timeout_s: float, cached_statements: int) -> None:
         self.shared = shared
         self.timeout_s = timeout_s
+        self.has_run = False
         self._file = File()
         self.sqlite = open_sqlite(self._file, cached_statements)
         self._turn = threading.RLock()
@@ -115,6 +117,7 @@ class Session:
     def execute(self, sql: str, bindings: Any = ()) -> Result:
         """Run one statement."""
         sql = text.stripped(sql)
+        self.has_run = False
         return self._call(partial(self._execute, sql, text.keyword(sql), bindings))
 
     def queue(self, task: Task) -> None:
@@ -245,7 +248,7 @@ class Session:
                 raise sqlite3.ProgrammingError("You can only execute one statement at a time.")
             # Not `get_description`, which would return the same again later.
             columns = [one[:2] for one in cursor.description]
-            statement = first
+            statement, self.has_run = first, True
             return len(first) == len(sql)
 
         if word == "VACUUM" and "INTO" in map(str.upper, text.words(sql)):
