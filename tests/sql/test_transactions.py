@@ -7,7 +7,7 @@ import random
 import sqlite3
 import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
@@ -562,6 +562,33 @@ def _stack(frame: Any) -> Any:
     while frame is not None:
         yield frame
         frame = frame.f_back
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        lambda con: con.in_transaction,
+        lambda con: con.total_changes,
+        lambda con: con.getlimit(sqlite3.SQLITE_LIMIT_COLUMN),
+        lambda con: con.create_function("f", 0, int),
+        lambda con: con.create_aggregate("f", 0, None),
+        lambda con: con.create_window_function("f", 0, None),
+        lambda con: con.create_collation("f", None),
+    ],
+)
+def test_a_thread_may_use_a_connection_while_another_runs_a_statement(
+    con: Connection, use: Any
+) -> None:
+    futures = []
+
+    def meanwhile() -> None:
+        futures.append(thread.submit(use, con))
+        wait(futures, 0.05)
+
+    con.create_function("meanwhile", 0, meanwhile)
+    with ThreadPoolExecutor(1) as thread:
+        con.execute("select meanwhile()")
+    assert futures[0].exception() is None
 
 
 def test_a_connection_that_is_dropped_lets_the_next_writer_in(con: Connection, url: str) -> None:

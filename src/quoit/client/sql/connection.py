@@ -5,7 +5,7 @@ import sqlite3
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Any, Literal, Self
+from typing import Any, Literal, Self, TypeVar
 
 import redis
 
@@ -19,6 +19,7 @@ __all__ = ["Connection", "Cursor", "connect"]
 
 _LEVELS = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
 _Store = str | redis.Redis
+_T = TypeVar("_T")
 
 
 class Cursor:
@@ -182,12 +183,12 @@ class Connection:
     @property
     def in_transaction(self) -> bool:
         """Whether a transaction is open. One that has failed is open until it is rolled back."""
-        return self._open().in_transaction
+        return self._in_turn(lambda session: session.in_transaction)
 
     @property
     def total_changes(self) -> int:
         """How many rows the connection has inserted, changed or deleted."""
-        return self._open().sqlite.total_changes()
+        return self._in_turn(lambda session: session.sqlite.total_changes())
 
     def cursor(self, factory: Callable[["Connection"], Cursor] = Cursor) -> Cursor:
         """A new cursor."""
@@ -243,22 +244,30 @@ class Connection:
     ) -> None:
         """Let SQL call `func`, or remove the function if that is None."""
         guarded = None if func is None else values.guarded(func, "function raised exception")
-        self._open().sqlite.create_scalar_function(name, guarded, narg, deterministic=deterministic)
+        self._in_turn(
+            lambda session: session.sqlite.create_scalar_function(
+                name, guarded, narg, deterministic=deterministic
+            )
+        )
 
     def create_aggregate(self, name: str, n_arg: int, aggregate_class: Any) -> None:
         """Let SQL use a class with the methods `step` and `finalize`."""
         factory: Any = aggregate_class and partial(_Aggregate, aggregate_class)
-        self._open().sqlite.create_aggregate_function(name, factory, n_arg)
+        self._in_turn(
+            lambda session: session.sqlite.create_aggregate_function(name, factory, n_arg)
+        )
 
     def create_window_function(self, name: str, num_params: int, aggregate_class: Any, /) -> None:
         """Like `create_aggregate`, for a class that has `value` and `inverse` as well."""
         factory: Any = aggregate_class and partial(_Aggregate, aggregate_class)
-        self._open().sqlite.create_window_function(name, factory, num_params)
+        self._in_turn(
+            lambda session: session.sqlite.create_window_function(name, factory, num_params)
+        )
 
     def create_collation(self, name: str, callback: Callable[[str, str], int] | None, /) -> None:
         """Let SQL sort with `callback`, or remove the collation if that is None."""
         compare = None if callback is None else values.collation(callback)
-        self._open().sqlite.create_collation(name, compare)
+        self._in_turn(lambda session: session.sqlite.create_collation(name, compare))
 
     def set_trace_callback(self, trace_callback: Callable[[str], object] | None) -> None:
         """Call this function with the text of each statement, before its parameters are filled in."""
@@ -270,7 +279,7 @@ class Connection:
 
     def setlimit(self, category: int, limit: int, /) -> int:
         """Change one of SQLite's limits, and return the old value."""
-        return self._open().sqlite.limit(category, limit)
+        return self._in_turn(lambda session: session.sqlite.limit(category, limit))
 
     def interrupt(self) -> None:
         """End the statement that another thread runs."""
@@ -285,6 +294,12 @@ class Connection:
         if self._session is None:
             raise sqlite3.ProgrammingError("Cannot operate on a closed database.")
         return self._session
+
+    def _in_turn(self, use: Callable[[Session], _T]) -> _T:
+        """Call `use` once no other thread uses the session. apsw would raise an error instead of waiting."""
+        session = self._open()
+        with session.turn():
+            return use(session)
 
     def _run(self, sql: str, bindings: Any = (), *, begins: bool = False) -> Result:
         session = self._open()
