@@ -464,6 +464,20 @@ def test_a_change_whose_collation_has_failed_is_not_committed(
     assert column(con) == ["1", "2"]
 
 
+def test_a_column_named_temp_does_not_keep_statements_from_running_again(process: Connect) -> None:
+    con, rivals = process(), [process()]
+
+    def overtake() -> None:
+        if rivals:
+            lose_lock(con)
+            rivals.pop().execute("insert into t values(1, 20)")
+
+    con.create_function("overtake", 0, overtake)
+    con.execute("create table if not exists t(x, temp)")
+    con.execute("insert into t values(2, overtake())")
+    assert column(con) == [1, 2]
+
+
 def test_vacuum_shrinks_the_value(con: Connection, db: redis.Redis, process: Connect) -> None:
     fill(con, 50)
     other = process()

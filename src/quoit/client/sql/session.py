@@ -170,7 +170,7 @@ class Session:
             self._give_back()
             return Result((), [], 0, self.sqlite.last_insert_rowid())
         until_s = time.monotonic() + self.timeout_s
-        if word == "CREATE" and {b"temp", b"temporary"} & {*map(text.name_in, text.words(sql))}:
+        if word == "CREATE" and text.creates_temporary(sql):
             self._has_temporary = True
         alone = not (self._explicit or word in _CONTROL or self._has_temporary)
         shares = alone

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import apsw
 
-__all__ = ["keyword", "name_in", "savepoint_in", "split", "stripped", "words"]
+__all__ = ["creates_temporary", "keyword", "name_in", "savepoint_in", "split", "stripped", "words"]
 
 _COMMENT = r"--[^\n]*|/\*.*?(?:\*/|\Z)"
 _QUOTED = r"""(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]"""
@@ -14,6 +14,7 @@ _NOTHING = re.compile(rf"(?:[ \t\r\n\f;\ufeff]|{_COMMENT})*+", re.DOTALL)
 _KEYWORD = re.compile("[A-Za-z]*")
 _TOKEN = re.compile(rf"{_COMMENT}|({_QUOTED}|{_WORD})", re.DOTALL)
 _SEMICOLON = re.compile(rf"{_COMMENT}|{_QUOTED}|(;)", re.DOTALL)
+_BEFORE_NAME = frozenset(b"create unique virtual table index view trigger if not exists".split())
 
 
 def stripped(sql: str) -> str:
@@ -31,6 +32,12 @@ def keyword(sql: str) -> str:
 def words(sql: str) -> list[str]:
     """The words and quoted names of a statement."""
     return [word for word in _TOKEN.findall(sql) if word]
+
+
+def creates_temporary(sql: str) -> bool:
+    """Whether a CREATE has the keyword TEMP, or a name that begins with `temp`, like `temp.t`."""
+    others = (name for name in map(name_in, words(sql)) if name not in _BEFORE_NAME)
+    return next(others, None) in (b"temp", b"temporary")
 
 
 def savepoint_in(sql: str) -> bytes:
