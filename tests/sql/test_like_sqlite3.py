@@ -223,3 +223,17 @@ def test_a_change_that_cannot_be_prepared_begins_no_transaction(url: str, level:
         "insert into t(x) values(1)", "delete from nowhere", "commit", "select x from t",
     ]  # fmt: skip
     both(url, lambda con: (run(con, sql) for sql in statements), isolation_level=level)
+
+
+def test_an_adapter_that_fails_leaves_the_transaction_as_it_is(url: str) -> None:
+    class Unfit:
+        def __conform__(self, protocol: object) -> str:
+            raise ValueError("unfit")
+
+    def play(con: Any) -> Any:
+        con.execute("insert into t(x) values(1)")
+        yield run(con, "insert into t(x) values(?)", (Unfit(),))
+        yield run(con, "insert into t(x) values(:x)", {"x": Unfit()})
+        yield outcome(con.commit), run(con, "select x from t")
+
+    both(url, play)

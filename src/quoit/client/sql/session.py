@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar, cast
 
 import apsw
 import redis
@@ -26,7 +26,7 @@ from quoit.client.sql.file import File, open_sqlite
 from quoit.client.sql.remote import Task
 from quoit.client.sql.shared import Shared, Writer, unknown
 from quoit.client.sql.tasks import Tasks
-from quoit.client.sql.values import CollationError, Columns, error_for
+from quoit.client.sql.values import AdapterError, CollationError, Columns, error_for
 
 __all__ = ["CHANGES", "Result", "Session"]
 
@@ -228,6 +228,8 @@ class Session:
                 return self._run(sql, word, bindings)
             except _Locked:
                 return _locked()
+            except AdapterError as error:
+                return cast(Exception, error.args[0])
             except _OF_STATEMENTS as error:
                 if file.failure is not None:
                     raise file.failure from None

@@ -14,6 +14,7 @@ import apsw
 from quoit.client.interrupts import is_own
 
 __all__ = [
+    "AdapterError",
     "CollationError",
     "Columns",
     "bindings",
@@ -42,6 +43,10 @@ _KINDS: dict[type, type[sqlite3.Error]] = {
     apsw.CorruptError: sqlite3.DatabaseError,
     apsw.NotADBError: sqlite3.DatabaseError,
 }
+
+
+class AdapterError(sqlite3.Error):
+    """Carries the exception of an adapter through apsw. The statement has not begun to run."""
 
 
 class CollationError(sqlite3.OperationalError):
@@ -91,7 +96,12 @@ class _Named(Mapping[str, Any]):
         except LookupError:
             text = f"You did not supply a value for binding parameter :{name}."
             raise sqlite3.ProgrammingError(text) from None
-        return _adapted(value, f":{name}")
+        try:
+            return _adapted(value, f":{name}")
+        except Exception as error:
+            if is_own(error):
+                raise
+            raise AdapterError(error) from None
 
     def __iter__(self) -> Iterator[str]:
         return iter(self._given)
