@@ -238,4 +238,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_order_of_reads.py::"
         + "test_a_parked_command_on_all_keys_sees_no_later_write_after_a_split",
     ),
+    Mutant(
+        id="xI47",
+        what="a FLUSHDB that was parked during a split deletes later writes of its pipeline",
+        module="quoit.node.rerouting",
+        function="route_again",
+        old="shards.update(dict.fromkeys(router.transaction({}, args.commands)))",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_order_of_reads.py::"
+        + "test_a_parked_flush_deletes_no_later_write_although_the_only_shard_splits",
+    ),
 ]

@@ -18,6 +18,9 @@ def route_again(
     origin, ticket, spec, args, db = item.origin, item.ticket, item.spec, item.args, item.db
     keys = declared_keys(item)
     shards = dict.fromkeys([router.shard(key_db, key) for key_db, key in keys])
+    if spec is EXEC:
+        # FLUSHDB and the like name no keys, and later commands must not overtake them in a new shard.
+        shards.update(dict.fromkeys(router.transaction({}, args.commands)))
     is_transaction = type(args) is Transaction
     # Only a node that leads one of the shards may choose another home than the rest does. If it does not
     # lead that any more, the next leader gives the transaction a receipt.

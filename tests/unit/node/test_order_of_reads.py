@@ -5,6 +5,7 @@ import pytest
 from quoit.node.dispatcher import UNKNOWN
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
+from tests.unit.node.test_receipts import count
 from tests.unit.node.test_splitting import HALF, merge, split, split_before_arrival
 
 OK = b"+OK\r\n"
@@ -236,4 +237,44 @@ def test_a_function_can_be_called_right_behind_its_load_although_the_only_shard_
     ticket = client.send("FCALL", "f", "1", "b")
     split_before_arrival(cluster, client)
     assert client.replies[ticket] == b":7\r\n"
+    assert cluster.idle()
+
+
+def send_while_parked(cluster, client, send):
+    """The commands that `send` sends wait at the client's node until the only shard has split."""
+    client.send_watch("b")
+    ticket = send()
+    client.session.blocked = True
+    split(cluster)
+    client.session.blocked = False
+    cluster.pass_ms(100)
+    return client.replies[ticket]
+
+
+@pytest.mark.parametrize("leads", [True, False])
+@pytest.mark.parametrize("flush", ["FLUSHDB", "FLUSHALL"])
+def test_a_parked_flush_deletes_no_later_write_although_the_only_shard_splits(flush, leads):
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader() if leads else cluster.follower())
+
+    def send():
+        client.send(flush)
+        return client.send("SET", "a", "1")
+
+    assert send_while_parked(cluster, client, send) == OK
+    assert client.ask("GET", "a") == ONE
+    assert cluster.idle()
+
+
+def test_a_counted_function_load_stays_before_its_call_although_the_only_shard_splits():
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    count(client, 1, depth=3)
+
+    def send():
+        library = "#!lua name=lib\nredis.register_function('f', function() return 7 end)"
+        client.send("FUNCTION", "LOAD", library)
+        return client.send("FCALL", "f", "1", "a")
+
+    assert send_while_parked(cluster, client, send) == b":7\r\n"
     assert cluster.idle()
