@@ -204,7 +204,7 @@ class _Gather(_FanOut):
         if session.led_only and not (everywhere or spec.write):
             led = led_here(self.dispatcher, shards, self._may_repeat)
             if led is None:
-                self.dispatcher.repeat(self.ask)
+                self._ask_again(self.ask)
                 return
             shards = led
         self.slots = slots = {shard: (low, high) for shard, low, high in router.ranges()}

@@ -278,3 +278,18 @@ def test_a_counted_function_load_stays_before_its_call_although_the_only_shard_s
 
     assert send_while_parked(cluster, client, send) == b":7\r\n"
     assert cluster.idle()
+
+
+def test_a_dbsize_for_the_led_shards_sees_no_later_write_while_it_waits_for_a_leader():
+    cluster = Cluster(shards=2)
+    client = Client(cluster, cluster.leader(0))
+    client.session.led_only = True
+    commands = client.node.commands
+    commands.leader_of = lambda shard: 0 if shard == 1 else commands.leaders.of(shard)
+    ticket = client.send("DBSIZE")
+    write = client.send("SET", "b", "1")
+    cluster.pass_ms(50)
+    commands.leader_of = commands.leaders.of
+    cluster.pass_ms(50)
+    assert (client.replies[ticket], client.replies[write]) == (b":0\r\n", OK)
+    assert cluster.idle()
