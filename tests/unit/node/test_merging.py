@@ -314,6 +314,35 @@ def test_a_replica_that_waits_for_slots_takes_over_no_leadership():
     assert values(cluster, 3) == {"new"}
 
 
+def test_a_leader_that_has_waited_for_slots_serves_although_each_tick_has_a_heartbeat():
+    """An idle node ticks only when its heartbeats are due."""
+    cluster = Cluster(idle_tick_us=60_000)
+    write(cluster, "old")
+    split(cluster)
+    lead(cluster, 0, 1)
+    lead(cluster, 1, 2)
+
+    def without_giver(source, target, frame):
+        if target == 3:
+            frame.core = [(shard, message) for shard, message in frame.core if shard != 1]
+        return frame
+
+    cluster.edit = without_giver
+    give(cluster, 1, 0)
+    cluster.pass_ms(500)
+    for number in (1, 2):
+        cluster.nodes[number].replicas[0].core.suspended = True
+    cluster.stop(1)
+    cluster.pass_ms(2_000)
+    taker = cluster.nodes[3].replicas[0]
+    assert taker.core.is_leader and taker.held
+    cluster.edit = None
+    cluster.pass_ms(3_000)
+    assert cluster.nodes[3].replicas[1].state.given
+    assert not taker.held
+    assert values(cluster, 2) == {"old"}
+
+
 def test_a_shard_with_a_leader_outlives_a_wrong_record():
     """The record may be damaged on disk. Nobody else has the data of a store with one node."""
     cluster = Cluster(1)
