@@ -347,10 +347,10 @@ def test_a_batch_ends_before_its_entry_would_be_too_large(monkeypatch):
     for number in range(3):
         keys = [f"{number}-{one}".ljust(1_000, "k") for one in range(15)]
         client.send("MSET", *(part for key in keys for part in (key, "v")))
-    client.send("DBSIZE")
     client.send("DEL", *(f"{one}-{one}".ljust(1_000, "k") for one in range(15)))
+    client.send("DBSIZE")
     cluster.run()
-    assert list(client.replies.values()) == [OK, OK, OK, b":45\r\n", b":3\r\n"]
+    assert list(client.replies.values()) == [OK, OK, OK, b":3\r\n", b":42\r\n"]
     sizes = entries_of(cluster)
     assert len(sizes) == 3
     assert max(sizes) <= 20_000
