@@ -187,4 +187,15 @@ LOCK_MUTANTS = [
         test=_TEST_UNDECLARED_KEYS
         + "test_the_names_of_missing_keys_count_as_needed_from_their_shard",
     ),
+    Mutant(
+        id="xQ29",
+        what="the limit for the names of a search raises an error that stops the node",
+        module="quoit.shard.borrowed",
+        function="Borrowed.search",
+        old="self.missing_bytes = 0\n        return list(",
+        new="return list(",
+        checks="test",
+        test=_TEST_UNDECLARED_KEYS
+        + "test_a_search_that_has_gathered_too_many_names_still_looks_at_the_keys_that_it_has",
+    ),
 ]

@@ -471,3 +471,14 @@ def test_a_search_does_not_gather_names_without_end(monkeypatch):
 def test_nothing_is_guessed_from_a_name_that_is_too_long_for_a_key():
     start = b"x" * limits.KEY_BYTES_MAX
     assert Guesses().relatives(start + b"2", {start + b"1": None}, 4) == []
+
+
+def test_a_search_that_has_gathered_too_many_names_still_looks_at_the_keys_that_it_has(monkeypatch):
+    """It reads them for its guesses, outside of any command. An error there would stop the node."""
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 20_000)
+    cluster = Cluster(shards=2)
+    client = Client(cluster, cluster.leader())
+    client.ask("SADD", "ids", *map(str, range(100)))
+    source = SUM.format("redis.call('EXISTS', ('x'):rep(1000) .. k)")
+    assert client.ask("EVAL", source, "1", "ids").startswith(b"-ERR too much is needed from one")
+    assert settled(cluster)
