@@ -4,6 +4,7 @@ import pytest
 import redis
 
 import quoit
+from tests.unit.data.conftest import Shard
 
 SOURCE = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end return {err = ARGV[1]}"
 
@@ -32,3 +33,17 @@ def test_a_pipeline_goes_on_after_a_script_that_says_busy(cluster, ending, count
 def test_an_error_of_a_script_is_no_unknown_outcome(text):
     with quoit.connect("memory:") as db, pytest.raises(redis.ResponseError, match=text):
         db.eval(SOURCE, 1, "count", text)
+
+
+@pytest.mark.parametrize(
+    ("ending", "text"),
+    [
+        ("error", "BUSY\nwith an order"),
+        ("error", "LOADING\rthe truck"),
+        ("error", "UNKNOWN\nmaybe applied"),
+        ("return ", "LOADING"),
+    ],
+)
+def test_a_line_break_does_not_hide_the_word_of_a_refusal(ending, text):
+    reply = Shard().run("EVAL", SOURCE.replace("return ", ending), 0, text)
+    assert reply.startswith(b"-ERR " + " ".join(text.split()).encode())
