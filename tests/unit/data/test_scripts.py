@@ -519,6 +519,17 @@ def test_our_pattern_matching_is_that_of_lua():
         assert differ(subject, pattern, replacement) is None, (subject, pattern, replacement)
 
 
+@pytest.mark.parametrize(
+    ("position", "found"), [("0", 1), ("0.5", 1), ("-0.5", 1), ("2.5", 2), ("-2e6", 1)]
+)
+@pytest.mark.parametrize("length", [100, 1_000_000])
+def test_a_plain_search_begins_at_the_same_place_in_long_and_short_strings(
+    shard, length, position, found
+):
+    source = f"return (('x'):rep({length}):find(('x'):rep(20), {position}, true))"
+    assert evaluate(shard, source) == b":%d\r\n" % found
+
+
 def test_a_library_that_means_harm_is_stopped(shard):
     shard.scripts.run_us_max = 1000
     head = "#!lua name=bad\n"
