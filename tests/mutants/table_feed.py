@@ -90,4 +90,15 @@ FEED_MUTANTS = [
         checks="PAST",
         test=_TESTS + "test_a_merge_and_the_same_split_between_two_heads_hide_no_shard",
     ),
+    Mutant(
+        id="xFE9",
+        what="a copy does not say that its source has lost keys",
+        module="quoit.copying.move",
+        function="_with_losses",
+        old="patiently(source.has_lost_keys)",
+        new="False",
+        checks="test",
+        test="tests/real/test_copy.py::"
+        "test_a_source_that_has_lost_keys_is_not_copied_without_a_warning",
+    ),
 ]

@@ -21,6 +21,7 @@ from quoit.copying.copier import Copier, Options
 from quoit.copying.errors import Refused
 from quoit.copying.move import move
 from quoit.copying.store import Store
+from quoit.runtime.lost import note_loss
 from tests.compare.real import FAR_S, commands, serve
 from tests.real.nodes import PATIENCE_S, Cluster, Repeating, client_at, port_of, sure, until
 
@@ -418,6 +419,17 @@ def test_a_replica_that_becomes_the_master_is_still_followed(old, unusual, new, 
 
     tally, _ = follow(unusual.url, new.url, fail_over)
     assert (tally.different, tally.conflicts, new.call("GET", "a")) == (0, 0, b"2")
+
+
+def test_a_source_that_has_lost_keys_is_not_copied_without_a_warning(then, new, tmp_path, capsys):
+    # This is what the salvage of a damaged engine leaves behind.
+    note_loss(tmp_path / "then" / "data.damaged-1", "a bad block", [(b"m\0\0\0", b"m\0\0\1")])
+    then.play("SET a 1")
+    assert copy(then.url, new.url) == 0
+    assert "the source has lost keys" in capsys.readouterr().err
+    for source, target in ((then, new), (new, then)):
+        assert copy(source.url, target.url, "--check", "--json") == 0
+        assert json.loads(capsys.readouterr().out)["data"]["lost"] == (source is then)
 
 
 def test_an_empty_source_does_not_empty_the_target(old, new, capsys):

@@ -30,6 +30,10 @@ app = new_app()
 
 _LINE_S = 10.0
 _AGAIN = "the same command continues the copy"
+_LOST = (
+    "warning: the source has lost keys to damage on its disk (`quoit status` says more). They were neither "
+    "copied nor compared, and the target does not know that they are missing"
+)
 
 
 class _Operator:
@@ -200,6 +204,8 @@ def _report(tally: Tally, as_json: bool, *, only_check: bool) -> None:
             print(f"only in the target, and left alone: {tally.extra:,}")
         for example in tally.examples:
             print(f"  {example}")
+        if tally.lost:
+            print(_LOST, file=sys.stderr)
     if tally.different or (wrong and only_check):
         hint = "" if only_check else f"if clients write to the source, use --follow; {_AGAIN}"
         fail(shared.FAILED, "DIFFERENT", "the two sides differ", hint, as_json=as_json)

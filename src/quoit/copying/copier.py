@@ -57,6 +57,7 @@ class Tally(msgspec.Struct):
     conflicts    somebody else has written them to the target, and they were left alone
     different    differ for another reason
     examples     the first conflicts and differences, each with its reason
+    lost         whether the source has lost keys to damage. SCAN leaves them out, so no number has them
     """
 
     keys: int = 0
@@ -67,6 +68,7 @@ class Tally(msgspec.Struct):
     conflicts: int = 0
     different: int = 0
     examples: list[str] = []
+    lost: bool = False
 
     def complain(self, db: int, name: bytes, reason: str, *, is_conflict: bool = False) -> None:
         self.conflicts += is_conflict

@@ -67,7 +67,7 @@ def move(
         copier = Copier(source, target, ledger, options)
         work = _Work(copier, operator)
         if only_check:
-            return work.compare()
+            return _with_losses(work.compare(), source)
         patiently(partial(_probe, source, target, ledger))
         patiently(partial(restore_setting, source, ledger))
         if options.delete:
@@ -79,10 +79,17 @@ def move(
         else:
             work.copy()
             tally = work.compare()
+        tally = _with_losses(tally, source)
         is_done = not tally.different
         return tally
     finally:
         ledger.close(remove=is_done)
+
+
+def _with_losses(tally: Tally, source: Store) -> Tally:
+    # This comes after the last pass, whose reads may be the first to find the damage.
+    tally.lost = patiently(source.has_lost_keys)
+    return tally
 
 
 def _itself(source: Store, target: Store) -> Unsuitable:

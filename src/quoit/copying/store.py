@@ -164,6 +164,11 @@ class Store:
         known = [info[name] for name in ("master_replid", "master_replid2") if name in info]
         return info.get("role") == "slave" and bool(known) and identity not in known
 
+    def has_lost_keys(self) -> bool:
+        """Whether damage has cost the node of quoit that answers some keys (runtime/lost.py). False if it
+        runs an older release, or if the user may not ask."""
+        return self.is_quoit and self.ask(0, [("HISTORY", "LOST")]) == [1]
+
     def has_evicted(self) -> bool:
         """Whether this is a Redis that has dropped keys to make room for others."""
         return not self.is_quoit and self.info("stats").get("evicted_keys", "0") != "0"
