@@ -90,4 +90,9 @@ USER_MUTANTS = [
         "elif not is_owner and", "elif False and",
         _REVOCATION + "test_a_change_of_users_that_waits_for_its_hashes_ends_with_its_right",
     ),
+    _mutant(
+        16, "a change of users does not wait for clients that have gone",
+        "gateways.resp.access:Access._is_drained", " or self._awaited", "",
+        _REVOCATION + "test_a_change_waits_for_the_writes_of_a_client_that_has_gone",
+    ),
 ]  # fmt: skip

@@ -6,6 +6,7 @@ import pytest
 
 from quoit.cluster.record import RecordMessage
 from quoit.cluster.state import encode_cluster
+from quoit.gateways.resp import access
 from quoit.node.links import _encode
 
 
@@ -204,3 +205,53 @@ def test_a_change_of_users_that_waits_for_its_hashes_ends_with_its_right(
     cluster.run(1)
     assert b"eve" not in admin("ACL USERS")
     assert hangs_up or ada.take().startswith("NOPERM")
+
+
+def write_that_waits_for_a_leader(cluster, command="SET {} 1"):
+    """A client of `shop` whose write waits because its shard's leader has died, and the key."""
+    cluster.add("shop", "+@all ~*")
+    meta = cluster.member(1).status().record.leader
+    key = next(key for key in "abcdefgh" if cluster.leader(key) != meta)
+    shop = cluster.line(cluster.follower(key), "shop")
+    cluster.kill(cluster.leader(key))
+    shop.send(command.format(key))
+    cluster.run(0.01)
+    return shop, key
+
+
+@pytest.mark.parametrize("command", ["SET {} 1", "MSET {} 1 x 1 y 1 z 1"])
+@pytest.mark.parametrize("revocation", ["ACL DELUSER shop", "ACL SETUSER shop resetkeys"])
+@pytest.mark.parametrize("hangs_up_first", [True, False])
+def test_a_change_waits_for_the_writes_of_a_client_that_has_gone(
+    cluster, command, revocation, hangs_up_first
+):
+    shop, key = write_that_waits_for_a_leader(cluster, command)
+    admin = cluster.line(shop.node)
+    if not hangs_up_first:
+        admin.send(revocation)
+        assert admin.take(0.2) is ...
+    shop.connection.connection_lost(None)
+    if hangs_up_first:
+        admin.send(revocation)
+    assert admin.take() in (1, b"OK")
+    assert not shop.connection.session.under_way and not shop.connection.session.waiting
+    assert admin("GET", key) == b"1"
+
+
+def test_the_write_of_a_client_that_has_gone_is_given_up_if_it_takes_too_long(cluster, monkeypatch):
+    monkeypatch.setattr(access, "_DRAIN_MS", 0)
+    shop, key = write_that_waits_for_a_leader(cluster)
+    shop.connection.connection_lost(None)
+    admin = cluster.line(shop.node)
+    assert admin("ACL DELUSER shop") == 1
+    cluster.run(3)
+    assert admin("GET", key) is None
+
+
+def test_a_change_leaves_the_writes_of_other_users_clients_alone(cluster, monkeypatch):
+    monkeypatch.setattr(access, "_DRAIN_MS", 0)
+    shop, key = write_that_waits_for_a_leader(cluster)
+    shop.connection.connection_lost(None)
+    cluster.add("other", "+get", node=shop.node)
+    cluster.run(3)
+    assert cluster.line(shop.node)("GET", key) == b"1"

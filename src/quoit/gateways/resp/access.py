@@ -44,6 +44,8 @@ class Access:
     users      the node's service, once a client has connected
     changing   the clients whose latest command changes users, and so waits for all others
     _draining  client -> (its first ticket that was checked with the newest rules, when to disconnect it)
+    _gone      session of a disconnected client, while its commands still run -> the users who sent them
+    _awaited   such a session, if the rights of one of these users have changed -> when to give it up
     _has_record  whether the node knew the users when the clients logged in
     """
 
@@ -53,6 +55,8 @@ class Access:
         self.changing: set[RespConnection] = set()
         self._clients = clients
         self._draining: dict[RespConnection, tuple[int, int]] = {}
+        self._gone: dict[Session, set[str]] = {}
+        self._awaited: dict[Session, int] = {}
         self._has_record = False
 
     def follow(self, users: "Users") -> None:
@@ -191,12 +195,25 @@ class Access:
 
     # Changes
 
+    def note_gone(self, client: "RespConnection") -> None:
+        """The client has disconnected. Its commands still run, so a change of rights has to wait for them."""
+        if self.users is None or not self.users.can_change or not _has_commands(client.session):
+            return
+        ends = {**client.former, client.user: client.next_ticket}
+        names = {name for name, ticket in ends.items() if client.unanswered(ticket)}
+        self._gone[client.session] = names - {DEFAULT} if client.trusted else names
+        if client in self._draining:
+            self._awaited[client.session] = self._draining[client][1]
+
     def _users_changed(self, skipped: bool) -> None:
         if self.users is None:
             return
         had_record, self._has_record = self._has_record, self.users.has_record
         before = self.logins.replace(self.users.all)
         replaced = _maybe_replaced(before, self.logins.stored) if skipped else set()
+        for session, names in self._gone.items():
+            if any(self._has_changed(name, before, replaced) for name in names):
+                self._awaited.setdefault(session, self.users.clock.wall_ms() + _DRAIN_MS)
         for client in list(self._clients.values()):
             if client.user in replaced and client in self.changing:
                 client.finish()  # It still gets the reply to its own change.
@@ -226,12 +243,15 @@ class Access:
         self, client: "RespConnection", before: dict[str, User], replaced: set[str]
     ) -> bool:
         """Whether commands are under way that the client sent as another user, whose rights have changed."""
-        for name, ticket in client.former.items():
-            old, new = before.get(name, self.logins.first), self.logins.user(name)
-            has_changed = new is None or name in replaced or new.selectors != old.selectors
-            if has_changed and client.unanswered(ticket):
-                return True
-        return False
+        return any(
+            self._has_changed(name, before, replaced) and client.unanswered(ticket)
+            for name, ticket in client.former.items()
+        )
+
+    def _has_changed(self, name: str, before: dict[str, User], replaced: set[str]) -> bool:
+        """Whether this user is gone, or has other rights than `before`."""
+        old, new = before.get(name, self.logins.first), self.logins.user(name)
+        return new is None or name in replaced or new.selectors != old.selectors
 
     def _restrict(self, client: "RespConnection") -> None:
         """End what the client may no longer do, and wait for its earlier commands."""
@@ -253,7 +273,19 @@ class Access:
                 for client, until in self._draining.items()
                 if self._waits(client, *until)
             }
-        return not self._draining
+        if self._gone and self.users is not None:
+            self._look_at_gone(self.users.clock.wall_ms())
+        return not (self._draining or self._awaited)
+
+    def _look_at_gone(self, now_ms: int) -> None:
+        """Forget the disconnected clients whose commands have ended, and give up those that take too long."""
+        for session in list(self._gone):
+            is_late = session in self._awaited and now_ms >= self._awaited[session]
+            if is_late:
+                session.given_up = True
+            if is_late or not _has_commands(session):
+                del self._gone[session]
+                self._awaited.pop(session, None)
 
     def _waits(self, client: "RespConnection", ticket: int, until_ms: int) -> bool:
         """Whether a command before `ticket` may still do what the client's rights forbid."""
@@ -289,6 +321,10 @@ def _maybe_replaced(before: dict[str, User], after: dict[str, User]) -> set[str]
         if not (new.on and (new.nopass or only_certificates)):
             found.add(name)
     return found
+
+
+def _has_commands(session: Session) -> bool:
+    return bool(session.under_way or session.waiting)
 
 
 def _drop(client: "RespConnection") -> None:

@@ -221,6 +221,7 @@ class RespConnection:
 
     def connection_lost(self, error: Exception | None) -> None:
         self._phase = CLOSED
+        self.gateway.access.note_gone(self)
         # Large requests and replies must be free at once. The garbage collector hardly ever runs, so there
         # must be no cycle of references, and the node may keep only the session, for commands under way.
         self.session.forget_sink()
