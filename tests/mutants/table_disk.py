@@ -500,4 +500,15 @@ DISK_MUTANTS = [
         test=_TEST_DAMAGE_ALONE
         + "test_damage_that_the_log_meets_while_the_node_runs_costs_no_write",
     ),
+    Mutant(
+        id="xE22",
+        what="a value passes for the properties of its table, so a salvage brings back a deleted range",
+        module="quoit.runtime.table_end",
+        function="_has_no_range_deletions",
+        old="table[-_OWN_BYTES:]",
+        new="table",
+        checks="test",
+        test="tests/unit/runtime/test_table_end.py::"
+        "test_only_its_properties_can_say_that_a_table_deletes_no_ranges",
+    ),
 ]

@@ -51,6 +51,10 @@ _VALUE, _DELETION = 1, 0
 _LOST = bytes(32)
 """The content of the block that stands for records that cannot be read. Its checksum is wrong."""
 _SESSION = re.compile(rb"DB Session ID:\s+([0-9A-Z]{20})")
+_NO_RANGE_DELETIONS = b"range-deletions\0\x08\x0f"
+"""The property with the value 0, and the beginning of the next one, which shows that this 0 is not damage."""
+_OWN_BYTES = 768
+"""So many bytes at the end of a table include that property, but never a user's key or value."""
 _footer = struct.Struct("<BIIII24xIQ")
 """checksum type, mark of the format, checksum, number of the table, size of the metaindex, version, magic."""
 _trailer = struct.Struct("<BI")
@@ -89,9 +93,7 @@ def _has_new_end(table: bytes) -> bool:
 
 def _has_no_range_deletions(table: bytes) -> bool:
     """Whether the damaged end of a table still says that the table deletes no ranges."""
-    name = b"range-deletions"
-    at = table.rfind(name)
-    return at >= 0 and table[at + len(name) : at + len(name) + 1] == b"\0"
+    return _NO_RANGE_DELETIONS in table[-_OWN_BYTES:]
 
 
 def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:

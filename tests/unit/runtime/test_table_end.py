@@ -102,3 +102,31 @@ def test_a_repair_that_ends_while_it_tries_a_wrong_session_can_be_repeated(
         assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
         assert renew_ends(tmp_path, find_sessions(tmp_path)) == []
     assert read_all(tmp_path) == model | {b"m050": b"new"}
+
+
+@pytest.mark.parametrize("damage", ["whole end", "from the number on", "footer"])
+@pytest.mark.parametrize("deletes", [False, True])
+def test_only_its_properties_can_say_that_a_table_deletes_no_ranges(
+    tmp_path: Path, damage: str, deletes: bool
+) -> None:
+    """A value may look like them, for example if it is a table itself. So may the zeros of a bad sector."""
+    rng = random.Random(1)
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        engine.write([([], {b"m3": b"old"})])
+        engine.flush()
+        (older,) = tmp_path.glob("*.sst")
+        records = {b"m1": rng.randbytes(5000), b"m5": older.read_bytes() + rng.randbytes(20_000)}
+        engine.write([([(b"m2", b"m4")] * deletes, dict(records))])
+        engine.flush()
+    newest = max(tmp_path.glob("*.sst"))
+    content = newest.read_bytes()
+    name = b"range-deletions"
+    assert content.count(name) == 2
+    at = {
+        "whole end": content.rindex(b"rocksdb.block.based"),
+        "from the number on": content.rindex(name) + len(name),
+        "footer": len(content) - 20,
+    }[damage]
+    newest.write_bytes(content[:at].ljust(len(content), b"\0"))
+    is_known = damage == "footer" and not deletes
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [newest.name] * is_known
