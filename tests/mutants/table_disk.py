@@ -511,4 +511,37 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_table_end.py::"
         "test_only_its_properties_can_say_that_a_table_deletes_no_ranges",
     ),
+    Mutant(
+        id="xE23",
+        what="damage to the last record of the manifest passes for a torn tail, so RocksDB deletes a table",
+        module="quoit.runtime.manifest",
+        function="_hides_records",
+        old="_has_record(copy, at)",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_salvage.py::"
+        "test_damage_that_looks_like_an_older_or_a_new_engine_costs_no_table",
+    ),
+    Mutant(
+        id="xE24",
+        what="a wrong length in the manifest passes for a torn tail, so RocksDB deletes the later tables",
+        module="quoit.runtime.manifest",
+        function="_hides_records",
+        old="_has_any_record(data, at)",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_salvage.py::"
+        "test_tables_are_not_deleted_because_of_a_damaged_manifest_without_a_copy",
+    ),
+    Mutant(
+        id="xE25",
+        what="RocksDB begins an empty manifest if CURRENT is missing, so all tables are lost",
+        module="quoit.runtime.manifest",
+        function="check_manifest",
+        old='any(directory.glob("*.sst"))',
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_salvage.py::"
+        "test_damage_that_looks_like_an_older_or_a_new_engine_costs_no_table",
+    ),
 ]

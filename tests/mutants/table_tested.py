@@ -222,8 +222,8 @@ TESTED_MUTANTS = [
         what="zeros in a manifest hide tables, and old values are served",
         module="quoit.runtime.manifest",
         function="check_manifest",
-        old="if hangs or (not any(head) and any(rest)):",
-        new="if hangs:",
+        old=" or (not any(head) and any(rest)) or _hides_records(path, data, at)",
+        new="",
         checks="test",
         test="tests/unit/runtime/test_manifest.py"
         "::test_records_that_became_zeros_are_found_as_the_engine_would_serve_old_values",

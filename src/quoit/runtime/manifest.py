@@ -1,8 +1,9 @@
 """Checks RocksDB's manifest before RocksDB reads it.
 
 RocksDB 9.8 hangs in log::Reader::ReadRecord if a flipped bit in the manifest has turned a record's type
-into one of those for recycled logs. It finds all other damage itself, or takes it for a torn tail. In that
-case the applied index shows what is missing (storage/engine.py).
+into one of those for recycled logs. It finds all other damage itself, or takes it for a torn tail, such as a
+length that reaches beyond the end of the file. It would then delete the tables that the later records name.
+Without the file CURRENT, it would begin an empty manifest, and delete all tables.
 
 It also ignores zeros, with all records behind them in the same block, and goes on with the next block. A disk
 can return zeros for a sector, and spares.py writes them in place of one that cannot be read. RocksDB would
@@ -21,6 +22,7 @@ from pathlib import Path
 
 from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
+from quoit.runtime.spares import read_copy
 
 __all__ = ["check_manifest", "cut_torn_tail", "without_tables"]
 
@@ -34,15 +36,26 @@ _head = struct.Struct("<IHB")
 
 def check_manifest(directory: Path) -> None:
     """Raise EngineDamaged if RocksDB would hang when it opens `directory`, or would miss records in silence.
-    Ignores missing files and all other damage."""
+    Ignores a torn tail, a missing manifest and all other damage."""
+    if not os.path.exists(directory / "CURRENT") and any(directory.glob("*.sst")):
+        raise EngineDamaged(f"the data in {directory} cannot be opened: CURRENT is missing")
     path, data = _read(directory)
     at = _valid_end(data)
     head, rest = data[at : at + _head.size], data[at + _head.size :]
     hangs = len(head) == _head.size and head[-1] in _RECYCLED
-    if hangs or (not any(head) and any(rest)):
+    if hangs or (not any(head) and any(rest)) or _hides_records(path, data, at):
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} is damaged at byte {at}"
         )
+
+
+def _hides_records(path: Path, data: bytes, at: int) -> bool:
+    """Whether the invalid bytes at `at` are more than a torn tail, because a whole record follows them, or
+    because the spare copy has one in their place."""
+    if at >= len(data):
+        return False
+    copy = read_copy(path.parent, path.name)
+    return _has_any_record(data, at) or (copy.startswith(data[:at]) and _has_record(copy, at))
 
 
 def cut_torn_tail(directory: Path) -> None:
@@ -51,7 +64,7 @@ def cut_torn_tail(directory: Path) -> None:
     because damage to its last records looks the same. Raises OSError."""
     path, data = _read(directory)
     at = _valid_end(data)
-    if at < len(data) and not any(_has_record(data, place) for place in range(at, len(data))):
+    if at < len(data) and not _has_any_record(data, at):
         os.truncate(path, at)
 
 
@@ -100,6 +113,10 @@ def _valid_end(data: bytes) -> int:
         if not _has_record(data, at):
             return at
         at += _head.size + _head.unpack_from(data, at)[1]
+
+
+def _has_any_record(data: bytes, start: int) -> bool:
+    return any(_has_record(data, at) for at in range(start, len(data)))
 
 
 def _has_record(data: bytes, at: int) -> bool:

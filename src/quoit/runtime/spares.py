@@ -44,6 +44,7 @@ __all__ = [
     "has_copy",
     "mend",
     "read_around",
+    "read_copy",
     "read_own",
     "replace_whole",
     "session_of",
@@ -228,6 +229,12 @@ def _read_spare(path: Path) -> tuple[int, bytes] | None:
 def has_copy(data: Path, name: str) -> bool:
     """Whether there is an intact copy of this file."""
     return _read_spare(data / _DIRECTORY / name) is not None
+
+
+def read_copy(data: Path, name: str) -> bytes:
+    """The bytes in the copy of this file. Empty if the copy is damaged or missing."""
+    found = _read_spare(data / _DIRECTORY / name)
+    return b"" if found is None else found[1]
 
 
 def read_own(data: Path) -> dict[bytes, bytes]:

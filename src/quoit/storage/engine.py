@@ -10,8 +10,8 @@ This adapter relies on the following facts. Tests check each of them:
   - Every read of a damaged block raises, and reads that need no damaged block succeed. If compaction
     finds the damage, the next write or flush raises, and so does every later one.
   - Damage to the index or the end of a table makes the whole table unreadable.
-  - After damage to the manifest, RocksDB may open an older or even an empty state. The node notices
-    because the applied index in it is lower than the log's compaction point.
+  - After damage to the manifest, RocksDB may open an older or even an empty state, and delete the newer
+    tables. So runtime/manifest.py checks the manifest first.
 
 Writes hold the GIL, so they should be small. `flush` releases it.
 

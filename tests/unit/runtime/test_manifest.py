@@ -70,12 +70,19 @@ def test_records_that_became_zeros_are_found_as_the_engine_would_serve_old_value
     engine.close()
 
 
-def test_files_that_are_missing_are_left_to_the_engine(manifest):
+def test_a_missing_manifest_is_left_to_the_engine(manifest):
     manifest.unlink()
     check_manifest(manifest.parent)
     with pytest.raises(EngineDamaged, match="No such file"):
         RocksEngine(str(manifest.parent))
+
+
+def test_only_a_directory_without_tables_may_lack_the_name_of_its_manifest(manifest):
     (manifest.parent / "CURRENT").unlink()
+    with pytest.raises(EngineDamaged, match="CURRENT is missing"):
+        check_manifest(manifest.parent)
+    for table in manifest.parent.glob("*.sst"):
+        table.unlink()
     check_manifest(manifest.parent)
 
 

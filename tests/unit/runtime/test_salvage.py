@@ -5,6 +5,7 @@ import errno
 import os
 import random
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -28,6 +29,7 @@ from quoit.storage.api import Recovery, ShardRecovery
 from quoit.storage.engine import RocksEngine
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.runtime.test_manifest import records
 from tests.unit.storage.helpers import entries, new_disk, open_log, update
 
 BLOCK = 4096
@@ -551,3 +553,46 @@ def test_every_bad_block_costs_only_what_was_in_it(
     tmp_path: Path, stored: tuple[Path, Records]
 ) -> None:
     try_blocks(tmp_path, stored, places(stored[0]))
+
+
+def spoil_length(manifest: Path, record: int) -> None:
+    """Flip a bit, so that a record seems to go on behind the end of the file."""
+    content = bytearray(manifest.read_bytes())
+    content[records(content)[record] + 5] ^= 0x10
+    manifest.write_bytes(content)
+
+
+@pytest.mark.parametrize("damage", ["length", "last length", "last zeros", "cut", "no CURRENT"])
+def test_damage_that_looks_like_an_older_or_a_new_engine_costs_no_table(
+    tmp_path: Path, stored: tuple[Path, Records], damage: str
+) -> None:
+    """RocksDB deletes the tables that its manifest does not name."""
+    path, model = stored
+    shutil.copytree(path, tmp_path, dirs_exist_ok=True)
+    data = tmp_path / "data"
+    (manifest,) = data.glob("MANIFEST-*")
+    content = manifest.read_bytes()
+    last = records(content)[-1]
+    if damage.endswith("length"):
+        spoil_length(manifest, -1 if damage == "last length" else -3)
+    elif damage == "last zeros":
+        manifest.write_bytes(content[:last].ljust(len(content), b"\0"))
+    elif damage == "cut":
+        manifest.write_bytes(content[:-20])
+    else:
+        (data / "CURRENT").unlink()
+    assert is_damaged(data)
+    assert salvage(data, tmp_path / "data.new", 1, marks_of(1)) == ([], False)
+    with closing(SparedEngine(str(tmp_path / "data.new"))) as engine:
+        assert dict(engine.scan(b"m", b"n")) == model
+
+
+def test_tables_are_not_deleted_because_of_a_damaged_manifest_without_a_copy(
+    tmp_path: Path, stored: tuple[Path, Records]
+) -> None:
+    shutil.copytree(stored[0], tmp_path, dirs_exist_ok=True)
+    data = tmp_path / "data"
+    shutil.rmtree(data / "spare")
+    spoil_length(next(data.glob("MANIFEST-*")), -3)
+    assert is_damaged(data)
+    assert len(list(data.glob("*.sst"))) == 3
