@@ -544,4 +544,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_salvage.py::"
         "test_damage_that_looks_like_an_older_or_a_new_engine_costs_no_table",
     ),
+    Mutant(
+        id="xE26",
+        what="the next flush copies damage to the manifest over the intact spare copy",
+        module="quoit.runtime.spares",
+        function="SparedEngine._copy",
+        old="read_copy(self._path, name)",
+        new='b""',
+        checks="test",
+        test="tests/unit/runtime/test_salvage.py::"
+        "test_damage_to_a_manifest_that_still_grows_does_not_reach_its_copy",
+    ),
 ]

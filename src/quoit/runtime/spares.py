@@ -155,15 +155,18 @@ class SparedEngine(RocksEngine):
         size = path.stat().st_size
         if self._copied.get(name) == size:
             return
-        start = 0
+        start, known = 0, b""
         if is_table:
             found = _start_of_end(path, size)
             if found is None:
                 return  # RocksDB is still writing it.
             start = found
+        elif 0 < self._copied.get(name, 0) < size:
+            # Read only what is new, because the older part of the original may have decayed since.
+            known = read_copy(self._path, name)
         with open(path, "rb") as file:
-            file.seek(start)
-            self._write(name, start, file.read(size - start))
+            at = file.seek(start + len(known))
+            self._write(name, start, known + file.read(size - at))
         self._copied[name] = size
 
     def _write(self, name: str, offset: int, data: bytes) -> None:

@@ -596,3 +596,19 @@ def test_tables_are_not_deleted_because_of_a_damaged_manifest_without_a_copy(
     spoil_length(next(data.glob("MANIFEST-*")), -3)
     assert is_damaged(data)
     assert len(list(data.glob("*.sst"))) == 3
+
+
+def test_damage_to_a_manifest_that_still_grows_does_not_reach_its_copy(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    model = dict(record(key, 0) for key in range(2))
+    with closing(SparedEngine(str(data))) as engine:
+        for number, (key, value) in enumerate(model.items()):
+            if number:
+                with open(next(data.glob("MANIFEST-*")), "r+b") as file:
+                    file.write(b"xxxx")
+            engine.write([([], {key: value})])
+            engine.flush()
+    assert is_damaged(data)
+    assert salvage(data, tmp_path / "data.new", 1, marks_of(1)) == ([], False)
+    with closing(SparedEngine(str(tmp_path / "data.new"))) as engine:
+        assert dict(engine.scan(b"m", b"n")) == model
