@@ -140,4 +140,15 @@ COMMAND_MUTANTS = [
         checks="test",
         test=_TEST_EXPIRY + "test_nobody_gets_a_dump_of_a_hash_whose_last_field_has_expired",
     ),
+    Mutant(
+        id="xUE1",
+        what="a key comes back after an error has said that it is gone",
+        module="quoit.shard.batch",
+        function="Runner._batch",
+        old="if effects is None and saw_expired:",
+        new="if False:",
+        checks="test",
+        test=_TEST_EXPIRY
+        + "test_what_an_error_has_reported_as_gone_does_not_come_back_with_another_leader",
+    ),
 ]

@@ -95,7 +95,8 @@ class View:
     """The data of one shard. Invariant: at most one batch or read runs at a time, and the engine does not
     change meanwhile.
 
-    saw_expired  whether this read met an expired key
+    saw_expired  whether this read met an expired key or field, or this batch deleted one, even if that was
+                 undone
     expired      the expired keys that this batch has deleted, or None if nobody wants to know (notices.py)
     counts       the shard's counts (see tally.py) before this batch, or None if the node did not pass them
     deletions    when keys of this shard were last deleted, without batches in flight
@@ -551,6 +552,7 @@ class View:
         if not self._batch:
             self.saw_expired = True
         elif self._bytes + _item_bytes(physical, None) <= self.bytes_max:
+            self.saw_expired = True
             self._remove(physical, physical[1])
             if self.expired is not None:
                 self.expired.append(physical)

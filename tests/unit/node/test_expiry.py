@@ -337,6 +337,33 @@ def test_a_field_that_was_gone_does_not_come_back_with_another_leader():
     assert client.ask("HGETALL", "h") == b"*2\r\n$1\r\nb\r\n$1\r\n2\r\n"
 
 
+@pytest.mark.parametrize(
+    ("write", "failing", "read"),
+    [
+        ("SET k v PX 5000", "RENAME k other", "GET k"),
+        ("SET k v PX 5000", "XINFO STREAM k", "GET k"),
+        ("SET k v PX 5000", "EVAL assert(redis.call('GET',KEYS[1])) 1 k", "GET k"),
+        (
+            "HSETEX k PX 5000 FIELDS 1 a 1",
+            "EVAL_RO assert(redis.call('HGET',KEYS[1],'a')) 1 k",
+            "HGET k a",
+        ),
+    ],
+)
+def test_what_an_error_has_reported_as_gone_does_not_come_back_with_another_leader(
+    write, failing, read
+):
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    client.ask(*write.split())
+    cluster.clock.wall_shift_ms = 6_000
+    assert client.ask(*failing.split()).startswith(b"-ERR")
+    cluster.clock.wall_shift_ms = 0
+    cluster.stop(cluster.leader())
+    cluster.settle()
+    assert Client(cluster, cluster.leader()).ask(*read.split()) == NIL
+
+
 def test_nobody_gets_a_dump_of_a_hash_whose_last_field_has_expired():
     cluster = Cluster(1)
     client = Client(cluster, 1)

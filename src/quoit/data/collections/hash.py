@@ -65,8 +65,8 @@ class Hash(Map):
         else:
             self._due = order.rank(_entry(view.now_ms, b""))
             due = [entry[8:] for entry in islice(order.walk(), min(self._due, _REMOVED_MAX))]
+        view.saw_expired = True
         if not view.is_batch:
-            view.saw_expired = True
             return
         self.changed = True
         if len(self):
