@@ -12,6 +12,8 @@ from typing import Any
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import quoit
 from quoit.client import numbers
@@ -284,8 +286,32 @@ def test_a_forked_child_leaves_the_news_to_its_parent(node: FakeNode, is_single:
     child = os.fork()
     if not child:
         try:
+            if is_single:
+                # Libraries may send a command without taking the retry policy.
+                connection.send_command("GET", "a", keys=["a"])
+                os._exit(connection.read_response() != b"2")
             os._exit(db.get("a") != b"2")
         finally:
             os._exit(2)
     assert os.waitpid(child, 0)[1] == 0
     assert db.get("a") == b"2"
+
+
+def test_another_retry_policy_does_not_repeat_a_write_in_doubt() -> None:
+    cluster = SimulatedCluster()
+    db = cluster.client(protocol=3, cache_config=cache.CacheConfig())
+    db.ping()
+    db.set_retry(Retry(NoBackoff(), 3))
+    cluster.lose_reply()
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.incr("count")
+    assert db.get("count") == b"1"
+
+
+def test_a_single_client_does_not_get_the_reply_to_an_interrupted_command() -> None:
+    cluster = SimulatedCluster()
+    db = cluster.client(single_connection_client=True, protocol=3, cache_config=cache.CacheConfig())
+    db.mset({"a": "of a", "b": "of b"})
+    # An exception of the program comes before redis-py begins to read.
+    db.connection.send_command("GET", "a", keys=["a"])
+    assert [db.get("b"), db.get("a")] == [b"of b", b"of a"]

@@ -170,4 +170,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test=_TEST_MEMORY + "test_a_transaction_fails_if_its_client_is_closed_after_watch",
     ),
+    Mutant(
+        id="xA9",
+        what="a client with a cache keeps a retry policy that repeats writes",
+        module="quoit.client.caching",
+        function="Caching.adopt",
+        old="proxy.__class__ = cls",
+        new="pass",
+        checks="test",
+        test="tests/client/test_cache.py::"
+        "test_another_retry_policy_does_not_repeat_a_write_in_doubt",
+    ),
 ]

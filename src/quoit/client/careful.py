@@ -506,7 +506,7 @@ class Careful(_Rule, ConnectionBase):
         """Whether something has come. While this connection waits for a reply, the answer is False: with
         redis-py's cache, other threads ask as well, and would take the reply."""
         if self._is_foreign():
-            # The cache does not take the retry policy, and would read the parent's news and replies.
+            # The cache also asks the connections of other commands, and would read the parent's news.
             self._start_anew()
         if self._bound and not self.is_connected:
             # The cache asks before each command. redis-py would connect, and the transaction would go on

@@ -69,9 +69,9 @@ class QuickPool(PoolBase):
             self._find_lost()
         made: Any = super().make_connection()
         if self.cache is not None:
-            # All connections share the cache, but redis-py gives each of them a lock of its own. A second
-            # common lock could be taken in another order than the pool's.
-            made._cache_lock = self._lock
+            from quoit.client.caching import Caching
+
+            Caching.adopt(made, self._lock)
         return made
 
     def _find_lost(self) -> None:

@@ -1,0 +1,36 @@
+"""Makes the connections of redis-py's client-side cache follow the rules of quoit's connections.
+
+With a cache, redis-py wraps each connection in a proxy, and its clients see only that proxy. Import this
+module only if there is a cache, because redis-py 5.0 has none.
+"""
+
+from typing import Any
+
+from redis.connection import CacheProxyConnection
+
+__all__ = ["Caching"]
+
+
+class Caching(CacheProxyConnection):
+    """redis-py's proxy for one of quoit's connections."""
+
+    _conn: Any
+
+    @classmethod
+    def adopt(cls, proxy: Any, lock: Any) -> None:
+        """Turn a new proxy into one of this class. `lock` is that of its pool."""
+        # redis-py's pool has no option for the class.
+        proxy.__class__ = cls
+        # All connections share the cache, but redis-py gives each of them a lock of its own. A second
+        # common lock could be taken in another order than the pool's.
+        proxy._cache_lock = lock
+
+    @property
+    def retry(self) -> Any:
+        """The policy of the connection. redis-py's proxy keeps its own, so the connection would neither learn
+        that a command begins nor convert a new policy to one that repeats no write."""
+        return self._conn.retry
+
+    @retry.setter
+    def retry(self, policy: Any) -> None:
+        self._conn.retry = policy
