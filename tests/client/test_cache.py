@@ -315,3 +315,49 @@ def test_a_single_client_does_not_get_the_reply_to_an_interrupted_command() -> N
     # An exception of the program comes before redis-py begins to read.
     db.connection.send_command("GET", "a", keys=["a"])
     assert [db.get("b"), db.get("a")] == [b"of b", b"of a"]
+
+
+def test_a_read_after_watch_does_not_come_from_the_cache(node: FakeNode) -> None:
+    """The news of a change may still be on their way. EXEC would not fail, because the change came before
+    the WATCH, and the program would overwrite it."""
+    node.answers.extend((b"$1\r\n1\r\n", b"+OK\r\n", b"$1\r\n2\r\n"))
+    db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
+    assert db.get("a") == b"1"
+    with db.pipeline() as pipeline:
+        pipeline.watch("a")
+        assert pipeline.get("a") == b"2"
+
+
+def test_transactions_lose_no_update_while_another_thread_watches(url: str) -> None:
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.set("count", 0)
+
+    def add_one(tx: Any) -> None:
+        count = int(tx.get("count"))
+        tx.multi()
+        tx.set("count", count + 1)
+
+    with db.pipeline() as other, ThreadPoolExecutor(1) as threads:
+        threads.submit(other.watch, "count").result()
+        threads.submit(other.get, "count").result()
+        for _ in range(3):
+            db.transaction(add_one, "count")
+    assert db.incr("count") == 4
+
+
+def test_the_cache_does_not_keep_queued_as_a_value(url: str) -> None:
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig()).client()
+    db.set("a", 1)
+    db.execute_command("MULTI")
+    db.get("a")
+    db.execute_command("DISCARD")
+    assert db.get("a") == b"1"
+
+
+def test_the_cache_does_not_mix_the_values_of_databases(url: str) -> None:
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    single = db.client()
+    single.select(1)
+    single.set("a", "one")
+    db.set("a", "zero")
+    assert [db.get("a"), single.get("a"), db.get("a")] == [b"zero", b"one", b"zero"]

@@ -181,4 +181,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_cache.py::"
         "test_another_retry_policy_does_not_repeat_a_write_in_doubt",
     ),
+    Mutant(
+        id="xA10",
+        what="redis-py's cache answers a read after WATCH",
+        module="quoit.client.careful",
+        function="_Rule.is_plain",
+        old="not self._bound and ",
+        new="",
+        checks="test",
+        test="tests/client/test_cache.py::test_a_read_after_watch_does_not_come_from_the_cache",
+    ),
 ]

@@ -12,9 +12,13 @@ __all__ = ["Caching"]
 
 
 class Caching(CacheProxyConnection):
-    """redis-py's proxy for one of quoit's connections."""
+    """redis-py's proxy for one of quoit's connections.
+
+    _cached_db  the database whose values the cache contains
+    """
 
     _conn: Any
+    _cached_db: Any
 
     @classmethod
     def adopt(cls, proxy: Any, lock: Any) -> None:
@@ -24,6 +28,7 @@ class Caching(CacheProxyConnection):
         # All connections share the cache, but redis-py gives each of them a lock of its own. A second
         # common lock could be taken in another order than the pool's.
         proxy._cache_lock = lock
+        proxy._cached_db = proxy._conn.db
 
     @property
     def retry(self) -> Any:
@@ -34,3 +39,14 @@ class Caching(CacheProxyConnection):
     @retry.setter
     def retry(self, policy: Any) -> None:
         self._conn.retry = policy
+
+    def send_command(self, *args: Any, **options: Any) -> None:
+        """Send a command, unless the cache may answer it.
+
+        After WATCH, a cached value could be older than the WATCH, and EXEC would overwrite a newer one. After
+        MULTI, the cache would keep QUEUED as the value. It also knows nothing of SELECT."""
+        if self._conn.is_plain(self._cached_db):
+            super().send_command(*args, **options)
+        else:
+            self._current_command_cache_key = None
+            self._conn.send_command(*args, **options)

@@ -183,6 +183,10 @@ class _Rule:
         """Whether the last commands included a write."""
         return self._sent not in HARMLESS
 
+    def is_plain(self, db: Any) -> bool:
+        """Whether the next command goes to the database `db`, and belongs to no transaction."""
+        return not self._bound and str(self.db) == str(db)
+
     def is_open(self) -> bool:
         """Whether there is no need to connect.
 

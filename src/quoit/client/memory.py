@@ -293,6 +293,13 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         """Whether the connection can take a command at once (see quick.py)."""
         return self._sock is not None and not self._sock.is_used(self._parser._reader)
 
+    def is_plain(self, db: Any) -> bool:
+        """Whether the next command goes to the database `db`, and belongs to no transaction."""
+        channel = self._sock
+        if channel is None:
+            return not self._was_bound and str(self.db) == str(db)
+        return not channel.in_transaction() and channel.served.session.db == int(db or 0)
+
     def should_reconnect(self) -> bool:
         if self._sock is not None:
             self._sock.released()
