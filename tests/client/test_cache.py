@@ -361,3 +361,13 @@ def test_the_cache_does_not_mix_the_values_of_databases(url: str) -> None:
     single.set("a", "one")
     db.set("a", "zero")
     assert [db.get("a"), single.get("a"), db.get("a")] == [b"zero", b"one", b"zero"]
+
+
+def test_a_connection_that_another_thread_holds_does_not_keep_old_values(tmp_path: Path) -> None:
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1)
+    assert db.get("a") == b"1"
+    with db.pipeline() as other, ThreadPoolExecutor(1) as threads:
+        threads.submit(other.watch, "other").result()
+        db.set("a", 2)
+        assert db.get("a") == b"2"

@@ -315,6 +315,9 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         channel, reader = self._sock, self._parser._reader
         if channel.user not in (0, get_ident()) and not channel.is_subscriber():
             # redis-py's cache looks for news, and would take the reply to another thread's command.
+            if channel.pipe.replies:
+                # There may be news among them, and that thread may not read for a long time.
+                self.forget_cached()
             return False
         if timeout and channel.must_wait(reader):
             channel.store.wait(channel.served, channel.pipe, timeout)
