@@ -371,3 +371,31 @@ def test_a_connection_that_another_thread_holds_does_not_keep_old_values(tmp_pat
         threads.submit(other.watch, "other").result()
         db.set("a", 2)
         assert db.get("a") == b"2"
+
+
+def test_the_cache_tells_the_fields_of_a_hash_apart(url: str) -> None:
+    """Older releases of redis-py look only at the name of a command and at its keys."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.hset("hash", mapping={"a": 1, "b": 2})
+    assert [db.hget("hash", field) for field in "abab"] == [b"1", b"2", b"1", b"2"]
+
+
+def test_a_read_is_sent_if_the_news_on_another_connection_remove_its_value(tmp_path: Path) -> None:
+    """Older releases of redis-py wait for the reply without sending the command."""
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+    single = db.client()
+    db.set("a", 1)
+    assert single.get("a") == b"1"
+    db.set("a", 2)
+    assert db.get("a") == b"2"
+
+
+def test_a_pipeline_does_not_get_the_value_of_an_earlier_read(tmp_path: Path) -> None:
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+    single = db.client()
+    db.rpush("a", 1)
+    with pytest.raises(redis.ResponseError):
+        db.get("a")
+    single.set("a", "value")
+    assert single.get("a") == b"value"
+    assert db.pipeline(transaction=False).incr("count").execute() == [1]

@@ -8,6 +8,8 @@ from typing import Any
 
 from redis.connection import CacheProxyConnection
 
+from quoit.client.versions import cache_options
+
 __all__ = ["Caching"]
 
 
@@ -46,7 +48,12 @@ class Caching(CacheProxyConnection):
         After WATCH, a cached value could be older than the WATCH, and EXEC would overwrite a newer one. After
         MULTI, the cache would keep QUEUED as the value. It also knows nothing of SELECT."""
         if self._conn.is_plain(self._cached_db):
-            super().send_command(*args, **options)
+            super().send_command(*args, **cache_options(args, options))
         else:
             self._current_command_cache_key = None
             self._conn.send_command(*args, **options)
+
+    def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        # Older releases remember a read that has failed, and take its value for a reply to this pipeline.
+        self._current_command_cache_key = None
+        super().send_packed_command(command, check_health)

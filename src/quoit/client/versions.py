@@ -41,6 +41,7 @@ __all__ = [
     "ConnectionBase",
     "PoolBase",
     "RetryBase",
+    "cache_options",
     "converted",
     "growing_pause",
 ]
@@ -155,6 +156,25 @@ def growing_pause(base: float, cap: float) -> Any:
     return kind(base=base, cap=cap)
 
 
+# The cache
+
+_CACHE_KNOWS_WORDS = hasattr(getattr(redis.connection, "CacheKey", None), "redis_args")
+"""The cache of redis-py 6 keeps a reply under the name and the keys of its command. So it answers HGET
+with the value of another field."""
+
+
+def cache_options(words: tuple[Any, ...], options: dict[str, Any]) -> dict[str, Any]:
+    """The options of a command, with which the cache keeps its reply under all of its `words`."""
+    if _CACHE_KNOWS_WORDS or options.get("keys") is None:
+        return options
+    return {**options, "keys": [*options["keys"], words]}
+
+
+def _words_of(key: Any) -> tuple[Any, ...]:
+    """The command whose reply the cache keeps under `key`."""
+    return tuple(key.redis_args if _CACHE_KNOWS_WORDS else key.redis_keys[-1])
+
+
 # Connections. List these classes directly before those of redis-py.
 
 
@@ -234,10 +254,10 @@ class ConnectionBase(_Rules, _Sync):
         handler = getattr(self._parser, "invalidation_push_handler_func", None)
         cached: Any = getattr(handler, "__self__", None)
         key = getattr(cached, "_current_command_cache_key", None)
-        words: tuple[Any, ...] | None = getattr(key, "redis_args", None)
-        if words:
-            cached._current_command_cache_key = None
-        return words or None
+        if key is None:
+            return None
+        cached._current_command_cache_key = None
+        return _words_of(key)
 
     if not hasattr(AbstractConnection, "is_connected"):  # since 8.0
 
