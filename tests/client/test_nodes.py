@@ -238,6 +238,29 @@ def test_a_wrong_url_is_refused_without_showing_its_password(url: str) -> None:
     assert "secret" not in str(caught.value)
 
 
+@pytest.mark.parametrize(
+    "url",
+    [
+        *(
+            "redis://a:1,redis://b:2",
+            "redis://a/1,b/1",
+            "redis://a/1,b",
+            "redis://a/0, redis://b/0",
+        ),
+        *("rediss://u:secret@a,rediss://u:secret@b", "redis://a?db=1,redis://b?db=1"),
+    ],
+)
+def test_a_list_of_urls_is_refused(url: str) -> None:
+    with pytest.raises(ValueError, match="several URLs") as caught:
+        place.parse(url)
+    assert "secret" not in str(caught.value)
+
+
+def test_a_password_and_an_option_may_contain_commas() -> None:
+    found = place.parse("redis://u:x,y@a,b/1?client_name=c/d,e")
+    assert found.options == {"username": "u", "password": "x,y", "db": 1, "client_name": "c/d,e"}
+
+
 def test_a_tilde_means_the_home_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", "/home/ada")

@@ -30,6 +30,8 @@ PORT = 7379
 _PASSWORD_PLACES = re.compile(r"(?<=:).*(?=@)|(?<=password=).*", re.DOTALL)
 _REFUSED_BY_URLLIB = re.compile(r"[\[\]]|[^\x00-\x7f]")
 """Characters that urllib may refuse in a password, with an error that quotes it."""
+_SEVERAL_URLS = re.compile(r",\s*rediss?://|^\w+://[^/?#]*/[^?#@]*,")
+"""A second scheme, or a comma after the database. All but the first host would be lost."""
 
 
 class Place(msgspec.Struct, frozen=True):
@@ -80,6 +82,11 @@ def parse(url: str) -> Place:
 def _nodes(url: str, scheme: str) -> Place:
     # Errors name the hosts and not the URL, which may contain a password.
     authority, rest = re.fullmatch("[^/]*//([^/?#]*)(.*)", url, re.DOTALL).groups()  # type: ignore[union-attr]
+    if _SEVERAL_URLS.search(url):
+        raise ValueError(
+            "the address looks like several URLs; write the scheme, the user and the database only once, "
+            "as in redis://host1:7379,host2:7379/0"
+        )
     user, at, hosts = authority.rpartition("@")
     try:
         found = [_host(host.strip()) for host in hosts.split(",") if host.strip()]
