@@ -47,3 +47,10 @@ def test_an_error_of_a_script_is_no_unknown_outcome(text):
 def test_a_line_break_does_not_hide_the_word_of_a_refusal(ending, text):
     reply = Shard().run("EVAL", SOURCE.replace("return ", ending), 0, text)
     assert reply.startswith(b"-ERR " + " ".join(text.split()).encode())
+
+
+def test_an_error_that_looks_like_a_failed_login_is_raised_in_memory():
+    with quoit.connect("memory:") as db:
+        with pytest.raises(redis.RedisError):
+            db.eval(SOURCE, 1, "count", "NOAUTH for this order")
+        assert db.get("count") == b"1"

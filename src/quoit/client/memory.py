@@ -336,6 +336,8 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
                     raise
                 self.send_command(*words)
                 continue
+            if isinstance(reply, redis.ConnectionError):
+                raise reply  # redis-py takes errors such as NOAUTH for one.
             if not _is_news(reply):
                 return reply
             forget = getattr(self._parser, "invalidation_push_handler_func", None)
@@ -429,6 +431,8 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
             self._channel.listens = True
         while True:
             reply = await self._read(not disable_decoding, timeout, disconnect_on_error)
+            if isinstance(reply, redis.ConnectionError):
+                raise reply  # redis-py takes errors such as NOAUTH for one.
             if not _is_news(reply):
                 return reply
             # redis-py has no cache for asyncio, but the program may have one.
