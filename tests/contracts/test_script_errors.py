@@ -31,7 +31,10 @@ def test_a_pipeline_goes_on_after_a_script_that_says_busy(cluster, ending, count
 
 @pytest.mark.parametrize("text", ["UNKNOWN_USER ada", "LOADING the truck"])
 def test_an_error_of_a_script_is_no_unknown_outcome(text):
-    with quoit.connect("memory:") as db, pytest.raises(redis.ResponseError, match=text):
+    with (
+        quoit.connect("memory:errors-of-scripts") as db,
+        pytest.raises(redis.ResponseError, match=text),
+    ):
         db.eval(SOURCE, 1, "count", text)
 
 
@@ -50,7 +53,7 @@ def test_a_line_break_does_not_hide_the_word_of_a_refusal(ending, text):
 
 
 def test_an_error_that_looks_like_a_failed_login_is_raised_in_memory():
-    with quoit.connect("memory:") as db:
+    with quoit.connect("memory:failed-login") as db:
         with pytest.raises(redis.RedisError):
             db.eval(SOURCE, 1, "count", "NOAUTH for this order")
         assert db.get("count") == b"1"
