@@ -20,7 +20,9 @@ TIMEOUT_S = 6.0
 """How long clients wait. It is less than the 10 s of quoit.connect, so that the scenario is short. But a
 node does not notice a pause of less than 5 s."""
 FROZEN_S = (7.0, 9.0)
-STEADY_S = 1.0
+STEADY_S = 2.0
+"""A new cluster refuses CLIENT ONCE at first, and its clients connect again after a second. The freeze must
+come after that, or it would meet connection attempts instead of writes."""
 AFTER_S = 3.0
 WRITERS = 18
 READ_AGAIN_S = 40.0
