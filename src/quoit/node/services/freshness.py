@@ -170,7 +170,9 @@ class Freshness(Service):
 
     def want(self, age_us: int, now_us: int) -> None:
         """A client wants data of at most this age, and will probably want more."""
-        self.until_us = max(self.until_us, now_us + max(age_us, _LINGER_US))
+        until_us = now_us + (age_us if age_us > _LINGER_US else _LINGER_US)
+        if until_us > self.until_us:
+            self.until_us = until_us
         every_us = age_us // _QUESTIONS_PER_AGE
         if every_us <= self._every_us:
             self._every_us, self._short_us = every_us, now_us + _SHORT_US

@@ -93,27 +93,20 @@ class OldReads:
             # Earlier answers are older than all proofs.
             self.commands.note_answer = self._note_answer
         self.freshness.want(age_us, now_us)
-        oldest_us = max(now_us - age_us, session.seen_us)
+        oldest_us = now_us - age_us
+        if session.seen_us > oldest_us:
+            oldest_us = session.seen_us
         age = self.freshness.age_of(shard)
         if is_first and age is not None and age.current_us > oldest_us:
             slots = _slots(spec, item.args)
-            if age.current_us > max(_latest(self.written, slots), _latest(self.shown, slots)):
+            if _latest(self.written, slots) < age.current_us > _latest(self.shown, slots):
                 reply = self._read(age, item, slots, now_us)
                 if reply is not None:
                     return reply
         arrived_us = self.freshness.stamp()
-        return OldRead(
-            session,
-            item.ticket,
-            spec,
-            item.args,
-            item.db,
-            item.proto,
-            None,
-            0,
-            oldest_us,
-            arrived_us,
-        )
+        old = OldRead(session, item.ticket, spec, item.args, item.db, item.proto)
+        old.oldest_us, old.arrived_us = oldest_us, arrived_us
+        return old
 
     def release(self, shard: int, item: OldRead) -> bytes | None:
         """Decide about a read whose client has no other command under way. Returns its reply, or b"" if it
@@ -235,5 +228,6 @@ def _slots(spec: Spec, args: list[bytes]) -> list[int]:
 def _latest(times: dict[int, int], slots: list[int]) -> int:
     latest_us = times[_ALL]
     for slot in slots:
-        latest_us = max(latest_us, times.get(slot, _NEVER))
+        if slot in times and times[slot] > latest_us:
+            latest_us = times[slot]
     return latest_us
