@@ -4,6 +4,7 @@ import _signal  # type: ignore[import-not-found]
 import asyncio
 import gc
 import itertools
+import os
 import secrets
 import signal
 import subprocess
@@ -469,6 +470,15 @@ if not process:
     os._exit(1)
 assert os.waitpid(process, 0)[1] == 0
 """
+
+
+def test_a_store_refuses_commands_in_another_process(monkeypatch) -> None:
+    db = quoit.connect("memory:of-the-parent")
+    db.set("k", "v")
+    child = os.getpid() + 1
+    monkeypatch.setattr("quoit.client.store.os", SimpleNamespace(getpid=lambda: child))
+    with pytest.raises(redis.ConnectionError, match="forked"):
+        db.set("k", "w")
 
 
 @pytest.mark.slow

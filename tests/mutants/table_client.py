@@ -106,7 +106,7 @@ CLIENT_MUTANTS = [
         old="if self.process != os.getpid():",
         new="if False:",
         checks="test",
-        test=_TEST_MEMORY + "test_a_child_process_that_python_did_not_fork_cannot_write",
+        test=_TEST_MEMORY + "test_a_store_refuses_commands_in_another_process",
     ),
     Mutant(
         id="xA3",

@@ -66,7 +66,8 @@ COMMAND_MUTANTS = [
         old="if not (spec.first_key or self._has_all(db, spec)):",
         new="if False:",
         checks="test",
-        test=_TEST_WHOLE_DATABASES + "test_transactions_on_a_database_follow_it_to_another_shard",
+        test=_TEST_WHOLE_DATABASES
+        + "test_a_shard_does_not_flush_a_database_of_which_it_has_only_a_part",
     ),
     Mutant(
         id="xU6",

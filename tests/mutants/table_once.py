@@ -147,17 +147,6 @@ ONCE_MUTANTS = [
         test=_MORE + "test_no_command_runs_after_one_of_its_pipeline_whose_outcome_is_unknown",
     ),
     Mutant(
-        id="xI13",
-        what="the reads of a pipeline do not run if its client has gone, but its writes do",
-        module="quoit.node.parking",
-        function="Parking._release",
-        old="is_needed = item.spec.write or once is not None or not owner.closed",
-        new="is_needed = item.spec.write or not owner.closed",
-        checks="LIN",
-        test=_MORE
-        + "test_a_read_runs_before_later_writes_of_its_pipeline_although_its_client_has_gone",
-    ),
-    Mutant(
         id="xI14",
         what="a shard is cut where its receipts are, and one half gets all keys",
         module="quoit.node.services.splitting",

@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+import uuid
 from contextlib import suppress
 from operator import methodcaller
 
@@ -236,7 +237,7 @@ def test_a_task_cannot_write_outside_its_transaction(writes, watches):
 @pytest.mark.parametrize("steps", ["unwatch", "reset", "unwatch watch"])
 @pytest.mark.parametrize("is_overtaken", [False, True])
 def test_a_task_that_ends_its_watch_still_takes_effect_once(steps, is_overtaken):
-    url = f"memory:{steps.replace(' ', '-')}-{is_overtaken}"
+    url = f"memory:{uuid.uuid4()}"
     db = quoit.connect(url)
     calls = [methodcaller(step, *["other"] * (step == "watch")) for step in steps.split()]
 

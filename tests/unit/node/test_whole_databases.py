@@ -3,9 +3,13 @@
 import pytest
 
 from quoit.base.slots import home_slot
+from quoit.data.errors import KeyElsewhere
+from quoit.data.table import COMMANDS
 from quoit.node.router import UNHEARD
 from quoit.node.services.participant import COORDINATOR, PARTICIPANT
 from quoit.node.services.splitting import PROPOSED, Splitting
+from quoit.shard.batch import EXEC, Transaction
+from quoit.shard.items import Item
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_spanning_merges import send_with_home
 from tests.unit.node.test_splitting import HALF, keys, merge, split
@@ -146,6 +150,14 @@ def test_transactions_on_a_database_follow_it_to_another_shard(cluster):
     cluster.pass_ms(500)
     assert client.replies[ticket] == b"+OK\r\n"
     assert client.ask("GET", "k") == b"$-1\r\n"
+
+
+def test_a_shard_does_not_flush_a_database_of_which_it_has_only_a_part(cluster):
+    split(cluster)
+    runner = cluster.nodes[cluster.leader()].replicas[0].runner
+    flush = Transaction({}, [(0, COMMANDS[b"FLUSHDB"], [b"FLUSHDB"])], alone=True)
+    with pytest.raises(KeyElsewhere):
+        runner.batch([Item(None, 0, EXEC, flush, 0, 2)], 1, 1, {})
 
 
 def test_a_transaction_loads_a_library_on_all_shards(cluster):
