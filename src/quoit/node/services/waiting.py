@@ -384,7 +384,7 @@ class Waiting(Service):
             self._gone[session] = None
 
     def dismiss(self, session: Session) -> None:
-        """The node disconnects the client, so it must take nothing any more."""
+        """End the wait of a client that the node disconnects. An element that it has taken goes back."""
         session.ended = True
         self._note_gone(session)
         self.end(session)
