@@ -238,4 +238,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_order_of_reads.py::"
         + "test_a_parked_flush_deletes_no_later_write_although_the_only_shard_splits",
     ),
+    Mutant(
+        id="xI60",
+        what="a write goes to a new shard while an earlier one for its key is an orphan in the old shard",
+        module="quoit.shard.replica",
+        function="Replica.unanswered",
+        old="items += batch.items",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_order_of_reads.py::"
+        + "test_a_write_does_not_overtake_an_orphan_whose_key_has_moved_to_a_new_shard",
+    ),
 ]

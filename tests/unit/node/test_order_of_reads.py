@@ -293,3 +293,31 @@ def test_a_dbsize_for_the_led_shards_sees_no_later_write_while_it_waits_for_a_le
     cluster.pass_ms(50)
     assert (client.replies[ticket], client.replies[write]) == (b":0\r\n", OK)
     assert cluster.idle()
+
+
+def test_a_write_does_not_overtake_an_orphan_whose_key_has_moved_to_a_new_shard():
+    cluster = Cluster()
+    old, others = cluster.leader(), cluster.followers()
+    client = Client(cluster, old)
+    for other in others:
+        cluster.disconnect(old, other)
+    first = client.send("SET", "a", "1")
+    while not any(0 in cluster.nodes[other].serving for other in others):
+        cluster.pass_ms(10)
+    new = next(other for other in others if 0 in cluster.nodes[other].serving)
+    assert cluster.members[new].splitting.begin(0, HALF, 1, 0) == ""
+    cluster.settle()
+    cluster.pass_ms(300)
+    # The old leader hears of the new shard before its own log tells what became of the write.
+    cluster.held = {old}
+    for other in others:
+        cluster.connect(old, other)
+    cluster.pass_ms(300)
+    assert client.node.replicas[0].orphans and client.node.commands.leader_of(1)
+    second = client.send("SET", "a", "2")
+    cluster.pass_ms(50)
+    cluster.held = set()
+    cluster.pass_ms(500)
+    assert (client.replies[first], client.replies[second]) == (OK, OK)
+    assert client.ask("GET", "a") == b"$1\r\n2\r\n"
+    assert cluster.idle()
