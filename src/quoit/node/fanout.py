@@ -31,7 +31,7 @@ MOVED = resp.error(SLOTS_MOVED)
 slots now must be asked."""
 _OLDER_RELEASE = b"-EXECABORT this node does not know one of the commands"
 MOVING = b"-TRYAGAIN shards are splitting or merging; nothing was changed, try again\r\n"
-_REPEATED = ("DBSIZE", "FUNCTION", "KEYS")
+_REPEATED = ("DBSIZE", "FUNCTION", "KEYS", "SCRIPT")
 """Later commands of the client wait for the reply to these, because they run again after MOVED."""
 _OWN_PAGE_KEYS = 1000
 _OWN_PAGES = (20, 40)

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.data.scripts.cache import digest
 from quoit.node.dispatcher import UNKNOWN
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
@@ -320,4 +321,14 @@ def test_a_write_does_not_overtake_an_orphan_whose_key_has_moved_to_a_new_shard(
     cluster.pass_ms(500)
     assert (client.replies[first], client.replies[second]) == (OK, OK)
     assert client.ask("GET", "a") == b"$1\r\n2\r\n"
+    assert cluster.idle()
+
+
+def test_a_script_can_be_called_right_behind_its_load_although_the_shard_splits():
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    client.send("SCRIPT", "LOAD", "return 7")
+    ticket = client.send("EVALSHA", digest(b"return 7"), "1", "b")
+    split_before_arrival(cluster, client)
+    assert client.replies[ticket] == b":7\r\n"
     assert cluster.idle()
