@@ -246,7 +246,7 @@ class _Gather(_FanOut):
             return
         if self.parts[0].startswith(_OLDER_RELEASE):
             self.apart = True
-            self.dispatcher.repeat(self.ask)
+            self._ask_again(self.ask)
             return
         if MOVED in self.parts:
             # These answers are not used, so that no key counts twice.

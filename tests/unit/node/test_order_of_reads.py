@@ -332,3 +332,22 @@ def test_a_script_can_be_called_right_behind_its_load_although_the_shard_splits(
     split_before_arrival(cluster, client)
     assert client.replies[ticket] == b":7\r\n"
     assert cluster.idle()
+
+
+def test_a_function_can_be_called_right_behind_its_load_although_a_leader_is_older():
+    cluster = Cluster(shards=2)
+    client = Client(cluster, next(one for one, node in cluster.nodes.items() if not node.serving))
+
+    def unknown_to_leader(source, target, frame):
+        for *_, args in frame.forwards:
+            args[0] = args[0].replace(b"FUNCTION.ALL", b"FUNCTION.NEW")
+        return frame
+
+    cluster.edit = unknown_to_leader
+    library = "#!lua name=lib\nredis.register_function('f', function() return 7 end)"
+    client.send("FUNCTION", "LOAD", library)
+    ticket = client.send("FCALL", "f", "1", "b")
+    cluster.run()
+    cluster.pass_ms(100)
+    assert client.replies[ticket] == b":7\r\n"
+    assert cluster.idle()
