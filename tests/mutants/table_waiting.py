@@ -265,5 +265,16 @@ WAITING_MUTANTS = [
         test=_TEST_GONE
         + "test_a_client_that_a_stopping_node_disconnects_takes_nothing_while_its_last_replies_are_sent",
     ),
+    Mutant(
+        id="xW44b",
+        what="the commands behind a blocking one run when the node disconnects their client",
+        module=_WAITING,
+        function="Waiting._give_up",
+        old="session.given_up = True",
+        new="pass",
+        checks="test",
+        test=_TEST_GONE
+        + "test_nothing_runs_behind_a_blocking_command_whose_client_the_node_disconnects",
+    ),
     *MESSAGE_MUTANTS,
 ]

@@ -151,3 +151,25 @@ def test_a_wrong_blmove_fails_at_once_although_others_wait() -> None:
     host = Host()
     host.client().run("BLPOP", "jobs", 0)
     assert host.client().run("BLMOVE", "jobs", "d", "UP", "LEFT", 0) == b"-ERR syntax error\r\n"
+
+
+@pytest.mark.parametrize("how", ["leave", "kill"])
+@pytest.mark.parametrize("is_looking", [True, False])
+def test_nothing_runs_behind_a_blocking_command_whose_client_the_node_disconnects(
+    how: str, is_looking: bool
+) -> None:
+    """The client gets no replies, and may send the whole pipeline again."""
+    host = Host()
+    worker, other, subscriber = host.client(), host.client(), host.client()
+    other.run("RPUSH", "mails", "mail")
+    subscriber.run("SUBSCRIBE", "news")
+    later = encode("LPOP", "mails") + encode("PUBLISH", "news", "done")
+    worker.send(encode("BLPOP", "jobs", 0) + later)
+    if not is_looking:
+        host.turn()
+    getattr(worker.connection, how)()
+    host.turn()
+    assert worker.transport.closed and not worker.taken()
+    worker.lost()
+    assert other.run("LLEN", "mails") == b":1\r\n"
+    assert not subscriber.taken() and host.cluster.idle()

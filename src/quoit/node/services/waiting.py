@@ -385,9 +385,16 @@ class Waiting(Service):
 
     def dismiss(self, session: Session) -> None:
         """End the wait of a client that the node disconnects. An element that it has taken goes back."""
-        session.ended = True
-        self._note_gone(session)
+        self._give_up(session)
         self.end(session)
+
+    def _give_up(self, session: Session) -> None:
+        """The client will get no more replies. The commands behind its blocking one must not run, because
+        they would overtake it, and the client may send them again."""
+        session.ended = True
+        if session in self.of:
+            session.given_up = True
+        self._note_gone(session)
 
     def end(self, session: Session, reply: bytes = b"") -> None:
         """End the session's wait, if there is one, with this reply or null."""
@@ -421,8 +428,7 @@ class Waiting(Service):
         """Close the client's connection, and end its wait. The transport may report the end much later, and
         no element may go to the client meanwhile."""
         session = wait.item.origin
-        session.ended = True
-        self._note_gone(session)
+        self._give_up(session)
         close()
         if self.of.get(session) is wait:
             self._finish(wait, b"")

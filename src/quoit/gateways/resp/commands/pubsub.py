@@ -39,6 +39,9 @@ def publish(connection: "RespConnection", args: list[bytes], ticket: int) -> byt
     kind = CHANNEL if args[0].upper() == b"PUBLISH" else SHARDED
 
     def run() -> bytes:
+        # A transaction has no ticket for its commands, and has already made its changes.
+        if ticket >= 0 and connection.session.given_up:
+            return b"-ERR this connection is being closed; nothing was published\r\n"
         connection.kick()
         return resp.integer(connection.host.member.channels.publish(kind + args[1], args[2]))
 
