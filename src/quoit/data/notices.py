@@ -7,6 +7,7 @@ from quoit.data.deletions import ABSENT
 from quoit.data.keys import split_physical
 from quoit.data.table import Context, Spec, keys_of
 from quoit.data.view import View
+from quoit.wire import resp
 
 __all__ = ["FLAGS", "observed", "parse_flags", "shown_flags"]
 
@@ -39,7 +40,7 @@ _EVENTS = {
 _ONLY_DELETE = frozenset(("DEL", "DELEX", "DELIFEQ", "GETDEL", "UNLINK"))
 _PAIRS = {
     "BRPOPLPUSH": ("rpop", "lpush"), "RPOPLPUSH": ("rpop", "lpush"), "RENAME": ("rename_from", "rename_to"),
-    "RENAMENX": ("rename_from", "rename_to"), "SMOVE": ("srem", "sadd"), "COPY": ("", "copy_to"),
+    "RENAMENX": ("rename_from", "rename_to"), "SMOVE": ("srem", "sadd"),
 }  # fmt: skip
 """Command on two keys -> the event of each."""
 _PUSH_FIRST = frozenset(("BLMOVE", "BRPOPLPUSH", "LMOVE", "RPOPLPUSH"))
@@ -89,11 +90,17 @@ def _observed(
     context: Context,
 ) -> bytes:
     db = context.db
-    keys = list(dict.fromkeys(keys_of(spec, args))) if spec.write else []
+    keys = keys_of(spec, args) if spec.write else []
+    if spec.name not in _PUSH_FIRST:  # A list that is rotated has both events.
+        keys = list(dict.fromkeys(keys))
     before = [view.version(db, key) for key in keys]
     _tell_expired(view, context)
     reply = run(view, args, context)
     _tell_expired(view, context)
+    if spec.name == "COPY":
+        if reply == resp.ONE:
+            _tell(view, context, _target_db(args, db), args[2], "copy_to", "g")
+        return reply
     places = list(enumerate(zip(keys, before, strict=True)))
     for place, (key, version) in reversed(places) if spec.name in _PUSH_FIRST else places:
         now = view.version(db, key)
@@ -105,6 +112,12 @@ def _observed(
         if spec.name == "MOVE":
             _tell(view, context, int(args[2]), key, "move_to", "g")
     return reply
+
+
+def _target_db(args: list[bytes], db: int) -> int:
+    """The database into which a successful COPY from `db` has written."""
+    numbers = [word for word in args[3:] if word.upper() not in (b"DB", b"REPLACE")]
+    return int(numbers[-1]) if numbers else db
 
 
 def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool) -> list[str]:
@@ -122,7 +135,8 @@ def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool) -> list[st
         event = ("r" if side == b"RIGHT" else "l") + ("push" if place else "pop")
     elif name in ("LMPOP", "BLMPOP", "ZMPOP", "BZMPOP"):
         sides = {b"LEFT": "lpop", b"RIGHT": "rpop", b"MIN": "zpopmin", b"MAX": "zpopmax"}
-        event = next((sides[word.upper()] for word in args[3:] if word.upper() in sides), "")
+        count_at = 2 if name.startswith("B") else 1
+        event = sides[args[count_at + 1 + int(args[count_at])].upper()]
     elif name == "MOVE":
         event = "move_from"
     elif name == "XGROUP":
@@ -131,9 +145,9 @@ def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool) -> list[st
         event = "persist" if b"PERSIST" in words else "expire"
     else:
         event = _EVENTS.get(name, name.lower())
-    if is_gone and (event == "expire" or event.endswith("store")):
+    if is_gone and (event == "expire" or event.endswith("store") or name == "BITOP"):
         return ["del"]
-    events = [event] if event else []
+    events = [event]
     if name in ("SETEX", "PSETEX") or (name == "SET" and words & _TIMES):
         events.append("expire")
     if is_gone and event not in ("rename_from", "move_from"):

@@ -133,3 +133,26 @@ def test_the_events_of_many_keys_do_not_each_look_at_all_arguments():
     observed(spec.handler, view, spec, args, context)
     assert len(context.messages) == 100
     assert len(looks) <= len(args)
+
+
+@pytest.mark.parametrize(
+    ("before", "line", "wanted"),
+    [
+        ("SET a 1", "COPY a b DB 1", [b"1__:copy_to b"]),
+        ("SET a 1", "COPY a a DB 1 REPLACE db 2", [b"2__:copy_to a"]),
+        ("SET a 1", "COPY a b", [b"0__:copy_to b"]),
+        ("SET a 1", "COPY gone b DB 1", []),
+        ("RPUSH a x", "RPOPLPUSH a a", [b"0__:lpush a", b"0__:rpop a"]),
+        ("RPUSH a x y", "BLMOVE a a LEFT RIGHT 0", [b"0__:rpush a", b"0__:lpop a"]),
+        ("RPUSH right x y", "BLMPOP 0 1 right LEFT", [b"0__:lpop right"]),
+        ("ZADD max 1 x 2 y", "ZMPOP 2 gone max MIN", [b"0__:zpopmin max"]),
+        ("SET a 1", "BITOP AND a gone", [b"0__:del a"]),
+    ],
+)
+def test_events_say_what_has_happened_to_each_key(cluster, subscriber, before, line, wanted):
+    client = Client(cluster, 3)
+    client.ask(*before.split())
+    subscriber.got.clear()
+    assert client.ask(*line.split())[:1] != b"-"
+    heard = [(name.partition(b"__keyevent@")[2], key) for _, name, key in subscriber.got]
+    assert [name + b" " + key for name, key in heard if name] == wanted
