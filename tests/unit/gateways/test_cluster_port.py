@@ -176,6 +176,24 @@ def test_nothing_is_counted_while_a_shard_has_no_leader() -> None:
     assert sorted(reply.count(b"$") for reply in replies) == [1, 61]
 
 
+@pytest.mark.parametrize("later", [("SET", "b", "1"), ("SELECT", "1")], ids=["SET", "SELECT"])
+def test_later_commands_do_not_change_a_scan_that_waits_for_a_leader(later: tuple[str]) -> None:
+    cluster = Cluster(shards=2)
+    client = ClusterClient(cluster)
+    node = cluster.leader(0)
+    client.ask(node, "SET", "{b}old", "1")
+    commands = cluster.nodes[node].commands
+    commands.leader_of = lambda shard: 0 if shard == 1 else commands.leaders.of(shard)
+    client.send(node, "SCAN", 0)
+    client.send(node, *later)
+    cluster.pass_ms(50)
+    commands.leader_of = commands.leaders.of
+    cluster.pass_ms(50)
+    assert client.replies(node) == b"*2\r\n$1\r\n0\r\n*1\r\n$6\r\n{b}old\r\n+OK\r\n"
+    assert client.ask(node, "DBSIZE") == (2 if later[0] == "SET" else 0)
+    assert cluster.idle()
+
+
 def test_commands_for_another_leader_are_redirected_to_its_port() -> None:
     cluster = Cluster()
     client = ClusterClient(cluster)

@@ -237,6 +237,9 @@ class ClusterCommands:
         if share is None:
             if self.wall_ms >= until_ms:
                 return _NO_LEADER
+            # The client's later commands wait, so that this one cannot see them.
+            session.sent()
+            session.hold()
             self._node.repeat(partial(self._scan_again, session, ticket, args, until_ms))
             return None
         position = _following(share, cursor & _POSITION)
@@ -253,9 +256,13 @@ class ClusterCommands:
 
     def _scan_again(self, session: Session, ticket: int, args: list[bytes], until_ms: int) -> None:
         """Try again to begin a SCAN that waits for a leader."""
+        session.came_back()
         if session.closed:
             return
+        # Only a SCAN of database 0 waits, but the client may have selected another one since.
+        selected, session.db = session.db, 0
         reply = self._scan(session, ticket, args, until_ms)
+        session.db = selected
         if reply is not None:
             _client(session).fill(ticket, reply)
             _client(session).flush()
