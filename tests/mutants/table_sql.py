@@ -207,4 +207,15 @@ SQL_MUTANTS = [
         test="tests/sql/test_transactions.py::"
         + "test_a_change_whose_collation_has_failed_is_not_committed",
     ),
+    Mutant(
+        id="xSQLd13",
+        what="a statement that runs again sees the rowid and the changes of its first attempt",
+        module="quoit.client.sql.session",
+        function="Session._execute",
+        old="self.counters.restore(sql)",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_transactions.py::"
+        + "test_a_statement_that_runs_again_sees_the_counters_of_the_one_before",
+    ),
 ]

@@ -478,6 +478,36 @@ def test_a_column_named_temp_does_not_keep_statements_from_running_again(process
     assert column(con) == [1, 2]
 
 
+@pytest.mark.parametrize(("counter", "before"), [("last_insert_rowid()", 8), ("Changes ( )", 2)])
+def test_a_statement_that_runs_again_sees_the_counters_of_the_one_before(
+    process: Connect, counter: str, before: int
+) -> None:
+    con, rivals = process(), [process(), process()]
+
+    def overtake() -> None:
+        if rivals:
+            lose_lock(con)
+            rivals.pop().execute("insert into other values(1)")
+
+    con.create_function("overtake", 0, overtake)
+    con.executescript("create table t(x, y); create table other(x)")
+    con.execute("insert into other(rowid) values(7), (8)")
+    con.execute(f"insert into t values({counter}, overtake())")
+    assert not rivals
+    assert column(con) == [before]
+    assert column(con, f"select {counter}") == [1]
+    assert con.total_changes == 3
+
+
+def test_a_statement_that_turns_out_to_write_sees_the_changes_of_the_one_before(
+    process: Connect,
+) -> None:
+    con = process()
+    con.executescript("create table t(x); insert into t values(1); update t set x = 2")
+    con.execute("with new(x) as (values(2)) insert into t select x from new where changes() = 0")
+    assert column(con) == [2]
+
+
 def test_vacuum_shrinks_the_value(con: Connection, db: redis.Redis, process: Connect) -> None:
     fill(con, 50)
     other = process()

@@ -5,6 +5,7 @@ connection.py  connections and cursors, shaped like those of sqlite3
 values.py      converts parameters, rows and errors as sqlite3 does
 text.py        the little that the driver has to understand of SQL
 session.py     runs statements, and begins and ends their transactions
+counters.py    keeps `last_insert_rowid()` and `changes()` right when a statement runs again
 tasks.py       Redis commands that commit together with a transaction
 file.py        what SQLite sees as its file
 shared.py      lets the threads of a process take turns, and share commits

@@ -188,7 +188,7 @@ class Connection:
     @property
     def total_changes(self) -> int:
         """How many rows the connection has inserted, changed or deleted."""
-        return self._in_turn(lambda session: session.sqlite.total_changes())
+        return self._in_turn(lambda session: session.counters.total())
 
     def cursor(self, factory: Callable[["Connection"], Cursor] = Cursor) -> Cursor:
         """A new cursor."""

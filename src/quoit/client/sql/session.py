@@ -22,6 +22,7 @@ import redis
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.sql import text
 from quoit.client.sql.cache import Conflict, Snapshot
+from quoit.client.sql.counters import Counters
 from quoit.client.sql.file import File, open_sqlite
 from quoit.client.sql.remote import Task
 from quoit.client.sql.shared import Shared, Writer, unknown
@@ -87,6 +88,7 @@ class Session:
         self.has_run = False
         self._file = File()
         self.sqlite = open_sqlite(self._file, cached_statements)
+        self.counters = Counters(self.sqlite)
         self._turn = threading.RLock()
         self._mutex: Any = threading.RLock()
         self._tasks = Tasks()
@@ -174,6 +176,7 @@ class Session:
             self._has_temporary = True
         alone = not (self._explicit or word in _CONTROL or self._has_temporary)
         shares = alone
+        self.counters.save()
         while True:
             try:
                 outcome = self._attempt(sql, word, bindings, until_s, alone=shares)
@@ -195,6 +198,7 @@ class Session:
                 shares = self._committing = False
                 self._reset()
                 self._leave()
+                self.counters.restore(sql)
         if isinstance(outcome, Result):
             return outcome
         try:
@@ -238,6 +242,7 @@ class Session:
                     raise
                 if not (file.denied and isinstance(error, apsw.BusyError)):
                     return error_for(error) if isinstance(error, apsw.Error) else error
+                self.counters.restore(sql)
 
     def _run(self, sql: str, word: str, bindings: Any) -> Result:
         sqlite = self.sqlite
