@@ -508,6 +508,27 @@ def test_a_statement_that_turns_out_to_write_sees_the_changes_of_the_one_before(
     assert column(con) == [2]
 
 
+def test_pragma_busy_timeout_is_the_time_to_wait_for_other_writers_only(
+    process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    con = process(timeout=0.25)
+    assert column(con, "pragma busy_timeout") == [250]
+    assert column(con, "PRAGMA BUSY_TIMEOUT = 60000") == [60000]
+    assert column(con, "pragma busy_timeout") == [60000]
+    # SQLite itself would sleep whenever the file denies a lock that the session has yet to take.
+    assert con._open().sqlite.pragma("busy_timeout") == 0
+    waits: list[float] = []
+    begin = remote_of(con).begin
+
+    def noting(since: int, wait_s: float) -> Any:
+        waits.append(wait_s)
+        return begin(since, wait_s)
+
+    monkeypatch.setattr(remote_of(con), "begin", noting)
+    con.execute("pragma user_version = 1")
+    assert waits[0] > 0.25
+
+
 def test_vacuum_shrinks_the_value(con: Connection, db: redis.Redis, process: Connect) -> None:
     fill(con, 50)
     other = process()

@@ -46,6 +46,7 @@ _FIXED = {
 """PRAGMA -> the spellings of the only value that it may have."""
 _STEPS = 100_000
 """After so many steps of a statement, SQLite lets signal handlers run, and the writer prolongs its lock."""
+_TIMEOUT_MS_MAX = (1 << 31) - 1
 _OF_STATEMENTS = (apsw.Error, sqlite3.Error, UnicodeError, OverflowError)
 """After these exceptions, SQLite is in a known state."""
 _FAILED = "the transaction has failed, and nothing of it was applied; roll it back and begin again"
@@ -120,7 +121,10 @@ class Session:
         """Run one statement."""
         sql = text.stripped(sql)
         self.has_run = False
-        return self._call(partial(self._execute, sql, text.keyword(sql), bindings))
+        word = text.keyword(sql)
+        is_timeout = word in _CHECKED and "busy_timeout" in sql.lower()
+        execute = self._execute_on_timeout if is_timeout else self._execute
+        return self._call(partial(execute, sql, word, bindings))
 
     def queue(self, task: Task) -> None:
         """Add a Redis command to the open transaction, which becomes the writer."""
@@ -162,6 +166,20 @@ class Session:
         """Returns `error`, which leaves the transaction as it is."""
         self._unfinished = False
         return error
+
+    def _execute_on_timeout(self, sql: str, word: str, bindings: Any) -> Result:
+        """Let PRAGMA busy_timeout read or change `timeout_s`. SQLite must not keep the value: it would sleep
+        for that long whenever the file denies a lock, before the session can ask for it."""
+        before_ms = round(max(0, min(self.timeout_s * 1000, _TIMEOUT_MS_MAX)))
+        try:
+            self.sqlite.set_busy_timeout(before_ms)
+            result = self._execute(sql, word, bindings)
+            ((after_ms,),) = self.sqlite.execute("PRAGMA busy_timeout", can_cache=False)
+        finally:
+            self.sqlite.set_busy_timeout(0)
+        if after_ms != before_ms:
+            self.timeout_s = after_ms / 1000
+        return result
 
     def _execute(self, sql: str, word: str, bindings: Any) -> Result:
         is_rollback = word == "ROLLBACK" and "TO" not in map(str.upper, text.words(sql))
