@@ -220,6 +220,7 @@ def test_a_change_that_cannot_be_prepared_begins_no_transaction(url: str, level:
         "insert into missing values(1)", "create table missing(x)", "rollback", "select * from missing",
         "update t set", "insert into t(x) values(?)", "rollback",
         "insert into t(x) values(abs(-9223372036854775808))", "rollback",
+        "delete from t; delete from log", "rollback",
         "insert into t(x) values(1)", "delete from nowhere", "commit", "select x from t",
     ]  # fmt: skip
     both(url, lambda con: (run(con, sql) for sql in statements), isolation_level=level)

@@ -11,7 +11,7 @@ import redis
 
 from quoit.client.sql import text, values
 from quoit.client.sql.remote import PAGE, Task
-from quoit.client.sql.session import CHANGES, Result, Session
+from quoit.client.sql.session import CHANGES, SEVERAL, Result, Session
 from quoit.client.sql.shared import shared_for
 from quoit.client.sql.tasks import Queued
 
@@ -311,10 +311,10 @@ class Connection:
                 self._trace(sql)
             try:
                 return session.execute(sql, bindings)
-            except sqlite3.OperationalError as error:
+            except (sqlite3.OperationalError, sqlite3.ProgrammingError) as error:
                 # sqlite3 prepares the statement first, and begins no transaction if that fails.
                 is_invalid = getattr(error, "sqlite_errorname", "").startswith("SQLITE_ERROR")
-                if begins and is_invalid and not session.has_run:
+                if begins and (is_invalid or error.args == (SEVERAL,)) and not session.has_run:
                     self.rollback()
                 raise
 

@@ -29,10 +29,11 @@ from quoit.client.sql.shared import Shared, Writer, unknown
 from quoit.client.sql.tasks import Tasks
 from quoit.client.sql.values import AdapterError, CollationError, Columns, error_for
 
-__all__ = ["CHANGES", "Result", "Session"]
+__all__ = ["CHANGES", "SEVERAL", "Result", "Session"]
 
 CHANGES = frozenset({"INSERT", "UPDATE", "DELETE", "REPLACE"})
 """The statements that change rows."""
+SEVERAL = "You can only execute one statement at a time."
 _WRITES = CHANGES | {"CREATE", "DROP", "ALTER", "REINDEX", "VACUUM", "ANALYZE"}
 _CONTROL = frozenset({"BEGIN", "COMMIT", "END", "ROLLBACK", "SAVEPOINT", "RELEASE"})
 _CHECKED = frozenset({"PRAGMA", "ATTACH", "EXPLAIN"})
@@ -270,7 +271,7 @@ class Session:
         def check(cursor: apsw.Cursor, first: str, values: Any) -> bool:
             nonlocal columns, statement
             if text.stripped(sql[len(first) :]):
-                raise sqlite3.ProgrammingError("You can only execute one statement at a time.")
+                raise sqlite3.ProgrammingError(SEVERAL)
             # Not `get_description`, which would return the same again later.
             columns = [one[:2] for one in cursor.description]
             statement, self.has_run = first, True
