@@ -79,6 +79,10 @@ def test_a_position_that_overflows_in_c_is_refused() -> None:
         ("return table.foreachi({'a', 'b'}, function(n, v) return n == 2 and v or nil end)", b"b"),
         ("return table.foreach({a = 'b'}, function(k, v) return k .. v end)", b"ab"),
         ("return tostring(select('#', table.foreach({1}, function() end)))", b"0"),
+        (
+            "return (('a=1 b=2'):gsub('(%a)=(%d)', setmetatable({}, {__index = {a = 'x'}})))",
+            b"x b=2",
+        ),
         ("return ('a^b'):gmatch('^.')()", b"^b"),
         (
             "local n = 0 for _ in ('ab '):rep(2e4):gmatch('%a%a+ ?') do n = n + 1 end return n .. ''",
@@ -236,3 +240,37 @@ def test_the_time_limit_ends_slow_searches_in_a_single_character() -> None:
     shard.scripts.run_us_max = 200
     reply = shard.run("EVAL", "return ('a'):find(('a*'):rep(300) .. 'b')", 0)
     assert b"ran for too long" in reply
+
+
+@pytest.mark.parametrize(
+    ("call", "result"),
+    [
+        ("math.max(unpack(t))", 100),
+        ("math.min(unpack(t))", 100),
+        ("#string.char(unpack(t))", 60),
+        ("#('%d'):rep(#t):format(unpack(t))", 180),
+    ],
+)
+def test_functions_in_c_get_only_a_limited_amount_of_text(call: str, result: int) -> None:
+    """They convert each argument to a number anew, even if all are the same long string."""
+    source = (
+        "local t, text = {}, (' '):rep(ARGV[1]) .. 100 for i = 1, 60 do t[i] = text end return "
+    )
+    shard = Shard()
+    assert shard.run("EVAL", source + call, 0, 1000) == b":%d\r\n" % result
+    assert b"nothing was changed" in shard.run("EVAL", source + call, 0, 1_200_000)
+
+
+@pytest.mark.parametrize(
+    "loop",
+    [
+        "table.foreachi({('d'):rep(7000):byte(1, -1)}, string.byte)",
+        "('x'):rep(1e5):gsub('.', setmetatable({}, {__index = {}}))",
+    ],
+)
+def test_the_time_limit_ends_loops_in_c_whose_steps_can_be_slow(loop: str) -> None:
+    """A step can convert a long string to a number, or go through a hundred metatables."""
+    shard = Shard()
+    assert shard.run("EVAL", f"local _ = {loop}", 0) == b"$-1\r\n"
+    shard.scripts.run_us_max = 10
+    assert b"ran for too long" in shard.run("EVAL", f"local _ = {loop}", 0)

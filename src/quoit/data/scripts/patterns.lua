@@ -365,6 +365,12 @@ end
 
 function safe.gsub(subject, pattern, replacement, most)
   subject, pattern, replacement = text_of(subject), text_of(pattern), text_of(replacement)
+  if type(replacement) == 'table' and getmetatable(replacement) ~= nil then
+    local values = replacement
+    replacement = function(key) -- A lookup may pass through many tables, and the hook runs only in Lua code.
+      return values[key]
+    end
+  end
   local kind = type(replacement)
   local is_valid = type(pattern) == 'string' and (kind == 'string' or kind == 'table' or kind == 'function')
   if not is_valid or quick(subject, pattern) and not is_costly(subject, replacement) then

@@ -330,7 +330,34 @@ function strings.reverse(text)
   return reversed
 end
 
+local FEW = 8
+
+-- Call this before a function in C gets more than FEW arguments that it may convert to numbers. All of them can be the
+-- same long string, which it then reads each time.
+local function check_arguments(...)
+  local args, size = {...}, 0
+  for number = 1, select('#', ...) do
+    if type(args[number]) == 'string' then
+      size = size + #args[number]
+    end
+  end
+  check_size(size)
+  if size > 1e4 then
+    check()
+  end
+end
+
+function strings.char(...)
+  if select('#', ...) > FEW then
+    check_arguments(...)
+  end
+  return string.char(...)
+end
+
 function strings.format(...)
+  if select('#', ...) > FEW then
+    check_arguments(...)
+  end
   local text = string.format(...)
   if #text > 1e4 then
     check()
@@ -455,13 +482,30 @@ end
 
 function tables.foreachi(values, visit)
   check_length(values)
-  return table.foreachi(values, visit)
+  return table.foreachi(values, type(visit) == 'function' and function(place, value)
+    return visit(place, value)
+  end or visit)
+end
+
+local numbers = copy(math)
+
+function numbers.max(...)
+  if select('#', ...) > FEW then
+    check_arguments(...)
+  end
+  return math.max(...)
+end
+
+function numbers.min(...)
+  if select('#', ...) > FEW then
+    check_arguments(...)
+  end
+  return math.min(...)
 end
 
 -- The random numbers of Redis, which are those of lrand48. The state has 48 bits and is stored in two halves, because
 -- products of the whole state would exceed the 53 bits that a Lua number can represent exactly.
 
-local numbers = copy(math)
 local high, low = 0, 0
 local seeded = false
 
