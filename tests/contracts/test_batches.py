@@ -1,8 +1,11 @@
 """Contracts in exact orders of events: in batches, behind locks, and when shards or leaders change."""
 
+import itertools
+
 import pytest
 
 from quoit.base import limits
+from quoit.data.glob import Glob
 from quoit.node.services.participant import Prepare
 from quoit.shard.batch import Runner
 from tests.contracts.shop import DISCARDED, OUT, STOCK, library
@@ -180,3 +183,45 @@ def test_a_deletion_in_several_shards_shows_the_old_values_to_a_new_contract(del
     ticket = two.send("DEL", *keys)
     cluster.pass_ms(100)
     assert two.replies[ticket] == b":2\r\n"
+
+
+MANY = """#!lua name=many
+for i = 1, 256 do redis.register_contract{name='c' .. i, keys='*:' .. i, callback=type} end"""
+
+
+def test_the_deadline_ends_the_matching_of_many_keys_with_many_patterns():
+    cluster = Cluster(1)
+    client = Client(cluster, 1)
+    load(client, MANY)
+    # Each look at the clock lets a tenth of a second pass.
+    client.node.commands.scripts.now_us = itertools.count(step=100_000).__next__
+    assert client.ask("MSET", "a", "1", "b", "1") == OK
+    pairs = [word for number in range(300) for word in (f"k{number}", "1")]
+    assert b"ran for too long" in client.ask("MSET", *pairs)
+    assert client.ask("DBSIZE") == b":2\r\n"
+
+
+def test_a_function_forgets_its_variables_if_the_deadline_ends_the_matching():
+    cluster = Cluster(1)
+    client = Client(cluster, 1)
+    load(client, MANY)
+    body = "calls = calls + 1 for i = 1, args[1] do redis.call('SET', i, 1) end return calls"
+    function = f"redis.register_function('f', function(_, args) {body} end)"
+    load(client, f"#!lua name=f\nlocal calls = 0 {function}")
+    scripts = client.node.commands.scripts
+    scripts.now_us = itertools.count(step=100_000).__next__
+    scripts.run_us_max = 1 << 40
+    assert b"the command ran for too long" in client.ask("FCALL", "f", "0", "300")
+    assert client.ask("FCALL", "f", "0", "1") == b":1\r\n"
+
+
+def test_a_deletion_in_several_shards_does_not_match_many_keys_before_it_has_a_deadline(
+    monkeypatch,
+):
+    cluster = Cluster(1, shards=2)
+    client = Client(cluster, 1)
+    load(client, MANY)
+    matched = []
+    monkeypatch.setattr(Glob, "matches", lambda *args: matched.append(1), raising=True)
+    assert client.ask("DEL", *[f"k{number}" for number in range(2000)]) == b":0\r\n"
+    assert not matched

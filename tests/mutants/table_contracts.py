@@ -53,4 +53,9 @@ CONTRACT_MUTANTS = [
         "reply.startswith(_RESERVED, 1)", "False",
         "test_script_errors.py::test_a_script_that_returns_clusterdown_runs_once",
     ),
+    _mutant(
+        8, "a function keeps variables from a call that is undone", "shard.batch:Runner._run_with_contracts",
+        "forget_libraries(context.scripts)", "pass",
+        "test_batches.py::test_a_function_forgets_its_variables_if_the_deadline_ends_the_matching",
+    ),
 ]  # fmt: skip

@@ -17,7 +17,7 @@ from quoit.data.glob import Glob
 from quoit.data.keys import HEAD_BYTES, split_physical
 from quoit.data.scripts import library
 from quoit.data.scripts.cache import Usage
-from quoit.data.scripts.interpreter import forget_libraries, interpreter
+from quoit.data.scripts.interpreter import interpreter
 from quoit.data.scripts.library import Contract
 from quoit.data.table import Context, Spec
 from quoit.data.view import View
@@ -29,11 +29,18 @@ LEVEL = 8
 CONTRACTS_MAX = 256
 """How many contracts all libraries may have together. A write may have to look at all their patterns."""
 
+_COVER_WORK_MAX = 500_000
+"""How much matching `cover` may do, because it runs without a deadline."""
 _SPECIAL = re.compile(rb"[*?\[\\]")
 _TOO_LONG = (
     "REFUSED the contracts of this command ran for too long (at most {} ms together), nothing was changed; "
     "write fewer keys at once"
 )
+
+
+def _work(key: bytes) -> int:
+    """What matching a key with one pattern counts (see deadline.py)."""
+    return 1 + (len(key) >> 6)
 
 
 class Refused(CommandError):
@@ -81,30 +88,38 @@ class Contracts:
         return self._rules
 
     def cover(self, view: View, keys: list[bytes]) -> bool:
-        """Whether one of these keys has a contract."""
+        """Whether one of these keys has a contract. Also True if finding that out would take long."""
         rules = self._read(view)
-        prefixes = self._prefixes
-        return any(
-            glob.matches(key) for key in keys if key.startswith(prefixes) for glob, _ in rules
+        candidates = [key for key in keys if key.startswith(self._prefixes)]
+        work = len(rules) * sum(map(_work, candidates))
+        return work > _COVER_WORK_MAX or any(
+            glob.matches(key) for key in candidates for glob, _ in rules
         )
 
+    def _matching(self, view: View, key: bytes) -> list[Contract]:
+        """The contracts of a key. Raises Overdue."""
+        rules = self._read(view)
+        view.spend(len(rules) * _work(key))
+        return [one for glob, one in rules if glob.matches(key)]
+
     def due(self, view: View) -> list[bytes]:
-        """The engine keys that the running command has written and that have contracts."""
-        rules = self._rules or self._read(view)
+        """The engine keys that the running command has written and that have contracts. Raises Overdue."""
+        if not self._rules:
+            self._read(view)
         written = view.written(self._prefixes)
         if not written:
             return written
         return [
             physical
             for physical in written
-            if physical[1] < DATABASES
-            and any(glob.matches(physical[HEAD_BYTES:]) for glob, _ in rules)
+            if physical[1] < DATABASES and self._matching(view, physical[HEAD_BYTES:])
         ]
 
     def enforce(self, view: View, context: Context, due: list[bytes], ran_us: int) -> None:
-        """Run the contracts of the keys that `due` has returned. Raises Refused, and then the caller must
-        undo the command. Raises BatchFull and KeyElsewhere as commands do. If the command is a script, it
-        has run for `ran_us`, and its contracts get only the rest of its time."""
+        """Run the contracts of the keys that `due` has returned. Raises Refused or Overdue, and then the
+        caller must undo the command and forget the variables of its libraries. Raises BatchFull and
+        KeyElsewhere as commands do. If the command is a script, it has run for `ran_us`, and its contracts
+        get only the rest of its time."""
         scripts = context.scripts
         db, rights, used_us = context.db, context.rights, scripts.used_us
         began_us = scripts.now_us() - ran_us
@@ -113,7 +128,7 @@ class Contracts:
         try:
             for physical, record in view.records_before(due).items():
                 context.db, key = split_physical(physical)
-                matching = [one for glob, one in self._read(view) if glob.matches(key)]
+                matching = self._matching(view, key)
                 old = view.value_before(physical, record)
                 for contract in matching:
                     new = view.value(physical)
@@ -124,9 +139,6 @@ class Contracts:
                     if scripts.used_us > scripts.run_us_max:
                         raise Refused(_TOO_LONG.format(scripts.run_us_max // 1000))
                     self._call(contract, [key, old, new], view, context)
-        except Refused:
-            forget_libraries(scripts)
-            raise
         finally:
             context.db, context.rights, scripts.used_us = db, rights, used_us
             view.is_locked = None
