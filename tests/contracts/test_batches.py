@@ -225,3 +225,22 @@ def test_a_deletion_in_several_shards_does_not_match_many_keys_before_it_has_a_d
     monkeypatch.setattr(Glob, "matches", lambda *args: matched.append(1), raising=True)
     assert client.ask("DEL", *[f"k{number}" for number in range(2000)]) == b":0\r\n"
     assert not matched
+
+
+@pytest.mark.parametrize("how", ["alone", "in a transaction", "behind another command"])
+@pytest.mark.parametrize("write", ["SET k new", "APPEND k new"])
+def test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader(write, how):
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    client.ask("SET", "k", "old", "PX", "5000")
+    load(client, library("k", "if not old then return {err='REFUSED it has expired'} end"))
+    cluster.clock.wall_shift_ms = 6_000
+    if how == "behind another command":
+        client.send("DEL", "nothing")
+    ticket = client.send(*write.split()) if how == "alone" else client.send_exec(write)
+    cluster.run()
+    assert b"REFUSED it has expired" in client.replies[ticket]
+    cluster.clock.wall_shift_ms = 0
+    cluster.stop(cluster.leader())
+    cluster.settle()
+    assert Client(cluster, cluster.leader()).ask("GET", "k") == b"$-1\r\n"

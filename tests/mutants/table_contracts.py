@@ -58,4 +58,14 @@ CONTRACT_MUTANTS = [
         "forget_libraries(context.scripts)", "pass",
         "test_batches.py::test_a_function_forgets_its_variables_if_the_deadline_ends_the_matching",
     ),
+    _mutant(
+        9, "a key comes back after a contract has missed it", "data.view:View.records_before",
+        "self.saw_expired = True", "pass",
+        "test_batches.py::test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader",
+    ),
+    _mutant(
+        10, "a key comes back after a refused transaction has missed it", "shard.batch:Runner.batch",
+        "if self.view.saw_expired:", "if False:",
+        "test_batches.py::test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader",
+    ),
 ]  # fmt: skip

@@ -95,8 +95,8 @@ class View:
     """The data of one shard. Invariant: at most one batch or read runs at a time, and the engine does not
     change meanwhile.
 
-    saw_expired  whether this read met an expired key or field, or this batch deleted one, even if that was
-                 undone
+    saw_expired  whether this read met an expired key or field, or this batch deleted one or told a contract
+                 that it is gone, even if that was undone
     expired      the expired keys that this batch has deleted, or None if nobody wants to know (notices.py)
     counts       the shard's counts (see tally.py) before this batch, or None if the node did not pass them
     deletions    when keys of this shard were last deleted, without batches in flight
@@ -374,7 +374,10 @@ class View:
         found: dict[bytes, bytes | None] = {}
         for physical in written:
             raw = None if physical[1] in flushed else self._raw_before(physical, firsts)
-            if raw and (is_lost(raw) or (raw[0] & EXPIRES and self.now_ms > expiry_of(raw))):
+            if raw and is_lost(raw):
+                raw = None
+            elif raw and raw[0] & EXPIRES and self.now_ms > expiry_of(raw):
+                self.saw_expired = True
                 raw = None
             found[physical] = raw
         return found
