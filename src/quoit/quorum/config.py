@@ -34,7 +34,7 @@ class CoreConfig(msgspec.Struct, frozen=True, kw_only=True):
     cache_bytes_max: int = limits.LOG_CACHE_BYTES_MAX
     """How much of the newest entries stays in memory once they are durable and applied."""
     committed_bytes_max: int = 4 * limits.BATCH_BYTES_MAX
-    """The most data that one Ready hands out to be applied."""
+    """The most data that one Ready hands out to be applied, except for a leader's own entries."""
 
     def __post_init__(self) -> None:
         """Refuse settings under which the protocols are not safe or cannot make progress."""

@@ -1,5 +1,6 @@
 """How commands become batches, batches entries, and entries of all shards one log write."""
 
+import msgspec
 import pytest
 
 from quoit.base import limits
@@ -451,3 +452,22 @@ def test_a_script_may_run_for_as_long_as_the_setting_says():
     cluster.run()
     assert b"at most 100 ms" in client.replies[ticket]
     assert next(times) < 300_000
+
+
+def test_a_leader_goes_on_serving_when_large_entries_are_committed_together():
+    """If it stopped for a moment, it would forget the locks of transactions and of SQLite databases."""
+    cluster = Cluster()
+    node = cluster.nodes[cluster.leader()]
+    core = node.replicas[0].core
+    core.config = msgspec.structs.replace(core.config, committed_bytes_max=1_000)
+    client = Client(cluster, cluster.leader())
+    won = node.counters["elections_won"]
+    cluster.slow = {(number, cluster.leader()) for number in cluster.followers()}
+    for _ in range(2):
+        client.send("SET", "k", "v" * 600)
+        cluster.run()
+    assert len(node.replicas[0].inflight) == 2
+    cluster.release()
+    cluster.run()
+    assert list(client.replies.values()) == [OK, OK]
+    assert node.counters["elections_won"] == won
