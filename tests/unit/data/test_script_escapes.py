@@ -5,10 +5,13 @@ import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 from tests.unit.data.conftest import Shard
 
 from quoit.base import limits
+from quoit.data.commands import functions
+from quoit.data.commands.dump import LIBRARIES, seal
 
 
 def with_holes(doublings: int) -> str:
@@ -274,3 +277,25 @@ def test_the_time_limit_ends_loops_in_c_whose_steps_can_be_slow(loop: str) -> No
     assert shard.run("EVAL", f"local _ = {loop}", 0) == b"$-1\r\n"
     shard.scripts.run_us_max = 10
     assert b"ran for too long" in shard.run("EVAL", f"local _ = {loop}", 0)
+
+
+def test_a_restore_does_not_compare_each_name_with_each_library(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    comparisons = itertools.count()
+
+    class Name(bytes):
+        __hash__ = bytes.__hash__
+
+        def __eq__(self, other: object) -> bool:
+            next(comparisons)
+            return bytes(self) == other
+
+    shard = Shard()
+    for number in range(50):
+        source = f"#!lua name=l{number}\nredis.register_function('f{number}', type)"
+        shard.run("FUNCTION", "LOAD", source)
+    monkeypatch.setattr(functions, "_library_name", Name)
+    payload = seal(LIBRARIES, msgspec.msgpack.encode([b"#!%d" % one for one in range(100)]))
+    assert b"No functions registered" in shard.run("FUNCTION", "RESTORE", payload)
+    assert next(comparisons) < 100

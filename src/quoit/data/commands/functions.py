@@ -209,7 +209,7 @@ def _restore(view: View, args: list[bytes], context: Context) -> None:
         sources = None
     if sources is None:
         raise CommandError("ERR the payload is not from FUNCTION DUMP, nothing was changed")
-    names = [_library_name(source) for source in sources]
+    names = dict.fromkeys(map(_library_name, sources))
     for name, one in libraries(view):
         if policy == b"APPEND" and name in names:
             raise CommandError(f"ERR Library {_plain(name)} already exists")
