@@ -16,13 +16,14 @@ from quoit.data.errors import CommandError
 
 __all__ = ["Glob"]
 
-_ANY = frozenset(range(256))
+_ANY = bytes(range(256))
 _STAR, _QUESTION, _OPEN, _CLOSE, _CARET, _DASH, _ESCAPE = b"*?[]^-\\"
 
-_Token = int | frozenset[int]
+_Token = int | bytes
+"""One byte, or all that a class allows. A set of them would take sixty times the memory."""
 
 
-def _class(pattern: bytes, at: int) -> tuple[frozenset[int], int]:
+def _class(pattern: bytes, at: int) -> tuple[bytes, int]:
     """The bytes of the class whose `[` is directly before `at`, and the position after the class."""
     end = len(pattern)
     negated = at < end and pattern[at] == _CARET
@@ -40,8 +41,8 @@ def _class(pattern: bytes, at: int) -> tuple[frozenset[int], int]:
         else:
             members[pattern[at]] = None
             at += 1
-    found = frozenset(members)
-    return (_ANY - found if negated else found), at + 1
+    found = bytes(members)
+    return (_ANY.translate(None, found) if negated else found), at + 1
 
 
 def _segments(pattern: bytes) -> list[list[_Token]]:
@@ -115,7 +116,7 @@ class _Segment:
             if token is _ANY:
                 self._rest |= bit
             else:
-                for byte in (token,) if isinstance(token, int) else sorted(token):
+                for byte in (token,) if isinstance(token, int) else token:
                     masks[byte] = masks.get(byte, 0) | bit
             bit <<= 1
         for byte in masks:

@@ -1,4 +1,5 @@
 import time
+import tracemalloc
 
 import pytest
 
@@ -70,3 +71,14 @@ def test_hostile_patterns_stay_linear(unit):
     assert not glob.matches(b"a" * 65536)
     # It takes a hundredth of that. A matcher that backtracks would not come back before the universe ends.
     assert time.process_time() - started < 10
+
+
+def test_a_pattern_takes_little_more_memory_than_its_classes_need():
+    """Every node compiles the patterns of all subscribers."""
+    tracemalloc.start()
+    try:
+        glob = Glob(b"[^a]" * 1000)
+        size = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert size < 500_000 and glob.matches(b"b" * 1000)
