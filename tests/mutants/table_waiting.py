@@ -269,7 +269,7 @@ WAITING_MUTANTS = [
         id="xW44b",
         what="the commands behind a blocking one run when the node disconnects their client",
         module=_WAITING,
-        function="Waiting._give_up",
+        function="Waiting.give_up",
         old="session.given_up = True",
         new="pass",
         checks="test",

@@ -66,7 +66,11 @@ def test_a_client_with_many_commands_behind_a_blocking_one_takes_nothing_after_i
         other.run("RPUSH", "jobs", "job")
         assert other.run("LLEN", "jobs") == b":%d\r\n" % hangs_up
         host.wait()
-    assert client.transport.reading and host.cluster.idle() and not host.timers
+    assert client.transport.closed if hangs_up else client.transport.reading
+    if hangs_up:
+        client.lost()
+        host.wait()
+    assert host.cluster.idle() and not host.timers
 
 
 @pytest.mark.parametrize("before", [b"", encode("SET", "a", 1)])
@@ -173,3 +177,33 @@ def test_nothing_runs_behind_a_blocking_command_whose_client_the_node_disconnect
     worker.lost()
     assert other.run("LLEN", "mails") == b":1\r\n"
     assert not subscriber.taken() and host.cluster.idle()
+
+
+@pytest.mark.parametrize("how", ["eof_received", "abort", "lost"])
+@pytest.mark.parametrize("behind", [1, 30])
+def test_nothing_runs_behind_a_blocking_command_whose_client_hangs_up(
+    how: str, behind: int
+) -> None:
+    host = Host()
+    worker, other = host.client(), host.client()
+    other.run("RPUSH", "mails", "mail")
+    worker.send(encode("BLPOP", "jobs", 0) + encode("LPOP", "mails") * behind)
+    host.turn()
+    if how != "lost":
+        getattr(worker.connection, how)()
+        host.turn()
+    worker.lost()
+    host.turn()
+    assert other.run("LLEN", "mails") == b":1\r\n"
+    assert host.cluster.idle() and not host.member.waiting._gone
+
+
+def test_a_client_that_was_cut_off_takes_nothing_before_its_transport_reports_the_end() -> None:
+    host = Host()
+    worker, other = host.client(), host.client()
+    worker.send(encode("BLPOP", "jobs", 0))
+    host.turn()
+    worker.connection.abort()
+    other.run("RPUSH", "jobs", "job")
+    worker.lost()
+    assert other.run("LLEN", "jobs") == b":1\r\n"

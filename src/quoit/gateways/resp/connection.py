@@ -225,6 +225,8 @@ class RespConnection:
         # Large requests and replies must be free at once. The garbage collector hardly ever runs, so there
         # must be no cycle of references, and the node may keep only the session, for commands under way.
         self.session.forget_sink()
+        if self._waiting and self.host.member.waiting.has_waited(self.session):
+            self.session.given_up = True  # See `stop_blocking`.
         stays_open = self._leave_to_transaction()
         while self._ordered:
             _, run = self._ordered.popleft()
@@ -270,8 +272,15 @@ class RespConnection:
 
     def stop_blocking(self) -> None:
         """Let no command wait for an element any more, because the client has probably gone."""
-        self.session.ended = True
-        self.host.member.waiting.end(self.session)
+        waiting = self.host.member.waiting
+        has_more = len(self._slots) > 1 or self._backlog or self._reading_paused
+        if has_more and waiting.has_waited(self.session):
+            # As in Redis, the later commands never run. Nobody would get their replies.
+            waiting.dismiss(self.session)
+            self.close()
+        else:
+            self.session.ended = True
+            waiting.end(self.session)
         self.host.kick()
 
     def data_received(self, data: bytes) -> None:
@@ -1112,6 +1121,9 @@ class RespConnection:
         """Disconnect at once and discard what is in the transport's buffer."""
         if self._phase < CLOSED:
             self._phase = CLOSED
+            if self._waiting:
+                # This may be in the middle of a turn, so the wait ends only with `connection_lost`.
+                self.host.member.waiting.give_up(self.session)
             self._transport.abort()
 
     def drop(self) -> None:

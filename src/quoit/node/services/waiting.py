@@ -383,12 +383,17 @@ class Waiting(Service):
         if not session.closed:
             self._gone[session] = None
 
+    def has_waited(self, session: Session) -> bool:
+        """Whether the session has a blocking command that is in line."""
+        wait = self.of.get(session)
+        return wait is not None and wait.has_waited
+
     def dismiss(self, session: Session) -> None:
         """End the wait of a client that the node disconnects. An element that it has taken goes back."""
-        self._give_up(session)
+        self.give_up(session)
         self.end(session)
 
-    def _give_up(self, session: Session) -> None:
+    def give_up(self, session: Session) -> None:
         """The client will get no more replies. The commands behind its blocking one must not run, because
         they would overtake it, and the client may send them again."""
         session.ended = True
@@ -428,7 +433,7 @@ class Waiting(Service):
         """Close the client's connection, and end its wait. The transport may report the end much later, and
         no element may go to the client meanwhile."""
         session = wait.item.origin
-        self._give_up(session)
+        self.give_up(session)
         close()
         if self.of.get(session) is wait:
             self._finish(wait, b"")
