@@ -555,4 +555,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_salvage.py::"
         "test_damage_to_a_manifest_that_still_grows_does_not_reach_its_copy",
     ),
+    Mutant(
+        id="xE27",
+        what="a manifest that was cut between two records passes, so RocksDB deletes the later tables",
+        module="quoit.runtime.manifest",
+        function="_hides_records",
+        old="has_all_tables(path.parent)",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_salvage.py::"
+        "test_a_manifest_that_is_cut_between_two_records_costs_no_table",
+    ),
 ]

@@ -3,6 +3,7 @@
 RocksDB 9.8 hangs in log::Reader::ReadRecord if a flipped bit in the manifest has turned a record's type
 into one of those for recycled logs. It finds all other damage itself, or takes it for a torn tail, such as a
 length that reaches beyond the end of the file. It would then delete the tables that the later records name.
+It does the same if the file was cut between two records, which only the spare copy shows.
 Without the file CURRENT, it would begin an empty manifest, and delete all tables.
 
 It also ignores zeros, with all records behind them in the same block, and goes on with the next block. A disk
@@ -22,7 +23,7 @@ from pathlib import Path
 
 from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
-from quoit.runtime.spares import read_copy
+from quoit.runtime.spares import has_all_tables, read_copy
 
 __all__ = ["check_manifest", "cut_torn_tail", "without_tables"]
 
@@ -51,11 +52,13 @@ def check_manifest(directory: Path) -> None:
 
 def _hides_records(path: Path, data: bytes, at: int) -> bool:
     """Whether the invalid bytes at `at` are more than a torn tail, because a whole record follows them, or
-    because the spare copy has one in their place."""
-    if at >= len(data):
-        return False
+    because the spare copy has one in their place. If the file ends at `at`, whether it was cut there."""
     copy = read_copy(path.parent, path.name)
-    return _has_any_record(data, at) or (copy.startswith(data[:at]) and _has_record(copy, at))
+    copy_has_more = copy.startswith(data[:at]) and _has_record(copy, at)
+    if at >= len(data):
+        # `cp` of a running engine may find a newer spare copy, too, but it then misses the newer tables.
+        return copy_has_more and has_all_tables(path.parent)
+    return copy_has_more or _has_any_record(data, at)
 
 
 def cut_torn_tail(directory: Path) -> None:

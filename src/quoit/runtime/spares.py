@@ -41,6 +41,7 @@ __all__ = [
     "OWN_RANGES",
     "SparedEngine",
     "forget_options",
+    "has_all_tables",
     "has_copy",
     "mend",
     "read_around",
@@ -232,6 +233,15 @@ def _read_spare(path: Path) -> tuple[int, bytes] | None:
 def has_copy(data: Path, name: str) -> bool:
     """Whether there is an intact copy of this file."""
     return _read_spare(data / _DIRECTORY / name) is not None
+
+
+def has_all_tables(data: Path) -> bool:
+    """Whether each table of which there is a copy exists and is complete."""
+    tables = (data / copy.name for copy in (data / _DIRECTORY).glob(f"*{_TABLE}"))
+    try:
+        return all(_start_of_end(table, table.stat().st_size) is not None for table in tables)
+    except OSError:
+        return False
 
 
 def read_copy(data: Path, name: str) -> bytes:

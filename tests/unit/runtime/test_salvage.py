@@ -612,3 +612,51 @@ def test_damage_to_a_manifest_that_still_grows_does_not_reach_its_copy(tmp_path:
     assert salvage(data, tmp_path / "data.new", 1, marks_of(1)) == ([], False)
     with closing(SparedEngine(str(tmp_path / "data.new"))) as engine:
         assert dict(engine.scan(b"m", b"n")) == model
+
+
+def flush_records(engine: SparedEngine, *keys: int) -> Records:
+    """Write one table for each key, and return the records."""
+    model = dict(record(key, 0) for key in keys)
+    for key, value in model.items():
+        engine.write([([], {key: value})])
+        engine.flush()
+    return model
+
+
+def salvaged(data: Path) -> Records:
+    """The users' records after a salvage that has reported no loss."""
+    fresh = data.with_name("data.new")
+    assert salvage(data, fresh, 1, marks_of(1)) == ([], False)
+    with closing(SparedEngine(str(fresh))) as engine:
+        return dict(engine.scan(b"m", b"n"))
+
+
+def test_a_manifest_that_is_cut_between_two_records_costs_no_table(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    with closing(SparedEngine(str(data))) as engine:
+        model = flush_records(engine, 0)
+        (manifest,) = data.glob("MANIFEST-*")
+        size = manifest.stat().st_size
+        model |= flush_records(engine, 1, 2)
+    os.truncate(manifest, size)
+    assert is_damaged(data)
+    assert salvaged(data) == model
+
+
+@pytest.mark.parametrize("begun", [False, True])
+def test_a_copy_of_a_running_engine_may_have_a_newer_spare_manifest(
+    tmp_path: Path, begun: bool
+) -> None:
+    """`cp` may reach `spare` after another flush, whose table it has copied in part or not at all."""
+    data, copy = tmp_path / "data", tmp_path / "copy"
+    with closing(SparedEngine(str(data))) as engine:
+        model = flush_records(engine, 0)
+        shutil.copytree(data, copy, ignore=shutil.ignore_patterns("spare"))
+        flush_records(engine, 1)
+        shutil.copytree(data / "spare", copy / "spare")
+    if begun:
+        table = max(data.glob("*.sst"))
+        (copy / table.name).write_bytes(table.read_bytes()[:100])
+    check_manifest(copy)
+    with closing(SparedEngine(str(copy))) as engine:
+        assert dict(engine.scan(b"m", b"n")) == model
