@@ -566,4 +566,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_salvage.py::"
         "test_a_manifest_that_is_cut_between_two_records_costs_no_table",
     ),
+    Mutant(
+        id="xE28",
+        what="a manifest that was cut replaces its intact spare copy",
+        module="quoit.runtime.spares",
+        function="SparedEngine._copy",
+        old=">= size",
+        new="== size",
+        checks="test",
+        test="tests/unit/runtime/test_salvage.py::"
+        "test_a_manifest_that_is_cut_while_the_engine_runs_keeps_its_copy",
+    ),
 ]

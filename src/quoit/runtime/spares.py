@@ -154,8 +154,8 @@ class SparedEngine(RocksEngine):
     def _copy(self, name: str, *, is_table: bool) -> None:
         path = self._path / name
         size = path.stat().st_size
-        if self._copied.get(name) == size:
-            return
+        if self._copied.get(name, -1) >= size:
+            return  # Only damage makes a file shorter.
         start, known = 0, b""
         if is_table:
             found = _start_of_end(path, size)

@@ -660,3 +660,14 @@ def test_a_copy_of_a_running_engine_may_have_a_newer_spare_manifest(
     check_manifest(copy)
     with closing(SparedEngine(str(copy))) as engine:
         assert dict(engine.scan(b"m", b"n")) == model
+
+
+def test_a_manifest_that_is_cut_while_the_engine_runs_keeps_its_copy(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    with closing(SparedEngine(str(data))) as engine:
+        model = flush_records(engine, 0, 1, 2)
+        (manifest,) = data.glob("MANIFEST-*")
+        os.truncate(manifest, manifest.stat().st_size - 20)
+        engine.keep()
+    assert is_damaged(data)
+    assert salvaged(data) == model
