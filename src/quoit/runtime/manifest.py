@@ -28,7 +28,8 @@ from quoit.runtime.spares import has_all_tables, read_copy
 __all__ = ["check_manifest", "cut_torn_tail", "without_tables"]
 
 _BLOCK_BYTES = 32 * 1024
-_ORDINARY = (1, 2, 3, 4)
+_FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
+_ORDINARY = (_FULL, _FIRST, _MIDDLE, _LAST)
 _RECYCLED = (5, 6, 7, 8, 10, 11)
 _DELETED_FILE = 6
 _MASK_DELTA = 0xA282EAD8
@@ -81,11 +82,17 @@ def without_tables(directory: Path, names: list[str]) -> tuple[str, bytes]:
         bytes((_DELETED_FILE, 0)) + _varint(int(name.removesuffix(".sst"))) for name in names
     )
     left = _BLOCK_BYTES - len(data) % _BLOCK_BYTES
-    if left < _head.size + len(payload):
-        data += bytes(left)  # RocksDB goes on with the next block.
-    kind = _ORDINARY[0]
-    crc = _masked(crc32c(bytes([kind]) + payload))
-    return path.name, data + _head.pack(crc, len(payload), kind) + payload
+    if left < _head.size:
+        data += bytes(left)
+        left = _BLOCK_BYTES
+    room = left - _head.size
+    if len(payload) <= room:
+        return path.name, data + _record(_FULL, payload)
+    return path.name, data + _record(_FIRST, payload[:room]) + _record(_LAST, payload[room:])
+
+
+def _record(kind: int, payload: bytes) -> bytes:
+    return _head.pack(_masked(crc32c(bytes([kind]) + payload)), len(payload), kind) + payload
 
 
 def _varint(number: int) -> bytes:

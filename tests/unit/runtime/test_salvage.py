@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
 from quoit.data.commands.strings import mget
 from quoit.data.deletions import Deletions
@@ -21,7 +22,7 @@ from quoit.data.tally import EXPIRING
 from quoit.data.view import View
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import Loss, LossyEngine, marks_of, next_kept, note_loss, open_engine
-from quoit.runtime.manifest import check_manifest
+from quoit.runtime.manifest import _BLOCK_BYTES, _head, _masked, check_manifest
 from quoit.runtime.salvage import _batches, leave_out_newest, read_log, salvage
 from quoit.runtime.spares import SparedEngine, mend
 from quoit.shard.state import ShardState, decode_state, encode_state, state_key
@@ -671,3 +672,31 @@ def test_a_manifest_that_is_cut_while_the_engine_runs_keeps_its_copy(tmp_path: P
         engine.keep()
     assert is_damaged(data)
     assert salvaged(data) == model
+
+
+def fill_manifest(data: Path, left: int) -> Path:
+    """Append a record without effect, after which the first block has `left` bytes, or one more."""
+    (manifest,) = data.glob("MANIFEST-*")
+    content = manifest.read_bytes()
+    # This sets the number of RocksDB's previous log, which is 0 already.
+    payload = b"\x09\0" * ((_BLOCK_BYTES - left - len(content) - _head.size) // 2)
+    head = _head.pack(_masked(crc32c(b"\1" + payload)), len(payload), 1)
+    manifest.write_bytes(content + head + payload)
+    return manifest
+
+
+@pytest.mark.parametrize("left", [0, 5, 7, 8, 10])
+def test_tables_can_be_left_out_wherever_the_manifest_ends(tmp_path: Path, left: int) -> None:
+    data = tmp_path / "data"
+    with closing(RocksEngine(str(data))) as engine:
+        for step in (1, 2):
+            state = ShardState(applied_index=step, slot_high=16383)
+            engine.write([([], {state_key(0): encode_state(state), b"m": b"%d" % step})])
+            engine.flush()
+    fill_manifest(data, left)
+    max(data.glob("*.sst")).write_bytes(bytes(1000))
+    log = ShardRecovery.empty(0)
+    log.compacted, log.entries = (1, 1), entries(2, 5)
+    older = leave_out_newest(data, Recovery({0: log}))
+    assert older is not None
+    assert salvaged(older) == {b"m": b"1"}
