@@ -577,4 +577,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_salvage.py::"
         "test_a_manifest_that_is_cut_while_the_engine_runs_keeps_its_copy",
     ),
+    Mutant(
+        id="xE29",
+        what="a salvage takes zeros in the middle of the manifest for a torn tail, and drops later tables",
+        module="quoit.runtime.manifest",
+        function="_lacks_first_sector",
+        old="size <= _SHORT_BYTES",
+        new="True",
+        checks="test",
+        test="tests/unit/runtime/test_salvage.py::"
+        "test_zeros_in_front_of_another_table_are_no_torn_tail",
+    ),
 ]

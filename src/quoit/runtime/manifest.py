@@ -31,6 +31,9 @@ _BLOCK_BYTES = 32 * 1024
 _FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
 _ORDINARY = (_FULL, _FIRST, _MIDDLE, _LAST)
 _RECYCLED = (5, 6, 7, 8, 10, 11)
+_SECTOR_BYTES = 512
+_SHORT_BYTES = 32
+"""A record that adds a table has a longer payload than this."""
 _DELETED_FILE = 6
 _MASK_DELTA = 0xA282EAD8
 _head = struct.Struct("<IHB")
@@ -63,13 +66,22 @@ def _hides_records(path: Path, data: bytes, at: int) -> bool:
 
 
 def cut_torn_tail(directory: Path) -> None:
-    """Cut off the end of the manifest if no whole record is in it. A power cut can leave zeros there and a
-    part of a record behind them, which looks like damage. Restore the manifest from its spare copy first,
-    because damage to its last records looks the same. Raises OSError."""
+    """Cut off the end of the manifest if it is what is left of one write. A power cut can leave zeros there
+    and the rest of the write behind them, which looks like damage. Restore the manifest from its spare copy
+    first, because damage to its last records looks the same. Raises OSError."""
     path, data = _read(directory)
     at = _valid_end(data)
-    if at < len(data) and not _has_any_record(data, at):
+    if at < len(data) and (not _has_any_record(data, at) or _lacks_first_sector(data, at)):
         os.truncate(path, at)
+
+
+def _lacks_first_sector(data: bytes, start: int) -> bool:
+    """Whether the last write began at `start`, and only its later sectors have reached the disk. These can
+    have whole records: the later parts of a long one, and the short one with which each flush ends."""
+    if any(data[start : start + _SECTOR_BYTES - start % _SECTOR_BYTES]):
+        return False
+    heads = (_head.unpack_from(data, at) for at in range(start, len(data)) if _has_record(data, at))
+    return all(kind in (_MIDDLE, _LAST) or size <= _SHORT_BYTES for _, size, kind in heads)
 
 
 def without_tables(directory: Path, names: list[str]) -> tuple[str, bytes]:

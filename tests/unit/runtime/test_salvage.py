@@ -700,3 +700,36 @@ def test_tables_can_be_left_out_wherever_the_manifest_ends(tmp_path: Path, left:
     older = leave_out_newest(data, Recovery({0: log}))
     assert older is not None
     assert salvaged(older) == {b"m": b"1"}
+
+
+@pytest.mark.parametrize("key_bytes", [BLOCK // 2, _BLOCK_BYTES // 2])
+def test_a_power_cut_may_spare_only_the_end_of_what_a_flush_adds_to_the_manifest(
+    tmp_path: Path, key_bytes: int
+) -> None:
+    """A flush adds two records at once. The second one has a checksum of its own, and so has the part of the
+    first one that is in another block."""
+    data, after = tmp_path / "data", tmp_path / "after" / "data"
+    with closing(SparedEngine(str(data))) as engine:
+        model = flush_records(engine, 0)
+        shutil.copytree(data, after)
+        engine.write([([], {b"m" * key_bytes: b"long"})])
+        engine.flush()
+    (manifest,) = after.glob("MANIFEST-*")
+    whole = (data / manifest.name).read_bytes()
+    manifest.write_bytes(manifest.read_bytes().ljust(BLOCK, b"\0") + whole[BLOCK:])
+    assert is_damaged(after)
+    assert salvaged(after) == model
+
+
+def test_zeros_in_front_of_another_table_are_no_torn_tail(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    with closing(RocksEngine(str(data))) as engine:
+        (manifest,) = data.glob("MANIFEST-*")
+        size = manifest.stat().st_size
+        for key in (b"m" * (BLOCK // 2), b"m"):
+            engine.write([([], {key: b"value"})])
+            engine.flush()
+    whole = manifest.read_bytes()
+    manifest.write_bytes(whole[:size].ljust(BLOCK, b"\0") + whole[BLOCK:])
+    with pytest.raises(EngineDamaged, match=f"at byte {size}"):
+        salvaged(data)
