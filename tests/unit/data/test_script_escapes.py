@@ -299,3 +299,7 @@ def test_a_restore_does_not_compare_each_name_with_each_library(
     payload = seal(LIBRARIES, msgspec.msgpack.encode([b"#!%d" % one for one in range(100)]))
     assert b"No functions registered" in shard.run("FUNCTION", "RESTORE", payload)
     assert next(comparisons) < 100
+
+
+def test_a_scripts_own_error_about_memory_keeps_its_text():
+    assert b"on host 3" in Shard().run("EVAL", "error('not enough memory on host 3')", "0")
