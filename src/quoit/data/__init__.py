@@ -41,7 +41,8 @@ Where it deviates from Redis 7.2, on purpose:
   - MONITOR, SLOWLOG and CLIENT PAUSE concern the node to which the client is connected.
   - CLIENT TRACKING with NOLOOP also names the client's own changes.
   - CONFIG SET notify-keyspace-events changes all nodes, until all of them have been restarted. The events for
-    new keys (`n`) and missing ones (`m`) do not exist.
+    new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
+    changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
   - INFO in a script only has the section `server`, with what is the same on every node.
   - If the keys of a script are in several shards, it costs least when KEYS names them all. Otherwise the
     node first runs the script without any effect to find its keys. That takes a few rounds if the names

@@ -2,6 +2,7 @@
 `__keyspace@0__:key` and `__keyevent@0__:event`. They are sent when the batch is committed."""
 
 from collections.abc import Callable
+from itertools import takewhile
 
 from quoit.data.deletions import ABSENT
 from quoit.data.keys import split_physical
@@ -45,6 +46,7 @@ _PAIRS = {
 """Command on two keys -> the event of each."""
 _PUSH_FIRST = frozenset(("BLMOVE", "BRPOPLPUSH", "LMOVE", "RPOPLPUSH"))
 """Commands that tell what has happened to their second key first."""
+_ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 _TIMES = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
 
 
@@ -137,6 +139,9 @@ def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool) -> list[st
         sides = {b"LEFT": "lpop", b"RIGHT": "rpop", b"MIN": "zpopmin", b"MAX": "zpopmax"}
         count_at = 2 if name.startswith("B") else 1
         event = sides[args[count_at + 1 + int(args[count_at])].upper()]
+    elif name == "ZADD":
+        given = takewhile(_ZADD_OPTIONS.__contains__, (word.upper() for word in args[2:8]))
+        event = "zincr" if b"INCR" in given else "zadd"
     elif name == "MOVE":
         event = "move_from"
     elif name == "XGROUP":
