@@ -95,4 +95,9 @@ USER_MUTANTS = [
         "gateways.resp.access:Access._is_drained", " or self._awaited", "",
         _REVOCATION + "test_a_change_waits_for_the_writes_of_a_client_that_has_gone",
     ),
+    _mutant(
+        17, "waiting commands get all rights when their client logs out", "gateways.resp.access:Access.greet",
+        "connection.rights, guest=True", "None, guest=True",
+        _REVOCATION + "test_a_log_out_does_not_give_a_waiting_command_its_lost_right_back",
+    ),
 ]  # fmt: skip

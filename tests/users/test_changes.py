@@ -59,6 +59,18 @@ def test_rights_that_change_during_a_wait_count(cluster):
     assert shop.take()[0][1][0][1] == [b"progress", b"1"]
 
 
+def test_a_log_out_does_not_bring_the_changes_of_a_lost_key_back(cluster):
+    cluster.add("shop", "~shop:* ~lost:* +@all")
+    admin, shop = cluster.line(), cluster.line(2, "shop")
+    assert admin("ACL SETUSER default >root") == b"OK"
+    shop.send(f"XREAD BLOCK 0 STREAMS {STREAM} $")
+    cluster.run(0.2)
+    assert admin("ACL SETUSER shop resetkeys ~shop:*") == b"OK"
+    shop.send("RESET")
+    admin("MSET lost:{a} 1 shop:{a} 2")
+    assert keys_in(shop.take()) == [b"shop:{a}"]
+
+
 def test_it_waits_like_any_xread_and_a_key_takes_precedence(cluster):
     line, other = cluster.line(), cluster.line()
     number = str(line("CLIENT ID"))

@@ -255,3 +255,19 @@ def test_a_change_leaves_the_writes_of_other_users_clients_alone(cluster, monkey
     cluster.add("other", "+get", node=shop.node)
     cluster.run(3)
     assert cluster.line(shop.node)("GET", key) == b"1"
+
+
+def test_a_log_out_does_not_give_a_waiting_command_its_lost_right_back(cluster):
+    cluster.add("shop", "+@all ~a ~b")
+    admin, shop = cluster.line(), cluster.line(2, "shop")
+    assert admin("ACL SETUSER default >root") == b"OK"
+    shop.send("BLPOP a 1", "BLPOP b 0")
+    cluster.run(0.1)
+    admin.send("ACL SETUSER shop resetkeys ~a")
+    cluster.run(0.3)
+    shop.send("RESET")
+    assert admin.take() == b"OK"
+    admin("RPUSH b secret")
+    assert shop.take() is None and shop.take()[:6] == "NOPERM"
+    assert shop.take() == b"RESET" and shop("GET a").startswith("NOAUTH")
+    assert admin("LLEN b") == 1

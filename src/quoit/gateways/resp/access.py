@@ -69,24 +69,27 @@ class Access:
     # Logging in
 
     def greet(self, connection: "RespConnection", certified: str | None = None) -> None:
-        """Give a new client its user. `certified` is the name in its certificate."""
+        """Give a client its user, at first and after RESET. `certified` is the name in its certificate."""
         name = certified.encode("utf-8", "surrogateescape").decode("latin-1") if certified else ""
         user = self.logins.user(name) if name else None
         if user is not None and user.on:
             self._become(connection, name)
         elif connection.trusted:
             connection.welcome(DEFAULT, None)
+        elif self.logins.is_open:
+            self._become(connection, DEFAULT)
         else:
-            self._become(connection, DEFAULT, guest=not self.logins.is_open)
+            # Commands from before a RESET may still wait, and must not get the rights of `default`.
+            connection.welcome(DEFAULT, connection.rights, guest=True)
 
     def vouch(self, connection: "RespConnection", name: str) -> None:
         """Give a new client the user that has logged in at the admin port."""
         self._become(connection, name)
 
-    def _become(self, connection: "RespConnection", name: str, *, guest: bool = False) -> None:
+    def _become(self, connection: "RespConnection", name: str) -> None:
         is_owner = connection.trusted and name == DEFAULT
         rights = None if is_owner else rights_of(name, self.logins.user(name) or User())
-        connection.welcome(name, rights, guest=guest)
+        connection.welcome(name, rights)
 
     def log_in(
         self,
