@@ -399,3 +399,25 @@ def test_a_pipeline_does_not_get_the_value_of_an_earlier_read(tmp_path: Path) ->
     single.set("a", "value")
     assert single.get("a") == b"value"
     assert db.pipeline(transaction=False).incr("count").execute() == [1]
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_the_cache_forgets_what_an_interrupted_connection_has_read(
+    node: FakeNode, is_closed: bool
+) -> None:
+    """Nobody reads its news until it gets another command, and a pool may never need it again."""
+    node.answers.extend((b"$1\r\n1\r\n", SILENCE, b"$1\r\n2\r\n"))
+    db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
+    pool = db.connection_pool
+    interrupted, other = pool.get_connection(), pool.get_connection()
+    interrupted.send_command("GET", "a", keys=["a"])
+    assert interrupted.read_response() == b"1"
+    interrupted.send_command("BLPOP", "queue", 0)
+    until(lambda: len(node.answers) == 1, "the command")
+    if is_closed:
+        # redis-py does this after an exception of the program, and a single client keeps the connection.
+        interrupted._conn.disconnect()
+    else:
+        pool.release(interrupted)
+    pool.release(other)
+    assert db.get("a") == b"2"

@@ -191,4 +191,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_cache.py::test_a_read_after_watch_does_not_come_from_the_cache",
     ),
+    Mutant(
+        id="xA11",
+        what="redis-py's cache keeps the values of an interrupted connection for ever",
+        module="quoit.client.versions",
+        function="ConnectionBase.forget_cached",
+        old="if forget is not None:",
+        new="if False:",
+        checks="test",
+        test="tests/client/test_cache.py::"
+        "test_the_cache_forgets_what_an_interrupted_connection_has_read",
+    ),
 ]

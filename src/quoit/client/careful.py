@@ -506,15 +506,21 @@ class Careful(_Rule, ConnectionBase):
         if self.numbers.doubt is not None and not self.numbers.known:
             raise unknown(self.numbers.doubt)
 
+    def should_reconnect(self) -> bool:
+        if self._unread > 0:
+            # Nobody reads the news behind an abandoned reply, and this connection may stay idle for ever.
+            self.forget_cached()
+        return super().should_reconnect()
+
     def can_read(self, timeout: float = 0) -> bool:
         """Whether something has come. While this connection waits for a reply, the answer is False: with
         redis-py's cache, other threads ask as well, and would take the reply."""
         if self._is_foreign():
             # The cache also asks the connections of other commands, and would read the parent's news.
             self._start_anew()
-        if self._bound and not self.is_connected:
-            # The cache asks before each command. redis-py would connect, and the transaction would go on
-            # without its WATCH.
+        if (self._bound or self._unread > 0) and not self.is_connected:
+            # The cache asks before each command. redis-py would connect, and a transaction would go on
+            # without its WATCH. A connection that was interrupted stays closed, too, and gets no news.
             self.forget_cached()
             return False
         try:
