@@ -4,6 +4,7 @@ import asyncio
 import os
 import random
 import select
+import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -420,4 +421,15 @@ def test_the_cache_forgets_what_an_interrupted_connection_has_read(
     else:
         pool.release(interrupted)
     pool.release(other)
+    assert db.get("a") == b"2"
+
+
+def test_any_number_of_news_may_come_before_a_reply(node: FakeNode) -> None:
+    """redis-py's parsers call themselves after each message, until Python raises RecursionError."""
+    news = _CHANGED * sys.getrecursionlimit()
+    node.answers.extend((b"$1\r\n1\r\n", news + b":1\r\n", news + b"_\r\n", b"$1\r\n2\r\n"))
+    db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
+    assert db.get("a") == b"1"
+    assert db.pipeline(transaction=False).incr("count").execute() == [1]
+    assert db.blpop("queue", 1) is None
     assert db.get("a") == b"2"

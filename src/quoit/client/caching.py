@@ -8,7 +8,7 @@ from typing import Any
 
 from redis.connection import CacheProxyConnection
 
-from quoit.client.versions import cache_options
+from quoit.client.versions import NEWS, cache_options
 
 __all__ = ["Caching"]
 
@@ -31,6 +31,7 @@ class Caching(CacheProxyConnection):
         # common lock could be taken in another order than the pool's.
         proxy._cache_lock = lock
         proxy._cached_db = proxy._conn.db
+        proxy._conn.has_cache = True
 
     @property
     def retry(self) -> Any:
@@ -57,3 +58,7 @@ class Caching(CacheProxyConnection):
         # Older releases remember a read that has failed, and take its value for a reply to this pipeline.
         self._current_command_cache_key = None
         super().send_packed_command(command, check_health)
+
+    def _on_invalidation_callback(self, data: Any) -> Any:
+        super()._on_invalidation_callback(data)
+        return NEWS

@@ -591,7 +591,10 @@ class Careful(_Rule, ConnectionBase):
         if not (self._unread or kwargs.get("push_request")) and (words := self.unsent()):
             self.send_command(*words)
         try:
-            reply = super().read_response(*args, **kwargs)
+            if self.has_cache and self._unread > 0 and not kwargs.get("push_request"):
+                reply = self.read_past_news(*args, **kwargs)
+            else:
+                reply = super().read_response(*args, **kwargs)
             # redis-py's cache also asks for messages that answer no command.
             self._unread -= not kwargs.get("push_request")
             if self._age_ms:

@@ -33,6 +33,7 @@ else:
 __all__ = [
     "ASYNC_OPTIONS",
     "NAMELESS",
+    "NEWS",
     "NOT_ENOUGH_DATA",
     "OPTIONS",
     "AsyncConnectionBase",
@@ -161,6 +162,8 @@ def growing_pause(base: float, cap: float) -> Any:
 _CACHE_KNOWS_WORDS = hasattr(getattr(redis.connection, "CacheKey", None), "redis_args")
 """The cache of redis-py 6 keeps a reply under the name and the keys of its command. So it answers HGET
 with the value of another field."""
+NEWS = object()
+"""What a parser returns after it has given the cache a message. None could be a reply."""
 
 
 def cache_options(words: tuple[Any, ...], options: dict[str, Any]) -> dict[str, Any]:
@@ -224,7 +227,20 @@ class _Rules:
 
 
 class ConnectionBase(_Rules, _Sync):
-    """The base of synchronous connections."""
+    """The base of synchronous connections.
+
+    has_cache  whether the connection belongs to redis-py's cache (caching.py)
+    """
+
+    has_cache = False
+
+    def read_past_news(self, *args: Any, **options: Any) -> Any:
+        """Return the next reply, and give the cache the news before it. redis-py's parsers call themselves
+        after each message, so a thousand of them would end in RecursionError."""
+        options["push_request"] = True
+        while (reply := super().read_response(*args, **options)) is NEWS:
+            pass
+        return reply
 
     def forget_cached(self) -> None:
         """Empty redis-py's cache. Call this before the connection is opened again, because the node will not
