@@ -433,3 +433,12 @@ def test_any_number_of_news_may_come_before_a_reply(node: FakeNode) -> None:
     assert db.pipeline(transaction=False).incr("count").execute() == [1]
     assert db.blpop("queue", 1) is None
     assert db.get("a") == b"2"
+
+
+def test_a_cached_key_expires_although_no_command_is_sent(tmp_path: Path) -> None:
+    """A store in memory has no thread that deletes the key."""
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+    db.set("session", 1, px=50)
+    db.get("session")
+    time.sleep(0.6)  # Even a node that rests looks for expired keys twice a second.
+    assert db.get("session") is None

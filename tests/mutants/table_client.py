@@ -202,4 +202,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_cache.py::"
         "test_the_cache_forgets_what_an_interrupted_connection_has_read",
     ),
+    Mutant(
+        id="xA12",
+        what="redis-py's cache keeps a key that has expired in memory",
+        module="quoit.client.memory",
+        function="MemoryConnection.pass_time",
+        old="channel.store.tick(channel.served)",
+        new="pass",
+        checks="test",
+        test="tests/client/test_cache.py::test_a_cached_key_expires_although_no_command_is_sent",
+    ),
 ]

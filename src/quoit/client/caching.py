@@ -49,6 +49,7 @@ class Caching(CacheProxyConnection):
         After WATCH, a cached value could be older than the WATCH, and EXEC would overwrite a newer one. After
         MULTI, the cache would keep QUEUED as the value. It also knows nothing of SELECT."""
         if self._conn.is_plain(self._cached_db):
+            self._conn.pass_time()
             super().send_command(*args, **cache_options(args, options))
         else:
             self._current_command_cache_key = None

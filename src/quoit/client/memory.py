@@ -300,6 +300,10 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
             return not self._was_bound and str(self.db) == str(db)
         return not channel.in_transaction() and channel.served.session.db == int(db or 0)
 
+    def pass_time(self) -> None:
+        if (channel := self._sock) is not None:
+            channel.store.tick(channel.served)
+
     def should_reconnect(self) -> bool:
         if self._sock is not None:
             self._sock.released()

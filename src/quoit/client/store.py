@@ -321,6 +321,11 @@ class Store:
             uninterrupted(self._end_waits)
         return max(left_us, 0) / 1e6 + 1e-3
 
+    def tick(self, connection: RespConnection) -> None:
+        """Let keys expire if it is time to look for them. This is for clients that send no commands."""
+        if self.clock.now_us() >= self.node.next_tick_us:
+            uninterrupted(lambda: self.feed(connection, b""))
+
     def _end_waits(self) -> None:
         """End the blocking commands whose time is over."""
         with self.lock:

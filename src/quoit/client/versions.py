@@ -249,6 +249,9 @@ class ConnectionBase(_Rules, _Sync):
         if forget is not None:
             forget([b"invalidate", None])
 
+    def pass_time(self) -> None:
+        """Let keys expire before the cache answers a read. A server does that by itself."""
+
     def is_cached_socket(self) -> bool:
         """Whether this is a plain socket with a cache, which several threads may read at once."""
         handler = getattr(self._parser, "invalidation_push_handler_func", None)
