@@ -3,6 +3,7 @@
 import asyncio
 
 import quoit
+from tests.real.nodes import until
 
 EXPIRED = "__keyevent@0__:expired"
 
@@ -26,3 +27,12 @@ def test_a_waiting_task_hears_that_a_key_has_expired() -> None:
             assert (await listener.get_message(timeout=30))["data"] == b"session"
 
     asyncio.run(main())
+
+
+def test_a_thread_that_polls_hears_that_a_key_has_expired() -> None:
+    with quoit.connect("memory:") as client, client.pubsub() as listener:
+        client.config_set("notify-keyspace-events", "Ex")
+        listener.subscribe(EXPIRED)
+        assert listener.get_message()["type"] == "subscribe"
+        client.set("session", "1", px=50)
+        until(lambda: listener.get_message() is not None, "the message")

@@ -325,6 +325,9 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
             return False
         if timeout and channel.must_wait(reader):
             channel.store.wait(channel.served, channel.pipe, timeout)
+        elif channel.served.subscriptions:
+            # A subscriber that polls never waits, but must hear of expired keys as well.
+            channel.store.pass_time(channel.served)
         # Another thread may have closed the connection meanwhile.
         return channel is self._sock and bool(channel.is_used(reader))
 
