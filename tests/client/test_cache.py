@@ -442,3 +442,25 @@ def test_a_cached_key_expires_although_no_command_is_sent(tmp_path: Path) -> Non
     db.get("session")
     time.sleep(0.6)  # Even a node that rests looks for expired keys twice a second.
     assert db.get("session") is None
+
+
+def test_a_thread_that_looks_for_news_does_not_take_the_reply_to_a_pipeline(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It has found the connection idle, and the owner sends before it looks for input."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    proxy = db.connection_pool.get_connection()
+    connection = proxy._conn
+    is_memory = url.startswith("memory:")
+    target, name = (connection._sock, "is_used") if is_memory else (connection, "has_input")
+    look = getattr(target, name)
+
+    def look_late(*args: Any) -> Any:
+        monkeypatch.undo()
+        with ThreadPoolExecutor(1) as owner:
+            owner.submit(proxy.send_packed_command, proxy.pack_commands([("INCR", "n")])).result()
+        return until(lambda: look(*args), "the reply")
+
+    monkeypatch.setattr(target, name, look_late)
+    assert not connection.can_read()
+    assert proxy.read_response() == 1

@@ -525,7 +525,8 @@ class Careful(_Rule, ConnectionBase):
             return False
         try:
             if self._unread <= 0 and not timeout and self.is_cached_socket():
-                return self.has_input()
+                # The owner may send a pipeline meanwhile, for which it does not take the cache's lock.
+                return self.has_input() and self._unread <= 0
             return self._unread <= 0 and bool(super().can_read(timeout))
         except (AttributeError, TypeError, ValueError):
             # Another thread or a finalizer has closed the connection meanwhile.

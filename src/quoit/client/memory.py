@@ -74,6 +74,10 @@ class _Channel:
         """Whether the client has ever subscribed. One thread may then send while another one reads."""
         return self.listens or self.served.subscriptions is not None
 
+    def is_lent(self) -> bool:
+        """Whether only another thread may read the replies."""
+        return self.user not in (0, get_ident()) and not self.is_subscriber()
+
     def in_transaction(self) -> bool:
         """Whether the client watches keys or has sent MULTI."""
         return bool(self.served.session.watched) or self.served.multi is not None
@@ -317,7 +321,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
                 return False
             self.connect()
         channel, reader = self._sock, self._parser._reader
-        if channel.user not in (0, get_ident()) and not channel.is_subscriber():
+        if channel.is_lent():
             # redis-py's cache looks for news, and would take the reply to another thread's command.
             if channel.pipe.replies:
                 # There may be news among them, and that thread may not read for a long time.
@@ -328,8 +332,8 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         elif channel.served.subscriptions:
             # A subscriber that polls never waits, but must hear of expired keys as well.
             channel.store.pass_time(channel.served)
-        # Another thread may have closed the connection meanwhile.
-        return channel is self._sock and bool(channel.is_used(reader))
+        # Another thread may have closed the connection meanwhile, or have sent a pipeline on it.
+        return channel is self._sock and channel.is_used(reader) and not channel.is_lent()
 
     def read_response(
         self, disable_decoding: bool = False, *, disconnect_on_error: bool = True, **options: Any
