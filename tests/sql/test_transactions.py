@@ -529,6 +529,25 @@ def test_pragma_busy_timeout_is_the_time_to_wait_for_other_writers_only(
     assert waits[0] > 0.25
 
 
+@pytest.mark.parametrize(
+    ("rows", "script"),
+    [
+        (3, "delete from t where rowid > 1"),
+        (300, "pragma secure_delete = on; delete from t"),
+        (300, "delete from t; vacuum"),
+    ],
+)
+def test_deleted_rows_leave_the_value(
+    con: Connection, db: redis.Redis, rows: int, script: str
+) -> None:
+    con.execute("insert into t values('first')")
+    con.executemany("insert into t values(?)", [(f"secret {n:100}",) for n in range(rows)])
+    con.commit()
+    assert b"secret" in db.get("shop")
+    con.executescript(script)
+    assert b"secret" not in db.get("shop")
+
+
 def test_vacuum_shrinks_the_value(con: Connection, db: redis.Redis, process: Connect) -> None:
     fill(con, 50)
     other = process()

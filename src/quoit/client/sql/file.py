@@ -20,7 +20,10 @@ _COUNTERS = (16, 24)
 _JOURNAL_FORMAT = slice(18, 20)
 _WRITE_AHEAD = b"\2\2"
 _EMPTY = bytes(PAGE)
-_SETUP = "PRAGMA journal_mode=memory; PRAGMA temp_store=memory; PRAGMA cache_spill=off"
+_SETUP = (
+    "PRAGMA journal_mode=memory; PRAGMA temp_store=memory; PRAGMA cache_spill=off; "
+    "PRAGMA secure_delete=fast"  # It overwrites deleted rows in the pages that are written anyway.
+)
 
 
 class File:
