@@ -60,7 +60,7 @@ MEMBER_MUTANTS = [
         what="a living replica is removed while another one is silent, so no quorum is left",
         module="quoit.cluster.membership",
         function="Membership._keeps_quorum",
-        old="if replica.core.hears(after.voters, now_us):",
+        old="if is_heard and self._can_store(operation, after):",
         new="if True:",
         checks="EXPECT",
         scenario="removed-beside-a-silent-one",
@@ -72,8 +72,8 @@ MEMBER_MUTANTS = [
         function="SharedCore.hears",
         old="one.heard_us >= oldest_us",
         new="True",
-        checks="EXPECT",
-        scenario="removed-beside-a-silent-one",
+        checks="test",
+        test="tests/unit/node/test_membership.py::test_no_replica_becomes_a_voter_that_would_cost_the_majority",
     ),
     Mutant(
         id="xN7",
@@ -84,5 +84,16 @@ MEMBER_MUTANTS = [
         new="shard.id in seen.calm_us",
         checks="test",
         test="tests/unit/cluster/test_rebalancer.py::test_busy_shards_do_not_merge_in_a_short_lull",
+    ),
+    Mutant(
+        id="xN8",
+        what="a healthy replica is removed although the quorum then needs one whose disk hangs",
+        module="quoit.cluster.membership",
+        function="Membership._can_store",
+        old="if not hangs}",
+        new="}",
+        checks="test",
+        test="tests/unit/node/test_membership.py::"
+        "test_no_healthy_replica_is_given_up_while_the_disk_of_another_one_hangs",
     ),
 ]

@@ -9,7 +9,7 @@ A new member begins as a learner and votes only after it has caught up, so the q
 A leader transfers its leadership before it is removed.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 
 import msgspec
 
@@ -23,6 +23,7 @@ from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
 from quoit.node.services.liveness import Liveness
+from quoit.node.services.room import Room
 from quoit.node.shards import Shards
 from quoit.quorum.members import Members, quorums
 from quoit.shard.replica import Replica
@@ -84,6 +85,8 @@ class Operation(msgspec.Struct):
     """The applied index that the step's node reported last; -1 if it has no replica."""
     is_blocked: bool = False
     """Whether that node has also said that it can store nothing."""
+    hanging: dict[int, bool] = {}
+    """Each node that has answered a query -> whether its disk hung then."""
     handovers: int = 0
 
 
@@ -161,6 +164,7 @@ class Membership(Service):
         commands: Dispatcher,
         cluster: ClusterRecord,
         liveness: Liveness,
+        room: Room,
         trace: Trace,
         first_id: int,
     ) -> None:
@@ -171,6 +175,7 @@ class Membership(Service):
         self.commands = commands
         self.cluster = cluster
         self.liveness = liveness
+        self.room = room
         self.trace = trace
         self.next_id = first_id
         self.operations: dict[int, Operation] = {}
@@ -397,6 +402,7 @@ class Membership(Service):
         elif what == "leave":
             operation.waits_for = ""
             after = members.without(node)
+            self._query(operation, after.voters, now_us)
             # This holds for a silent replica, too: it may return, and another one may be dead for good.
             if self._keeps_quorum(operation, replica, after, now_us):
                 core.change(after, now_us)
@@ -405,7 +411,7 @@ class Membership(Service):
         if what in ("learn", "vote"):
             if operation.is_blocked:
                 operation.waits_for = f"node {node}, whose disk is full or hangs"
-            self._query(operation, node, now_us)
+            self._query(operation, (node,), now_us)
 
     def _absence(self, node: int) -> str:
         """How the node is absent, as text for people; "" if it is there."""
@@ -435,12 +441,28 @@ class Membership(Service):
         """Whether the voters in `after` could accept writes now. A node may have died since the operation
         was planned, and its connections last longer. If the voters do not reply for long, the operation
         fails."""
-        if replica.core.hears(after.voters, now_us):
+        is_heard = replica.core.hears(after.voters, now_us)
+        if is_heard and self._can_store(operation, after):
             return True
-        operation.waits_for = "replies of most of the remaining replicas"
+        hanging = [voter for voter in after.voters if operation.hanging.get(voter)]
+        if is_heard and hanging:
+            operation.waits_for = f"node {hanging[0]}, whose disk hangs"
+        else:
+            operation.waits_for = "replies of most of the remaining replicas"
         if now_us - operation.since_us > _AWAY_US:
             self._end(operation, "failed", "the remaining replicas would have no quorum")
         return False
+
+    def _can_store(self, operation: Operation, after: Members) -> bool:
+        """Whether enough of the voters that remain when one leaves have said that their disks work. A node
+        whose disk hangs still replies to its leader. If the quorum needed it, no entry could be committed
+        any more, not even one that removes it."""
+        if operation.steps[operation.step][0] != "leave":
+            return True  # The new voter keeps up, so the quorum needs no more of the others than before.
+        storing = {node for node, hangs in operation.hanging.items() if not hangs}
+        storing = storing & self.links.connected.keys() | {self.config.node_id}
+        need = quorums(self.config.quorum, len(after.voters)).write
+        return len(storing.intersection(after.voters)) >= need
 
     def _hand_over(self, operation: Operation, replica: Replica, node: int, now_us: int) -> None:
         operation.waits_for = f"node {node} to take over"
@@ -473,13 +495,15 @@ class Membership(Service):
         self.changes += 1
         self.trace("operation_ends", shard=operation.request.shard, state=state, reason=reason)
 
-    # What a step's node has
+    # What the nodes of a step have
 
-    def _query(self, operation: Operation, node: int, now_us: int) -> None:
+    def _query(self, operation: Operation, nodes: Iterable[int], now_us: int) -> None:
         if now_us - operation.queried_us >= _QUERY_US:
             operation.queried_us = now_us
             ask = ReplicaQuery(operation.request.shard, operation.id)
-            self.links.send(node, self.number, ask)
+            for node in nodes:
+                if node in self.links.connected:
+                    self.links.send(node, self.number, ask)
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """A leader asks what this node has of a shard, or a node replies."""
@@ -498,6 +522,8 @@ class Membership(Service):
         operation = self.operations.get(reply.shard)
         if operation is None or operation.id != reply.operation or operation.state != "running":
             return
+        # A node with a full disk still stores the entries of the replicas that it has.
+        operation.hanging[peer] = reply.is_blocked and peer not in self.room.full
         if operation.steps[operation.step][1] == peer:
             operation.holds = reply.applied
             operation.is_blocked = reply.is_blocked

@@ -194,6 +194,31 @@ def test_an_operation_fails_if_the_remaining_replicas_stay_silent(cluster):
     )
 
 
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_no_healthy_replica_is_given_up_while_the_disk_of_another_one_hangs(is_idle):
+    """Its node still answers. If the shard is idle, its replica does not even lack an entry."""
+    cluster = Cluster(3, shards=2)
+    hangs, healthy = cluster.followers()
+    cluster.held = {hangs}
+    client = Client(cluster, healthy)
+    client.send("SET", "a" if is_idle else "b", "1")
+    cluster.pass_ms(1500)
+    operation = begin(cluster, "remove-replica", healthy)
+    cluster.pass_ms(300)
+    assert client.ask("SET", "b", "2") == OK
+    assert operation.waits_for == f"node {hangs}, whose disk hangs"
+    cluster.held = set()
+    finish(cluster, operation)
+
+
+def test_a_replica_is_given_up_although_the_disk_of_another_one_is_full(cluster):
+    """That one still stores entries, and fewer replicas may be the way to get room."""
+    full, other = (one for one in (1, 2, 3) if one != cluster.leader())
+    cluster.disks[full].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_ms(30)
+    finish(cluster, begin(cluster, "remove-replica", other))
+
+
 def test_no_replica_becomes_a_voter_that_would_cost_the_majority(cluster):
     """Node 4 dies after it has caught up, and so does one of the three voters."""
     dead = next(one for one in (1, 2, 3) if one != cluster.leader())
