@@ -460,11 +460,13 @@ def _paused(
 
 
 def _can_lose(state: ClusterState, seen: Observed, node: int, members: Members) -> bool:
-    """Whether the shard keeps enough reachable replicas without the one on `node`."""
+    """Whether the shard keeps enough reachable replicas without the one on `node`: as many as it should
+    have, and a majority of the remaining voters."""
     if node not in seen.connected or node in members.learners:
         return True
     left = sum(voter in seen.connected for voter in members.voters if voter != node)
-    return left >= min(state.settings.replication_factor, len(holders(state)))
+    wanted = min(state.settings.replication_factor, len(holders(state)))
+    return left >= wanted and 2 * left > len(members.voters) - 1
 
 
 # The meta shard

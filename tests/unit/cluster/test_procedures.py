@@ -160,6 +160,17 @@ def test_one_node_grows_to_four_and_shrinks_to_one_again():
     site.check_whole()
 
 
+def test_a_node_dies_while_it_leaves_a_cluster_that_shrinks_to_one_replica():
+    """The plan removes a living replica first, which the shard needs until the dead one has left."""
+    site = Site(size=3)
+    site.settings(rebalance=False, replication_factor=1)
+    site.insist("decommission", "n3")
+    site.until(lambda: site.state.running())
+    site.cluster.stop(3)
+    site.until(lambda: states(site)["n3"] == "removed")
+    site.check_whole()
+
+
 def test_a_decommission_is_stopped_half_way():
     site = Site(founders=(1, 2, 3, 4), shards=4)
     site.wait(5)
