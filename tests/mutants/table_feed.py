@@ -71,6 +71,17 @@ FEED_MUTANTS = [
         "test_a_source_that_restarts_without_its_data_does_not_empty_the_target",
     ),
     Mutant(
+        id="xCP1",
+        what="a copy empties its target when its source has dropped all keys and is then promoted",
+        module="quoit.copying.store",
+        function="Store.has_left",
+        old="was_replica or ",
+        new="",
+        checks="test",
+        test="tests/real/test_copy.py::"
+        "test_a_source_that_restarts_without_its_data_does_not_empty_the_target",
+    ),
+    Mutant(
         id="xFE7",
         what="a task commits although it has ended the watch of its key",
         module="quoit.client.once",

@@ -143,7 +143,8 @@ def _check_direction(source: Store, target: Store) -> None:
 
 
 def _resume(source: Store, ledger: Ledger, operator: Operator) -> None:
-    has_left = patiently(partial(source.has_left, ledger.recall("identity") or source.identity))
+    identity = ledger.recall("identity") or source.identity
+    has_left = patiently(partial(source.has_left, identity, ledger.recall("role") == "replica"))
     if has_left or ledger.recall("run_id") not in (None, source.run_id):
         # The target may have the only copy of what the earlier run has written.
         ledger.disown()
@@ -155,6 +156,7 @@ def _resume(source: Store, ledger: Ledger, operator: Operator) -> None:
         operator.say("continuing an earlier copy; keys that are equal are not written again")
     ledger.note("run_id", source.run_id)
     ledger.note("identity", source.identity)
+    ledger.note("role", "replica" if source.is_replica else "master")
 
 
 def _probe(source: Store, target: Store, ledger: Ledger) -> None:

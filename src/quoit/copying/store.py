@@ -52,6 +52,7 @@ class Store:
 
     is_quoit          False for Redis and its relatives
     identity          equal for one process, and for a Redis and its replicas
+    is_replica        whether it was a replica of another Redis when it had that identity
     run_id            changes when a Redis restarts, which may cost it its data; empty for quoit
     has_expire_times  whether it has PEXPIRETIME, which came with Redis 7
     has_field_expiry  whether fields of hashes can expire
@@ -90,7 +91,7 @@ class Store:
         )
         scheme = "rediss" if place.tls else "redis"
         self.name = f"file:{self.directory}" if self.directory else f"{scheme}://{hosts}"
-        self.is_quoit = self.has_expire_times = self.has_field_expiry = False
+        self.is_quoit = self.is_replica = self.has_expire_times = self.has_field_expiry = False
         self.identity = self.run_id = ""
         self.bulk_bytes_max = _REDIS_BULK_BYTES
         self.ahead_ms = 0
@@ -124,6 +125,7 @@ class Store:
             )
         self.is_quoit = info.get("server_name") == "quoit"
         self.identity = info.get("master_replid") or info.get("run_id") or self.name
+        self.is_replica = info.get("role") == "slave"
         self.run_id = "" if self.is_quoit else info.get("run_id", "")
         absent = b"quoit:copy:absent"
         expiry, fields, bulk = self.ask(
@@ -153,16 +155,18 @@ class Store:
         if self.is_quoit:
             return False
         has_restarted = self.info("server").get("run_id", "") != self.run_id
-        return has_restarted or self.has_left(self.identity)
+        return has_restarted or self.has_left(self.identity, self.is_replica)
 
-    def has_left(self, identity: str) -> bool:
-        """Whether this is a replica whose data do not continue those that it had with this identity. After a
-        failover that loses nothing, Redis keeps the old identity as its second one."""
+    def has_left(self, identity: str, was_replica: bool) -> bool:
+        """Whether this is or was a replica, and its data do not continue those it had with this identity.
+        After a failover that loses nothing, Redis keeps the old identity as its second one. A master also
+        gets a new identity with its first replica, which means nothing."""
         if self.is_quoit:
             return False
         info = self.info("replication")
         known = [info[name] for name in ("master_replid", "master_replid2") if name in info]
-        return info.get("role") == "slave" and bool(known) and identity not in known
+        has_followed = was_replica or info.get("role") == "slave"
+        return has_followed and bool(known) and identity not in known
 
     def has_lost_keys(self) -> bool:
         """Whether damage has cost the node of quoit that answers some keys (runtime/lost.py). False if it
