@@ -435,6 +435,22 @@ def test_a_source_that_has_lost_keys_is_not_copied_without_a_warning(then, new, 
         assert json.loads(capsys.readouterr().out)["data"]["lost"] == (source is then)
 
 
+def test_a_replica_is_still_followed_after_two_failovers(old, unusual, new, follow):
+    old.play("SET a 1")
+    port, other_port = (side.url.rpartition(":")[2] for side in (old, unusual))
+    unusual.play(f"CONFIG SET repl-diskless-sync-delay 0 | REPLICAOF 127.0.0.1 {port}")
+    until(lambda: sure(lambda: unusual.call("GET", "a"), (redis.RedisError,)), "it arrives")
+
+    def fail_over(value):
+        promotion = (
+            f"MULTI | REPLICAOF 127.0.0.1 {other_port} | REPLICAOF NO ONE | SET a {value} | EXEC"
+        )
+        return lambda: old.all(commands(promotion)), lambda: new.call("GET", "a") == b"%d" % value
+
+    tally, _ = follow(unusual.url, new.url, *fail_over(2), *fail_over(3))
+    assert (tally.different, tally.conflicts) == (0, 0)
+
+
 def test_an_empty_source_does_not_empty_the_target(old, new, capsys):
     old.play("SET a 1")
     assert copy(new.url, old.url, "--replace", "--delete") == 2

@@ -124,8 +124,7 @@ class Store:
                 "ordinary port. Redis Cluster is not supported"
             )
         self.is_quoit = info.get("server_name") == "quoit"
-        self.identity = info.get("master_replid") or info.get("run_id") or self.name
-        self.is_replica = info.get("role") == "slave"
+        self._identify(info)
         self.run_id = "" if self.is_quoit else info.get("run_id", "")
         absent = b"quoit:copy:absent"
         expiry, fields, bulk = self.ask(
@@ -149,24 +148,26 @@ class Store:
         # A slow reply must not look like a wrong clock.
         self.ahead_ms = int(1000 * (theirs - min(max(theirs, before), time.time())))
 
+    def _identify(self, info: dict[str, str]) -> None:
+        self.identity = info.get("master_replid") or info.get("run_id") or self.name
+        self.is_replica = info.get("role") == "slave"
+
     def may_have_lost_data(self) -> bool:
         """Whether this is a Redis that has restarted since `greet`, or was replaced by another one, or whose
         master has."""
         if self.is_quoit:
             return False
-        has_restarted = self.info("server").get("run_id", "") != self.run_id
-        return has_restarted or self.has_left(self.identity, self.is_replica)
+        info = self.info("server") | self.info("replication")
+        if info.get("run_id", "") != self.run_id or _has_left(info, self.identity, self.is_replica):
+            return True
+        self._identify(info)  # Redis remembers only one earlier identity.
+        return False
 
     def has_left(self, identity: str, was_replica: bool) -> bool:
         """Whether this is or was a replica, and its data do not continue those it had with this identity.
         After a failover that loses nothing, Redis keeps the old identity as its second one. A master also
         gets a new identity with its first replica, which means nothing."""
-        if self.is_quoit:
-            return False
-        info = self.info("replication")
-        known = [info[name] for name in ("master_replid", "master_replid2") if name in info]
-        has_followed = was_replica or info.get("role") == "slave"
-        return has_followed and bool(known) and identity not in known
+        return not self.is_quoit and _has_left(self.info("replication"), identity, was_replica)
 
     def has_lost_keys(self) -> bool:
         """Whether damage has cost the node of quoit that answers some keys (runtime/lost.py). False if it
@@ -288,6 +289,12 @@ class Store:
         except (redis.RedisError, OSError) as error:
             is_final = isinstance(error, redis.ResponseError) and not _is_passing(error)
             raise (Refused if is_final else Unreachable)(self.says(error)) from None
+
+
+def _has_left(info: dict[str, str], identity: str, was_replica: bool) -> bool:
+    known = [info[name] for name in ("master_replid", "master_replid2") if name in info]
+    has_followed = was_replica or info.get("role") == "slave"
+    return has_followed and bool(known) and identity not in known
 
 
 def _is_listening(host: str, port: int) -> bool:
