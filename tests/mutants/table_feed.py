@@ -82,6 +82,17 @@ FEED_MUTANTS = [
         "test_a_source_that_restarts_without_its_data_does_not_empty_the_target",
     ),
     Mutant(
+        id="xCP2",
+        what="a copy empties its target when the directory of its source is moved away",
+        module="quoit.copying.store",
+        function="Store.may_have_lost_data",
+        old="self._directory_number() != self.run_id",
+        new="False",
+        checks="test",
+        test="tests/real/test_copy.py::"
+        "test_a_source_directory_that_is_moved_away_does_not_empty_the_target",
+    ),
+    Mutant(
         id="xFE7",
         what="a task commits although it has ended the watch of its key",
         module="quoit.client.once",

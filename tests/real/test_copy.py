@@ -411,6 +411,22 @@ def test_a_source_that_restarts_without_its_data_does_not_empty_the_target(
     assert new.call("MGET", "a", "b") == [b"1", b"2"]
 
 
+def test_a_source_directory_that_is_moved_away_does_not_empty_the_target(
+    then, old, follow, tmp_path
+):
+    then.play("SET a 1")
+
+    def move_away():
+        (tmp_path / "then").rename(tmp_path / "aside")
+        until(lambda: sure(lambda: then.call("DBSIZE"), (redis.RedisError,)) == 0, "it is new")
+
+    with pytest.raises(Refused, match="another store"):
+        follow(then.url, old.url, move_away)
+    # The next run must not finish what this one has refused to do.
+    assert copy(then.url, old.url) == 0
+    assert old.call("GET", "a") == b"1"
+
+
 def test_a_replica_that_becomes_the_master_is_still_followed(old, unusual, new, follow):
     old.play("SET a 1")
     port = old.url.rpartition(":")[2]

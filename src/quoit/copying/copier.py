@@ -273,7 +273,7 @@ class Copier:
         if overwrites and self._source.may_have_lost_data():
             # The target may have the only copy by now.
             raise Refused(
-                f"{self._source.name} or its master has restarted and may have lost data; the target still "
+                f"{self._source.name} {self._source.how_lost()} and may have lost data; the target still "
                 "has what was copied. If the source's keys are the right ones, go on with --replace"
             )
         self._ledger.claim(db, rows)

@@ -5,7 +5,7 @@ replaced or deleted without being asked. The file is a SQLite database:
 
     owned(name, before, after)  name is a hash of database and key. A row is stored before the key is written,
                                 and has the digests of the old and the new value, so a crash leaves either
-    notes(name, text)           the token of the scratch keys, the source's IDs and role, and a setting to undo
+    notes(name, text)           the scratch keys' token, the source's IDs and role, and a setting to put back
 
 It has no names of keys, no values and no passwords. If it is lost, keys that differ become conflicts.
 """

@@ -145,11 +145,11 @@ def _check_direction(source: Store, target: Store) -> None:
 def _resume(source: Store, ledger: Ledger, operator: Operator) -> None:
     identity = ledger.recall("identity") or source.identity
     has_left = patiently(partial(source.has_left, identity, ledger.recall("role") == "replica"))
-    if has_left or ledger.recall("run_id") not in (None, source.run_id):
+    if has_left or (ledger.recall("run_id") or source.run_id) != source.run_id:
         # The target may have the only copy of what the earlier run has written.
         ledger.disown()
         operator.say(
-            "the source or its master has restarted since the earlier copy and may have lost data, so only "
+            f"the source {source.how_lost()} and may have lost data since the earlier copy, so only "
             "--replace overwrites what was copied then, and only --delete deletes it"
         )
     elif ledger.is_resumed:

@@ -16,10 +16,13 @@ import redis
 from redis import exceptions
 
 from quoit.base import limits
+from quoit.base.errors import QuoitError
 from quoit.client import place as places
 from quoit.client.nodes import Hosts
 from quoit.client.pool import Pool
 from quoit.copying.errors import Denied, Refused, Unreachable, Unsuitable
+from quoit.runtime.disk import RealDisk
+from quoit.storage.identity import IDENTITY_FILE
 
 __all__ = ["Command", "Store", "facts"]
 
@@ -53,7 +56,8 @@ class Store:
     is_quoit          False for Redis and its relatives
     identity          equal for one process, and for a Redis and its replicas
     is_replica        whether it was a replica of another Redis when it had that identity
-    run_id            changes when a Redis restarts, which may cost it its data; empty for quoit
+    run_id            changes when a Redis restarts, which may cost it its data, and when a directory gets
+                      another store; empty for a cluster of quoit
     has_expire_times  whether it has PEXPIRETIME, which came with Redis 7
     has_field_expiry  whether fields of hashes can expire
     bulk_bytes_max    the longest argument that it accepts
@@ -125,7 +129,7 @@ class Store:
             )
         self.is_quoit = info.get("server_name") == "quoit"
         self._identify(info)
-        self.run_id = "" if self.is_quoit else info.get("run_id", "")
+        self.run_id = self._directory_number() if self.is_quoit else info.get("run_id", "")
         absent = b"quoit:copy:absent"
         expiry, fields, bulk = self.ask(
             self.db or 0,
@@ -152,11 +156,19 @@ class Store:
         self.identity = info.get("master_replid") or info.get("run_id") or self.name
         self.is_replica = info.get("role") == "slave"
 
+    def _directory_number(self) -> str:
+        """The random number that a `file:` store got at its creation, or "" if that is unknown."""
+        with contextlib.suppress(QuoitError):
+            if self.directory and (stored := IDENTITY_FILE.read(RealDisk(self.directory))):
+                return str(stored.directory)
+        return ""
+
     def may_have_lost_data(self) -> bool:
         """Whether this is a Redis that has restarted since `greet`, or was replaced by another one, or whose
-        master has."""
+        master has. Also true for a directory that has another store now: if it is moved or deleted, the next
+        command creates an empty one there."""
         if self.is_quoit:
-            return False
+            return self._directory_number() != self.run_id
         info = self.info("server") | self.info("replication")
         if info.get("run_id", "") != self.run_id or _has_left(info, self.identity, self.is_replica):
             return True
@@ -168,6 +180,10 @@ class Store:
         After a failover that loses nothing, Redis keeps the old identity as its second one. A master also
         gets a new identity with its first replica, which means nothing."""
         return not self.is_quoit and _has_left(self.info("replication"), identity, was_replica)
+
+    def how_lost(self) -> str:
+        """What has happened if `may_have_lost_data`, in words that follow the store's name."""
+        return "is another store now" if self.directory else "or its master has restarted"
 
     def has_lost_keys(self) -> bool:
         """Whether damage has cost the node of quoit that answers some keys (runtime/lost.py). False if it
