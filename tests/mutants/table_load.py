@@ -164,4 +164,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_room_with_a_node.py"
         "::test_a_client_that_always_holds_the_same_is_idle_only_if_it_gets_nothing",
     ),
+    Mutant(
+        id="xH91",
+        what="messages behind a blocking command pile up in their publisher's connection",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._lacks_room",
+        old="self._kept.total > _KEPT_BYTES_MAX",
+        new="False",
+        checks="test",
+        test="tests/unit/gateways/test_room_with_a_node.py"
+        "::test_messages_that_wait_for_earlier_commands_of_their_publisher_stay_in_its_socket",
+    ),
 ]

@@ -110,3 +110,33 @@ def test_the_ids_of_streams_do_not_count_as_keys(streams: int) -> None:
     names = [f"stream{number}" for number in range(streams)]
     host.client().run("XREAD", "BLOCK", 0, "STREAMS", *names, *"$" * streams)
     assert host.member.waiting.of and bool(host.gateway.room.total) == (streams > 60)
+
+
+def test_messages_that_wait_for_earlier_commands_of_their_publisher_stay_in_its_socket() -> None:
+    host = _host(8192 * KB)
+    client, listener, other = (host.client() for _ in range(3))
+    listener.run("SUBSCRIBE", "news")
+    client.run("BLPOP", "jobs", 0)
+    requests = [encode("PUBLISH", "news", b"%d" % number * 600 * KB) for number in range(8)]
+    while requests and client.transport.reading:
+        client.raw(requests.pop(0))
+    assert len(requests) == 5 and 1800 * KB < host.gateway.room.total < 1810 * KB
+
+    other.run("RPUSH", "jobs", "job")
+    for request in requests:
+        assert client.transport.reading
+        client.send(request)
+    assert client.taken().endswith(b"job\r\n" + b":1\r\n" * 8) and host.gateway.room.total == 0
+    assert bytes(text[0] for text in listener.taken().split() if len(text) > KB) == b"01234567"
+
+
+@pytest.mark.parametrize("queued", [b"", encode("SET", "a", 1)], ids=["alone", "with a write"])
+def test_the_messages_of_a_transaction_count_until_they_are_published(queued: bytes) -> None:
+    host = _host(4096 * KB)
+    client, other = host.client(), host.client()
+    client.raw(encode("BLPOP", "jobs", 0) + encode("MULTI") + queued)
+    client.run("PUBLISH", "news", b"x" * 200 * KB)
+    client.run("EXEC")
+    assert 200 * KB < host.gateway.room.total < 210 * KB
+    other.run("RPUSH", "jobs", "job")
+    assert client.taken().endswith(b":0\r\n") and host.gateway.room.total == 0

@@ -69,6 +69,8 @@ _AWAITED_BYTES = 1000
 """About what the node keeps for each key of a blocking command, besides its name."""
 _BLOCKING_BYTES_MIN = 64 * 1024
 """Smaller blocking commands do not count, so that the workers of a job queue are not disconnected as idle."""
+_KEPT_BYTES_MAX = 1024 * 1024
+"""No further command runs while the gateway's own commands that wait, such as PUBLISH, have more bytes."""
 _SUBSCRIBER_BYTES_MAX = 32 * 1024 * 1024
 """A subscriber with more unread messages than this is disconnected, as by Redis."""
 
@@ -87,6 +89,27 @@ class _Followed:
         if self.change is not None:
             reply = self.change(reply)
         return reply + b"".join(self.messages)
+
+
+class _Sizes:
+    """Memory that commands hold until they have their replies.
+
+    total  Invariant: the sum of `_sizes`
+    _sizes  ticket -> bytes
+    """
+
+    __slots__ = ("_sizes", "total")
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._sizes: dict[int, int] = {}
+
+    def add(self, ticket: int, size: int) -> None:
+        self._sizes[ticket] = self._sizes.get(ticket, 0) + size
+        self.total += size
+
+    def release(self, ticket: int) -> None:
+        self.total -= self._sizes.pop(ticket, 0)
 
 
 class RespConnection:
@@ -120,6 +143,7 @@ class RespConnection:
     _running  whether commands are running, so that not all of them have their slots
     _wants_turn  whether one of them has asked for a turn of the node
     _ordered  (ticket, function): commands of the gateway that wait for the client's earlier ones
+    _kept     the arguments of the gateway's commands that wait. The node's limits do not see them
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE
     _gave_way  whether the backlog and `_ordered` wait for the next pass of the event loop (intake.py)
     _blocking  the ticket of the latest blocking command that takes something, such as BLPOP
@@ -136,11 +160,11 @@ class RespConnection:
 
     __slots__ = (
         "_after", "_backlog", "_backlog_bytes", "_base", "_blocking", "_congested", "_counted",
-        "_crowded", "_eof", "_gave_way", "_held", "_is_paused", "_large_waits", "_later", "_linger_bytes",
-        "_ordered", "_parser", "_phase", "_postponed", "_pushed", "_reading_paused", "_running", "_slots",
-        "_special", "_timed", "_transport", "_unread", "_waiting", "_wants_turn", "caching", "client",
-        "completing", "former", "gateway", "guest", "host", "multi", "no_evict", "publishing", "rights",
-        "session", "skip", "subscriptions", "trusted", "user",
+        "_crowded", "_eof", "_gave_way", "_held", "_is_paused", "_kept", "_large_waits", "_later",
+        "_linger_bytes", "_ordered", "_parser", "_phase", "_postponed", "_pushed", "_reading_paused",
+        "_running", "_slots", "_special", "_timed", "_transport", "_unread", "_waiting", "_wants_turn",
+        "caching", "client", "completing", "former", "gateway", "guest", "host", "multi", "no_evict",
+        "publishing", "rights", "session", "skip", "subscriptions", "trusted", "user",
     )  # fmt: skip
 
     def __init__(
@@ -182,6 +206,7 @@ class RespConnection:
         self._later: list[Callable[[], None]] = []
         self._running = self._wants_turn = False
         self._ordered: deque[tuple[int, Callable[[], bytes]]] = deque()
+        self._kept = _Sizes()
         self._special = self.guest
         self._phase = OPEN
         self._linger_bytes = 0
@@ -474,6 +499,7 @@ class RespConnection:
         has_room_behind = self.host.commands.has_room_behind
         size = 0
         spec: Spec | None = None
+        multi: Transaction | None = None
         self._running = True
         try:
             while commands:
@@ -495,6 +521,7 @@ class RespConnection:
                         calls[spec.name] += 1
                         if special:
                             stops = self._phase == REFUSING
+                            multi = self.multi
                             reply = run_checked(self, spec, args, ticket, stops=stops)
                             reply = self._muted(reply, ticket)
                             special = self._special
@@ -518,6 +545,8 @@ class RespConnection:
                     waiting += 1
                     if spec is not None and spec.waits is not None:
                         self._count_wait(ticket - 1, spec, args)
+                    elif spec is not None and spec.handler is None:
+                        self._count_own(ticket - 1, spec, args, multi)
                     if commands and (
                         waiting >= room
                         or (
@@ -550,6 +579,8 @@ class RespConnection:
             self._running = False
             while self._later:
                 self._later.pop(0)()
+            if self._kept.total >= COUNTED_BYTES_MIN:
+                self._report()
         except Exception as error:
             self._running = False
             self._crash(error)
@@ -648,6 +679,8 @@ class RespConnection:
             except Exception as error:
                 self.give_up(error)
                 return
+        if self._kept.total:
+            self._kept.release(ticket)
         self._slots[ticket - self._base] = reply
         self._waiting -= 1
         self._held += len(reply)
@@ -757,7 +790,10 @@ class RespConnection:
 
     def _lacks_room(self) -> bool:
         """Whether the next command has to wait here, and not in the node, for the replies to earlier ones."""
-        return self._waiting > 0 and not self.host.commands.has_room_behind(self.session)
+        return self._waiting > 0 and (
+            self._kept.total > _KEPT_BYTES_MAX
+            or not self.host.commands.has_room_behind(self.session)
+        )
 
     def _pause_reading(self) -> None:
         if not self._reading_paused and self._phase < DRAINING and not self._eof:
@@ -798,7 +834,7 @@ class RespConnection:
         if self._congested:
             self._set_unread(self._transport.get_write_buffer_size())
         size = self._parser.waiting_bytes() + self._backlog_bytes + self._held + self._unread
-        size += len(self._postponed)
+        size += len(self._postponed) + self._kept.total
         large_waits = self._large_waits
         while large_waits and large_waits[0][0] < self._base:
             del large_waits[0]
@@ -822,6 +858,16 @@ class RespConnection:
         if size >= _BLOCKING_BYTES_MIN:
             self._large_waits.append((ticket, size))
             self.holds_more()
+
+    def _count_own(
+        self, ticket: int, spec: Spec, args: list[bytes], multi: Transaction | None
+    ) -> None:
+        """Count what the gateway keeps of one of its own commands, until that has its reply. `multi` is the
+        transaction that was open before the command."""
+        if spec.name == "EXEC" and multi is not None and self.completing:
+            self._kept.add(ticket, multi.memory)
+        elif self._ordered and self._ordered[-1][0] == ticket:
+            self._kept.add(ticket, _COMMAND_BYTES + sum(map(len, args)))
 
     def holds_more(self) -> None:
         """The present command makes the node keep something for this client."""
