@@ -175,4 +175,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_room_with_a_node.py"
         "::test_messages_that_wait_for_earlier_commands_of_their_publisher_stay_in_its_socket",
     ),
+    Mutant(
+        id="xH92",
+        what="messages that wait for a reply do not count for the memory of all clients",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._weigh_messages",
+        old="size >= COUNTED_BYTES_MIN",
+        new="False",
+        checks="test",
+        test="tests/unit/gateways/test_room_with_a_node.py"
+        "::test_messages_that_wait_for_a_reply_count_until_they_are_sent",
+    ),
 ]

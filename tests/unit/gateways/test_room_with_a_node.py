@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.gateways.harness import encode
+from tests.unit.gateways.harness import Client, encode
 from tests.unit.gateways.test_gone_while_blocked import Host
 
 KB = 1024
@@ -140,3 +140,33 @@ def test_the_messages_of_a_transaction_count_until_they_are_published(queued: by
     assert 200 * KB < host.gateway.room.total < 210 * KB
     other.run("RPUSH", "jobs", "job")
     assert client.taken().endswith(b":0\r\n") and host.gateway.room.total == 0
+
+
+def _blocked_subscriber(host: Host, *after: str) -> Client:
+    client = host.client()
+    for command in (("HELLO", "3"), ("SUBSCRIBE", "news"), ("BLPOP", "jobs", "0"), after):
+        client.run(*command)
+    return client
+
+
+@pytest.mark.parametrize("after", [("GET", "a"), ("PING",)], ids=["unanswered", "answered"])
+def test_messages_that_wait_for_a_reply_count_until_they_are_sent(after: tuple[str, ...]) -> None:
+    host = _host(4096 * KB)
+    client, other = _blocked_subscriber(host, *after), host.client()
+    other.send(encode("PUBLISH", "news", b"x" * 200 * KB))
+    assert 200 * KB < host.gateway.room.total < 210 * KB
+    other.run("RPUSH", "jobs", "job")
+    assert client.taken().endswith(b"xxx\r\n") and host.gateway.room.total == 0
+
+
+def test_the_limit_of_a_subscriber_covers_the_messages_behind_all_of_its_commands(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("quoit.gateways.resp.connection._SUBSCRIBER_BYTES_MAX", 500 * KB)
+    host = _host(0)
+    client, other = _blocked_subscriber(host, "GET", "a"), host.client()
+    for _ in range(3):
+        assert not client.transport.aborted
+        client.run("GET", "a")
+        other.run("PUBLISH", "news", b"x" * 200 * KB)
+    assert client.transport.aborted

@@ -78,12 +78,11 @@ _SUBSCRIBER_BYTES_MAX = 32 * 1024 * 1024
 class _Followed:
     """Adds the messages that have come meanwhile to a reply, after `change` if there is one."""
 
-    __slots__ = ("change", "messages", "size")
+    __slots__ = ("change", "messages")
 
     def __init__(self, change: Callable[[bytes], bytes] | None) -> None:
         self.change = change
         self.messages: list[bytes] = []
-        self.size = 0
 
     def __call__(self, reply: bytes) -> bytes:
         if self.change is not None:
@@ -139,6 +138,7 @@ class RespConnection:
     _held     the number of reply bytes in _slots
     _pushed   the number of messages so far that answer no command
     _after    ticket -> a function that changes the reply before it is sent
+    _following  the messages that `_after` will add to replies
     _later    functions to call when the present commands have their slots
     _running  whether commands are running, so that not all of them have their slots
     _wants_turn  whether one of them has asked for a turn of the node
@@ -160,11 +160,11 @@ class RespConnection:
 
     __slots__ = (
         "_after", "_backlog", "_backlog_bytes", "_base", "_blocking", "_congested", "_counted",
-        "_crowded", "_eof", "_gave_way", "_held", "_is_paused", "_kept", "_large_waits", "_later",
-        "_linger_bytes", "_ordered", "_parser", "_phase", "_postponed", "_pushed", "_reading_paused",
-        "_running", "_slots", "_special", "_timed", "_transport", "_unread", "_waiting", "_wants_turn",
-        "caching", "client", "completing", "former", "gateway", "guest", "host", "multi", "no_evict",
-        "publishing", "rights", "session", "skip", "subscriptions", "trusted", "user",
+        "_crowded", "_eof", "_following", "_gave_way", "_held", "_is_paused", "_kept", "_large_waits",
+        "_later", "_linger_bytes", "_ordered", "_parser", "_phase", "_postponed", "_pushed",
+        "_reading_paused", "_running", "_slots", "_special", "_timed", "_transport", "_unread", "_waiting",
+        "_wants_turn", "caching", "client", "completing", "former", "gateway", "guest", "host", "multi",
+        "no_evict", "publishing", "rights", "session", "skip", "subscriptions", "trusted", "user",
     )  # fmt: skip
 
     def __init__(
@@ -207,6 +207,7 @@ class RespConnection:
         self._running = self._wants_turn = False
         self._ordered: deque[tuple[int, Callable[[], bytes]]] = deque()
         self._kept = _Sizes()
+        self._following = _Sizes()
         self._special = self.guest
         self._phase = OPEN
         self._linger_bytes = 0
@@ -681,6 +682,8 @@ class RespConnection:
                 return
         if self._kept.total:
             self._kept.release(ticket)
+        if self._following.total:
+            self._following.release(ticket)
         self._slots[ticket - self._base] = reply
         self._waiting -= 1
         self._held += len(reply)
@@ -834,7 +837,7 @@ class RespConnection:
         if self._congested:
             self._set_unread(self._transport.get_write_buffer_size())
         size = self._parser.waiting_bytes() + self._backlog_bytes + self._held + self._unread
-        size += len(self._postponed) + self._kept.total
+        size += len(self._postponed) + self._kept.total + self._following.total
         large_waits = self._large_waits
         while large_waits and large_waits[0][0] < self._base:
             del large_waits[0]
@@ -996,17 +999,22 @@ class RespConnection:
             else:
                 slots[count - 1] = last + data
             self._held += len(data)
-            if self._held > self._messages_max():
-                self._cut_off()
+            self._weigh_messages(self._held)
             return
         ticket = self._base + count - 1
         followed = self._after.get(ticket)
         if not isinstance(followed, _Followed):
             followed = self._after[ticket] = _Followed(followed)
         followed.messages.append(data)
-        followed.size += len(data)
-        if followed.size > self._messages_max():
+        self._following.add(ticket, len(data))
+        self._weigh_messages(self._following.total)
+
+    def _weigh_messages(self, size: int) -> None:
+        """A message has to wait for a missing reply, among `size` bytes."""
+        if size > self._messages_max():
             self._cut_off()
+        elif size >= COUNTED_BYTES_MIN:
+            self._report()
 
     def _messages_max(self) -> int:
         """The most bytes that may wait for the client when it gets a message. A client that only keeps a
