@@ -186,4 +186,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_room_with_a_node.py"
         "::test_messages_that_wait_for_a_reply_count_until_they_are_sent",
     ),
+    Mutant(
+        id="xH93",
+        what="all pipelines that have waited run in one pass of the event loop",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._continue",
+        old="is_long and not has_turn",
+        new="False",
+        checks="test",
+        test="tests/unit/gateways/test_pause.py"
+        "::test_the_pipelines_that_have_waited_do_not_all_run_in_one_pass_of_the_event_loop",
+    ),
 ]

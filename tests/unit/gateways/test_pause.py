@@ -199,3 +199,25 @@ def test_a_pause_ends_although_the_process_stood_still_while_it_began(
     clock.wait(0.996)
     clock.wait(60)
     assert place.client().run("PING") == b"+PONG\r\n"
+
+
+def test_the_pipelines_that_have_waited_do_not_all_run_in_one_pass_of_the_event_loop(
+    place: Place, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admin, *clients, gone, single = (place.client() for _ in range(7))
+    admin.run("CLIENT", "PAUSE", "1000")
+    for client in (*clients, gone):
+        client.send(encode("GET", "a") * 200)
+    single.send(encode("GET", "a"))
+    node = place.host.commands
+    monkeypatch.setattr("quoit.gateways.resp.intake.monotonic", lambda: 1 + node.submitted * 75e-6)
+    passes: list[Callable[[], None]] = []
+    place.gateway.intake.soon = passes.append
+    clock.wait(1)
+    assert node.submitted == 401, "the third pipeline came after 30 ms"
+    assert all(client.connection.waits for client in clients[2:]), "they are not idle"
+    gone.lost()
+    while passes:
+        passes.pop(0)()
+    assert node.submitted == 801
+    assert all(one.taken() == b"$-1\r\n" * 200 and one.transport.reading for one in clients)

@@ -41,7 +41,7 @@ from quoit.gateways.resp.caching import Caching
 from quoit.gateways.resp.client import Client
 from quoit.gateways.resp.gate import answer_own, refuse, run_checked
 from quoit.gateways.resp.gathering import Gathering
-from quoit.gateways.resp.intake import PIPELINE_BYTES
+from quoit.gateways.resp.intake import PIPELINE_BYTES, PIPELINE_COMMANDS
 from quoit.gateways.resp.own import address, full_name, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
 from quoit.gateways.resp.subscriptions import Subscriptions
@@ -145,7 +145,7 @@ class RespConnection:
     _ordered  (ticket, function): commands of the gateway that wait for the client's earlier ones
     _kept     the arguments of the gateway's commands that wait. The node's limits do not see them
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE
-    _gave_way  whether the backlog and `_ordered` wait for the next pass of the event loop (intake.py)
+    _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
     _blocking  the ticket of the latest blocking command that takes something, such as BLPOP
     _large_waits  (ticket, bytes) of the large commands that may block, oldest first. Only the first one
                   without a reply can have begun; the node's limits cover the others
@@ -322,7 +322,7 @@ class RespConnection:
             # The parser's limits depend on the log-in, so `complete` reads this.
             self._postponed += data
             return
-        if len(data) > PIPELINE_BYTES and gateway.intake.must_wait(self):
+        if len(data) > PIPELINE_BYTES and gateway.intake.must_wait(self.go_on):
             self._postponed = data
             self._pause_reading()
             self._report()
@@ -809,8 +809,9 @@ class RespConnection:
         """Whether the node does not read from the client, and so would not notice that it hangs up."""
         return self._reading_paused
 
-    def _continue(self) -> None:
-        """Run the backlog and then resume reading, as far as nothing forces the client to wait."""
+    def _continue(self, *, has_turn: bool = False) -> None:
+        """Run the backlog and then resume reading, as far as nothing forces the client to wait. `has_turn`:
+        it has waited for the pipelines of other clients already."""
         while not self._must_wait():
             if self._backlog:
                 self._look_at_clock()
@@ -821,10 +822,25 @@ class RespConnection:
                     self._reading_paused = False
                     self._transport.resume_reading()
                 break
+            is_long = len(self._backlog) > PIPELINE_COMMANDS
+            if is_long and not has_turn and self.gateway.intake.must_wait(self._take_turn):
+                self._gave_way = True
+                break
+            has_turn = False
             backlog, self._backlog = self._backlog, deque()
             self._run(backlog)
             self._send()
         self._settle()
+
+    def _take_turn(self) -> None:
+        """Go on with the backlog, which has waited for the pipelines of other clients."""
+        self._gave_way = False
+        if self._phase < CLOSED:
+            try:
+                self._continue(has_turn=True)
+            except Exception as error:
+                self.give_up(error)
+            self.flush()
 
     # Memory, see room.py
 
@@ -883,7 +899,7 @@ class RespConnection:
         session = self.session
         if session.blocked or session in self.host.member.waiting.of:
             return False
-        return self._waiting > 0 or self._is_paused or bool(self._postponed)
+        return self._waiting > 0 or self._is_paused or self._gave_way or bool(self._postponed)
 
     @property
     def progress(self) -> int:

@@ -3,45 +3,39 @@
 Many clients may send thousands of commands at the same time. If the node read all of them at once, it would
 send no heartbeats meanwhile. So after some time, the rest of what has arrived waits for the next pass.
 So does the rest of a pipeline that publishes, because each of its messages may have thousands of receivers.
+Pipelines that had to wait for something else, such as a leader, take their turns like new input.
 """
 
 from collections import deque
 from collections.abc import Callable
 from time import monotonic
-from typing import Protocol
 
-__all__ = ["PIPELINE_BYTES", "Intake"]
+__all__ = ["PIPELINE_BYTES", "PIPELINE_COMMANDS", "Intake"]
 
 PASS_S = 0.02
 """After this time, a pass reads no more pipelines."""
 PIPELINE_BYTES = 2048
 """Smaller input is always read at once, so that clients with single commands do not wait behind others."""
-
-
-class Reader(Protocol):
-    """A connection whose input may have to wait."""
-
-    def go_on(self) -> None:
-        """Read the input that had to wait."""
-        ...
+PIPELINE_COMMANDS = 64
+"""The same for commands that are parsed already."""
 
 
 class Intake:
     """soon     calls a function in the next pass of the event loop; None if there is no loop
     _until_s  when this pass has read for long enough; 0 if it has not read a pipeline so far
-    _waiting  the connections whose input waits, in the order in which it arrived
+    _waiting  for each connection whose input waits, what lets it go on, in the order in which it arrived
     """
 
     def __init__(self) -> None:
         self.soon: Callable[[Callable[[], None]], object] | None = None
         self._until_s = 0.0
-        self._waiting: deque[Reader] = deque()
+        self._waiting: deque[Callable[[], None]] = deque()
 
-    def must_wait(self, reader: Reader) -> bool:
-        """Whether `reader` has to keep its new input until `go_on` is called."""
+    def must_wait(self, go_on: Callable[[], None]) -> bool:
+        """Whether a connection has to keep its input until `go_on` is called."""
         if self.soon is None or (self._has_time(self.soon) and not self._waiting):
             return False
-        self._waiting.append(reader)
+        self._waiting.append(go_on)
         return True
 
     def give_way(self, go_on: Callable[[], None]) -> bool:
@@ -65,4 +59,4 @@ class Intake:
         self._until_s = monotonic() + PASS_S
         self.soon(self._next_pass)
         while self._waiting and monotonic() < self._until_s:
-            self._waiting.popleft().go_on()
+            self._waiting.popleft()()
