@@ -18,11 +18,11 @@ There are two algorithms with the same result, which a test compares at every po
    requests. It remembers its position, so it examines no byte twice even if the chunks are small.
 """
 
-__all__ = ["ARRAY_ITEMS_MAX", "RequestParser", "split_inline"]
+__all__ = ["ARGUMENT_BYTES", "ARRAY_ITEMS_MAX", "RequestParser", "split_inline"]
 
 ARRAY_ITEMS_MAX = 1024 * 1024
 _HEADER_BYTES_MAX = 32
-_ARGUMENT_BYTES = 48
+ARGUMENT_BYTES = 48
 """What an argument takes besides its own bytes."""
 _GUEST_ITEMS_MAX = 10
 _GUEST_BULK_BYTES_MAX = 16 * 1024
@@ -85,7 +85,7 @@ class RequestParser:
 
     def waiting_bytes(self) -> int:
         """About how much memory the incomplete request takes."""
-        size = len(self._buffer) + _ARGUMENT_BYTES * len(self._args)
+        size = len(self._buffer) + ARGUMENT_BYTES * len(self._args)
         if self._missing:
             size += self._size - max(self._length, 0)
         return size

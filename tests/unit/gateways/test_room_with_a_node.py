@@ -170,3 +170,11 @@ def test_the_limit_of_a_subscriber_covers_the_messages_behind_all_of_its_command
         client.run("GET", "a")
         other.run("PUBLISH", "news", b"x" * 200 * KB)
     assert client.transport.aborted
+
+
+def test_short_arguments_of_a_command_that_waits_in_its_connection_count() -> None:
+    host = _host(4096 * KB)
+    client = host.client()
+    client.run("CLIENT", "PAUSE", 1000)
+    client.run("SADD", "set", *["ab"] * 10_000)
+    assert 400 * KB < host.gateway.room.total < 600 * KB

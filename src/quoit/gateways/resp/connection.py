@@ -50,7 +50,7 @@ from quoit.gateways.resp.transaction import Transaction
 from quoit.node.numbering import Counted
 from quoit.node.session import Session
 from quoit.wire import resp
-from quoit.wire.requests import RequestParser
+from quoit.wire.requests import ARGUMENT_BYTES, RequestParser
 
 if TYPE_CHECKING:
     from quoit.gateways.resp.gateway import Host, RespGateway
@@ -62,8 +62,8 @@ OPEN, REFUSING, DRAINING, LINGERING, CLOSED = range(5)
 _LARGE = 64 * 1024
 """When the replies to a chunk of commands reach this size, they are sent before the rest of the chunk
 runs."""
-_COMMAND_BYTES = 300
-"""About what a command in the backlog takes besides its arguments."""
+_COMMAND_BYTES = 150
+"""About what a command that waits here takes besides its arguments."""
 _WATCHED_BYTES = 300
 _AWAITED_BYTES = 1000
 """About what the node keeps for each key of a blocking command, besides its name."""
@@ -73,6 +73,11 @@ _KEPT_BYTES_MAX = 1024 * 1024
 """No further command runs while the gateway's own commands that wait, such as PUBLISH, have more bytes."""
 _SUBSCRIBER_BYTES_MAX = 32 * 1024 * 1024
 """A subscriber with more unread messages than this is disconnected, as by Redis."""
+
+
+def _memory_of(args: list[bytes]) -> int:
+    """About how much memory a command takes."""
+    return _COMMAND_BYTES + ARGUMENT_BYTES * len(args) + sum(map(len, args))
 
 
 class _Followed:
@@ -412,7 +417,7 @@ class RespConnection:
 
     def _received(self) -> None:
         """Count what the client has sent, and stop reading if there is no room for more."""
-        self._backlog_bytes = sum(_COMMAND_BYTES + sum(map(len, args)) for args in self._backlog)
+        self._backlog_bytes = sum(map(_memory_of, self._backlog))
         self._report()
         # Do not stop a client between two commands, because an EXEC would make room.
         if (
@@ -886,7 +891,7 @@ class RespConnection:
         if spec.name == "EXEC" and multi is not None and self.completing:
             self._kept.add(ticket, multi.memory)
         elif self._ordered and self._ordered[-1][0] == ticket:
-            self._kept.add(ticket, _COMMAND_BYTES + sum(map(len, args)))
+            self._kept.add(ticket, _memory_of(args))
 
     def holds_more(self) -> None:
         """The present command makes the node keep something for this client."""
