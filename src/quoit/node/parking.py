@@ -11,7 +11,7 @@ import msgspec
 
 from quoit.base import limits
 from quoit.data.scripts.cache import TURN_US
-from quoit.data.table import COMMANDS
+from quoit.data.table import COMMANDS, Spec
 from quoit.node.fanout import MOVED, holds_pipeline
 from quoit.node.rerouting import is_gone, route_again
 from quoit.node.session import Pipeline, Session
@@ -39,8 +39,17 @@ _NO_LEADER = b"-CLUSTERDOWN shard %d has no leader; nothing was changed, try aga
 class OldReads(Protocol):
     """Answers reads that accept old data. See services/old_reads.py."""
 
-    def submit(self, shard: int, item: Item, *, is_first: bool) -> bytes | Item:
-        """The reply, or the item to go on with."""
+    def submit(
+        self,
+        session: Session,
+        ticket: int,
+        shard: int,
+        spec: Spec,
+        args: list[bytes],
+        *,
+        is_first: bool,
+    ) -> bytes | OldRead | None:
+        """The reply, or the item to go on with, or None if the read needs current data."""
         ...
 
     def changed(self, keys: list[bytes] | None) -> None:

@@ -94,10 +94,11 @@ class Age:
             proof = proofs.popleft()
             self.current_us, self._time_ms = proof.asked_us, proof.time_ms
 
-    def shard_ms(self, now_us: int) -> int:
+    def shard_ms(self) -> int:
         """The shard's time, by which its keys expire. It is early by at most the way to the leader, and does
         not depend on this node's Unix time."""
-        return max(self.state.stamp_ms, self._time_ms + (now_us - self.current_us) // 1000)
+        passed_us = self.replica.host.clock.now_us() - self.current_us
+        return max(self.state.stamp_ms, self._time_ms + passed_us // 1000)
 
 
 class _Question(Origin):

@@ -14,7 +14,6 @@ takes as long as asking the leader.
 """
 
 from collections.abc import Callable
-from functools import partial
 
 from quoit.base.slots import home_slot, slot_of
 from quoit.data.commands.keyspace import WITHIN
@@ -38,6 +37,8 @@ _WAIT_US = 500_000
 """How long a read waits for a proof at most before it goes to the leader."""
 _LATE_US = 1_000_000
 """A write whose outcome is unknown may take effect for so long."""
+_WANT_US = 10_000
+"""How often steady reads tell `Freshness` what they want."""
 _ALL = -1
 """Stands for all slots."""
 _NEVER = Age.NEVER
@@ -50,6 +51,7 @@ class OldReads:
     written  slot -> when a client of this node last got the reply to a write there
     shown    slot -> the same for a leader's reply to a read
     setting  returns `readonly_max_age_ms`
+    _wanted_us  the age that `Freshness` was last told; it need not hear that again before `_want_again_us`
     """
 
     def __init__(
@@ -63,6 +65,7 @@ class OldReads:
         self.clock = commands.clock
         self.written = {_ALL: _NEVER}
         self.shown = {_ALL: _NEVER}
+        self._wanted_us = self._want_again_us = 0
         # This node's clock may be slow.
         self._us_per_ms = max(1, (_PPM - self.config.drift_ppm) // 1000)
         commands.old_reads = self
@@ -78,35 +81,54 @@ class OldReads:
 
     # Reads
 
-    def submit(self, shard: int, item: Item, *, is_first: bool) -> bytes | Item:
-        """The reply to a read, if it can be answered at once. Otherwise the item to go on with. `is_first`
-        says whether all earlier commands of the client have their replies."""
-        session, spec = item.origin, item.spec
+    def submit(
+        self,
+        session: Session,
+        ticket: int,
+        shard: int,
+        spec: Spec,
+        args: list[bytes],
+        *,
+        is_first: bool,
+    ) -> bytes | OldRead | None:
+        """The reply to a read, if it can be answered at once. Otherwise the item to go on with, or None if
+        the read needs current data. `is_first` says whether all earlier commands of the client have their
+        replies."""
         age_ms = self.setting() if session.max_age_ms == BY_SETTING else session.max_age_ms
-        if not age_ms or session.watched or session.caches or item.once is not None:
-            return item
+        if not age_ms or session.watched or session.caches:
+            return None
         if spec.waits is not None or _uses_any_key(spec):
-            return item
+            return None
+        freshness = self.freshness
         now_us = self.clock.now_us()
         age_us = age_ms * self._us_per_ms
+        if age_us != self._wanted_us or now_us > self._want_again_us:
+            self._want(age_us, now_us)
+        oldest_us = now_us - age_us
+        if session.seen_us > oldest_us:
+            oldest_us = session.seen_us
+        age = freshness.age_of(shard)
+        db, proto = session.db, session.proto
+        if is_first and age is not None and (current_us := age.current_us) > oldest_us:
+            slots = [slot_of(args[1])] if spec.last_key == 1 else _slots(spec, args)
+            written, shown = self.written, self.shown
+            for slot in (_ALL, *slots):
+                if written.get(slot, _NEVER) >= current_us or shown.get(slot, _NEVER) >= current_us:
+                    break
+            else:
+                reply = self._read(age, spec, args, db, proto, slots)
+                if reply is not None:
+                    return reply
+        old = OldRead(session, ticket, spec, args, db, proto)
+        old.oldest_us, old.arrived_us = oldest_us, freshness.stamp()
+        return old
+
+    def _want(self, age_us: int, now_us: int) -> None:
         if not self.freshness.until_us:
             # Earlier answers are older than all proofs.
             self.commands.note_answer = self._note_answer
         self.freshness.want(age_us, now_us)
-        oldest_us = now_us - age_us
-        if session.seen_us > oldest_us:
-            oldest_us = session.seen_us
-        age = self.freshness.age_of(shard)
-        if is_first and age is not None and age.current_us > oldest_us:
-            slots = _slots(spec, item.args)
-            if _latest(self.written, slots) < age.current_us > _latest(self.shown, slots):
-                reply = self._read(age, item, slots, now_us)
-                if reply is not None:
-                    return reply
-        arrived_us = self.freshness.stamp()
-        old = OldRead(session, item.ticket, spec, item.args, item.db, item.proto)
-        old.oldest_us, old.arrived_us = oldest_us, arrived_us
-        return old
+        self._wanted_us, self._want_again_us = age_us, now_us + _WANT_US
 
     def release(self, shard: int, item: OldRead) -> bytes | None:
         """Decide about a read whose client has no other command under way. Returns its reply, or b"" if it
@@ -122,7 +144,7 @@ class OldReads:
         begun_us = max(item.arrived_us, item.origin.answered_us)
         needed_us = max(item.oldest_us, written_us, min(shown_us, begun_us))
         if age.current_us > needed_us:
-            reply = self._read(age, item, slots, now_us)
+            reply = self._read(age, item.spec, item.args, item.db, item.proto, slots)
             if reply is not None:
                 item.is_local = True
                 return reply
@@ -147,16 +169,18 @@ class OldReads:
             self.commands.parking.wants_turn = True
         return b"" if may_wait else None
 
-    def _read(self, age: Age, item: Item, slots: list[int], now_us: int) -> bytes | None:
+    def _read(
+        self, age: Age, spec: Spec, args: list[bytes], db: int, proto: int, slots: list[int]
+    ) -> bytes | None:
         """Run the read on the replica's data. None if only the leader can."""
         replica, state = age.replica, age.state
-        for slot in [home_slot(item.db)] if item.db else slots:
+        for slot in [home_slot(db)] if db else slots:
             if not state.slot_low <= slot <= state.slot_high:
                 return None
-        if replica.locks.blocks_read(item):
+        locks = replica.locks
+        if locks.intents and locks.blocks_read(Item(None, 0, spec, args, db, proto)):
             return None
-        clock = partial(age.shard_ms, now_us)
-        reply = replica.runner.read(item.spec, item.args, item.db, item.proto, clock, state.counts)
+        reply = replica.runner.read(spec, args, db, proto, age.shard_ms, state.counts)
         if reply is not None:
             self.commands.counters["reads_old"] += 1
         return reply
