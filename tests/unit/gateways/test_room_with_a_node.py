@@ -178,3 +178,14 @@ def test_short_arguments_of_a_command_that_waits_in_its_connection_count() -> No
     client.run("CLIENT", "PAUSE", 1000)
     client.run("SADD", "set", *["ab"] * 10_000)
     assert 400 * KB < host.gateway.room.total < 600 * KB
+
+
+def test_short_arguments_count_in_a_transaction_and_in_the_node() -> None:
+    host = _host(4096 * KB)
+    client, blocked = host.client(), host.client()
+    client.run("MULTI")
+    client.run("SADD", "set", *["ab"] * 10_000)
+    assert 400 * KB < host.gateway.room.total < 600 * KB
+    blocked.run("BLPOP", "jobs", 0)
+    blocked.run("SADD", "set", *[""] * 10_000)
+    assert host.commands.pending_bytes > 70 * KB

@@ -95,7 +95,7 @@ def test_a_further_batch_is_made_only_of_enough_commands():
 
 
 @pytest.mark.parametrize(
-    ("limit", "value"), [("BATCH_COMMANDS_MAX", 70), ("BATCH_BYTES_MAX", 70 * 107)]
+    ("limit", "value"), [("BATCH_COMMANDS_MAX", 70), ("BATCH_BYTES_MAX", 70 * 131)]
 )
 def test_a_batch_is_bounded(monkeypatch, limit, value):
     monkeypatch.setattr(limits, limit, value)

@@ -252,7 +252,7 @@ def test_what_waits_is_counted_and_bounded():
     watch, done = client.send_watch("a"), client.send_exec("SET a 1")
     tickets = [client.send("SET", "b", "v" * 100) for _ in range(10)]
     assert node.pending == 5
-    assert node.commands.pending_bytes == 6 + 5 + 3 * 104
+    assert node.commands.pending_bytes == 6 + 5 + 3 * 104 + 8 * (2 + 3 + 3 * 3)
     refused = [client.replies.get(one, b"")[:5] == b"-BUSY" for one in tickets]
     assert refused == [False] * 3 + [True] * 7
     cluster.run()
