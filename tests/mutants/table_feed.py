@@ -86,11 +86,22 @@ FEED_MUTANTS = [
         what="a copy empties its target when the directory of its source is moved away",
         module="quoit.copying.store",
         function="Store.may_have_lost_data",
-        old="self._directory_number() != self.run_id",
+        old="not _continues(run_id, self.run_id)",
         new="False",
         checks="test",
         test="tests/real/test_copy.py::"
         "test_a_source_directory_that_is_moved_away_does_not_empty_the_target",
+    ),
+    Mutant(
+        id="xCP3",
+        what="the next run of a copy empties its target after the source's node has lost its disk",
+        module="quoit.copying.store",
+        function="Store.continues",
+        old="_continues(self.run_id, run_id)",
+        new="True",
+        checks="test",
+        test="tests/real/test_copy.py::"
+        "test_a_node_that_returns_with_an_empty_disk_does_not_empty_the_target",
     ),
     Mutant(
         id="xFE7",

@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import random
+import shutil
 import signal
 import socket
 import subprocess
@@ -425,6 +426,54 @@ def test_a_source_directory_that_is_moved_away_does_not_empty_the_target(
     # The next run must not finish what this one has refused to do.
     assert copy(then.url, old.url) == 0
     assert old.call("GET", "a") == b"1"
+
+
+def test_a_node_that_returns_with_an_empty_disk_does_not_empty_the_target(old, follow, tmp_path):
+    with Cluster(tmp_path / "cluster").started(nodes=1) as cluster:
+        (node,) = cluster.nodes
+        url = f"redis://{node['resp']}"
+
+        def restart(*, wiped):
+            cluster.kill(node)
+            if wiped:
+                shutil.rmtree(node["data"])
+            cluster.revive()
+
+        def write(value):
+            with client_at(port_of(node)) as client:
+                sure(lambda: client.set("a", value))
+
+        write(1)
+        with pytest.raises(Refused, match="another store"):
+            follow(
+                url, old.url, lambda: restart(wiped=False), lambda: write(2),
+                lambda: old.call("GET", "a") == b"2", lambda: restart(wiped=True),
+            )  # fmt: skip
+        # The next run must not finish what this one has refused to do.
+        assert copy(url, old.url) == 0
+    assert old.call("GET", "a") == b"2"
+
+
+def test_a_cluster_is_still_followed_through_another_node(old, follow, tmp_path):
+    with Cluster(tmp_path / "cluster").started() as cluster:
+        first, second, _ = cluster.nodes
+        cluster.wait_connected(second)
+        url = f"redis://{first['resp']},{second['resp']}"
+
+        def write(value):
+            with client_at(port_of(second)) as client:
+                sure(lambda: client.set("a", value))
+
+        def lose_first():
+            cluster.launch(second)
+            cluster.wait_connected(second)
+            cluster.kill(first)
+            write(2)
+
+        write(1)
+        cluster.kill(second)  # So the copy begins with the first node.
+        tally, _ = follow(url, old.url, lose_first)
+    assert (tally.different, tally.conflicts, old.call("GET", "a")) == (0, 0, b"2")
 
 
 def test_a_replica_that_becomes_the_master_is_still_followed(old, unusual, new, follow):

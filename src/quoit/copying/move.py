@@ -145,7 +145,7 @@ def _check_direction(source: Store, target: Store) -> None:
 def _resume(source: Store, ledger: Ledger, operator: Operator) -> None:
     identity = ledger.recall("identity") or source.identity
     has_left = patiently(partial(source.has_left, identity, ledger.recall("role") == "replica"))
-    if has_left or (ledger.recall("run_id") or source.run_id) != source.run_id:
+    if has_left or not source.continues(ledger.recall("run_id") or ""):
         # The target may have the only copy of what the earlier run has written.
         ledger.disown()
         operator.say(

@@ -16,13 +16,10 @@ import redis
 from redis import exceptions
 
 from quoit.base import limits
-from quoit.base.errors import QuoitError
 from quoit.client import place as places
 from quoit.client.nodes import Hosts
 from quoit.client.pool import Pool
 from quoit.copying.errors import Denied, Refused, Unreachable, Unsuitable
-from quoit.runtime.disk import RealDisk
-from quoit.storage.identity import IDENTITY_FILE
 
 __all__ = ["Command", "Store", "facts"]
 
@@ -56,8 +53,8 @@ class Store:
     is_quoit          False for Redis and its relatives
     identity          equal for one process, and for a Redis and its replicas
     is_replica        whether it was a replica of another Redis when it had that identity
-    run_id            changes when a Redis restarts, which may cost it its data, and when a directory gets
-                      another store; empty for a cluster of quoit
+    run_id            changes when a Redis restarts, which may cost it its data. For quoit, the numbers of
+                      its data directories, with commas between them; empty for an older release
     has_expire_times  whether it has PEXPIRETIME, which came with Redis 7
     has_field_expiry  whether fields of hashes can expire
     bulk_bytes_max    the longest argument that it accepts
@@ -129,7 +126,7 @@ class Store:
             )
         self.is_quoit = info.get("server_name") == "quoit"
         self._identify(info)
-        self.run_id = self._directory_number() if self.is_quoit else info.get("run_id", "")
+        self.run_id = _run_id(info)
         absent = b"quoit:copy:absent"
         expiry, fields, bulk = self.ask(
             self.db or 0,
@@ -156,24 +153,25 @@ class Store:
         self.identity = info.get("master_replid") or info.get("run_id") or self.name
         self.is_replica = info.get("role") == "slave"
 
-    def _directory_number(self) -> str:
-        """The random number that a `file:` store got at its creation, or "" if that is unknown."""
-        with contextlib.suppress(QuoitError):
-            if self.directory and (stored := IDENTITY_FILE.read(RealDisk(self.directory))):
-                return str(stored.directory)
-        return ""
-
     def may_have_lost_data(self) -> bool:
         """Whether this is a Redis that has restarted since `greet`, or was replaced by another one, or whose
-        master has. Also true for a directory that has another store now: if it is moved or deleted, the next
-        command creates an empty one there."""
+        master has. Also true if another store has taken the place of quoit's: a node that has lost its
+        directory creates an empty one, and so does the next command for a `file:` store."""
         if self.is_quoit:
-            return self._directory_number() != self.run_id
+            run_id = _run_id(self.info("server"))
+            if run_id and not _continues(run_id, self.run_id):
+                return True
+            self.run_id = run_id or self.run_id  # Nodes come and go.
+            return False
         info = self.info("server") | self.info("replication")
         if info.get("run_id", "") != self.run_id or _has_left(info, self.identity, self.is_replica):
             return True
         self._identify(info)  # Redis remembers only one earlier identity.
         return False
+
+    def continues(self, run_id: str) -> bool:
+        """Whether the store surely has the data that it had with this `run_id`. True if that is empty."""
+        return _continues(self.run_id, run_id)
 
     def has_left(self, identity: str, was_replica: bool) -> bool:
         """Whether this is or was a replica, and its data do not continue those it had with this identity.
@@ -183,7 +181,7 @@ class Store:
 
     def how_lost(self) -> str:
         """What has happened if `may_have_lost_data`, in words that follow the store's name."""
-        return "is another store now" if self.directory else "or its master has restarted"
+        return "is another store now" if self.is_quoit else "or its master has restarted"
 
     def has_lost_keys(self) -> bool:
         """Whether damage has cost the node of quoit that answers some keys (runtime/lost.py). False if it
@@ -305,6 +303,15 @@ class Store:
         except (redis.RedisError, OSError) as error:
             is_final = isinstance(error, redis.ResponseError) and not _is_passing(error)
             raise (Refused if is_final else Unreachable)(self.says(error)) from None
+
+
+def _run_id(info: dict[str, str]) -> str:
+    return info.get("quoit_directories" if info.get("server_name") == "quoit" else "run_id", "")
+
+
+def _continues(run_id: str, earlier: str) -> bool:
+    # One directory in common is enough, because nodes refuse a peer that has lost its own.
+    return not earlier or not set(earlier.split(",")).isdisjoint(run_id.split(","))
 
 
 def _has_left(info: dict[str, str], identity: str, was_replica: bool) -> bool:

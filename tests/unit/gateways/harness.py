@@ -167,6 +167,9 @@ class FakeNode:
                         session.sink.fill(ticket, answer)
         return list(touched.values())
 
+    def directories(self) -> list[int]:
+        return [1]
+
     def status(self) -> NodeStatus:
         peers = [
             PeerStatus(n, f"n{n}", "127.0.0.1", 7000 + n, 7100 + n, 7200 + n, n != 3, 0)

@@ -159,6 +159,10 @@ class Teller(Protocol):
         """The users of the cluster."""
         ...
 
+    def directories(self) -> list[int]:
+        """The numbers of the cluster's data directories that this node knows."""
+        ...
+
     def status(self) -> NodeStatus:
         """The node's status, for INFO and CLUSTER."""
         ...

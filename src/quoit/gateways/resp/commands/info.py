@@ -307,6 +307,9 @@ def _answer(
             continue
         if name != "keyspace":
             facts = section(gateway, status)
+            if name == "server":
+                numbers = connection.host.member.directories()
+                facts["quoit_directories"] = ",".join(map(str, numbers))
             if connection.session.led_only:
                 facts |= {key: value for key, value in _AS_CLUSTER.items() if key in facts}
         elif isinstance(counts, bytes):
