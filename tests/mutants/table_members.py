@@ -60,7 +60,7 @@ MEMBER_MUTANTS = [
         what="a living replica is removed while another one is silent, so no quorum is left",
         module="quoit.cluster.membership",
         function="Membership._keeps_quorum",
-        old="if is_heard and self._can_store(operation, after):",
+        old="if is_heard and self._can_store(operation, replica, after):",
         new="if True:",
         checks="EXPECT",
         scenario="removed-beside-a-silent-one",
@@ -95,5 +95,16 @@ MEMBER_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_membership.py::"
         "test_no_healthy_replica_is_given_up_while_the_disk_of_another_one_hangs",
+    ),
+    Mutant(
+        id="xN8b",
+        what="a healthy replica is removed although the quorum then needs a full one that leaves out entries",
+        module="quoit.cluster.membership",
+        function="Membership._can_store",
+        old="storing -= self._left_behind(replica)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_membership.py::"
+        "test_no_healthy_replica_is_given_up_while_a_full_one_leaves_out_entries",
     ),
 ]

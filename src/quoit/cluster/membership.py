@@ -442,27 +442,35 @@ class Membership(Service):
         was planned, and its connections last longer. If the voters do not reply for long, the operation
         fails."""
         is_heard = replica.core.hears(after.voters, now_us)
-        if is_heard and self._can_store(operation, after):
+        if is_heard and self._can_store(operation, replica, after):
             return True
         hanging = [voter for voter in after.voters if operation.hanging.get(voter)]
         if is_heard and hanging:
             operation.waits_for = f"node {hanging[0]}, whose disk hangs"
+        elif full := self._left_behind(replica).intersection(after.voters):
+            operation.waits_for = f"node {min(full)}, whose disk is full"
         else:
             operation.waits_for = "replies of most of the remaining replicas"
         if now_us - operation.since_us > _AWAY_US:
             self._end(operation, "failed", "the remaining replicas would have no quorum")
         return False
 
-    def _can_store(self, operation: Operation, after: Members) -> bool:
+    def _can_store(self, operation: Operation, replica: Replica, after: Members) -> bool:
         """Whether enough of the voters that remain when one leaves have said that their disks work. A node
-        whose disk hangs still replies to its leader. If the quorum needed it, no entry could be committed
-        any more, not even one that removes it."""
+        whose disk hangs or is full still replies to its leader. If the quorum needed one that stores nothing,
+        no entry could be committed any more, not even one that removes it."""
         if operation.steps[operation.step][0] != "leave":
             return True  # The new voter keeps up, so the quorum needs no more of the others than before.
         storing = {node for node, hangs in operation.hanging.items() if not hangs}
+        storing -= self._left_behind(replica)
         storing = storing & self.links.connected.keys() | {self.config.node_id}
         need = quorums(self.config.quorum, len(after.voters)).write
         return len(storing.intersection(after.voters)) >= need
+
+    def _left_behind(self, replica: Replica) -> set[int]:
+        """The nodes with a full disk that lack committed entries. They leave out what does not fit."""
+        core = replica.core
+        return {node for node in self.room.full if core.reached(node) < core.commit_index}
 
     def _hand_over(self, operation: Operation, replica: Replica, node: int, now_us: int) -> None:
         operation.waits_for = f"node {node} to take over"
@@ -522,7 +530,7 @@ class Membership(Service):
         operation = self.operations.get(reply.shard)
         if operation is None or operation.id != reply.operation or operation.state != "running":
             return
-        # A node with a full disk still stores the entries of the replicas that it has.
+        # A node with a full disk still stores entries as long as they fit (see `_left_behind`).
         operation.hanging[peer] = reply.is_blocked and peer not in self.room.full
         if operation.steps[operation.step][1] == peer:
             operation.holds = reply.applied

@@ -219,6 +219,23 @@ def test_a_replica_is_given_up_although_the_disk_of_another_one_is_full(cluster)
     finish(cluster, begin(cluster, "remove-replica", other))
 
 
+def test_no_healthy_replica_is_given_up_while_a_full_one_leaves_out_entries():
+    cluster = Cluster(segment_bytes=1 << 18)
+    client = Client(cluster, cluster.leader())
+    full, healthy = cluster.followers()
+    cluster.disks[full].full()
+    cluster.pass_ms(50)
+    for number in range(20):
+        assert client.ask("SET", f"k{number}", "v" * 20_000) == OK
+    operation = begin(cluster, "remove-replica", healthy)
+    cluster.pass_ms(300)
+    assert client.ask("SET", "k", "v") == OK
+    assert operation.waits_for == f"node {full}, whose disk is full"
+    cluster.disks[full].full(False)
+    cluster.pass_s(3)
+    finish(cluster, operation)
+
+
 def test_no_replica_becomes_a_voter_that_would_cost_the_majority(cluster):
     """Node 4 dies after it has caught up, and so does one of the three voters."""
     dead = next(one for one in (1, 2, 3) if one != cluster.leader())
