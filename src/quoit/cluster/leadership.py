@@ -41,6 +41,7 @@ class Leadership(Service):
     wanted     shard -> its preferred leader, and since when; 0 if it was so at the first check
     retries    shard -> when this node may offer it to its preferred leader again, and how long it waited. A
                node that fetches its data cannot take over, and each offer delays the shard's writes
+    tried      shard -> the successors that this node has tried in vain since it must not lead
     """
 
     def __init__(
@@ -68,6 +69,7 @@ class Leadership(Service):
         self.suspended = bool(founding.missing)
         self.wanted: dict[int, tuple[int, int]] = {}
         self.retries: dict[int, tuple[int, int]] = {}
+        self.tried: dict[int, set[int]] = {}
         self.next_check_us = 0
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
@@ -140,6 +142,9 @@ class Leadership(Service):
         leaves = own is not None and own.state != LIVE
         serving = self.shards.serving
         self.retries = {shard: retry for shard, retry in self.retries.items() if shard in serving}
+        self.tried = {
+            shard: one for shard, one in self.tried.items() if leaves and shard in serving
+        }
         for replica in serving.values():
             preferred = self.preferred(replica)
             known = self.wanted.get(replica.id)
@@ -192,20 +197,28 @@ class Leadership(Service):
         return preferred_leader(state, replica.id, members, set(members.voters))
 
     def _give_away(self, replica: Replica, now_us: int) -> None:
-        """Transfer the leadership to the best node that is connected and live, because this node must not
-        lead."""
-        core, own = replica.core, self.config.node_id
-        up = {*self.links.connected} - {own}
-        up = up - self.room.full or up
-        record = self.cluster.state
-        successor = preferred_leader(record, replica.id, core.members, up)
-        node = record.node(successor)
-        if successor not in up or node is None or node.state != LIVE:
+        """Transfer the leadership to the best live node that keeps up, because this node must not lead. One
+        whose disk hangs may seem to keep up, so each gets its turn before any is tried again."""
+        core, record = replica.core, self.cluster.state
+        if not core.is_leader or core.transfer_to:
             return
-        if core.is_leader and not core.transfer_to:
-            if core.keeps_up(successor):
-                self.trace("give_away", shard=replica.id, to=successor)
-                core.transfer(successor, now_us)
+        up = {*self.links.connected} - {self.config.node_id}
+        up = up - self.room.full or up
+        able = {
+            node.id
+            for node in record.nodes
+            if node.state == LIVE and node.id in up and node.id in core.members.voters
+            if core.keeps_up(node.id) and core.hears((node.id,), now_us)
+        }
+        if not able:
+            return
+        tried = self.tried.setdefault(replica.id, set())
+        if able <= tried:
+            tried.clear()
+        successor = preferred_leader(record, replica.id, core.members, able - tried)
+        tried.add(successor)
+        self.trace("give_away", shard=replica.id, to=successor)
+        core.transfer(successor, now_us)
 
     def _belongs_elsewhere(self, replica: Replica, preferred: int, now_us: int) -> bool:
         """Whether the preferred leader should take over now."""

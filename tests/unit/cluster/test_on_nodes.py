@@ -211,6 +211,23 @@ def test_a_drained_node_keeps_its_replicas_and_leads_nothing(cluster):
     assert any(cluster.leader(shard) == 2 for shard in before)
 
 
+@pytest.mark.parametrize("fault", ["hangs", "silent"])
+def test_a_drained_node_tries_another_successor_if_the_best_one_cannot_take_over(fault):
+    cluster = Cluster(shards=1, meta_shard=True)
+    record = Record(cluster)
+    cluster.pass_ms(300)
+    leader = cluster.leader()
+    best, other = (node for node in record.state.shards[0].replicas if node != leader)
+    record.change(SetState(leader, "draining"))
+    if fault == "hangs":
+        cluster.held = {best}
+    else:
+        cluster.cut = {(best, leader), (best, other)}
+    assert Client(cluster, leader).ask("SET", "k", "v") == OK
+    cluster.pass_s(4)
+    assert cluster.leader() == other
+
+
 def test_a_new_rate_for_moves_is_in_force_as_soon_as_a_node_shows_it(cluster):
     record = Record(cluster)
     for rate in (1234, 99):
