@@ -445,10 +445,10 @@ class ClusterRecord(Service):
         return None
 
     def _returned(self, node: NodeRecord | None) -> bool:
-        """Whether the node was declared dead but has been heard again."""
+        """Whether the node was declared dead but has been heard again, or is this node itself."""
         if node is None or node.state != DEAD:
             return False
-        return node.id in self.liveness.returned()
+        return node.id == self.config.node_id or node.id in self.liveness.returned()
 
 
 def _moved(known: NodeRecord | None, current: NodeRecord) -> bool:

@@ -228,6 +228,18 @@ def test_a_drained_node_tries_another_successor_if_the_best_one_cannot_take_over
     assert cluster.leader() == other
 
 
+def test_a_dead_node_that_leads_the_meta_shard_takes_itself_in_again():
+    """It has won an election before anybody recorded its return, and no live node could take over."""
+    cluster = Cluster(shards=1, meta_shard=True)
+    record = Record(cluster)
+    leader = cluster.leader(META_SHARD)
+    for other in cluster.followers(META_SHARD):
+        record.change(SetState(other, "draining"))
+    record.change(SetState(leader, "dead"))
+    cluster.pass_s(2)
+    assert record.state.node(leader).state == "live"
+
+
 def test_a_new_rate_for_moves_is_in_force_as_soon_as_a_node_shows_it(cluster):
     record = Record(cluster)
     for rate in (1234, 99):
