@@ -104,6 +104,17 @@ FEED_MUTANTS = [
         "test_a_node_that_returns_with_an_empty_disk_does_not_empty_the_target",
     ),
     Mutant(
+        id="xCP4",
+        what="the next run of a copy forgets that its source has followed an empty master",
+        module="quoit.copying.copier",
+        function="Copier._write",
+        old='self._ledger.note("role", "replica")',
+        new="pass",
+        checks="test",
+        test="tests/real/test_copy.py::"
+        "test_a_master_that_was_an_empty_servers_replica_does_not_empty_the_target_later",
+    ),
+    Mutant(
         id="xFE7",
         what="a task commits although it has ended the watch of its key",
         module="quoit.client.once",

@@ -489,6 +489,22 @@ def test_a_replica_that_becomes_the_master_is_still_followed(old, unusual, new, 
     assert (tally.different, tally.conflicts, new.call("GET", "a")) == (0, 0, b"2")
 
 
+def test_a_master_that_was_an_empty_servers_replica_does_not_empty_the_target_later(
+    old, unusual, new, follow
+):
+    unusual.play("CONFIG SET repl-diskless-sync-delay 0 | SET a 1")
+
+    def mistake():
+        unusual.play(f"REPLICAOF 127.0.0.1 {old.url.rpartition(':')[2]}")
+        until(lambda: sure(lambda: unusual.call("DBSIZE"), (redis.RedisError,)) == 0, "it is empty")
+
+    with pytest.raises(Refused, match="may have lost data"):
+        follow(unusual.url, new.url, mistake)
+    unusual.play("REPLICAOF NO ONE")
+    assert copy(unusual.url, new.url) == 0
+    assert new.call("GET", "a") == b"1"
+
+
 def test_a_source_that_has_lost_keys_is_not_copied_without_a_warning(then, new, tmp_path, capsys):
     # This is what the salvage of a damaged engine leaves behind.
     note_loss(tmp_path / "then" / "data.damaged-1", "a bad block", [(b"m\0\0\0", b"m\0\0\1")])

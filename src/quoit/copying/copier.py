@@ -272,6 +272,9 @@ class Copier:
         overwrites = any(theirs is not None and ours != theirs for ours, theirs in pairs.values())
         if overwrites and self._source.may_have_lost_data():
             # The target may have the only copy by now.
+            # A Redis with the same run ID has followed another master. It may be a master again in the next
+            # run, which must compare its identity all the same.
+            self._ledger.note("role", "replica")
             raise Refused(
                 f"{self._source.name} {self._source.how_lost()} and may have lost data; the target still "
                 "has what was copied. If the source's keys are the right ones, go on with --replace"
