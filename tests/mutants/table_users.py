@@ -100,4 +100,9 @@ USER_MUTANTS = [
         "connection.rights, guest=True", "None, guest=True",
         _REVOCATION + "test_a_log_out_does_not_give_a_waiting_command_its_lost_right_back",
     ),
+    _mutant(
+        18, "a change of users does not wait for clients that it disconnects",
+        "gateways.resp.access:Access._drop", "if client.session in self._gone:", "if False:",
+        _REVOCATION + "test_a_change_waits_for_the_writes_of_a_client_that_it_disconnects",
+    ),
 ]  # fmt: skip

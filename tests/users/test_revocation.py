@@ -271,3 +271,32 @@ def test_a_log_out_does_not_give_a_waiting_command_its_lost_right_back(cluster):
     assert shop.take() is None and shop.take()[:6] == "NOPERM"
     assert shop.take() == b"RESET" and shop("GET a").startswith("NOAUTH")
     assert admin("LLEN b") == 1
+
+
+def locked_key(cluster):
+    """A key that a prepared transaction locks until its home has a new leader."""
+    meta = cluster.member(1).status().record.leader
+    home = next(key for key in "abcdefgh" if cluster.leader(key) != meta)
+    key = next(key for key in "abcdefgh" if cluster.leader(key) != cluster.leader(home))
+    node = cluster.member(cluster.leader(key)).node
+    locks = node.serving[node.commands.router.shard(0, key.encode())].locks
+    cluster.line(cluster.leader(home)).send(f"MSET {home} 0 {key} 0")
+    while not locks.intents:
+        assert cluster.step(cluster.end_us(1))
+    cluster.kill(cluster.leader(home))
+    return key
+
+
+@pytest.mark.parametrize("revocation", ["ACL DELUSER shop", "ACL SETUSER shop reset"])
+@pytest.mark.parametrize("reason", ["SUBSCRIBE news", "AUTH other any"])
+def test_a_change_waits_for_the_writes_of_a_client_that_it_disconnects(cluster, reason, revocation):
+    cluster.add("shop", "+@all ~* &news")
+    cluster.add("other", "+ping")
+    key = locked_key(cluster)
+    node = next(one for one in cluster.served if one != cluster.leader(key))
+    shop, admin = cluster.line(node, "shop"), cluster.line(node)
+    shop.send("HELLO 3", f"SET {key} 1", reason)
+    cluster.run(0.01)
+    assert admin(revocation) in (1, b"OK") and shop.pipe.closed
+    assert not shop.connection.session.under_way
+    assert admin("GET", key) == b"1"

@@ -221,7 +221,7 @@ class Access:
             if client.user in replaced and client in self.changing:
                 client.finish()  # It still gets the reply to its own change.
             elif client.user in replaced or self._has_left_something(client, before, replaced):
-                _drop(client)
+                self._drop(client)
                 continue
             if client.guest and self.logins.is_open:
                 self._become(client, DEFAULT)
@@ -260,7 +260,7 @@ class Access:
         """End what the client may no longer do, and wait for its earlier commands."""
         if not _may_listen(client):
             if client not in self.changing:
-                _drop(client)
+                self._drop(client)
                 return
             # It still gets the reply to its own change, but no more messages.
             client.unsubscribe()
@@ -268,6 +268,15 @@ class Access:
             client.finish()
         until_ms = client.host.commands.wall_ms + _DRAIN_MS
         self._draining[client] = (client.next_ticket - (client in self.changing), until_ms)
+
+    def _drop(self, client: "RespConnection") -> None:
+        """Disconnect the client, and wait for those of its commands that have begun. Its blocking command
+        ends now, and not only when the connection has closed."""
+        self.note_gone(client)
+        if client.session in self._gone:
+            self._awaited.setdefault(client.session, client.host.commands.wall_ms + _DRAIN_MS)
+        client.drop()
+        client.host.member.waiting.end(client.session)
 
     def _is_drained(self) -> bool:
         if self._draining:
@@ -328,12 +337,6 @@ def _maybe_replaced(before: dict[str, User], after: dict[str, User]) -> set[str]
 
 def _has_commands(session: Session) -> bool:
     return bool(session.under_way or session.waiting)
-
-
-def _drop(client: "RespConnection") -> None:
-    """Disconnect the client. Its blocking command ends now, and not only when the connection has closed."""
-    client.drop()
-    client.host.member.waiting.end(client.session)
 
 
 def _may_listen(client: "RespConnection") -> bool:
