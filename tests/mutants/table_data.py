@@ -14,12 +14,6 @@ _COMMANDS: dict[str, Any] = {
     "key_bytes": 0, "faults": ["oust"], "fault_gap_us": 1_000_000,
 }  # fmt: skip
 """Random commands, some of them with hundreds of long elements."""
-_POWER_CUTS = {
-    **_COMMANDS, "pipeliners": 6, "commanders": 4, "bulk": False, "think_us": 10_000, "shards": 1,
-    "faults": ["power_cut", "power_cut_all"], "fault_length_us": 300_000, "fault_gap_us": 400_000,
-    "flush_log_bytes": 2_000, "log_tail_entries": 0, "segment_bytes": 8_192, "latency_us": 1_000,
-}  # fmt: skip
-"""Keys expire, engines are flushed often, and the log keeps only what they lack."""
 _MIXED: dict[str, Any] = {
     "safety_us": 4_000_000, "clients": 4, "shards": 1, "mixed_settings": True, "faults": ["jitter"],
 }  # fmt: skip
@@ -53,7 +47,7 @@ DATA_MUTANTS = [
         old="self._settle_index()",
         new="pass",
         checks="COLL",
-        options=_POWER_CUTS,
+        scenario="power-cut-after-expiring-writes",
     ),
     Mutant(
         id="xB4",

@@ -23,7 +23,7 @@ EXPIRY_MUTANTS = [
         old="earliest_ms <= shard_ms <= wall_ms + SKEW_MS",
         new="True",
         checks="EXPECT",
-        scenario="merge-in-another-time",
+        scenario="transaction-by-a-wrong-clock",
     ),
     Mutant(
         id="xC3",

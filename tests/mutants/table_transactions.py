@@ -194,8 +194,8 @@ TRANSACTION_MUTANTS = [
         function="Participant.tick",
         old="now_us >= grant.since_us + _GRANT_US or self._is_over(transaction)",
         new="False",
-        checks="LIVE",
-        options=_KILLS,
+        checks="EXPECT",
+        scenario="locked-by-a-busy-coordinator",
     ),
     Mutant(
         id="xT11",
