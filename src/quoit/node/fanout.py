@@ -307,7 +307,7 @@ class _Any(_FanOut):
     map   how often the map of slots had changed when they were listed
     """
 
-    __slots__ = ("args", "db", "map", "rest")
+    __slots__ = ("args", "db", "map", "proto", "rest")
 
     def __init__(
         self, dispatcher: Dispatcher, session: Session, ticket: int, spec: Spec, args: list[bytes]
@@ -315,6 +315,7 @@ class _Any(_FanOut):
         super().__init__(dispatcher, session, ticket, spec)
         self.args = args
         self.db = session.db
+        self.proto = session.proto
         self.map = dispatcher.router.changes
         self.rest = list(dispatcher.router.database(session.db))
         for last in range(len(self.rest) - 1, 0, -1):
@@ -324,7 +325,7 @@ class _Any(_FanOut):
     def ask(self) -> None:
         """Send the command to the next shard."""
         shard = self.rest.pop()
-        self._send(shard, Item(self, 0, self.spec, self.args, self.db, self.session.proto))
+        self._send(shard, Item(self, 0, self.spec, self.args, self.db, self.proto))
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         self._received(ticket)

@@ -269,3 +269,12 @@ def test_reads_over_several_shards_leave_nothing_behind_at_the_leaders():
         assert client.ask("MGET", *"abcdefgh") == b"*8\r\n" + 8 * b"$-1\r\n"
     accounts = [node.commands.forwarder.origins for node in cluster.nodes.values()]
     assert max(map(len, accounts)) <= 2
+
+
+def test_a_later_hello_does_not_change_the_reply_to_randomkey():
+    cluster = Cluster(shards=3)
+    client = Client(cluster, cluster.follower())
+    ticket = client.send("RANDOMKEY")
+    client.session.proto = 3
+    cluster.run()
+    assert client.replies[ticket] == b"$-1\r\n"
