@@ -419,6 +419,8 @@ class Story:
     def _do_extend(self, step: Step) -> None:
         """Change the time to live of several keys in one transaction."""
         keys = [key.encode() for key in step["keys"]]
+        for key in keys:
+            self.world.workload.db_of.setdefault(key, 0)
         px = _us(step.get("after", 0)) // 1000
         Extender(self.world.workload, self._node(step["node"]), keys, px).act()
 
