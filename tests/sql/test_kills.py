@@ -24,19 +24,20 @@ WRITERS = 8
 KILLS = 5
 ROUNDS = 25
 """So many transfers each writer makes between two kills."""
+Span = tuple[float, float]
 
 
 def write(url: str, who: int, done: Any, over: Any, results: Any) -> None:
     con, dice = quoit.sql.connect(url, "bank", PATIENCE_S), random.Random(who)
     outcomes: dict[str, str] = {}
-    waits: list[float] = []
+    waits: list[Span] = []
     while not over.value:
         name, (giver, taker) = f"{who}:{len(outcomes)}", dice.sample(range(20), 2)
         try:
             with con:
                 began_s = time.monotonic()
                 con.execute("begin immediate")
-                waits.append(time.monotonic() - began_s)
+                waits.append((began_s, time.monotonic()))
                 (money,) = con.execute(
                     "select money from accounts where id = ?", (giver,)
                 ).fetchone()
@@ -53,26 +54,30 @@ def write(url: str, who: int, done: Any, over: Any, results: Any) -> None:
     results.put((who, outcomes, waits))
 
 
-def report(waits: dict[int, list[float]]) -> None:
-    median_s = statistics.median(wait for own in waits.values() for wait in own)
+def report(spans: dict[int, list[Span]], outages: list[Span]) -> None:
+    """Nobody can write without a leader, so the waits that meet an outage have a column of their own."""
+    median_s = statistics.median(end - start for own in spans.values() for start, end in own)
     print(
         f"the median wait is {median_s * 1000:.0f} ms; each writer's waits, as multiples of that:"
     )
-    for who, own in sorted(waits.items()):
-        figures = (
-            statistics.median(own),
-            statistics.mean(own),
-            sorted(own)[len(own) * 9 // 10],
-            max(own),
+    for who, own in sorted(spans.items()):
+        waits: dict[bool, list[float]] = {False: [], True: []}
+        for start, end in own:
+            meets = any(start < back and killed < end for killed, back in outages)
+            waits[meets].append((end - start) / median_s)
+        usual = waits[False]
+        print(
+            f"{who}: {len(own)} turns, mean {statistics.mean(usual + waits[True]):.2f}; "
+            f"with a leader: median {statistics.median(usual):.2f}, longest {max(usual):.1f}; "
+            f"at a kill: longest {max(waits[True], default=0):.1f}"
         )
-        text = "median {:.2f}, mean {:.2f}, 90 % {:.2f}, longest {:.1f}"
-        print(f"{who}: {len(own)} turns,", text.format(*(one / median_s for one in figures)))
 
 
 def test_no_transfer_is_lost_doubled_or_apart_from_its_task(tmp_path: Path) -> None:
     context = multiprocessing.get_context("fork")
     done, over = context.RawArray("i", WRITERS), context.RawValue("b")
     results = context.Queue()
+    outages: list[Span] = []
 
     def progress() -> None:
         wanted = [count + ROUNDS for count in done]
@@ -95,11 +100,13 @@ def test_no_transfer_is_lost_doubled_or_apart_from_its_task(tmp_path: Path) -> N
                 writer.start()
             for _ in range(KILLS):
                 progress()
-                cluster.kill(cluster.leading())
+                leader, killed_s = cluster.leading(), time.monotonic()
+                cluster.kill(leader)
                 total = sure(
                     lambda: column(con, "select sum(money) from accounts"),
                     (sqlite3.OperationalError,),
                 )
+                outages.append((killed_s, time.monotonic()))
                 assert total == [2000]
                 cluster.revive()
             progress()
@@ -122,6 +129,6 @@ def test_no_transfer_is_lost_doubled_or_apart_from_its_task(tmp_path: Path) -> N
     print(
         f"\n{KILLS} leaders were killed:", {outcome: len(names) for outcome, names in named.items()}
     )
-    report({who: waits for who, _, waits in found})
+    report({who: waits for who, _, waits in found}, outages)
     assert len(rows) == len(set(rows))
     assert named["committed"] <= set(rows) <= named["committed"] | named["unknown"]
