@@ -89,7 +89,8 @@ def without_tables(directory: Path, names: list[str]) -> tuple[str, bytes]:
 
     The payload is _DELETED_FILE, level and number for each table, all as varints (db/version_edit.cc)."""
     path, data = _read(directory)
-    data = data[: _valid_end(data)]
+    # RocksDB refuses a record behind the first parts of one that a power cut has torn.
+    data = data[: _valid_end(data, (_FULL, _LAST))]
     payload = b"".join(
         bytes((_DELETED_FILE, 0)) + _varint(int(name.removesuffix(".sst"))) for name in names
     )
@@ -124,17 +125,19 @@ def _read(directory: Path) -> tuple[Path, bytes]:
         return directory, b""
 
 
-def _valid_end(data: bytes) -> int:
-    """The offset of the first record that is incomplete, damaged or of an unusual type."""
-    at = 0
-    while True:
+def _valid_end(data: bytes, kinds: tuple[int, ...] = _ORDINARY) -> int:
+    """The offset behind the last record of these types that comes before the first one that is incomplete,
+    damaged or of an unusual type."""
+    at = end = 0
+    while _has_record(data, at):
+        _, size, kind = _head.unpack_from(data, at)
+        at += _head.size + size
         left = _BLOCK_BYTES - at % _BLOCK_BYTES
         if left < _head.size:
             at += left
-            continue
-        if not _has_record(data, at):
-            return at
-        at += _head.size + _head.unpack_from(data, at)[1]
+        if kind in kinds:
+            end = at
+    return end
 
 
 def _has_any_record(data: bytes, start: int) -> bool:

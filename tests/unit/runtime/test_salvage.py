@@ -733,3 +733,21 @@ def test_zeros_in_front_of_another_table_are_no_torn_tail(tmp_path: Path) -> Non
     manifest.write_bytes(whole[:size].ljust(BLOCK, b"\0") + whole[BLOCK:])
     with pytest.raises(EngineDamaged, match=f"at byte {size}"):
         salvaged(data)
+
+
+def test_tables_can_be_left_out_if_the_manifest_ends_within_a_long_record(tmp_path: Path) -> None:
+    """The part of the record that is in the first block has a checksum of its own."""
+    data = tmp_path / "data"
+    with closing(RocksEngine(str(data))) as engine:
+        for step, key in enumerate((b"m", b"m", b"m" * _BLOCK_BYTES), 1):
+            state = ShardState(applied_index=step, slot_high=16383)
+            engine.write([([], {state_key(0): encode_state(state), key: b"%d" % step})])
+            engine.flush()
+    (manifest,) = data.glob("MANIFEST-*")
+    os.truncate(manifest, _BLOCK_BYTES)
+    sorted(data.glob("*.sst"))[1].write_bytes(bytes(1000))
+    log = ShardRecovery.empty(0)
+    log.compacted, log.entries = (1, 1), entries(2, 5)
+    older = leave_out_newest(data, Recovery({0: log}))
+    assert older is not None
+    assert salvaged(older) == {b"m": b"1"}
