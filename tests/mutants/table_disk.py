@@ -581,7 +581,7 @@ DISK_MUTANTS = [
         id="xE29",
         what="a salvage takes zeros in the middle of the manifest for a torn tail, and drops later tables",
         module="quoit.runtime.manifest",
-        function="_lacks_first_sector",
+        function="_is_torn",
         old="size <= _SHORT_BYTES",
         new="True",
         checks="test",

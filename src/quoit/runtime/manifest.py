@@ -71,16 +71,21 @@ def cut_torn_tail(directory: Path) -> None:
     first, because damage to its last records looks the same. Raises OSError."""
     path, data = _read(directory)
     at = _valid_end(data)
-    if at < len(data) and (not _has_any_record(data, at) or _lacks_first_sector(data, at)):
+    if at < len(data) and _is_torn(data, at):
         os.truncate(path, at)
 
 
-def _lacks_first_sector(data: bytes, start: int) -> bool:
-    """Whether the last write began at `start`, and only its later sectors have reached the disk. These can
-    have whole records: the later parts of a long one, and the short one with which each flush ends."""
-    if any(data[start : start + _SECTOR_BYTES - start % _SECTOR_BYTES]):
+def _is_torn(data: bytes, start: int) -> bool:
+    """Whether the bytes from `start` on can be one write of which not all sectors have reached the disk.
+    Behind a missing sector there can be whole records: the later parts of a long one, and the short one with
+    which each flush ends."""
+    records = [at for at in range(start, len(data)) if _has_record(data, at)]
+    if not records:
+        return True
+    sectors = range(start - start % _SECTOR_BYTES, records[0], _SECTOR_BYTES)
+    if all(any(data[max(start, at) : at + _SECTOR_BYTES]) for at in sectors):
         return False
-    heads = (_head.unpack_from(data, at) for at in range(start, len(data)) if _has_record(data, at))
+    heads = (_head.unpack_from(data, at) for at in records)
     return all(kind in (_MIDDLE, _LAST) or size <= _SHORT_BYTES for _, size, kind in heads)
 
 

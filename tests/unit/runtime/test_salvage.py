@@ -751,3 +751,19 @@ def test_tables_can_be_left_out_if_the_manifest_ends_within_a_long_record(tmp_pa
     older = leave_out_newest(data, Recovery({0: log}))
     assert older is not None
     assert salvaged(older) == {b"m": b"1"}
+
+
+def test_a_power_cut_may_take_only_the_middle_of_what_a_flush_adds_to_the_manifest(
+    tmp_path: Path,
+) -> None:
+    data, after = tmp_path / "data", tmp_path / "after" / "data"
+    with closing(SparedEngine(str(data))) as engine:
+        model = flush_records(engine, 0)
+        shutil.copytree(data, after)
+        engine.write([([], {b"m" * BLOCK: b"long"})])
+        engine.flush()
+    (manifest,) = after.glob("MANIFEST-*")
+    whole = (data / manifest.name).read_bytes()
+    manifest.write_bytes(whole[:BLOCK] + bytes(BLOCK) + whole[2 * BLOCK :])
+    assert is_damaged(after)
+    assert salvaged(after) == model
