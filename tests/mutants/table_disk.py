@@ -588,4 +588,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_salvage.py::"
         "test_zeros_in_front_of_another_table_are_no_torn_tail",
     ),
+    Mutant(
+        id="xE30",
+        what="the half copy of an interrupted salvage becomes the engine if `data` is missing",
+        module=_QUARANTINE,
+        function="Quarantine._salvage",
+        old="note.copied and fresh.exists()",
+        new="fresh.exists()",
+        checks="test",
+        test="tests/unit/runtime/test_quarantine.py::"
+        "test_half_a_copy_does_not_replace_data_that_somebody_has_moved_away",
+    ),
 ]

@@ -120,7 +120,7 @@ class Quarantine:
             self.advice = _STAYS
             if not alone:
                 return False
-        note = _Note([*recent, wall_ms], self._note.reason, self._note.waits, self._note.salvages)
+        note = msgspec.structs.replace(self._note, found_ms=[*recent, wall_ms])
         if engine and alone:
             # The path may be another one in the next process (see DirectoryLock.place).
             note.salvages = str(error).replace(f"{self._path}/", "")
@@ -203,8 +203,9 @@ class Quarantine:
                 raise
             self._rename(data, kept)
             logger.warning("engine_salvaged", kept=kept.name, lost=len(lost), from_log=from_log)
-        # After a crash between the two renames, only this one is left to do.
-        if fresh.exists():
+        # After a crash between the two renames, only this one is left to do. If somebody has removed `data`
+        # after an earlier crash, the copy is incomplete.
+        if note.copied and fresh.exists():
             self._rename(fresh, data)
         self._write(_Note(note.found_ms, note.reason, note.waits))
 

@@ -178,6 +178,31 @@ def test_a_salvage_without_room_leaves_no_half_copy(tmp_path, monkeypatch):
     assert [path.name for path in tmp_path.glob("data*")] == ["data"]
 
 
+def test_half_a_copy_does_not_replace_data_that_somebody_has_moved_away(tmp_path):
+    """It would have the applied index of all data, so nobody would notice that keys are missing."""
+    store(tmp_path)
+    (tmp_path / "data.new").mkdir()
+    (tmp_path / "data").rename(tmp_path / "elsewhere")
+    opened(tmp_path).repair(lambda: Recovery({}), 1)
+    assert not (tmp_path / "data").exists()
+
+
+def test_other_damage_between_the_renames_of_a_salvage_does_not_cost_the_copy(tmp_path):
+    store(tmp_path)
+    first = opened(tmp_path)
+
+    def crashing(old, new):
+        old.rename(new)
+        raise DiskFault("crash")
+
+    first._rename = crashing
+    with pytest.raises(DiskFault):
+        first.repair(lambda: Recovery({}), 1)
+    assert opened(tmp_path).found(Corruption("log"), 2000, alone=True)
+    opened(tmp_path).repair(lambda: Recovery({}), 1)
+    assert stored(tmp_path) == b"one"
+
+
 def test_nothing_is_set_aside_for_other_reasons(tmp_path):
     for error in (Diverged("digest"), DiskFault("sync"), ValueError("bug")):
         assert not opened(tmp_path).found(error, 1000)
