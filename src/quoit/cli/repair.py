@@ -102,6 +102,7 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
     from quoit.runtime.disk import RealDisk
     from quoit.runtime.manifest import check_manifest
     from quoit.runtime.nodes_file import config_of, read_view
+    from quoit.runtime.quarantine import lacks_salvaged_data
     from quoit.shard.bridging import Bridged
     from quoit.storage.engine import RocksEngine
 
@@ -112,6 +113,11 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
             raise BadRequest(
                 "the node has peers, so it needs no repair: start it, and they bring it up to date. Only "
                 "voters do that, so if it is the only voter of a shard that stays damaged, restore a backup"
+            )
+        if lacks_salvaged_data(directory):
+            raise BadRequest(
+                "the node stopped while it was salvaging damaged data; nothing was changed. Start it, so "
+                "that it completes the salvage. It says so if it still needs a repair"
             )
         kept = _keep(directory) if accept_loss else None
         data = directory / "data"

@@ -41,7 +41,7 @@ from quoit.runtime.spares import read_own
 from quoit.storage.api import Recovery
 from quoit.storage.small_file import read_file, replace_file
 
-__all__ = ["Quarantine"]
+__all__ = ["Quarantine", "lacks_salvaged_data"]
 
 _PEERS = "; it starts again, and its peers repair the damage"
 _ALONE = "; it starts again, and keeps all data that can still be read"
@@ -80,6 +80,12 @@ class _Note(msgspec.Struct):
     waits: bool = False
     salvages: str = ""
     copied: int = 0
+
+
+def lacks_salvaged_data(directory: Path) -> bool:
+    """Whether a salvage has ended between its two renames. Until `Quarantine.repair` has completed it, nobody
+    may open the engine, because that would create an empty one in the place of the copy."""
+    return (directory / _FRESH).exists() and not (directory / _DATA).exists()
 
 
 class Quarantine:

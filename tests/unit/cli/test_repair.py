@@ -129,6 +129,18 @@ def test_a_node_with_peers_is_left_alone(
     assert main.dispatch(["repair", str(directory / "log")]) == 4
 
 
+@pytest.mark.parametrize("more", [[], ["--accept-loss"]])
+def test_a_salvage_that_ended_between_its_renames_is_left_to_the_node(
+    directory: Path, capsys: pytest.CaptureFixture[str], more: list[str]
+) -> None:
+    """An empty engine in `data` would keep the node from renaming the copy."""
+    (directory / "data").rename(directory / "data.new")
+    assert main.dispatch(["repair", str(directory), *more]) == 1
+    assert "while it was salvaging" in capsys.readouterr().err
+    assert not (directory / "data").exists()
+    assert not (directory / "before-repair").exists()
+
+
 def test_the_server_of_a_directory_says_at_once_what_is_missing(
     directory: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
