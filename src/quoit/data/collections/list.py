@@ -1,6 +1,7 @@
 """A list of values. The record contains [next free page number, root of the tree] (tree.py)."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import islice
 
 import msgspec
 
@@ -13,6 +14,7 @@ __all__ = ["List"]
 
 _VALUES_PER_PAGE = 16
 """A rough estimate for short values."""
+_VALUE_HEAD_BYTES = 2
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(tuple[int, Leaf | Inner]).decode
@@ -65,9 +67,10 @@ class List(Collection):
     def keep(self, first: int, end: int) -> None:
         """Remove all values except those with first <= rank < end."""
         length = len(self)
-        if max(end - first, 0) < length // 2 and self.pages.generation:
-            # Writing the remaining pages again is cheaper than deleting the others.
-            self._replace(self.slice(first, end))
+        kept = max(end - first, 0)
+        # Writing the remaining pages again is cheaper than deleting many more.
+        is_mostly_gone = kept < length // 2 and self.pages.generation
+        if is_mostly_gone and self._replace(islice(self.walk(first), kept)):
             return
         if end < length:
             self.splice(end, length - end, [])
@@ -79,15 +82,25 @@ class List(Collection):
         if len(ranks) * _VALUES_PER_PAGE > len(self):
             # Nearly every page changes, so write the whole list again instead of one page per value.
             gone = set(ranks)
-            self._replace([value for rank, value in enumerate(self.walk()) if rank not in gone])
-            return
+            if self._replace(value for rank, value in enumerate(self.walk()) if rank not in gone):
+                return
         for rank in reversed(ranks):
             self.splice(rank, 1, [])
 
-    def _replace(self, values: list[bytes]) -> None:
+    def _replace(self, values: Iterable[bytes]) -> bool:
+        """Write the list anew with these values. If they fit into no batch, return False and change
+        nothing."""
+        room = self.view.bytes_max // 8 * 7  # The rest is for the addresses of the pages.
+        found = []
+        for value in values:
+            room -= len(value) + _VALUE_HEAD_BYTES
+            if room < 0:
+                return False
+            found.append(value)
         self.pages.start_over()
         self._tree = Tree(self.pages, 0, sorted_=False)
-        self.splice(0, 0, values)
+        self.splice(0, 0, found)
+        return True
 
     def save(self) -> None:
         """Write all changes. If the list is empty, delete the key."""
