@@ -92,7 +92,8 @@ def _observed(
     context: Context,
 ) -> bytes:
     db = context.db
-    keys = keys_of(spec, args) if spec.write else []
+    # The commands that a script calls have their own events.
+    keys = keys_of(spec, args) if spec.write and spec.group != "scripting" else []
     if spec.name not in _PUSH_FIRST:  # A list that is rotated has both events.
         keys = list(dict.fromkeys(keys))
     before = [view.version(db, key) for key in keys]
