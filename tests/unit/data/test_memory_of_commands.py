@@ -93,3 +93,11 @@ def test_a_sorted_set_that_fits_into_no_batch_is_refused_before_it_is_built(
     shard.run("SADD", "set", *range(8_000))
     monkeypatch.delattr(SortedSet, "replace")
     assert shard.run("ZUNIONSTORE", "to", 1, "set").startswith(b"-ERR too much would change")
+
+
+@pytest.mark.parametrize("command", ["PFCOUNT", "PFMERGE"])
+def test_counters_are_merged_one_after_the_other(shard: Shard, command: str) -> None:
+    shard.run("PFADD", "dense", *range(3_000))
+    for number in range(TIMES):
+        shard.run("COPY", "dense", number)
+    assert run_in_little_memory(shard, command, *range(TIMES))[:1] != b"-"

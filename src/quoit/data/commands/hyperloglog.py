@@ -240,12 +240,17 @@ def _highest(left: bytes, right: bytes) -> bytes:
     return (one & mask | other & ~mask).to_bytes(_REGISTERS, "little")
 
 
-def _merged(view: View, counters: list[bytes]) -> bytes:
-    registers = bytes(_REGISTERS)
-    for value in counters:
-        view.spend(WALK_WORK)
-        registers = _highest(registers, _registers(value))
-    return registers
+def _merged(view: View, db: int, keys: list[bytes]) -> tuple[bytes, bool]:
+    """(the highest rank of each register, whether one of the counters is dense). Reads one counter after the
+    other, because all together may not fit into the memory."""
+    registers, is_dense = bytes(_REGISTERS), False
+    for key in dict.fromkeys(keys):
+        value, _ = _counter(view, db, key)
+        if value is not None:
+            view.spend(WALK_WORK)
+            registers = _highest(registers, _registers(value))
+            is_dense = is_dense or value[4] == 0
+    return registers, is_dense
 
 
 def _sigma(share: float) -> float:
@@ -339,13 +344,16 @@ def pfadd(view: View, args: list[bytes], context: Context) -> bytes:
 )
 def pfcount(view: View, args: list[bytes], context: Context) -> bytes:
     """PFCOUNT key [key ...]."""
-    found = [_counter(view, context.db, key)[0] for key in dict.fromkeys(args[1:])]
-    counters = [value for value in found if value is not None]
-    if not counters:
+    if len(args) > 2:
+        registers, _ = _merged(view, context.db, args[1:])
+        return resp.integer(_estimate(registers))
+    value, _ = _counter(view, context.db, args[1])
+    if value is None:
         return resp.ZERO
-    if len(args) == 2 and not counters[0][_HEAD_BYTES - 1] & 0x80:
-        return resp.integer(int.from_bytes(counters[0][8:_HEAD_BYTES], "little"))
-    return resp.integer(_estimate(_merged(view, counters)))
+    if not value[_HEAD_BYTES - 1] & 0x80:
+        return resp.integer(int.from_bytes(value[8:_HEAD_BYTES], "little"))
+    view.spend(WALK_WORK)
+    return resp.integer(_estimate(_registers(value)))
 
 
 @command(
@@ -361,9 +369,8 @@ def pfcount(view: View, args: list[bytes], context: Context) -> bytes:
 )
 def pfmerge(view: View, args: list[bytes], context: Context) -> bytes:
     """PFMERGE target [key ...]."""
-    found = [_counter(view, context.db, key) for key in dict.fromkeys(args[1:])]
-    counters = [value for value, _ in found if value is not None]
-    registers = _merged(view, counters)
-    merged = _dense(registers) if any(value[4] == 0 for value in counters) else _sparse(registers)
-    view.put(context.db, args[1], STRING, bytes(merged), found[0][1])
+    _, expire_ms = _counter(view, context.db, args[1])
+    registers, is_dense = _merged(view, context.db, args[1:])
+    merged = _dense(registers) if is_dense else _sparse(registers)
+    view.put(context.db, args[1], STRING, bytes(merged), expire_ms)
     return resp.OK
