@@ -69,17 +69,22 @@ def _segments(pattern: bytes) -> list[list[_Token]]:
 
 
 class _Segment:
-    """A sequence of tokens without a star. `literal` is set if all of them are plain bytes."""
+    """A sequence of tokens without a star. `literal` is set if all of them are plain bytes.
 
-    __slots__ = ("_masks", "_rest", "length", "literal", "tokens")
+    _masks  the distinct sets of tokens that match a byte, with one bit for each token; empty until `find`
+            needs them
+    _kinds  byte -> its index in `_masks`. A mask for each byte would take thirty times the memory
+    """
+
+    __slots__ = ("_kinds", "_masks", "length", "literal", "tokens")
 
     def __init__(self, tokens: list[_Token]) -> None:
         self.tokens = tokens
         self.length = len(tokens)
         plain = [token for token in tokens if isinstance(token, int)]
         self.literal = bytes(plain) if len(plain) == len(tokens) else None
-        self._masks: dict[int, int] = {}
-        self._rest = 0
+        self._masks: tuple[int, ...] = ()
+        self._kinds = b""
 
     def at(self, subject: bytes, start: int) -> bool:
         """Whether the segment matches at `start`. The subject must be long enough."""
@@ -97,30 +102,31 @@ class _Segment:
         if self.literal is not None:
             found = subject.find(self.literal, start, end)
             return found if found < 0 else found + self.length
-        if not self._masks and not self._rest:
+        if not self._masks:
             self._prepare()
-        masks, rest = self._masks, self._rest
+        masks, kinds = self._masks, self._kinds
         goal = 1 << (self.length - 1)
         state = 0
         for at in range(start, end):
-            state = (state << 1 | 1) & masks.get(subject[at], rest)
+            state = (state << 1 | 1) & masks[kinds[subject[at]]]
             if state & goal:
                 return at + 1
         return -1
 
     def _prepare(self) -> None:
-        """Compute for each byte the tokens that match it. `_rest` is for bytes that only `?` matches."""
-        masks = self._masks
-        bit = 1
+        """Compute for each byte the tokens that match it."""
+        masks = [0] * len(_ANY)
+        questions, bit = 0, 1
         for token in self.tokens:
             if token is _ANY:
-                self._rest |= bit
+                questions |= bit
             else:
                 for byte in (token,) if isinstance(token, int) else token:
-                    masks[byte] = masks.get(byte, 0) | bit
+                    masks[byte] |= bit
             bit <<= 1
-        for byte in masks:
-            masks[byte] |= self._rest
+        kinds = {mask: kind for kind, mask in enumerate(dict.fromkeys(masks))}
+        self._kinds = bytes(map(kinds.__getitem__, masks))
+        self._masks = tuple([mask | questions for mask in kinds])
 
 
 class Glob:

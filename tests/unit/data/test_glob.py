@@ -82,3 +82,15 @@ def test_a_pattern_takes_little_more_memory_than_its_classes_need():
     finally:
         tracemalloc.stop()
     assert size < 500_000 and glob.matches(b"b" * 1000)
+
+
+@pytest.mark.parametrize("unit", [b"*[^a]", b"*[b-\xff]?"])
+def test_a_pattern_stays_small_when_it_is_used(unit):
+    tracemalloc.start()
+    try:
+        glob = Glob(unit * 200 + b"*")
+        assert glob.matches(b"b" * 400)
+        size = tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+    assert size < 300_000
