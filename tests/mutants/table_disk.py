@@ -439,6 +439,17 @@ DISK_MUTANTS = [
         test=_TEST_DIGESTS + "test_a_follower_that_differs_stops_and_says_what_to_do",
     ),
     Mutant(
+        id="xE16b",
+        what="a wrong leader and its learner stop the majority of the voters",
+        module="quoit.node.services.digests",
+        function="Digests._compare",
+        old="votes.count(found[own]) < most",
+        new="2 * len(against) > len(heard)",
+        checks="test",
+        test=_TEST_DIGESTS
+        + "test_a_learner_with_the_wrong_data_of_the_leader_does_not_outvote_the_others",
+    ),
+    Mutant(
         id="xE17",
         what="a lost key passes for one that never existed",
         module=_LOST,

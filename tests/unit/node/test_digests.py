@@ -117,6 +117,23 @@ def test_nobody_stops_before_a_majority_of_all_replicas_agrees(size):
             cluster.pass_ms(2 * INTERVAL_MS)
 
 
+def test_a_learner_with_the_wrong_data_of_the_leader_does_not_outvote_the_others():
+    """A learner gets its data from the leader, so it has the same damage."""
+    cluster = Cluster(4, replication_factor=3, digest_interval_us=INTERVAL_MS * 1_000)
+    leader = cluster.leader()
+    Client(cluster, leader).ask("SET", "k500", "value")
+    core = cluster.nodes[leader].replicas[0].core
+    (learner,) = set(cluster.nodes).difference(core.members.voters)
+    core.change(core.members.with_learner(learner), cluster.clock.us)
+    cluster.run()
+    digests = cluster.members[leader].digests
+    others = [voter for voter in core.members.voters if voter != leader]
+    with pytest.raises(Diverged, match=f"remove-replica 0 {leader}"):
+        for node in (leader, learner, *others):
+            digests._compare(0, 1, node, b"right" if node in others else b"wrong")
+    assert counted(cluster, "digests_differ") == 0
+
+
 def test_of_two_the_follower_stops():
     cluster = a_cluster(2)
     corrupt(cluster, cluster.leader())

@@ -189,11 +189,16 @@ class Digests(Service):
         heard = [node for node in found if node not in observers]
         against = [node for node in different if node not in observers]
         votes = [found[voter] for voter in voters if voter in found]
-        if max(map(votes.count, votes), default=0) < quorum_size(len(voters)):
+        most = max(map(votes.count, votes), default=0)
+        if most >= quorum_size(len(voters)):
+            # Learners do not count against a majority of the voters, because they copy the leader's data.
+            is_wrong = votes.count(found[own]) < most
+        else:
             is_tie = 2 * len(against) == len(heard) > 2
             if is_tie or len(heard) < len(everyone) - len(observers):
                 return  # The missing digests, or the next comparison, may tell which ones are right.
-        if 2 * len(against) > len(heard):
+            is_wrong = 2 * len(against) > len(heard)
+        if is_wrong:
             raise Diverged(_MESSAGE.format(shard=shard, index=index, node=own))
         for peer in different:
             self.counters["digests_differ"] += 1
