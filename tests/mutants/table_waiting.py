@@ -276,5 +276,15 @@ WAITING_MUTANTS = [
         test=_TEST_GONE
         + "test_nothing_runs_behind_a_blocking_command_whose_client_the_node_disconnects",
     ),
+    Mutant(
+        id="xW44c",
+        what="the commands behind a reader of changes run when their client hangs up",
+        module=_WAITING,
+        function="Waiting.has_waited",
+        old="is_long and not session.ended",
+        new="False",
+        checks="test",
+        test=_TEST_GONE + "test_nothing_runs_behind_a_reader_of_changes_whose_client_hangs_up",
+    ),
     *MESSAGE_MUTANTS,
 ]

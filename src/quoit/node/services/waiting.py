@@ -384,9 +384,13 @@ class Waiting(Service):
             self._gone[session] = None
 
     def has_waited(self, session: Session) -> bool:
-        """Whether the session has a blocking command that is in line."""
+        """Whether the session has a blocking command that is in line, or whose first attempt has lasted long
+        while the client could still send. A reader of changes waits in its attempt (feed.py)."""
         wait = self.of.get(session)
-        return wait is not None and wait.has_waited
+        if wait is None:
+            return False
+        is_long = 0 < wait.stuck_us <= self.clock.now_us()
+        return wait.has_waited or (is_long and not session.ended)
 
     def dismiss(self, session: Session) -> None:
         """End the wait of a client that the node disconnects. An element that it has taken goes back."""
