@@ -286,5 +286,16 @@ WAITING_MUTANTS = [
         checks="test",
         test=_TEST_GONE + "test_nothing_runs_behind_a_reader_of_changes_whose_client_hangs_up",
     ),
+    Mutant(
+        id="xW44d",
+        what="a transaction publishes behind a blocking command whose client has gone",
+        module="quoit.gateways.resp.transaction",
+        function="Transaction._begin",
+        old="self._connection.session.given_up",
+        new="False",
+        checks="test",
+        test=_TEST_GONE
+        + "test_a_transaction_of_messages_publishes_nothing_behind_a_blocking_command_that_is_given_up",
+    ),
     *MESSAGE_MUTANTS,
 ]

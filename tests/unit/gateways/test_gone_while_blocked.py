@@ -225,3 +225,18 @@ def test_nothing_runs_behind_a_reader_of_changes_whose_client_hangs_up(how: str)
     host.cluster.pass_ms(300)
     assert other.run("LLEN", "mails") == b":1\r\n"
     assert not host.member.waiting.of
+
+
+@pytest.mark.parametrize("how", ["eof_received", "leave", "kill"])
+def test_a_transaction_of_messages_publishes_nothing_behind_a_blocking_command_that_is_given_up(
+    how: str,
+) -> None:
+    host = Host()
+    worker, subscriber = host.client(), host.client()
+    subscriber.run("SUBSCRIBE", "news")
+    transaction = encode("MULTI") + encode("PUBLISH", "news", "done") + encode("EXEC")
+    worker.raw(encode("BLPOP", "jobs", 0) + transaction)
+    getattr(worker.connection, how)()
+    host.turn()
+    worker.lost()
+    assert not subscriber.taken()

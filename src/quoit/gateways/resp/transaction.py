@@ -32,6 +32,7 @@ _COMMAND_BYTES = 150
 """What a queued command takes besides its arguments."""
 _REVOKED = "NOPERM the rights have changed since MULTI, so nothing was run: "
 _TOO_BIG = "ERR this transaction is too big and will be discarded"
+_GIVEN_UP = b"-ERR this connection is being closed; nothing was run\r\n"
 
 
 class Transaction:
@@ -113,7 +114,7 @@ class Transaction:
             connection.change_reply(ticket, self.complete)
         elif answer is None:
             connection.publishing = (ticket, self)
-        elif (reply := connection.run_in_order(ticket, partial(self.complete, answer))) is not None:
+        elif (reply := connection.run_in_order(ticket, partial(self._begin, answer))) is not None:
             return reply
         # Later commands may depend on a SELECT that has not run so far.
         connection.completing = self._holds = has_own
@@ -122,6 +123,10 @@ class Transaction:
     def _denial(self, rights: Rights) -> Denial | None:
         """Why a command may not run any more. The rights may have changed since it was queued."""
         return next(filter(None, (rights.denial(*command) for command in self.commands())), None)
+
+    def _begin(self, answer: bytes) -> bytes:
+        """Run a transaction of which the node runs nothing, unless its client may send it again."""
+        return self.complete(_GIVEN_UP if self._connection.session.given_up else answer)
 
     def complete(self, answer: bytes) -> bytes:
         """Run the gateway's own commands, and insert their replies into the node's array. Note what its
