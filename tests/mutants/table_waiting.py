@@ -297,5 +297,16 @@ WAITING_MUTANTS = [
         test=_TEST_GONE
         + "test_a_transaction_of_messages_publishes_nothing_behind_a_blocking_command_that_is_given_up",
     ),
+    Mutant(
+        id="xW44e",
+        what="the messages before a blocking command are lost when their client hangs up",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._run_before_wait",
+        old="self._ordered[0][0] < blocking",
+        new="False",
+        checks="test",
+        test=_TEST_GONE
+        + "test_the_messages_before_a_blocking_command_are_published_although_its_client_hangs_up",
+    ),
     *MESSAGE_MUTANTS,
 ]

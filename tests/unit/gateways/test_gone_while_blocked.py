@@ -240,3 +240,23 @@ def test_a_transaction_of_messages_publishes_nothing_behind_a_blocking_command_t
     host.turn()
     worker.lost()
     assert not subscriber.taken()
+
+
+@pytest.mark.parametrize("how", ["eof_received", "lost"])
+def test_the_messages_before_a_blocking_command_are_published_although_its_client_hangs_up(
+    how: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """They wait for later passes of the event loop if they have many receivers."""
+    host = Host()
+    worker, subscriber = host.client(), host.client()
+    subscriber.run("SUBSCRIBE", "news")
+    before = encode("SET", "a", 1) + encode("PUBLISH", "news", "before") * 3
+    worker.send(before + encode("BLPOP", "jobs", 0) + encode("PUBLISH", "news", "after"))
+    monkeypatch.setattr(host.gateway.intake, "give_way", lambda go_on: True)
+    host.turn()
+    if how != "lost":
+        worker.connection.eof_received()
+        assert worker.taken() == b"+OK\r\n" + b":1\r\n" * 3
+    worker.lost()
+    messages = subscriber.taken()
+    assert messages.count(b"before") == 3 and b"after" not in messages

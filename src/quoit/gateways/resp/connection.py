@@ -257,6 +257,7 @@ class RespConnection:
         # must be no cycle of references, and the node may keep only the session, for commands under way.
         self.session.forget_sink()
         if self._waiting and self.host.member.waiting.has_waited(self.session):
+            self._run_before_wait()
             self.session.given_up = True  # See `stop_blocking`.
         stays_open = self._leave_to_transaction()
         while self._ordered:
@@ -306,6 +307,8 @@ class RespConnection:
         waiting = self.host.member.waiting
         has_more = len(self._slots) > 1 or self._backlog or self._reading_paused
         if has_more and waiting.has_waited(self.session):
+            self._run_before_wait()
+            self._send()
             # As in Redis, the later commands never run. Nobody would get their replies.
             waiting.dismiss(self.session)
             self.close()
@@ -313,6 +316,17 @@ class RespConnection:
             self.session.ended = True
             waiting.end(self.session)
         self.host.kick()
+
+    def _run_before_wait(self) -> None:
+        """Run the gateway's commands that precede the blocking one. They only wait for a later pass of the
+        event loop."""
+        blocking = self.host.member.waiting.of[self.session].item.ticket
+        # A turn in between could end the wait, and begin the later commands.
+        was_running, self._running = self._running, True
+        while self._ordered and self._ordered[0][0] < blocking:
+            ticket, run = self._ordered.popleft()
+            self.fill(ticket, run())
+        self._running = was_running
 
     def data_received(self, data: bytes) -> None:
         gateway = self.gateway
