@@ -420,7 +420,9 @@ class Story:
         """Change the time to live of several keys in one transaction."""
         keys = [key.encode() for key in step["keys"]]
         for key in keys:
-            self.world.workload.db_of.setdefault(key, 0)
+            if key not in self.world.workload.db_of:
+                self.world.workload.db_of[key] = 0
+                self.world.history.expiring[key] = None
         px = _us(step.get("after", 0)) // 1000
         Extender(self.world.workload, self._node(step["node"]), keys, px).act()
 
