@@ -464,3 +464,14 @@ def test_a_thread_that_looks_for_news_does_not_take_the_reply_to_a_pipeline(
     monkeypatch.setattr(target, name, look_late)
     assert not connection.can_read()
     assert proxy.read_response() == 1
+
+
+def test_one_message_may_name_several_keys_of_a_cached_reply(url: str) -> None:
+    """redis-py removes that reply once for each key, fails the second time, and keeps the other values."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.mset({"{x}a": 1, "{x}b": 1})
+    assert (db.mget("{x}a", "{x}b"), db.get("{x}b")) == ([b"1", b"1"], b"1")
+    pipeline = db.pipeline(transaction=False).mset({"{x}a": 2, "{x}b": 2})
+    assert pipeline.incr("count").execute() == [True, 1]
+    assert db.echo("x") == b"x"
+    until(lambda: db.get("{x}b") == b"2", "the new value")

@@ -61,5 +61,8 @@ class Caching(CacheProxyConnection):
         super().send_packed_command(command, check_health)
 
     def _on_invalidation_callback(self, data: Any) -> Any:
-        super()._on_invalidation_callback(data)
+        # redis-py raises KeyError if a message names two keys of the same reply, such as that to an MGET.
+        kind, keys = data
+        for part in [None] if keys is None else [[key] for key in keys]:
+            super()._on_invalidation_callback([kind, part])
         return NEWS
