@@ -30,6 +30,10 @@ _CHANGED = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n"
 cache = pytest.importorskip("redis.cache", reason="this redis-py has no cache")
 
 
+class InterruptedByLimit(Exception):
+    """What a time limit of the program raises."""
+
+
 @pytest.fixture(params=["memory", "file"])
 def url(request: pytest.FixtureRequest, tmp_path: Any) -> str:
     if request.param == "file":
@@ -475,3 +479,25 @@ def test_one_message_may_name_several_keys_of_a_cached_reply(url: str) -> None:
     assert pipeline.incr("count").execute() == [True, 1]
     assert db.echo("x") == b"x"
     until(lambda: db.get("{x}b") == b"2", "the new value")
+
+
+@pytest.mark.parametrize("is_before_reply", [False, True])
+def test_an_exception_while_news_are_handled_reaches_the_program(
+    url: str, is_before_reply: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """redis-py's parser would only log it and return None, and the cache would keep the old value."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1)
+    assert db.get("a") == b"1"
+
+    def interrupt(keys: Any) -> None:
+        monkeypatch.undo()
+        raise InterruptedByLimit
+
+    monkeypatch.setattr(db.get_cache(), "delete_by_redis_keys", interrupt)
+    quoit.connect(url).set("a", 2)
+    (connection,) = db.connection_pool._available_connections
+    until(connection.can_read, "the news")
+    with pytest.raises(InterruptedByLimit):
+        db.pipeline().incr("count").execute() if is_before_reply else db.get("a")
+    assert [db.echo("x"), db.get("a")] == [b"x", b"2"]

@@ -212,4 +212,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_cache.py::test_a_cached_key_expires_although_no_command_is_sent",
     ),
+    Mutant(
+        id="xA13",
+        what="redis-py's cache keeps a value whose news were interrupted",
+        module="quoit.client.memory",
+        function="MemoryConnection.read_response",
+        old="self.forget_cached()",
+        new="pass",
+        checks="test",
+        test="tests/client/test_cache.py::"
+        "test_an_exception_while_news_are_handled_reaches_the_program",
+    ),
 ]

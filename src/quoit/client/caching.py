@@ -31,7 +31,7 @@ class Caching(CacheProxyConnection):
         # common lock could be taken in another order than the pool's.
         proxy._cache_lock = lock
         proxy._cached_db = proxy._conn.db
-        proxy._conn.has_cache = True
+        proxy._conn.serve_cache()
 
     @property
     def retry(self) -> Any:

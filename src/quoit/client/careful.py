@@ -592,7 +592,9 @@ class Careful(_Rule, ConnectionBase):
         if not (self._unread or kwargs.get("push_request")) and (words := self.unsent()):
             self.send_command(*words)
         try:
-            if self.has_cache and self._unread > 0 and not kwargs.get("push_request"):
+            if self.has_cache and kwargs.get("push_request"):
+                reply = self.read_news(*args, **kwargs)
+            elif self.has_cache and self._unread > 0:
                 reply = self.read_past_news(*args, **kwargs)
             else:
                 reply = super().read_response(*args, **kwargs)

@@ -353,7 +353,12 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
                 return reply
             forget = getattr(self._parser, "invalidation_push_handler_func", None)
             if forget is not None:  # redis-py's cache is on.
-                forget(reply)
+                try:
+                    forget(reply)
+                except BaseException:
+                    # Nobody will get this message again.
+                    self.forget_cached()
+                    raise
             if options.get("push_request"):
                 return None
 

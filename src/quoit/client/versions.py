@@ -234,11 +234,33 @@ class ConnectionBase(_Rules, _Sync):
 
     has_cache = False
 
+    def serve_cache(self) -> None:
+        """Note that the connection belongs to the cache, and let exceptions pass its parser. Newer parsers
+        only log what is raised while the cache handles a message, and return None, which could be a reply."""
+        self.has_cache = True
+        parser: Any = self._parser
+        usual: Any = getattr(parser, "handle_push_response", None)
+
+        def handle(message: Any, *args: Any, **options: Any) -> Any:
+            if message[0] in (b"invalidate", "invalidate"):
+                return parser.invalidation_push_handler_func(message)
+            return usual(message, *args, **options)
+
+        parser.handle_push_response = handle
+
+    def read_news(self, *args: Any, **options: Any) -> Any:
+        """Give the cache the next message and return NEWS, or return the next reply."""
+        try:
+            return super().read_response(*args, **{**options, "push_request": True})
+        except BaseException:
+            # The message may have been read, and not handled completely.
+            self.forget_cached()
+            raise
+
     def read_past_news(self, *args: Any, **options: Any) -> Any:
         """Return the next reply, and give the cache the news before it. redis-py's parsers call themselves
         after each message, so a thousand of them would end in RecursionError."""
-        options["push_request"] = True
-        while (reply := super().read_response(*args, **options)) is NEWS:
+        while (reply := self.read_news(*args, **options)) is NEWS:
             pass
         return reply
 
