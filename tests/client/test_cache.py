@@ -501,3 +501,23 @@ def test_an_exception_while_news_are_handled_reaches_the_program(
     with pytest.raises(InterruptedByLimit):
         db.pipeline().incr("count").execute() if is_before_reply else db.get("a")
     assert [db.echo("x"), db.get("a")] == [b"x", b"2"]
+
+
+def test_a_thread_that_asks_the_parser_for_news_does_not_take_the_reply_to_a_pipeline(
+    node: FakeNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Connections with TLS ask their parser, and not the socket."""
+    node.answers.append(b":1\r\n")
+    db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
+    proxy = db.connection_pool.get_connection()
+    connection = proxy._conn
+
+    def look_late(*args: Any) -> bool:
+        monkeypatch.undo()
+        proxy.send_packed_command(proxy.pack_commands([("INCR", "n")]))
+        return bool(connection._parser.can_read(PATIENCE_S))
+
+    monkeypatch.setattr(connection, "is_cached_socket", lambda: False)
+    monkeypatch.setattr(connection._parser, "can_read", look_late)
+    assert not connection.can_read()
+    assert proxy.read_response() == 1

@@ -524,10 +524,10 @@ class Careful(_Rule, ConnectionBase):
             self.forget_cached()
             return False
         try:
+            # The owner may send a pipeline meanwhile, for which it does not take the cache's lock.
             if self._unread <= 0 and not timeout and self.is_cached_socket():
-                # The owner may send a pipeline meanwhile, for which it does not take the cache's lock.
                 return self.has_input() and self._unread <= 0
-            return self._unread <= 0 and bool(super().can_read(timeout))
+            return self._unread <= 0 and bool(super().can_read(timeout)) and self._unread <= 0
         except (AttributeError, TypeError, ValueError):
             # Another thread or a finalizer has closed the connection meanwhile.
             if self.is_connected:
