@@ -105,3 +105,31 @@ def test_a_write_keeps_its_number_if_its_rest_can_leave_after_the_time_out(
         if node.names == [b"RPUSH"]
     }
     assert len(numbers) == 1
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_two_tasks_of_a_subscriber_open_its_connection_only_once(
+    runner: asyncio.Runner, is_cancelled: bool
+) -> None:
+    """One task listens and connects again, while another one subscribes. With two logins, they would read
+    from the same stream, and the listener would end with RuntimeError."""
+
+    async def main(node: FakeNode) -> None:
+        async with quoit.connect_async(f"redis://{node.address}") as db:
+            connection: Any = db.connection_pool.make_connection()
+            first = asyncio.create_task(connection.connect())
+            second = asyncio.create_task(connection.connect())
+            await asyncio.sleep(0)
+            if is_cancelled:
+                first.cancel()
+            else:
+                await first
+            await second
+            assert node.greetings.count([b"HELLO", b"3"]) <= 1
+            assert sum(words[1:2] == [b"ONCE"] for words in node.greetings) == 1
+            await connection.send_command("ECHO", "x")
+            assert await connection.read_response() == b"x"
+            await connection.disconnect()
+
+    with closing(_node(b"$1\r\nx\r\n")) as node:
+        runner.run(main(node))

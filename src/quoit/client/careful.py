@@ -643,8 +643,32 @@ class Careful(_Rule, ConnectionBase):
                 self.update_current_socket_timeout(self.socket_timeout)
 
 
+class _Opening:
+    """A task's attempts to open a connection.
+
+    ended  is set when they are over
+    error  why they have failed, if they have
+    """
+
+    def __init__(self) -> None:
+        self.task = asyncio.current_task()
+        self.loop = asyncio.get_running_loop()
+        self.ended = asyncio.Event()
+        self.error: redis.RedisError | None = None
+
+    def is_of_another_task(self) -> bool:
+        """Whether the caller has to wait. The tasks of another event loop may never run again."""
+        return self.loop is asyncio.get_running_loop() and self.task is not asyncio.current_task()
+
+
 class AsyncCareful(_Rule, AsyncConnectionBase):
-    """Like Careful, for connections of redis.asyncio.Redis."""
+    """Like Careful, for connections of redis.asyncio.Redis.
+
+    _opening  who is opening the connection. One task of a subscriber listens while others subscribe, and
+              each of them connects if it finds the connection closed
+    """
+
+    _opening: _Opening | None = None
 
     @property
     def retry(self) -> AsyncRetry:
@@ -709,12 +733,27 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
                 raise
 
     async def connect(self) -> None:
+        while (other := self._opening) is not None and other.is_of_another_task():
+            await other.ended.wait()
+            if other.error is not None:
+                raise other.error
         if self._is_interrupted() or self._is_foreign() or self._must_renew():
             self._start_anew()
             self._bound = self._multi = False
         if not self.is_connected:
             since_s = time.monotonic()
-            await super().connect()
+            self._opening = opening = _Opening()
+            try:
+                await super().connect()
+            except redis.RedisError as error:
+                opening.error = error
+                raise
+            finally:
+                if self._opening is opening:
+                    self._opening = None
+                # The garbage collector ends the tasks of a closed loop, which can wake nobody.
+                with contextlib.suppress(RuntimeError):
+                    opening.ended.set()
             self._opened(since_s)
 
     async def connect_check_health(self, *args: Any, **options: Any) -> None:
