@@ -449,3 +449,32 @@ def test_the_command_line_reads_and_writes_the_keys_of_a_directory(directory, ca
     capsys.readouterr()
     assert dispatch(["kv", "scan", "--url", url]) == 0
     assert capsys.readouterr().out == "colour\n"
+
+
+def test_commands_that_give_up_do_not_start_one_server_each(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The servers would slow each other down, so that more and more commands would give up."""
+    popen = subprocess.Popen
+    pipes: list[int] = []
+
+    def start_slowly(words: Any, *, stdout: int, **options: Any) -> Any:
+        pipes.append(os.dup(stdout))  # A server keeps the pipe open until it serves.
+        return popen(["true"])
+
+    async def give_up() -> None:
+        command = asyncio.ensure_future(quoit.connect_async(f"file:{directory}").ping())
+        for _ in range(10):
+            await asyncio.sleep(0)
+        command.cancel()
+        await asyncio.wait([command])
+
+    monkeypatch.setattr(subprocess, "Popen", start_slowly)
+    monkeypatch.setattr("quoit.client.directory._PAUSE_S", 0)
+    for _ in range(3):
+        asyncio.run(give_up())
+    assert len(pipes) == 1
+    os.close(pipes.pop())
+    asyncio.run(give_up())
+    assert len(pipes) == 1, "a server that has ended is replaced"
+    os.close(pipes.pop())

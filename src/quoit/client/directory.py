@@ -36,6 +36,9 @@ _REASON_BYTES_MAX = 4096
 _LOG = "server.log"
 _LOG_BYTES_MAX = 1024 * 1024
 _PAUSE_S = 0.002
+_left: dict[tuple[int, Path], tuple[int, float]] = {}
+"""(process, directory) -> the pipe of a server whose client gave up while it started, and until when others
+wait for that server. Only the holder of the directory's StartLock uses an entry."""
 
 
 def _reach(
@@ -55,8 +58,12 @@ def _reach(
             if time.monotonic() > end:
                 raise _unusable(directory, f"no server answered within {patience_s:g} seconds")
             yield
-    except OSError as error:
-        raise _unusable(directory, error) from error
+    except BaseException as error:
+        if start is not None:
+            start.leave()
+        if isinstance(error, OSError):
+            raise _unusable(directory, error) from error
+        raise
     finally:
         if start is not None:
             start.close()
@@ -108,15 +115,41 @@ class _Start:
             # have started the server.
             self.chosen = self.lock.take()
         elif self.process is None:
-            self._launch()
+            if not self._is_under_way():
+                self._launch()
         else:
             with contextlib.suppress(BlockingIOError):
                 self._ended(os.read(self.reason, _REASON_BYTES_MAX).decode(errors="replace"))
 
+    def leave(self) -> None:
+        """Let the next client of this process wait for the server that this one has started. If each command
+        with a short time limit started another one, they would slow each other down more and more."""
+        if self.process is not None and self.reason >= 0:
+            reason, self.reason = self.reason, -1
+            _left[os.getpid(), self.directory] = reason, time.monotonic() + _START_S
+
     def close(self) -> None:
         """Let other clients start a server again."""
-        self._forget()
-        self.lock.close()
+        try:
+            self._forget()
+        finally:
+            self.lock.close()
+
+    def _is_under_way(self) -> bool:
+        """Whether a server that an earlier client has left is still starting."""
+        key = os.getpid(), self.directory
+        if key not in _left:
+            return False
+        reason, until_s = _left[key]
+        try:
+            # If it has failed, the cause may be gone by now. The next server will tell.
+            os.read(reason, _REASON_BYTES_MAX)
+        except BlockingIOError:
+            if time.monotonic() < until_s:
+                return True
+        del _left[key]
+        os.close(reason)
+        return False
 
     def _launch(self) -> None:
         """Start the server's process. It shares nothing with this process but a pipe."""
