@@ -478,3 +478,13 @@ def test_commands_that_give_up_do_not_start_one_server_each(
     asyncio.run(give_up())
     assert len(pipes) == 1, "a server that has ended is replaced"
     os.close(pipes.pop())
+
+
+def test_a_module_of_the_program_does_not_replace_a_standard_one_in_the_server(
+    directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The server imports standard modules that a client does not need."""
+    for name in ("resource", "pickle"):
+        (tmp_path / f"{name}.py").write_text("raise SystemExit('the server has run the program')")
+    monkeypatch.syspath_prepend(tmp_path)
+    assert _client(directory).ping()

@@ -11,6 +11,7 @@ import os
 import socket
 import subprocess
 import sys
+import sysconfig
 import time
 from collections.abc import Generator
 from pathlib import Path
@@ -160,8 +161,6 @@ class _Start:
                 f"quoit serve --data-dir {self.directory}",
             )
         self.starts += 1
-        # The server must find the same modules as this process.
-        module_path = os.pathsep.join(map(os.path.abspath, sys.path))
         self.reason, writing = os.pipe()
         os.set_blocking(self.reason, False)
         try:
@@ -172,7 +171,7 @@ class _Start:
                     stdout=writing,
                     stderr=log,
                     cwd="/",
-                    env={**os.environ, "PYTHONPATH": module_path},
+                    env={**os.environ, "PYTHONPATH": _module_path()},
                     start_new_session=True,
                 )
         finally:
@@ -212,6 +211,15 @@ def _interpreter() -> str:
             if os.access(path, os.X_OK):
                 return path
     return sys.executable
+
+
+def _module_path() -> str:
+    """Where the server finds the same modules as this process. The standard library comes first, because the
+    server would otherwise run a file of the program that has a name such as resource.py."""
+    library = sysconfig.get_path("stdlib")
+    standard = (library, os.path.join(library, "lib-dynload"))
+    paths = map(os.path.abspath, sys.path)
+    return os.pathsep.join(sorted(paths, key=lambda path: path not in standard))
 
 
 def _open_log(path: Path) -> IO[bytes]:
