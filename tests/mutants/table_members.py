@@ -107,4 +107,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/node/test_membership.py::"
         "test_no_healthy_replica_is_given_up_while_a_full_one_leaves_out_entries",
     ),
+    Mutant(
+        id="xN8c",
+        what="a learner becomes a voter although it has said that its disk hangs",
+        module="quoit.cluster.membership",
+        function="Membership._begin_step",
+        old="ready and not operation.is_blocked",
+        new="ready",
+        checks="test",
+        test="tests/unit/node/test_membership.py::"
+        "test_a_learner_whose_disk_hangs_gets_no_vote_although_it_has_caught_up",
+    ),
 ]

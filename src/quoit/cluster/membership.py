@@ -393,11 +393,9 @@ class Membership(Service):
             holds = operation.holds
             ready = holds is not None and holds >= replica.state.config_index
             after = members.with_voter(node)
-            if (
-                ready
-                and core.keeps_up(node)
-                and self._keeps_quorum(operation, replica, after, now_us)
-            ):
+            # In a quiet shard, even a node that stores nothing seems to keep up.
+            is_able = ready and not operation.is_blocked and core.keeps_up(node)
+            if is_able and self._keeps_quorum(operation, replica, after, now_us):
                 core.change(after, now_us)
         elif what == "leave":
             operation.waits_for = ""

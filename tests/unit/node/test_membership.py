@@ -253,6 +253,23 @@ def test_no_replica_becomes_a_voter_that_would_cost_the_majority(cluster):
     assert Client(cluster, cluster.leader()).ask("SET", "a", "1") == OK
 
 
+def test_a_learner_whose_disk_hangs_gets_no_vote_although_it_has_caught_up():
+    cluster = Cluster(2, founders=(1,))
+    operation = begin(cluster, "add-replica", 2)
+    core = cluster.nodes[1].replicas[0].core
+    while not core.reached(2):
+        cluster.pass_ms(10)
+    cluster.held = {2}
+    client = Client(cluster, 1)
+    assert client.ask("SET", "a", "1") == OK
+    operation.queried_us += cluster.members[2].config.disk_hang_us
+    cluster.pass_ms(1500)
+    assert client.ask("SET", "a", "2") == OK
+    assert operation.waits_for == "node 2, whose disk is full or hangs"
+    cluster.held = set()
+    finish(cluster, operation)
+
+
 def test_a_silent_replica_is_removed(cluster):
     dead = next(one for one in (1, 2, 3) if one != cluster.leader())
     silence(cluster, dead)
