@@ -41,7 +41,6 @@ class Leadership(Service):
     wanted     shard -> its preferred leader, and since when; 0 if it was so at the first check
     retries    shard -> when this node may offer it to its preferred leader again, and how long it waited. A
                node that fetches its data cannot take over, and each offer delays the shard's writes
-    tried      shard -> the successors that this node has tried in vain since it must not lead
     """
 
     def __init__(
@@ -69,7 +68,6 @@ class Leadership(Service):
         self.suspended = bool(founding.missing)
         self.wanted: dict[int, tuple[int, int]] = {}
         self.retries: dict[int, tuple[int, int]] = {}
-        self.tried: dict[int, set[int]] = {}
         self.next_check_us = 0
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
@@ -142,9 +140,6 @@ class Leadership(Service):
         leaves = own is not None and own.state != LIVE
         serving = self.shards.serving
         self.retries = {shard: retry for shard, retry in self.retries.items() if shard in serving}
-        self.tried = {
-            shard: one for shard, one in self.tried.items() if leaves and shard in serving
-        }
         for replica in serving.values():
             preferred = self.preferred(replica)
             known = self.wanted.get(replica.id)
@@ -186,7 +181,15 @@ class Leadership(Service):
             if node in favoured and node in self.links.connected and node not in self.room.full
             if core.keeps_up(node) and core.hears((node,), now_us)
         }
-        return preferred_leader(state, replica.id, core.members, able) if able else 0
+        return self._next_in_turn(replica, able) if able else 0
+
+    def _next_in_turn(self, replica: Replica, able: set[int]) -> int:
+        """The best successor in `able`. One whose disk hangs may seem to keep up, so each gets its turn
+        before any is tried again."""
+        core = replica.core
+        oldest_us = min(map(core.missed_us, able))
+        due = {node for node in able if core.missed_us(node) == oldest_us}
+        return preferred_leader(self.cluster.state, replica.id, core.members, due)
 
     def preferred(self, replica: Replica) -> int:
         """The node that should lead the shard, even if it is unreachable now."""
@@ -197,8 +200,7 @@ class Leadership(Service):
         return preferred_leader(state, replica.id, members, set(members.voters))
 
     def _give_away(self, replica: Replica, now_us: int) -> None:
-        """Transfer the leadership to the best live node that keeps up, because this node must not lead. One
-        whose disk hangs may seem to keep up, so each gets its turn before any is tried again."""
+        """Transfer the leadership to the best live node that keeps up, because this node must not lead."""
         core, record = replica.core, self.cluster.state
         if not core.is_leader or core.transfer_to:
             return
@@ -212,11 +214,7 @@ class Leadership(Service):
         }
         if not able:
             return
-        tried = self.tried.setdefault(replica.id, set())
-        if able <= tried:
-            tried.clear()
-        successor = preferred_leader(record, replica.id, core.members, able - tried)
-        tried.add(successor)
+        successor = self._next_in_turn(replica, able)
         self.trace("give_away", shard=replica.id, to=successor)
         core.transfer(successor, now_us)
 

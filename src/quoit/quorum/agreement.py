@@ -300,6 +300,11 @@ class Agreement(Protocol):
         """Leader: the node in `among` with the longest log; voters come first."""
         ...
 
+    def missed_us(self, peer: NodeId) -> int:
+        """Leader: when `peer` last failed to take over from this leadership, or 0. In a quiet shard, nothing
+        else shows that its disk hangs."""
+        ...
+
     def keeps_up(self, peer: NodeId) -> bool:
         """Leader: whether `peer` has all but the newest entries."""
         ...

@@ -56,11 +56,12 @@ class Progress:
     pushed       entries were sent since the follower last answered a heartbeat
     lost         how often in a row it then had nothing new
     retry_us     no entries are sent before this time, because too many were lost
+    missed_us    when the follower last failed to take over the leadership in time; 0 if it never did
     """
 
     __slots__ = (
-        "empties", "heard_us", "inflight", "lost", "match_index", "mode", "next_index", "probing", "pushed",
-        "retry_us", "round", "voting", "window",
+        "empties", "heard_us", "inflight", "lost", "match_index", "missed_us", "mode", "next_index",
+        "probing", "pushed", "retry_us", "round", "voting", "window",
     )  # fmt: skip
 
     def __init__(self, next_index: Index, window: int) -> None:
@@ -75,6 +76,7 @@ class Progress:
         self.empties = 0
         self.pushed = False
         self.lost = self.retry_us = 0
+        self.missed_us = 0
         self.window = window
 
     def may_send(self, *, from_disk: bool = False) -> bool:

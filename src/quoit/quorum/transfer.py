@@ -28,4 +28,6 @@ def expire(core: SharedCore, now_us: int) -> None:
     """Continue to lead if the follower has not taken over in time."""
     if core.transfer_to and now_us >= core.transfer_deadline_us:
         core.trace("transfer_aborted", node=core.id, term=core.term, to=core.transfer_to)
+        if core.transfer_to in core.progress:
+            core.progress[core.transfer_to].missed_us = now_us
         core.transfer_to = 0

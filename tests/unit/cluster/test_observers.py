@@ -20,6 +20,7 @@ from quoit.quorum.members import Members
 from quoit.wire.handshake import PROTOCOL
 from tests.unit.cluster.site import NotYet, Refused, Site
 from tests.unit.cluster.test_decide import after, look, record
+from tests.unit.node.harness import Client, Cluster
 
 replace = msgspec.structs.replace
 FAR = NodeRecord(id=4, name="n4", zone="us", observer=True)
@@ -209,6 +210,21 @@ def test_the_feed_and_backups_ask_voters_for_old_entries_before_an_observer():
 def test_a_node_does_not_send_lead_zones_to_a_leader_that_may_drop_them():
     with pytest.raises(NotYet, match=r"lead_zones needs level 9.*nothing was changed"):
         Site(size=3).settings(lead_zones="n1")
+
+
+def test_a_leader_outside_of_the_lead_zones_tries_each_voter_there():
+    cluster = Cluster(shards=1, meta_shard=True, sealed=PROTOCOL)
+    leader = cluster.leader()
+    while cluster.members[leader].cluster.state.level < 9:
+        cluster.pass_s(1)
+    record = cluster.members[leader].cluster
+    first, second = (node for node in record.state.shards[0].replicas if node != leader)
+    cluster.held = {first}
+    settings = replace(record.state.settings, lead_zones=f"n{first},n{second}")
+    record.propose(SetSettings(settings), lambda outcome: None)
+    assert Client(cluster, leader).ask("SET", "k", "v") == b"+OK\r\n"
+    cluster.pass_s(6)
+    assert cluster.leader() == second
 
 
 @pytest.mark.slow

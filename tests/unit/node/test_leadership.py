@@ -4,7 +4,9 @@ from itertools import pairwise
 
 import pytest
 
+from quoit.base import limits
 from quoit.cluster.membership import Request
+from quoit.cluster.state import ClusterState
 from tests.unit.node.harness import Client, Cluster
 
 OK = b"+OK\r\n"
@@ -323,3 +325,24 @@ def test_a_stopping_node_passes_on_a_leadership_that_it_gets_later():
     assert cluster.leader() == stopping
     cluster.pass_ms(1_100)
     assert cluster.leader() != stopping
+
+
+@pytest.mark.parametrize("reason", ["stops", "full"])
+@pytest.mark.parametrize("is_favoured", [False, True])
+def test_an_idle_shard_goes_to_another_successor_if_the_disk_of_the_first_hangs(
+    reason, is_favoured, monkeypatch
+):
+    cluster = Cluster(shards=2)
+    leader = cluster.leader()
+    hangs, healthy = cluster.followers()
+    if is_favoured:
+        monkeypatch.setattr(ClusterState, "in_lead_zones", frozenset({hangs}))
+    cluster.held = {hangs}
+    Client(cluster, leader).send("SET", "a", "of the other shard")
+    cluster.pass_ms(1_500)
+    if reason == "stops":
+        cluster.nodes[leader].begin_stop()
+    else:
+        cluster.disks[leader].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_ms(1_500)
+    assert cluster.leader() == healthy

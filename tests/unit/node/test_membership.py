@@ -303,6 +303,22 @@ def test_a_leader_that_is_removed_hands_over_to_a_replica_that_can_be_reached():
     assert cluster.leader() == heir
 
 
+@pytest.mark.parametrize("fault", ["hangs", "silent"])
+def test_the_leader_of_an_idle_shard_is_removed_although_its_first_heir_cannot_take_over(fault):
+    cluster = Cluster(4, replication_factor=4, shards=2)
+    old = cluster.leader()
+    first = next(one for one in cluster.nodes[old].replicas[0].core.members.voters if one != old)
+    if fault == "silent":
+        silence(cluster, first)
+    else:
+        cluster.held = {first}
+        Client(cluster, old).send("SET", "a", "of the other shard")
+        cluster.pass_ms(1500)
+        finish(cluster, begin(cluster, "remove-replica", old), "failed")
+    finish(cluster, begin(cluster, "remove-replica", old), "handed-over")
+    finish(cluster, begin(cluster, "remove-replica", old))
+
+
 @pytest.mark.slow
 def test_a_node_that_cannot_take_over_does_not_block_other_operations_for_ever():
     """Its disk hangs. The operator then wants to remove its replica."""
