@@ -222,6 +222,7 @@ class Membership(Service):
             for node in core.members.voters
             if node in self.links.connected and core.keeps_up(node) and core.hears((node,), now_us)
         ]
+        able = [node for node in able if node not in self.room.full] or able
         oldest_us = min(map(core.missed_us, able), default=0)
         return [node for node in able if core.missed_us(node) == oldest_us]
 

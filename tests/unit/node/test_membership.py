@@ -319,6 +319,18 @@ def test_the_leader_of_an_idle_shard_is_removed_although_its_first_heir_cannot_t
     finish(cluster, begin(cluster, "remove-replica", old))
 
 
+def test_a_leader_that_is_removed_does_not_hand_over_to_a_full_node_that_would_hand_back():
+    cluster = Cluster(3)
+    while cluster.leader() != 1:
+        cluster.move_leader()
+    full, other = (one for one in cluster.nodes[1].replicas[0].core.members.voters if one != 1)
+    cluster.disks[full].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_ms(30)
+    begin(cluster, "remove-replica", 1)
+    cluster.pass_ms(1500)
+    assert cluster.leader() == other
+
+
 @pytest.mark.slow
 def test_a_node_that_cannot_take_over_does_not_block_other_operations_for_ever():
     """Its disk hangs. The operator then wants to remove its replica."""
