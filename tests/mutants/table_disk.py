@@ -610,4 +610,24 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_quarantine.py::"
         "test_half_a_copy_does_not_replace_data_that_somebody_has_moved_away",
     ),
+    Mutant(
+        id="xE31",
+        what="a second salvage leaves out tables that the first one has written",
+        module=_SALVAGE,
+        function="leave_out_newest",
+        old="one.get(_UNFINISHED) is not None",
+        new="False",
+        checks="test",
+        test=_TEST_SALVAGE + "test_a_second_salvage_leaves_out_no_table_of_the_first_one",
+    ),
+    Mutant(
+        id="xE32",
+        what="RocksDB may merge the last table of a salvage before the earlier ones",
+        module=_SALVAGE,
+        function="salvage",
+        old="(_UNFINISHED, INDEX_RANGE[1])",
+        new="(_UNFINISHED,)",
+        checks="test",
+        test=_TEST_SALVAGE + "test_a_second_salvage_leaves_out_no_table_of_the_first_one",
+    ),
 ]

@@ -34,7 +34,7 @@ from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.shard.state import ShardState, decode_state
 from quoit.storage import log_format as form
-from quoit.storage.api import Engine, Recovery
+from quoit.storage.api import LOSSES, Engine, Recovery
 from quoit.storage.engine import RocksEngine, gather_tables
 from quoit.storage.mark import MarkFile
 from quoit.storage.recovery import recover
@@ -64,6 +64,8 @@ _EDGE_BYTES_MAX = 1024
 _RECORDS_AT_ONCE = 10_000
 _BYTES_AT_ONCE = 16 * 1024 * 1024
 INDEX_RANGE = (b"x", b"y")
+_UNFINISHED = LOSSES[0]
+"""An engine has this key while a salvage fills it. Its applied indexes say nothing about its data then."""
 USER_RANGES: list[Gap] = [(prefix, bytes([prefix[0] + 1])) for prefix in PREFIXES]
 
 logger = structlog.get_logger("quoit")
@@ -98,6 +100,7 @@ def salvage(
     try:
         gaps: list[Gap] = []
         rebuilt = False
+        target.write([([], {_UNFINISHED: b""})])
         for pairs in _batches(_readable(source, gaps)):
             if not knows_ends:
                 pairs.update({key: b"" for key in pairs if key.startswith(INDEX_RANGE[0])})
@@ -115,7 +118,10 @@ def salvage(
             gaps = [(low, high) for low, high in parts if low < high]
             rebuilt = _drop_copies(target, gaps, node)
         states = {marks + key: state for key, state in target.scan(*OWN_RANGES[0])}
-        target.write([([(marks, marks + b"\xff")], dict(states))])
+        # With a key behind all others, the last table overlaps all earlier ones. So none of these still
+        # counts as new after RocksDB has merged the last one.
+        ends = dict.fromkeys((_UNFINISHED, INDEX_RANGE[1]))
+        target.write([([(marks, marks + b"\xff")], {**states, **ends})])
         target.flush()
     finally:
         source.close()
@@ -142,6 +148,8 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
                 contextlib.suppress(EngineDamaged),
                 _opened_without(data, older, new[:count]) as one,
             ):
+                if one.get(_UNFINISHED) is not None:
+                    break
                 if not _log_has_rest(recovery, dict(one.scan(*OWN_RANGES[0]))):
                     break
                 most = count

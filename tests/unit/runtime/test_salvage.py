@@ -26,7 +26,7 @@ from quoit.runtime.manifest import _BLOCK_BYTES, _head, _masked, check_manifest
 from quoit.runtime.salvage import _batches, leave_out_newest, read_log, salvage
 from quoit.runtime.spares import SparedEngine, mend
 from quoit.shard.state import ShardState, decode_state, encode_state, state_key
-from quoit.storage.api import Recovery, ShardRecovery
+from quoit.storage.api import Group, Recovery, ShardRecovery
 from quoit.storage.engine import RocksEngine
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
@@ -767,3 +767,52 @@ def test_a_power_cut_may_take_only_the_middle_of_what_a_flush_adds_to_the_manife
     manifest.write_bytes(whole[:BLOCK] + bytes(BLOCK) + whole[2 * BLOCK :])
     assert is_damaged(after)
     assert salvaged(after) == model
+
+
+@pytest.mark.parametrize("merges_states", [False, True])
+def test_a_second_salvage_leaves_out_no_table_of_the_first_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, merges_states: bool
+) -> None:
+    """A large copy has several tables. The first one has the applied index of all, so the log does not have
+    what is in the others."""
+    data, fresh = tmp_path / "data", tmp_path / "first" / "data"
+    model = {b"m1": b"1", b"m2": b"2"}
+    state = encode_state(ShardState(applied_index=1, slot_high=16383))
+    with closing(RocksEngine(str(data))) as engine:
+        engine.write([([], {state_key(0): state, **model})])
+        engine.flush()
+    write = RocksEngine.write
+
+    def overflow(self: RocksEngine, groups: list[Group]) -> None:
+        write(self, groups)
+        if groups[0][1].keys() & model.keys():
+            self.flush()
+
+    with monkeypatch.context() as patch:
+        patch.setattr("quoit.runtime.salvage._RECORDS_AT_ONCE", 2)
+        patch.setattr(RocksEngine, "write", overflow)
+        salvage(data, fresh, 1, marks_of(1))
+    with closing(RocksEngine(str(fresh))) as engine:
+        assert len(engine.new_tables()) == 3
+        if merges_states:
+            engine._db.compact_range(state_key(0), state_key(0))
+    log = ShardRecovery.empty(0)
+    log.compacted = (1, 1)
+    assert salvaged(leave_out_newest(fresh, Recovery({0: log})) or fresh) == model
+
+
+def test_tables_that_are_newer_than_a_salvage_can_be_left_out(tmp_path: Path) -> None:
+    data, fresh = tmp_path / "data", tmp_path / "first" / "data"
+    for step, place in enumerate((data, fresh), 1):
+        with closing(RocksEngine(str(place))) as engine:
+            state = ShardState(applied_index=step, slot_high=16383)
+            engine.write([([], {state_key(0): encode_state(state), b"m": b"%d" % step})])
+            engine.flush()
+        if place == data:
+            salvage(data, fresh, 1, marks_of(1))
+    max(fresh.glob("*.sst")).write_bytes(bytes(1000))
+    log = ShardRecovery.empty(0)
+    log.compacted, log.entries = (1, 1), entries(2, 5)
+    older = leave_out_newest(fresh, Recovery({0: log}))
+    assert older is not None
+    assert salvaged(older) == {b"m": b"1"}
