@@ -508,6 +508,22 @@ def test_a_statement_that_turns_out_to_write_sees_the_changes_of_the_one_before(
     assert column(con) == [2]
 
 
+@pytest.mark.parametrize("value", ["'no changes()'", "/* changes() */ 1", "1 -- changes()\n"])
+def test_a_text_that_mentions_changes_does_not_mislead_a_trigger(
+    process: Connect, value: str
+) -> None:
+    con = process()
+    con.executescript("""
+        create table t(x); create table counts(x, n); insert into counts values(0, 0);
+        create trigger counting after insert on t begin
+            update counts set n = n + 1 where x = new.x;
+            insert into counts select new.x, 1 where changes() = 0;
+        end
+    """)
+    con.execute(f"with new(x) as (values({value})) insert into t select x from new")
+    assert column(con, "select n from counts") == [0, 1]
+
+
 def test_pragma_busy_timeout_is_the_time_to_wait_for_other_writers_only(
     process: Connect, monkeypatch: pytest.MonkeyPatch
 ) -> None:

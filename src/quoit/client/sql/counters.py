@@ -7,6 +7,8 @@ import weakref
 
 import apsw
 
+from quoit.client.sql import text
+
 __all__ = ["Counters"]
 
 _CALLS_CHANGES = re.compile(r"\bchanges\W*\(\s*\)", re.IGNORECASE)
@@ -40,7 +42,7 @@ class Counters:
         """The statement begins again."""
         self._sqlite.set_last_insert_rowid(self._rowid)
         self._undone = self._sqlite.total_changes() - self._total
-        if _CALLS_CHANGES.search(sql):
+        if "changes" in sql.lower() and _CALLS_CHANGES.search(text.without_texts(sql)):
             # SQLite has no way to set this counter, or to bring back a function that was replaced.
             self._held = self._changes
             if not self._replaces_changes:
