@@ -115,6 +115,17 @@ FEED_MUTANTS = [
         "test_a_master_that_was_an_empty_servers_replica_does_not_empty_the_target_later",
     ),
     Mutant(
+        id="xCP5",
+        what="a copy overlooks that its source has followed an empty master and is a master again",
+        module="quoit.copying.store",
+        function="_has_left",
+        old="was_promoted or ",
+        new="",
+        checks="test",
+        test="tests/real/test_copy.py::"
+        "test_a_master_that_was_an_empty_servers_replica_unseen_does_not_empty_the_target",
+    ),
+    Mutant(
         id="xFE7",
         what="a task commits although it has ended the watch of its key",
         module="quoit.client.once",

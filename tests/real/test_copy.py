@@ -29,6 +29,8 @@ from tests.real.nodes import PATIENCE_S, Cluster, Repeating, client_at, port_of,
 pytestmark = pytest.mark.slow
 
 SETTING = "notify-keyspace-events"
+FORGET_MASTER = "DEBUG CHANGE-REPL-ID"
+"""What a promoted replica does by itself after an hour without replicas of its own."""
 LIBRARY = "#!lua name=shop\nredis.register_function('price', function() return %d end)"
 CONTRACT = """#!lua name=rules
 redis.register_contract{name='stock', keys='stock:*', callback=function(key, old, new)
@@ -401,7 +403,7 @@ def test_a_source_that_restarts_without_its_data_does_not_empty_the_target(
             start()
             write("b", 2)
             if role == "promoted replica":
-                source.play("REPLICAOF NO ONE")
+                source.play(f"REPLICAOF NO ONE | {FORGET_MASTER}")
 
         start()
         write("a", 1)
@@ -500,7 +502,26 @@ def test_a_master_that_was_an_empty_servers_replica_does_not_empty_the_target_la
 
     with pytest.raises(Refused, match="may have lost data"):
         follow(unusual.url, new.url, mistake)
-    unusual.play("REPLICAOF NO ONE")
+    unusual.play(f"REPLICAOF NO ONE | {FORGET_MASTER}")
+    assert copy(unusual.url, new.url) == 0
+    assert new.call("GET", "a") == b"1"
+
+
+@pytest.mark.parametrize("between_runs", [False, True])
+def test_a_master_that_was_an_empty_servers_replica_unseen_does_not_empty_the_target(
+    old, unusual, new, follow, between_runs
+):
+    unusual.play("CONFIG SET repl-diskless-sync-delay 0 | SET a 1")
+
+    def mistake():
+        unusual.play(f"REPLICAOF 127.0.0.1 {old.url.rpartition(':')[2]}")
+        until(lambda: sure(lambda: unusual.call("DBSIZE"), (redis.RedisError,)) == 0, "it is empty")
+        unusual.play("REPLICAOF NO ONE")
+
+    with pytest.raises(KeyboardInterrupt if between_runs else Refused):
+        follow(unusual.url, new.url, interrupt if between_runs else mistake)
+    if between_runs:
+        mistake()
     assert copy(unusual.url, new.url) == 0
     assert new.call("GET", "a") == b"1"
 

@@ -316,7 +316,9 @@ def _continues(run_id: str, earlier: str) -> bool:
 
 def _has_left(info: dict[str, str], identity: str, was_replica: bool) -> bool:
     known = [info[name] for name in ("master_replid", "master_replid2") if name in info]
-    has_followed = was_replica or info.get("role") == "slave"
+    # Only a promotion gives a master a second identity.
+    was_promoted = info.get("second_repl_offset", "-1") != "-1"
+    has_followed = was_replica or was_promoted or info.get("role") == "slave"
     return has_followed and bool(known) and identity not in known
 
 
