@@ -308,5 +308,15 @@ WAITING_MUTANTS = [
         test=_TEST_GONE
         + "test_the_messages_before_a_blocking_command_are_published_although_its_client_hangs_up",
     ),
+    Mutant(
+        id="xW44f",
+        what="the commands behind a reader of changes run if their client hangs up within a second",
+        module=_WAITING,
+        function="Waiting.note_following",
+        old="wait.follows = True",
+        new="pass",
+        checks="test",
+        test=_TEST_GONE + "test_nothing_runs_behind_a_reader_of_changes_whose_client_hangs_up",
+    ),
     *MESSAGE_MUTANTS,
 ]

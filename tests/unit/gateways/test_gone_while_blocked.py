@@ -210,14 +210,17 @@ def test_a_client_that_was_cut_off_takes_nothing_before_its_transport_reports_th
 
 
 @pytest.mark.parametrize("how", ["eof_received", "lost"])
-def test_nothing_runs_behind_a_reader_of_changes_whose_client_hangs_up(how: str) -> None:
+@pytest.mark.parametrize("waited_ms", [300, 1500])
+def test_nothing_runs_behind_a_reader_of_changes_whose_client_hangs_up(
+    how: str, waited_ms: int
+) -> None:
     """Its single attempt lasts as long as it waits, so it is never in line."""
     host = Host()
     worker, other = host.client(), host.client()
     other.run("RPUSH", "mails", "mail")
     read = encode("XREAD", "BLOCK", 0, "STREAMS", "__keyspace@0__:jobs", "$")
     worker.raw(read + encode("LPOP", "mails"))
-    host.cluster.pass_ms(1500)
+    host.cluster.pass_ms(waited_ms)
     if how != "lost":
         worker.connection.eof_received()
         host.cluster.pass_ms(300)

@@ -387,6 +387,8 @@ class Feed(Service):
         else:
             is_blind = read.stalled_us or read.applied is None
             read.again_us = now_us + (_AGAIN_US if is_blind else _IDLE_US)
+            if item.args.blocks:
+                self.waiting.note_following(_session(item))
 
     def _end(self, read: _Read, reply: bytes, *, keeps: bool = True) -> None:
         del self.reads[read]

@@ -113,11 +113,12 @@ class _Wait(Origin):
     close     disconnects the client in the same case, because the node stops
     null      the reply when the time is over
     spans     whether the latest attempt is a transaction over several shards, which does not know versions
+    follows   whether its attempt has found no changes, and waits for some (feed.py)
     """
 
     __slots__ = (
-        "_owner", "args", "attempts", "close", "deadline_us", "item", "kind", "lines", "null", "once",
-        "over", "shard", "spans", "spec", "stuck_us", "tried_us", "trying", "waiting",
+        "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind", "lines", "null",
+        "once", "over", "shard", "spans", "spec", "stuck_us", "tried_us", "trying", "waiting",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -131,7 +132,7 @@ class _Wait(Origin):
         self.lines: list[_Line] = []
         self.attempts = self.tried_us = self.stuck_us = 0
         self.once: Once | None = None
-        self.trying = self.spans = False
+        self.trying = self.spans = self.follows = False
         self.over: bytes | None = None
         self.close: Callable[[], None] | None = None
         # If no leader has answered in time, a writer has to ask again as if another one came first.
@@ -389,8 +390,14 @@ class Waiting(Service):
         wait = self.of.get(session)
         if wait is None:
             return False
-        is_long = 0 < wait.stuck_us <= self.clock.now_us()
+        is_long = wait.follows or 0 < wait.stuck_us <= self.clock.now_us()
         return wait.has_waited or (is_long and not session.ended)
+
+    def note_following(self, session: Session) -> None:
+        """The session's reader of changes has found none, and waits in its attempt."""
+        wait = self.of.get(session)
+        if wait is not None:
+            wait.follows = True
 
     def dismiss(self, session: Session) -> None:
         """End the wait of a client that the node disconnects. An element that it has taken goes back."""
