@@ -318,5 +318,15 @@ WAITING_MUTANTS = [
         checks="test",
         test=_TEST_GONE + "test_nothing_runs_behind_a_reader_of_changes_whose_client_hangs_up",
     ),
+    Mutant(
+        id="xW44g",
+        what="a stopping node drops the messages and replies before a blocking command",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection.leave",
+        old="bool(self._ordered)",
+        new="False",
+        checks="test",
+        test=_TEST_GONE + "test_a_stopping_node_answers_all_commands_before_a_blocking_one",
+    ),
     *MESSAGE_MUTANTS,
 ]

@@ -263,3 +263,22 @@ def test_the_messages_before_a_blocking_command_are_published_although_its_clien
     worker.lost()
     messages = subscriber.taken()
     assert messages.count(b"before") == 3 and b"after" not in messages
+
+
+def test_a_stopping_node_answers_all_commands_before_a_blocking_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The client would otherwise send the INCR again, which has run."""
+    host = Host()
+    worker, subscriber = host.client(), host.client()
+    subscriber.run("SUBSCRIBE", "news")
+    before = encode("SET", "a", 1) + encode("PUBLISH", "news", "before") * 3 + encode("INCR", "a")
+    worker.send(before + encode("BLPOP", "jobs", 0) + encode("PUBLISH", "news", "after"))
+    monkeypatch.setattr(host.gateway.intake, "give_way", lambda go_on: True)
+    host.turn()
+    worker.connection.leave()
+    assert worker.transport.closed
+    assert worker.taken() == b"+OK\r\n" + b":1\r\n" * 3 + b":2\r\n"
+    worker.lost()
+    messages = subscriber.taken()
+    assert messages.count(b"before") == 3 and b"after" not in messages

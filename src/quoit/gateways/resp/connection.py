@@ -1168,7 +1168,13 @@ class RespConnection:
         A client of the data directory's socket learns which commands did not run, and sends them again.
         Clients of a port only see that the connection ends. Many clients then send the last command again by
         themselves, but would pass an error on to their program."""
-        waits = self.host.member.waiting.leave(self.session, self.close)
+        waiting = self.host.member.waiting
+        has_messages = bool(self._ordered) and self.session in waiting.of
+        if has_messages:
+            # The replies to commands that have run may wait behind them.
+            self._run_before_wait()
+            self._send()
+        waits = waiting.leave(self.session, self.close)
         if self.trusted and self._phase < DRAINING and not waits:
             self._refuse_the_rest()
             return
@@ -1176,6 +1182,8 @@ class RespConnection:
         self._enter(DRAINING)
         self._linger_bytes = limits.BULK_BYTES_MAX
         self.flush()
+        if has_messages:
+            self.kick()
 
     def _refuse_the_rest(self) -> None:
         """Answer all commands that the client has sent with an error. From now on, it cannot send any more.
