@@ -526,6 +526,35 @@ def test_a_master_that_was_an_empty_servers_replica_unseen_does_not_empty_the_ta
     assert new.call("GET", "a") == b"1"
 
 
+@pytest.mark.parametrize("between_runs", [False, True])
+def test_a_master_that_hands_over_to_its_replica_is_still_followed(
+    old, unusual, new, follow, between_runs
+):
+    port, other_port = (side.url.rpartition(":")[2] for side in (old, unusual))
+    # The copy is its first replica, for which a master takes a new identity.
+    unusual.play("CONFIG SET repl-diskless-sync-delay 0 | SET a 1")
+
+    def hand_over():
+        old.play(f"REPLICAOF 127.0.0.1 {other_port}")
+        until(lambda: sure(lambda: old.call("GET", "a"), (redis.RedisError,)), "it arrives")
+        sure(lambda: unusual.call("FAILOVER", "TO", "127.0.0.1", port), (redis.ResponseError,))
+        until(lambda: old.call("ROLE")[0] == b"master", "it has taken over")
+        old.play("SET a 2")
+        until(lambda: sure(lambda: unusual.call("GET", "a"), (redis.RedisError,)) == b"2")
+
+    try:
+        if between_runs:
+            with pytest.raises(KeyboardInterrupt):
+                follow(unusual.url, new.url, interrupt)
+            hand_over()
+            assert copy(unusual.url, new.url) == 0
+        else:
+            follow(unusual.url, new.url, hand_over)
+    finally:
+        old.play("REPLICAOF NO ONE")
+    assert new.call("GET", "a") == b"2"
+
+
 def test_a_source_that_has_lost_keys_is_not_copied_without_a_warning(then, new, tmp_path, capsys):
     # This is what the salvage of a damaged engine leaves behind.
     note_loss(tmp_path / "then" / "data.damaged-1", "a bad block", [(b"m\0\0\0", b"m\0\0\1")])

@@ -154,6 +154,10 @@ def _resume(source: Store, ledger: Ledger, operator: Operator) -> None:
         )
     elif ledger.is_resumed:
         operator.say("continuing an earlier copy; keys that are equal are not written again")
+    _remember(source, ledger)
+
+
+def _remember(source: Store, ledger: Ledger) -> None:
     ledger.note("run_id", source.run_id)
     ledger.note("identity", source.identity)
     ledger.note("role", "replica" if source.is_replica else "master")
@@ -195,6 +199,9 @@ def _changes(
                 stream.close()
                 operator.say(f"following keyspace notifications, because PSYNC fails at {error}")
             else:
+                # A master takes a new identity with its first replica. A failover continues only that one.
+                if not patiently(source.may_have_lost_data):
+                    _remember(source, ledger)
                 yield stream
                 return
         notifications = stack.enter_context(closing(Notifications(source, copier.wants, ledger)))
