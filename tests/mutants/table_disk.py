@@ -630,4 +630,14 @@ DISK_MUTANTS = [
         checks="test",
         test=_TEST_SALVAGE + "test_a_second_salvage_leaves_out_no_table_of_the_first_one",
     ),
+    Mutant(
+        id="xE33",
+        what="a copy that a salvage has begun again still counts as complete",
+        module=_QUARANTINE,
+        function="Quarantine._salvage",
+        old="msgspec.structs.replace(note, copied=0)",
+        new="note",
+        checks="test",
+        test=_TEST_QUARANTINE + "test_a_copy_that_is_made_again_does_not_count_as_complete",
+    ),
 ]

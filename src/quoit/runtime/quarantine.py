@@ -179,6 +179,9 @@ class Quarantine:
                 "engine_salvage", reason=reason,
                 meaning="the node copies all data that can be read; this takes a while",
             )  # fmt: skip
+            if note.copied:
+                # The process ended before the first rename. Its complete copy is about to be deleted.
+                self._write(msgspec.structs.replace(note, copied=0))
             shutil.rmtree(fresh, ignore_errors=True)
             lost: list[Gap] = []
             rebuilt = False

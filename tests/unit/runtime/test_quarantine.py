@@ -187,6 +187,23 @@ def test_half_a_copy_does_not_replace_data_that_somebody_has_moved_away(tmp_path
     assert not (tmp_path / "data").exists()
 
 
+def test_a_copy_that_is_made_again_does_not_count_as_complete(tmp_path, monkeypatch):
+    """The first process ends before it renames anything, and the second one while it copies."""
+    store(tmp_path)
+
+    def killed(*_, **__):
+        (tmp_path / "data.new").mkdir(exist_ok=True)
+        raise SystemExit
+
+    for place, name in ((Quarantine, "_rename"), (quarantine, "salvage")):
+        with monkeypatch.context() as patch, pytest.raises(SystemExit):
+            patch.setattr(place, name, killed)
+            opened(tmp_path).repair(lambda: Recovery({}), 1)
+    (tmp_path / "data").rename(tmp_path / "elsewhere")
+    opened(tmp_path).repair(lambda: Recovery({}), 1)
+    assert not (tmp_path / "data").exists()
+
+
 def test_other_damage_between_the_renames_of_a_salvage_does_not_cost_the_copy(tmp_path):
     store(tmp_path)
     first = opened(tmp_path)
