@@ -384,7 +384,9 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
     busy = set(under_way)
     leaving = {node.id for node in state.nodes if node.state == DECOMMISSIONING}
     outdated = 0
-    for step in left:
+    removals = [step for step in left if not step.add]
+    removals.sort(key=lambda step: _health(state, seen, step.remove))
+    for step in [step for step in left if step.add] + removals:
         if step.shard in busy:
             continue
         busy.add(step.shard)  # its later steps wait for this one
@@ -424,6 +426,15 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         out.requests.append(request)
         pairs.add(request.pair)
         count += 1
+
+
+def _health(state: ClusterState, seen: Observed, node: int) -> int:
+    """0 if the node is away, 1 if its disk is slow, hangs or is full, otherwise 2. A shard gives up its
+    replicas in this order, because its leader removes no healthy one that the quorum needs."""
+    if node not in seen.connected:
+        return 0
+    load, limit = seen.loads.get(node), state.settings.rebalance_latency_ms * 1000
+    return 1 if load is not None and (load.is_full or load.sync_us > limit) else 2
 
 
 def _is_outdated(members: Members, seen: Observed) -> bool:
@@ -492,7 +503,7 @@ def _place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
     target = _meta_target(nodes, min(factor, len(nodes)), voters)
     add = [node for node in target if node not in voters]
     remove = sorted(
-        (node for node in voters if node not in target), key=lambda node: node in seen.connected
+        (node for node in voters if node not in target), key=lambda node: _health(state, seen, node)
     )
     remove += [node for node in report.members.learners if node not in target]
     if not add and not remove:

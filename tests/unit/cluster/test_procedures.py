@@ -171,6 +171,19 @@ def test_a_node_dies_while_it_leaves_a_cluster_that_shrinks_to_one_replica():
     site.check_whole()
 
 
+def test_a_disk_hangs_while_its_node_leaves_a_cluster_that_shrinks_to_one_replica():
+    """The shard needs the healthy replica that the plan removes first until the other one has left."""
+    site = Site(size=3)
+    site.settings(rebalance=False, replication_factor=1)
+    site.cluster.held = {3}
+    site.wait(3)
+    site.insist("decommission", "n3")
+    site.until(lambda: all(len(site.members_of(one)) == 1 for one in (0, 1, 0xFFFF)), seconds=20)
+    site.cluster.held = set()
+    site.until(lambda: states(site)["n3"] == "removed")
+    site.check_whole()
+
+
 def test_a_decommission_is_stopped_half_way():
     site = Site(founders=(1, 2, 3, 4), shards=4)
     site.wait(5)
