@@ -15,6 +15,8 @@ __all__ = ["List"]
 _VALUES_PER_PAGE = 16
 """A rough estimate for short values."""
 _VALUE_HEAD_BYTES = 2
+_DELETION_BYTES = 32
+"""What the deletion of a page takes in a batch."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(tuple[int, Leaf | Inner]).decode
@@ -70,7 +72,8 @@ class List(Collection):
         kept = max(end - first, 0)
         # Writing the remaining pages again is cheaper than deleting many more.
         is_mostly_gone = kept < length // 2 and self.pages.generation
-        if is_mostly_gone and self._replace(islice(self.walk(first), kept)):
+        in_place_bytes = (length - kept) * _DELETION_BYTES + INLINE_BYTES
+        if is_mostly_gone and self._replace(islice(self.walk(first), kept), in_place_bytes):
             return
         if end < length:
             self.splice(end, length - end, [])
@@ -82,15 +85,17 @@ class List(Collection):
         if len(ranks) * _VALUES_PER_PAGE > len(self):
             # Nearly every page changes, so write the whole list again instead of one page per value.
             gone = set(ranks)
-            if self._replace(value for rank, value in enumerate(self.walk()) if rank not in gone):
+            rest = (value for rank, value in enumerate(self.walk()) if rank not in gone)
+            if self._replace(rest, len(ranks) * PAGE_BYTES + INLINE_BYTES):
                 return
         for rank in reversed(ranks):
             self.splice(rank, 1, [])
 
-    def _replace(self, values: Iterable[bytes]) -> bool:
-        """Write the list anew with these values. If they fit into no batch, return False and change
-        nothing."""
-        room = self.view.bytes_max // 8 * 7  # The rest is for the addresses of the pages.
+    def _replace(self, values: Iterable[bytes], in_place_bytes: int) -> bool:
+        """Write the list anew with these values. Return False and change nothing if they fit into no batch,
+        or take more than changing the old pages would at most."""
+        # An eighth is for the addresses of the pages.
+        room = min(self.view.bytes_max // 8 * 7, in_place_bytes)
         found = []
         for value in values:
             room -= len(value) + _VALUE_HEAD_BYTES
