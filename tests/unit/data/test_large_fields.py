@@ -1,5 +1,6 @@
 """Expired fields disappear from a hash whose other fields are large."""
 
+import pytest
 from tests.unit.data.conftest import Shard
 
 from quoit.data.record import field_expiry_of
@@ -26,3 +27,15 @@ def test_removing_expired_fields_needs_little_room_in_a_batch(shard: Shard) -> N
         before = shard.batches
         assert shard.run("HLEN", "h") == b":%d\r\n" % large
         assert shard.batches == before + 1
+
+
+@pytest.mark.parametrize("kind", ["hash", "set"])
+def test_a_table_that_shrinks_moves_only_what_fits_into_the_batch(shard: Shard, kind: str) -> None:
+    """The removals change about half of the pages, but merging pages would move nearly all of the rest."""
+    large = [b"%d" % number + bytes(20_000) for number in range(40)]
+    small = [b"small%d" % number for number in range(1000)]
+    for name in large + small:
+        shard.run(*(("HSET", "k", name, "") if kind == "hash" else ("SADD", "k", name)))
+    shard.view.bytes_max = 600_000
+    assert shard.run("HDEL" if kind == "hash" else "SREM", "k", *small) == b":1000\r\n"
+    assert shard.run("HDEL" if kind == "hash" else "SREM", "k", *large) == b":40\r\n"

@@ -28,6 +28,9 @@ _RESIZES_PER_NAME = 8
 """A change adds or removes at most this many pages for each name, and later changes go on. This keeps up with
 names and values of any length. If a hash with a million long values gets short ones, the next HDEL would
 otherwise merge most of its pages at once."""
+_MERGES_PART = 8
+"""A command merges no more pages once those have taken this part of a batch, because it needs the rest for
+its removals."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_bytes = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
@@ -43,9 +46,10 @@ class LinearHash(Generic[_Value]):
     width  number of pages, including empty ones
     part   the part of the collection that contains these pages (pages.py)
     changed  page number -> page that `pack` will write
+    _merged  bytes of the pages that merges have changed since the last `pack`
     """
 
-    __slots__ = ("_decode", "changed", "count", "pages", "part", "size", "width")
+    __slots__ = ("_decode", "_merged", "changed", "count", "pages", "part", "size", "width")
 
     def __init__(
         self,
@@ -64,6 +68,7 @@ class LinearHash(Generic[_Value]):
         self.size = size
         self.width = width
         self.changed: dict[int, dict[bytes, _Value]] = {}
+        self._merged = 0
 
     # Pages
 
@@ -94,6 +99,7 @@ class LinearHash(Generic[_Value]):
         for number, page in self.changed.items():
             self.pages.store(self.part, number, _encode(page) if page else None)
         self.changed = {}
+        self._merged = 0
 
     # Reading
 
@@ -220,6 +226,8 @@ class LinearHash(Generic[_Value]):
         for _ in range(_RESIZES_PER_NAME * len(gone)):
             if self.width == 1 or self._is_full(self.width // 4):
                 break
+            if self._merged > self.pages.view.bytes_max // _MERGES_PART:
+                break
             self._shrink()
         return gone
 
@@ -261,7 +269,9 @@ class LinearHash(Generic[_Value]):
         first, second = self._halves()
         moved = self._load(second)
         if moved:
-            self._store(first, self._load(first) | moved)
+            page = self._load(first) | moved
+            self._merged += sum(map(len, page)) + sum(map(len, page.values()))
+            self._store(first, page)
             self._store(second, {})
 
 
