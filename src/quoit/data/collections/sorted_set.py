@@ -10,6 +10,7 @@ the number: a double with its sign bit flipped, or with all bits flipped if it i
 import struct
 from bisect import bisect_left
 from collections.abc import Iterator
+from itertools import chain, islice
 from math import expm1
 
 import msgspec
@@ -19,6 +20,7 @@ from quoit.data.collections.buckets import Buckets
 from quoit.data.collections.pages import INLINE_BYTES, PAGE_BYTES, Collection
 from quoit.data.collections.tree import Inner, Leaf, Tree
 from quoit.data.deadline import WALK_WORK
+from quoit.data.errors import BatchFull
 from quoit.data.record import SORTED_SET
 from quoit.data.view import View
 
@@ -30,6 +32,10 @@ _SIGN = 1 << 63
 _double = struct.Struct(">d")
 _CHANGE_BYTES = 40
 """What a changed page takes in a batch besides its content, with its share of the changes in part 1."""
+_PAGE_BYTES_MIN = 27
+"""What a changed page takes in a batch even if it is empty."""
+_HEADS_BYTES = 3
+"""What each of the two parts needs at least for a member, besides its name and score."""
 _SURELY = 0.8
 """The estimate of `droppable` may be wrong by the rest."""
 
@@ -183,30 +189,71 @@ class SortedSet(Collection):
                 self._scores.remove(entry[SCORE_BYTES:])
                 return [(entry[SCORE_BYTES:], unpack_score(entry))]
             gone = self._order.slice(first, end)
-            if end - first > len(self) // 2:
-                # Writing the remaining members to new pages is cheaper than changing the old pages.
-                rest = self._order.slice(0, first) + self._order.slice(end, len(self))
-                self._start_over({entry[SCORE_BYTES:]: entry[:SCORE_BYTES] for entry in rest})
-            else:
+            if not self._keep_others(first, end):
                 self._order.splice(first, end - first, [])
                 for entry in gone:
                     self._scores.remove(entry[SCORE_BYTES:])
         return [(entry[SCORE_BYTES:], unpack_score(entry)) for entry in gone]
 
-    def droppable(self, count: int, bytes_max: int) -> int:
-        """How many of `count` members with adjacent ranks `drop` can remove, if the changes may have about
+    def discard(self, first: int, end: int) -> None:
+        """Like `drop`, for commands without a deadline. If nearly all members go, it does not read them.
+        Raises BatchFull at once if it would do so after much work."""
+        scores, length, count = self._scores, len(self), end - first
+        if scores is not None:
+            if self._keep_others(first, end):
+                return
+            rest_bytes = (length - count) * (SCORE_BYTES + _HEADS_BYTES)
+            size = (scores.width * _PAGE_BYTES_MIN + rest_bytes) * -expm1(-count / scores.width)
+            if count > length // 2:
+                size = max(size, count * _CHANGE_BYTES)
+            if size > self.view.bytes_max:
+                raise BatchFull
+        self.drop(first, end)
+
+    def _keep_others(self, first: int, end: int) -> bool:
+        """Write the members outside a range of ranks to new pages, if they are the minority and fit into a
+        batch. That is cheaper than changing the old pages. Returns whether it did."""
+        if end - first <= len(self) // 2:
+            return False
+        others = self._others(first, end, self.view.bytes_max)
+        if others is not None:
+            self._start_over({entry[SCORE_BYTES:]: entry[:SCORE_BYTES] for entry in others})
+        return others is not None
+
+    def _others(self, first: int, end: int, room: float) -> list[bytes] | None:
+        """The entries outside a range of ranks, or None if their pages would take more than `room` bytes."""
+        order, found = self._order, []
+        for entry in chain(islice(order.walk(0, first), first), order.walk(end, len(self) - end)):
+            room -= 2 * (len(entry) + _HEADS_BYTES)
+            if room < 0:
+                return None
+            found.append(entry)
+        return found
+
+    def droppable(self, first: int, count: int, bytes_max: int) -> int:
+        """How many of `count` members from a rank on `discard` can remove, if the changes may have about
         `bytes_max`: all of them, or a small part. Each may be in another page of part 0."""
         if self._scores is None or not count:
             return count
         scores, length = self._scores, len(self)
         page_bytes = scores.about_bytes() / scores.width
         left = (length - count) / length
+        room, end = bytes_max * _SURELY, first + count
+        # The members that stay may be longer than the others. Where that matters, read the smaller group.
         if count > length // 2:
-            size = 2 * scores.about_bytes() * left
+            size = 2 * scores.about_bytes()
+            fits = size <= room or (
+                size * left <= room and self._others(first, end, room) is not None
+            )
         else:
             pages = scores.width * -expm1(-count / scores.width)
-            size = pages * (page_bytes * left + _CHANGE_BYTES)
-        if size <= bytes_max * _SURELY:
+            left_max = (room / pages - _CHANGE_BYTES) / page_bytes
+            if left <= left_max < 1:
+                left = (
+                    1 - sum(map(len, islice(self._order.walk(first, count), count))) / scores.size
+                )
+            fits = left <= left_max
+        if fits:
             return count
         step_bytes = min(limits.BATCH_BYTES_MAX, bytes_max // 2)
         return max(min(count, length // 2, int(step_bytes / (page_bytes + _CHANGE_BYTES))), 1)

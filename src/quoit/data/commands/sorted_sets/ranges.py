@@ -205,8 +205,8 @@ def _remover(parse: Callable[[bytes, bytes], Ranks]) -> Handler:
         count = max(end - first, 0)
         # Others would have these ranks afterwards, unless the range ends at a distance from the last member.
         may_stop = parse is not _by_rank or (args[2][:1] != b"-" and args[3][:1] == b"-")
-        now = members.droppable(count, view.bytes_max) if may_stop else count
-        members.drop(first, first + now)
+        now = members.droppable(first, count, view.bytes_max) if may_stop else count
+        members.discard(first, first + now)
         members.save()
         if now < count:
             raise Unfinished(args, now)
