@@ -101,3 +101,11 @@ def test_counters_are_merged_one_after_the_other(shard: Shard, command: str) -> 
     for number in range(TIMES):
         shard.run("COPY", "dense", number)
     assert run_in_little_memory(shard, command, *range(TIMES))[:1] != b"-"
+
+
+@pytest.mark.parametrize("command", ["ZINTERCARD", "ZUNION", "ZDIFF"])
+def test_sorted_sets_are_combined_one_after_the_other(shard: Shard, command: str) -> None:
+    """The record of a sorted set with a single member contains that member."""
+    for number in range(TIMES):
+        shard.run("ZADD", number, 1, LARGE)
+    assert run_in_little_memory(shard, command, TIMES, *range(TIMES))[:1] != b"-"

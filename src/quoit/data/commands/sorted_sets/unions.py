@@ -17,37 +17,44 @@ __all__: list[str] = []
 
 
 class _Source:
-    """An input of ZUNION and the like: a sorted set, or a plain set whose members have the score 1."""
+    """An input of ZUNION and the like: a sorted set, or a plain set whose members have the score 1.
 
-    __slots__ = ("_plain", "_sorted", "weight")
+    It is open only while it is read, because the records of all inputs may not fit into the memory.
+    """
+
+    __slots__ = ("_db", "_is_plain", "_key", "_length", "_view", "weight")
 
     def __init__(self, view: View, db: int, key: bytes) -> None:
         record = view.get(db, key)
-        is_plain = record is not None and record.type & TYPE == SET
-        self._plain = Map(view, db, key, SET) if is_plain else None
-        self._sorted = None if is_plain else SortedSet(view, db, key)
+        self._is_plain = record is not None and record.type & TYPE == SET
+        self._view, self._db, self._key = view, db, key
+        self._length = len(self._open())
         self.weight = 1.0
 
     def __len__(self) -> int:
-        return len(self._plain or self._sorted or ())
+        return self._length
 
-    def _score(self, member: bytes) -> float | None:
-        if self._sorted is not None:
-            return self._sorted.get(member)
-        return None if self._plain is None or self._plain.get(member) is None else 1.0
+    def _open(self) -> Map | SortedSet:
+        if self._is_plain:
+            return Map(self._view, self._db, self._key, SET)
+        return SortedSet(self._view, self._db, self._key)
 
     def scores(self) -> dict[bytes, float]:
         """All members with their weighted scores."""
-        if self._sorted is not None:
-            return {member: score * self.weight for member, score in self._sorted.walk()}
-        return {member: self.weight for member, _ in self._plain.items()} if self._plain else {}
+        opened = self._open()
+        if isinstance(opened, SortedSet):
+            return {member: score * self.weight for member, score in opened.walk()}
+        return {member: self.weight for member, _ in opened.items()}
 
     def among(self, members: dict[bytes, float]) -> dict[bytes, float]:
         """The weighted scores of those `members` that this set has."""
         if len(self) < len(members) * MEMBERS_PER_READ:
             own = self.scores()
             return {member: own[member] for member in members if member in own}
-        found = ((member, self._score(member)) for member in members)
+        opened = self._open()
+        if isinstance(opened, Map):
+            return {member: self.weight for member in members if opened.get(member) is not None}
+        found = ((member, opened.get(member)) for member in members)
         return {member: score * self.weight for member, score in found if score is not None}
 
 
@@ -79,7 +86,7 @@ def _combine(
         raise CommandError(SYNTAX)
     keys = args[1 : count + 1]
     opened = {key: _Source(view, context.db, key) for key in dict.fromkeys(keys)}
-    # The copies of a repeated key share its members, but each has its own weight.
+    # The copies of a repeated key each have their own weight.
     sources = [copy(opened[key]) for key in keys]
     aggregate = _AGGREGATES[b"SUM"]
     weighs = "diff" not in name and name != "zintercard"
