@@ -1,6 +1,7 @@
 """Contracts in exact orders of events: in batches, behind locks, and when shards or leaders change."""
 
 import itertools
+import tracemalloc
 
 import pytest
 
@@ -244,3 +245,24 @@ def test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader
     cluster.stop(cluster.leader())
     cluster.settle()
     assert Client(cluster, cluster.leader()).ask("GET", "k") == b"$-1\r\n"
+
+
+def test_contracts_get_the_old_values_one_after_the_other():
+    """A short command can delete more values than fit into the memory together."""
+    keys, length = [f"k{number}" for number in range(100)], 50_000
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    for key in keys:
+        client.ask("SET", key, bytes(length))
+    load(client, library("k*", "return"))
+    view = cluster.nodes[cluster.leader()].replicas[0].runner.view
+    get = view._engine_get
+    # Like a real engine, return a copy.
+    view._engine_get = lambda key: (raw := get(key)) and bytes(memoryview(raw))
+    tracemalloc.start()
+    try:
+        assert client.ask("DEL", *keys) == b":100\r\n"
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert peak < len(keys) * length // 2

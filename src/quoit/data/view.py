@@ -366,21 +366,21 @@ class View:
                 found.append(physical)
         return found
 
-    def records_before(self, written: list[bytes]) -> dict[bytes, bytes | None]:
-        """Engine key -> its record when the command began. It is None if the key did not exist, had expired
-        or was lost, and if the command has flushed its database."""
+    def records_before(self, written: list[bytes]) -> Iterator[tuple[bytes, bytes | None]]:
+        """(engine key, its record when the command began), once for each key. The record is None if the key
+        did not exist, had expired or was lost, and if the command has flushed its database. All records
+        together may not fit into the memory. The caller may write meanwhile."""
         firsts = self._overlay_before()
         flushed = [db for one, _, db, _ in self._undo if one == _NO_KEY] if self._ranges else []
-        found: dict[bytes, bytes | None] = {}
-        for physical in written:
-            raw = None if physical[1] in flushed else self._raw_before(physical, firsts)
+        ranges = self._ranges[:]
+        for physical in dict.fromkeys(written):
+            raw = None if physical[1] in flushed else self._raw_before(physical, firsts, ranges)
             if raw and is_lost(raw):
                 raw = None
             elif raw and raw[0] & EXPIRES and self.now_ms > expiry_of(raw):
                 self.saw_expired = True
                 raw = None
-            found[physical] = raw
-        return found
+            yield physical, raw
 
     def value_before(self, physical: bytes, raw: bytes | None) -> bytes | bool:
         """What `value` returned when the command began. `raw` is from `records_before`."""
@@ -390,7 +390,9 @@ class View:
         if not raw[0] & PAGED:
             return payload
         return _for_contracts(
-            physical, payload, partial(self._raw_before, firsts=self._overlay_before())
+            physical,
+            payload,
+            partial(self._raw_before, firsts=self._overlay_before(), ranges=self._ranges),
         )
 
     def value(self, physical: bytes) -> bytes | bool:
@@ -406,11 +408,13 @@ class View:
         """What the overlay had under the engine keys that the command has changed, or _ABSENT."""
         return {physical: before for physical, before, _, _ in reversed(self._undo)}
 
-    def _raw_before(self, physical: bytes, firsts: dict[bytes, bytes | None]) -> bytes | None:
+    def _raw_before(
+        self, physical: bytes, firsts: dict[bytes, bytes | None], ranges: list[tuple[bytes, bytes]]
+    ) -> bytes | None:
         raw = firsts[physical] if physical in firsts else self._overlay.get(physical, _ABSENT)
         if raw != _ABSENT:
             return raw
-        if self._ranges and covered(self._ranges, physical):
+        if ranges and covered(ranges, physical):
             return None
         try:
             return self._raw_below(physical)

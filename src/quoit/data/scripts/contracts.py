@@ -126,7 +126,7 @@ class Contracts:
         context.rights = None
         view.is_locked = self.is_locked
         try:
-            for physical, record in view.records_before(due).items():
+            for physical, record in view.records_before(due):
                 context.db, key = split_physical(physical)
                 matching = self._matching(view, key)
                 old = view.value_before(physical, record)
