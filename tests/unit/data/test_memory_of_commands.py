@@ -109,3 +109,13 @@ def test_sorted_sets_are_combined_one_after_the_other(shard: Shard, command: str
     for number in range(TIMES):
         shard.run("ZADD", number, 1, LARGE)
     assert run_in_little_memory(shard, command, TIMES, *range(TIMES))[:1] != b"-"
+
+
+@pytest.mark.parametrize("command", [["SUNIONSTORE", "to"], ["ZUNIONSTORE", "to", TIMES]])
+def test_a_union_that_fits_into_no_batch_is_refused_before_it_is_complete(
+    shard: Shard, command: list[str | int]
+) -> None:
+    for number in range(TIMES):
+        shard.run("SADD", number, b"%d" % number + LARGE)
+    reply = run_in_little_memory(shard, *command, *range(TIMES))
+    assert reply.startswith(b"-ERR too much would change")

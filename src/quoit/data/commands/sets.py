@@ -5,7 +5,7 @@ from collections.abc import Callable
 from quoit.data.collections import Map
 from quoit.data.commands.keyspace import scan_matches, scan_options, scan_reply, scan_start
 from quoit.data.commands.parse import at_least, negatable
-from quoit.data.errors import SYNTAX, CommandError
+from quoit.data.errors import SYNTAX, BatchFull, CommandError
 from quoit.data.record import SET
 from quoit.data.table import Context, Handler, command, numbered_keys
 from quoit.data.view import View
@@ -226,6 +226,20 @@ def _union(sets: list[Map]) -> list[bytes]:
     return list(dict.fromkeys(name for members in sets for name, _ in members.items()))
 
 
+def _union_to_store(sets: list[Map]) -> list[bytes]:
+    """Like `_union`, but raises BatchFull as soon as the members fit into no batch."""
+    found: dict[bytes, None] = {}
+    size = 0
+    for members in sets:
+        for name, _ in members.items():
+            if name not in found:
+                found[name] = None
+                size += len(name)
+                if size > members.view.bytes_max:
+                    raise BatchFull
+    return list(found)
+
+
 def _difference(sets: list[Map]) -> list[bytes]:
     first, *others = sets
     found = [name for name, _ in first.items()]
@@ -280,7 +294,7 @@ for _name, _combine, _complexity, _what in _combinations:
         flags=("denyoom",),
         complexity=_complexity,
         summary=f"Stores {_what} under a key.",
-    )(_storer(_combine))
+    )(_storer(_union_to_store if _combine is _union else _combine))
 
 
 @command(

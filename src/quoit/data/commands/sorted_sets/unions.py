@@ -7,7 +7,7 @@ from quoit.data.collections import Map, SortedSet
 from quoit.data.commands.parse import at_least, double, integer
 from quoit.data.commands.sorted_sets.scored import GROUP, MEMBERS_PER_READ, members_reply, store
 from quoit.data.deadline import sorted_in_runs
-from quoit.data.errors import SYNTAX, CommandError
+from quoit.data.errors import SYNTAX, BatchFull, CommandError
 from quoit.data.record import SET, TYPE
 from quoit.data.table import Context, Handler, command, numbered_keys
 from quoit.data.view import View
@@ -120,11 +120,18 @@ def _combine(
     # Redis begins with the smallest set. The order affects how sums are rounded.
     sources.sort(key=len)
     found = {member: _number(score) for member, score in sources[0].scores().items()}
+    size = 0
     for source in sources[1:]:
         if "union" in name:
             for member, score in source.scores().items():
                 score = _number(score)
-                found[member] = aggregate(found[member], score) if member in found else score
+                if member in found:
+                    found[member] = aggregate(found[member], score)
+                else:
+                    found[member] = score
+                    size += len(member)
+            if name == "zunionstore" and size > view.bytes_max:
+                raise BatchFull
         else:
             both = source.among(found)
             found = {member: aggregate(found[member], score) for member, score in both.items()}
