@@ -105,4 +105,10 @@ USER_MUTANTS = [
         "gateways.resp.access:Access._drop", "if client.session in self._gone:", "if False:",
         _REVOCATION + "test_a_change_waits_for_the_writes_of_a_client_that_it_disconnects",
     ),
+    _mutant(
+        19, "a change of users does not wait for clients that came before the first record",
+        "gateways.resp.access:Access._users_changed", "self._drop(client)  # It", "client.drop()  # It",
+        _REVOCATION
+        + "test_a_change_waits_for_the_writes_of_a_client_that_came_before_the_first_record",
+    ),
 ]  # fmt: skip

@@ -300,3 +300,16 @@ def test_a_change_waits_for_the_writes_of_a_client_that_it_disconnects(cluster, 
     assert admin(revocation) in (1, b"OK") and shop.pipe.closed
     assert not shop.connection.session.under_way
     assert admin("GET", key) == b"1"
+
+
+def test_a_change_waits_for_the_writes_of_a_client_that_came_before_the_first_record(cluster):
+    cluster.add("other", "+ping")  # This waits until users can be changed.
+    key = locked_key(cluster)
+    node = next(one for one in cluster.served if one != cluster.leader(key))
+    early, admin = cluster.line(node), cluster.line(cluster.leader(key))
+    # The next record counts as the node's first one.
+    early.connection.gateway.access._has_record = False
+    early.send(f"SET {key} 1")
+    cluster.run(0.01)
+    assert admin("ACL SETUSER default -set") == b"OK" and early.pipe.closed
+    assert not early.connection.session.under_way

@@ -232,7 +232,7 @@ class Access:
             if client.trusted and name == DEFAULT:
                 continue
             if not had_record:
-                client.drop()  # It came in by the node's settings, which the record overrules.
+                self._drop(client)  # It came in by the node's settings, which the record overrules.
                 continue
             rights = client.rights
             self._become(client, name)
