@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from quoit.cluster.status import NodeStatus, ShardStatus
+from quoit.data.users import User, changed
 from quoit.gateways.resp.cluster_port import Shares
 from quoit.gateways.resp.gateway import RespGateway, RespSettings, Teller
 from quoit.gateways.resp.slot_map import SlotMap
@@ -192,6 +193,39 @@ def test_later_commands_do_not_change_a_scan_that_waits_for_a_leader(later: tupl
     assert client.replies(node) == b"*2\r\n$1\r\n0\r\n*1\r\n$6\r\n{b}old\r\n+OK\r\n"
     assert client.ask(node, "DBSIZE") == (2 if later[0] == "SET" else 0)
     assert cluster.idle()
+
+
+def test_a_scan_that_waits_for_a_leader_keeps_the_user_who_has_sent_it() -> None:
+    cluster = Cluster(shards=2)
+    client = ClusterClient(cluster)
+    node = cluster.leader(0)
+    client.ask(node, "SET", "{b}old", "1")
+    logins = client.connections[node].gateway.access.logins
+    logins.replace({"shop": changed(User(), ["on", "nopass", "+@all", "~shop:*"])})
+    commands = cluster.nodes[node].commands
+    commands.leader_of = lambda shard: 0 if shard == 1 else commands.leaders.of(shard)
+    client.send(node, "SCAN", 0)
+    client.send(node, "AUTH", "shop", "any")
+    commands.leader_of = commands.leaders.of
+    cluster.pass_ms(50)
+    assert client.replies(node) == b"*2\r\n$1\r\n0\r\n*1\r\n$6\r\n{b}old\r\n+OK\r\n"
+    assert client.ask(node, "SCAN", 0)[1] == []
+
+
+def test_a_scan_that_ends_at_a_tick_begins_no_turn_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = Cluster(shards=2)
+    client = ClusterClient(cluster)
+    node = cluster.leader(0)
+    commands = cluster.nodes[node].commands
+    commands.leader_of = lambda shard: 0
+    client.send(node, "SCAN", 0)
+    client.send(node, "SET", "b", "1")
+    commands.leader_of = lambda shard: cluster.follower(0)
+    monkeypatch.setattr(Host, "kick", lambda _: pytest.fail("a driver would run a turn at once"))
+    commands.tick(cluster.clock.now_us())
+    monkeypatch.undo()
+    commands.leader_of = commands.leaders.of
+    assert client.replies(node) == b"*2\r\n$1\r\n0\r\n*0\r\n+OK\r\n"
 
 
 def test_commands_for_another_leader_are_redirected_to_its_port() -> None:

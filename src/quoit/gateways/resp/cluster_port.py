@@ -240,7 +240,8 @@ class ClusterCommands:
             # The client's later commands wait, so that this one cannot see them.
             session.sent()
             session.hold()
-            self._node.repeat(partial(self._scan_again, session, ticket, args, until_ms))
+            again = partial(self._scan_again, session, ticket, args, session.rights, until_ms)
+            self._node.repeat(again)
             return None
         position = _following(share, cursor & _POSITION)
         if position is None:
@@ -254,18 +255,20 @@ class ClusterCommands:
         _client(session).change_reply(ticket, finish)
         return None
 
-    def _scan_again(self, session: Session, ticket: int, args: list[bytes], until_ms: int) -> None:
-        """Try again to begin a SCAN that waits for a leader."""
+    def _scan_again(
+        self, session: Session, ticket: int, args: list[bytes], rights: bytes, until_ms: int
+    ) -> None:
+        """Try again to begin a SCAN that waits for a leader, and was sent with these `rights`."""
         session.came_back()
         if session.closed:
             return
-        # Only a SCAN of database 0 waits, but the client may have selected another one since.
-        selected, session.db = session.db, 0
+        # Only a SCAN of database 0 waits, but the client may have changed its database or user since.
+        present = session.db, session.rights
+        session.db, session.rights = 0, rights
         reply = self._scan(session, ticket, args, until_ms)
-        session.db = selected
+        session.db, session.rights = present
         if reply is not None:
-            _client(session).fill(ticket, reply)
-            _client(session).flush()
+            self.reply(session, ticket, reply)
 
 
 def _client(session: Session) -> "RespConnection":
