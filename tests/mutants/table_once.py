@@ -249,4 +249,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_order_of_reads.py::"
         + "test_a_write_does_not_overtake_an_orphan_whose_key_has_moved_to_a_new_shard",
     ),
+    Mutant(
+        id="xI61",
+        what="INFO counts the keys before the earlier writes of its pipeline have run",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.submit_aside",
+        old="self.parking.park(session, META_SHARD, item, 0)",
+        new="session.sent(), start(partial(self.answer, META_SHARD, item))",
+        checks="test",
+        test="tests/users/test_counting_in_pipelines.py::"
+        + "test_a_question_sees_the_earlier_writes_and_no_later_ones",
+    ),
 ]

@@ -22,11 +22,13 @@ from quoit.shard.receipts import FORGET_MS
 if TYPE_CHECKING:
     from quoit.node.dispatcher import Dispatcher
 
-__all__ = ["ALONE", "FOLLOW", "OldReads", "Parking"]
+__all__ = ["ALONE", "ASIDE", "FOLLOW", "OldReads", "Parking"]
 
 FOLLOW = msgspec.structs.replace(COMMANDS[b"XREAD"], arity=4)
 """The `spec` of an attempt to read a stream of changes (services/feed.py)."""
-ALONE = (SPANNING, MOMENT, BLOCKED, FOLLOW)
+ASIDE = Spec(name="ASIDE", arity=1, first_key=0)
+"""The `spec` of a command that the gateway runs with a session of its own (Dispatcher.submit_aside)."""
+ALONE = (SPANNING, MOMENT, BLOCKED, FOLLOW, ASIDE)
 """These commands start only when all earlier ones of their pipeline are answered."""
 _AGAIN_US_MAX = FORGET_MS * 250
 """How long a command may wait until it is sent again. Its receipt lives much longer."""

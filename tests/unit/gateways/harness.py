@@ -95,6 +95,14 @@ class FakeNode:
         session.sent()
         return None
 
+    def submit_aside(self, session: Session, ticket: int, start: Any) -> None:
+        def answer(reply: bytes) -> None:
+            session.sink.fill(ticket, reply)
+            session.sink.flush()
+
+        connection: Any = session.sink
+        connection.start_later(partial(start, answer))
+
     def submit_transaction(
         self, session: Session, ticket: int, commands: list[tuple[int, Spec, list[bytes]]]
     ) -> bytes | None:

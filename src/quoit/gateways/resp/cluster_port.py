@@ -134,6 +134,7 @@ class ClusterCommands:
         self.has_room_behind = self._inner.has_room_behind
         self.submit_transaction = self._inner.submit_transaction
         self.submit_script = self._inner.submit_script
+        self.submit_aside = self._inner.submit_aside
         self.reply = self._inner.reply
         self.watch = self._inner.watch
         self.close_session = self._inner.close_session

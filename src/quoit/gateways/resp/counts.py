@@ -18,34 +18,34 @@ one."""
 
 
 class AskCounts:
-    """Asks for the counts and fills the client's ticket. It has a session of its own, and receives the
-    replies of that session."""
+    """Asks for the counts and answers the client. It has a session of its own, and receives the replies of
+    that session."""
 
-    __slots__ = ("_client", "_complete", "_session", "_ticket")
+    __slots__ = ("_answer", "_client", "_complete", "_session")
 
-    def __init__(self, client: "RespConnection", ticket: int, complete: Complete) -> None:
+    def __init__(self, client: "RespConnection", complete: Complete) -> None:
         self._client = client
-        self._ticket = ticket
         self._complete = complete
+
+    def start(self, answer: Callable[[bytes], None]) -> None:
+        """Ask the shards. See Dispatcher.submit_aside."""
+        client = self._client
+        self._answer = answer
         self._session = Session(self, -client.session.id)
         self._session.led_only = client.session.led_only
-
-    def start(self) -> None:
-        """Ask the shards."""
-        client = self._client
-        # The counts must include the client's own unanswered writes.
-        self._session.unanswered = client.session.unanswered
         reply = client.host.commands.submit(self._session, 0, COUNTS, [COUNTS.name.encode()])
-        client.host.kick()
         if reply is not None:
-            self.fill(0, reply)
+            self._finish(reply)
 
     def fill(self, ticket: int, reply: bytes) -> None:
+        """Take the shards' replies. The client gets its own in the next turn."""
+        self._finish(reply)
+        self._client.host.kick()
+
+    def _finish(self, reply: bytes) -> None:
         """Add up the counts of all shards, and answer the client."""
         client = self._client
         self._session.forget_sink()  # This ends a cycle of references.
-        if client.session.closed:
-            return
         client.host.commands.close_session(self._session)
         counts: dict[int, int] | bytes = reply
         if reply[:1] == b"*":
@@ -53,8 +53,7 @@ class AskCounts:
             numbers = [int(part[1:-2]) for part in elements(reply)]
             for kind, number in zip(numbers[::2], numbers[1::2], strict=True):
                 counts[kind] = counts.get(kind, 0) + number
-        client.fill(self._ticket, self._complete(counts))
-        client.flush()
+        self._answer(b"" if client.session.closed else self._complete(counts))
 
     def flush(self) -> None:
-        """Do nothing, because `fill` flushes the client's connection."""
+        """Do nothing, because the node flushes the client's connection."""

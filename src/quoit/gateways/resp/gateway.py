@@ -31,6 +31,7 @@ from quoit.gateways.resp.room import Room, default_limit
 from quoit.gateways.resp.sentinel_events import SentinelEvents
 from quoit.gateways.resp.slot_map import SlotMap
 from quoit.gateways.resp.traffic import TrafficMeter
+from quoit.node.dispatcher import Start
 from quoit.node.router import Router
 from quoit.node.services.channels import Channels
 from quoit.node.services.history import History
@@ -101,6 +102,10 @@ class Commands(Protocol):
         self, session: Session, ticket: int, spec: Spec, args: list[bytes]
     ) -> bytes | None:
         """Run a script with the session's rights."""
+        ...
+
+    def submit_aside(self, session: Session, ticket: int, start: Start) -> None:
+        """Call `start` in the order of the session's commands."""
         ...
 
     def reply(self, session: Session, ticket: int, reply: bytes) -> None:

@@ -2,6 +2,7 @@
 start at the slot, and the last one is the one whose cursor has left it. Each SCAN is linearizable, but
 together they do not show a single moment."""
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from quoit.base.slots import slot_of
@@ -21,43 +22,45 @@ _PAGES_MAX = 10_000
 
 class SlotKeys:
     """Runs a CLUSTER COUNTKEYSINSLOT or GETKEYSINSLOT. It has a session of its own, receives the replies of
-    that session, and fills the client's ticket at the end.
+    that session, and answers the client at the end.
 
     _limit  the number of keys to return, or -1 to count them
     """
 
-    __slots__ = ("_client", "_count", "_keys", "_limit", "_pages", "_session", "_slot", "_ticket")
+    __slots__ = ("_answer", "_client", "_count", "_keys", "_limit", "_pages", "_session", "_slot")
 
-    def __init__(self, client: "RespConnection", ticket: int, slot: int, limit: int) -> None:
+    def __init__(self, client: "RespConnection", slot: int, limit: int) -> None:
         self._client = client
-        self._ticket = ticket
         self._slot = slot
         self._limit = limit
         self._keys: list[bytes] = []
         self._count = 0
         self._pages = 0
-        self._session = Session(self, -client.session.id)
 
-    def start(self) -> None:
-        """Send the first SCAN."""
+    def start(self, answer: Callable[[bytes], None]) -> None:
+        """Send the first SCAN. See Dispatcher.submit_aside."""
+        self._answer = answer
+        self._session = Session(self, -self._client.session.id)
         # For slot 0 the cursor is 0, which means the start for SCAN as well.
         self._ask(b"%d" % (self._slot << 32))
 
     def _ask(self, cursor: bytes) -> None:
         client = self._client
-        # The scan must see the client's own unanswered writes.
-        self._session.unanswered = client.session.unanswered
         args = [b"SCAN", cursor, b"COUNT", _PAGE]
         reply = client.host.commands.submit(self._session, self._pages, COMMANDS[b"SCAN"], args)
         self._pages += 1
-        client.host.kick()
         if reply is not None:
-            self.fill(0, reply)
+            self._take(reply)
 
     def fill(self, ticket: int, reply: bytes) -> None:
+        """Take the reply to a SCAN. The next turn runs another one, or brings the client's reply."""
+        self._take(reply)
+        self._client.host.kick()
+
+    def _take(self, reply: bytes) -> None:
         """Take the keys from the reply to a SCAN, and send the next one if necessary."""
         if self._client.session.closed:
-            self._session.forget_sink()
+            self._finish(b"")
             return
         if reply[:1] != b"*":
             self._finish(reply)
@@ -82,11 +85,9 @@ class SlotKeys:
             self._ask(b"%d" % cursor)
 
     def flush(self) -> None:
-        """Do nothing, because `_finish` flushes the client's connection."""
+        """Do nothing, because the node flushes the client's connection."""
 
     def _finish(self, reply: bytes) -> None:
-        client = self._client
-        client.host.commands.close_session(self._session)
+        self._client.host.commands.close_session(self._session)
         self._session.forget_sink()
-        client.fill(self._ticket, reply)
-        client.flush()
+        self._answer(reply)

@@ -306,7 +306,8 @@ def _slot_keys(connection: "RespConnection", args: list[bytes], ticket: int) -> 
         if number is None or number < 0:
             return b"-ERR Invalid number of keys\r\n"
         limit = min(number, _GETKEYS_MAX)
-    connection.start_later(SlotKeys(connection, ticket, slot, limit).start)
+    keys = SlotKeys(connection, slot, limit)
+    connection.host.commands.submit_aside(connection.session, ticket, keys.start)
     return None
 
 

@@ -287,9 +287,8 @@ def info(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes 
     if not all(shard.leader for shard in status.shards):
         # Monitoring tools must get an answer even while a shard has no leader.
         return _answer(connection, wanted, _NO_LEADER)
-    connection.start_later(
-        AskCounts(connection, ticket, partial(_answer, connection, wanted)).start
-    )
+    counts = AskCounts(connection, partial(_answer, connection, wanted))
+    connection.host.commands.submit_aside(connection.session, ticket, counts.start)
     return None
 
 

@@ -1,0 +1,37 @@
+"""The gateway counts and lists keys with a session of its own, but in the order of the client's pipeline."""
+
+import pytest
+
+from quoit.base.slots import slot_of
+
+SLOT = slot_of(b"a")
+QUESTIONS = ["INFO keyspace", f"CLUSTER COUNTKEYSINSLOT {SLOT}", f"CLUSTER GETKEYSINSLOT {SLOT} 9"]
+
+
+@pytest.mark.parametrize("question", QUESTIONS)
+@pytest.mark.parametrize("write", ["SET a 1", "MSET a 1 b 1 c 1"])
+def test_a_question_sees_the_earlier_writes_and_no_later_ones(cluster, question, write):
+    line = cluster.line()
+    empty = line(question)
+    line(write)
+    filled = line(question)
+    line("FLUSHALL")
+    assert empty != filled
+    line.send(question, write, question, "DEL a", "FLUSHALL", question)
+    assert [line.take() for _ in range(6)] == [empty, b"OK", filled, 1, b"OK", empty]
+
+
+@pytest.mark.parametrize("question", QUESTIONS)
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_the_writes_behind_a_question_run_although_the_client_has_gone(
+    cluster, question, has_begun
+):
+    line = cluster.line(cluster.follower("a"))
+    commands = cluster.member(line.node).commands
+    line.send(*([] if has_begun else ["SET b 1"]), question, "SET a 1")
+    end_us = cluster.end_us(1)
+    while not commands.forwarder.sent:
+        assert cluster.step(end_us)
+    line.connection.connection_lost(None)
+    cluster.run(0.5)
+    assert not commands.pending and cluster.line()("GET a") == b"1"
