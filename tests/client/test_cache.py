@@ -521,3 +521,34 @@ def test_a_thread_that_asks_the_parser_for_news_does_not_take_the_reply_to_a_pip
     monkeypatch.setattr(connection._parser, "can_read", look_late)
     assert not connection.can_read()
     assert proxy.read_response() == 1
+
+
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_nobody_gets_the_last_replies_to_an_interrupted_pipeline(
+    url: str, is_pipeline: bool
+) -> None:
+    """With a cache, redis-py's pool hands out connections that have something to read."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+
+    def interrupt(reply: Any) -> None:
+        raise InterruptedByLimit
+
+    db.set_response_callback("ECHO", interrupt)
+    with pytest.raises(InterruptedByLimit):
+        db.pipeline(transaction=False).echo("x").set("a", "text").incr("a").execute()
+    if is_pipeline:
+        assert db.pipeline(transaction=False).incrby("count", 5).execute() == [5]
+    else:
+        assert db.incrby("count", 5) == 5
+
+
+def test_news_are_not_discarded_with_the_reply_to_an_interrupted_command(tmp_path: Path) -> None:
+    """A connection in memory stays open for that if it watches keys."""
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1)
+    assert db.get("a") == b"1"
+    with db.pipeline() as pipeline:
+        pipeline.watch("other")
+        pipeline.connection.send_command("SET", "a", 2)
+        assert pipeline.echo("x") == b"x"
+    assert db.get("a") == b"2"

@@ -39,7 +39,8 @@ class _Channel:
     reason  why the store closed the connection, if it said so
     left    an exception of the program has ended a transaction in its middle
     user    the thread that has sent a command and not put the connection back, or 0
-    owes    nobody has read a reply since the last command was sent
+    owes    the number of replies that nobody has read. Without a cache, only the next one counts, because the
+            pool notices the others
     listens  the client has been a subscriber, or has asked for messages. Such clients send commands without
              reading the replies first, and go on reading while they have no channels
     """
@@ -54,20 +55,21 @@ class _Channel:
         self.reason = ""
         self.left = False
         self.user = 0
-        self.owes = self.listens = False
+        self.owes = 0
+        self.listens = False
         uninterrupted(self._connect)
 
     def _connect(self) -> None:
         self.served = self.store.connect(self.pipe)
 
-    def send(self, command: Any) -> bool:
+    def send(self, command: Any, owed: int = 1) -> bool:
         """Run one or more packed commands. Returns False if the client should connect again and repeat this,
         because nothing was done, and the connection was not in a transaction."""
         data = command if isinstance(command, bytes) else b"".join(command)
         self.user = get_ident()
         if self.served.subscriptions is not None:
             self.listens = True
-        self.owes = True
+        self.owes = owed
         return self.store.feed(self.served, data) or not self.ready or self.in_transaction()
 
     def is_subscriber(self) -> bool:
@@ -92,8 +94,8 @@ class _Channel:
         elif not reader.has_data():
             raise self._no_reply()
         reply = reader.gets() if decode else reader.gets(False)
-        if type(reply) is not PushNotification:
-            self.owes = False
+        if self.owes and type(reply) is not PushNotification:
+            self.owes -= 1
         if isinstance(reply, redis.ResponseError):
             if self.pipe.closed:
                 self.reason = f" after this error: {reply}"
@@ -110,11 +112,12 @@ class _Channel:
         if not self.in_transaction():
             return True
         if self.served.is_waiting:
-            self.owes = False
+            self.owes = 0
             self.close()
             raise redis.WatchError("a blocking command was interrupted after WATCH; begin again")
         self.pipe.replies.clear()
         connection._parser.on_connect(connection)  # This replaces its reader.
+        self.owes = 0
         return False
 
     def must_wait(self, reader: Any) -> bool:
@@ -208,7 +211,7 @@ class _Common:
     def _must_reopen(self, channel: _Channel) -> bool:
         """Call this before sending. No pool checks the connection of a single client or of a pipeline that
         watches keys, so it may still have the reply to an interrupted command."""
-        must = self._begins and channel.owes and channel.discard_replies(self)
+        must = self._begins and channel.owes > 0 and channel.discard_replies(self)
         self._begins = False
         return must
 
@@ -234,6 +237,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
     GET a third of its time."""
 
     _sock: Any  # A _Channel, or None.
+    _commands = 1  # How many commands will be sent next.
 
     def __init__(self, name: str = "", host: str = "memory", port: int = 0, **options: Any) -> None:
         self.name = name
@@ -273,25 +277,40 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
             # hiredis crashes the process if a signal handler raises while it packs a command.
             uninterrupted(self._send_words, words)
 
+    def pack_commands(self, commands: Any) -> Any:
+        """redis-py calls this just before it sends a pipeline."""
+        commands = list(commands)
+        packed = super().pack_commands(commands)
+        self._commands = len(commands)
+        return packed
+
     def _send_words(self, words: tuple[Any, ...]) -> None:
         self._send(self._command_packer.pack(*words))
 
-    def _send(self, command: Any) -> None:
+    def _send(self, command: Any, replies: int = 1) -> None:
         channel = self._sock
         if channel is None:
             # Another thread or a finalizer has closed the connection meanwhile.
             raise redis.ConnectionError("nothing was changed: the connection was closed")
+        if self._begins and channel.owes:
+            # There may be news among the replies that are discarded.
+            self.forget_cached()
         # `send` fails if an exception in another thread has made the node start again.
-        if self._must_reopen(channel) or not channel.send(command):
+        if self._must_reopen(channel) or not channel.send(command, self._owed(replies)):
             self.disconnect()
             self.connect_check_health(check_health=False)
-            self._sock.send(command)
+            self._sock.send(command, self._owed(replies))
+
+    def _owed(self, replies: int) -> int:
+        """The channel's `owes` after it has sent commands with so many replies."""
+        return replies + self._sock.owes if self.has_cache and self._sock is not None else 1
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        replies, self._commands = self._commands, 1
         if self._sock is None:
             self._check_transaction()
             self.connect_check_health(check_health=False)
-        uninterrupted(self._send, command)
+        uninterrupted(self._send, command, replies)
 
     def is_ready(self) -> bool:
         """Whether the connection can take a command at once (see quick.py)."""
@@ -326,6 +345,10 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
             if channel.pipe.replies:
                 # There may be news among them, and that thread may not read for a long time.
                 self.forget_cached()
+            return False
+        if self.has_cache and channel.owes and not (timeout or channel.is_subscriber()):
+            # The cache would raise an error among the replies to an interrupted command.
+            self.forget_cached()
             return False
         if timeout and channel.must_wait(reader):
             channel.store.wait(channel.served, channel.pipe, timeout)
