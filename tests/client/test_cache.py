@@ -17,7 +17,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import quoit
-from quoit.client import numbers
+from quoit.client import memory, numbers
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.store import Pipe, store_named
 from tests.client.fake import SILENCE, FakeNode
@@ -551,4 +551,23 @@ def test_news_are_not_discarded_with_the_reply_to_an_interrupted_command(tmp_pat
         pipeline.watch("other")
         pipeline.connection.send_command("SET", "a", 2)
         assert pipeline.echo("x") == b"x"
+    assert db.get("a") == b"2"
+
+
+def test_an_exception_directly_after_news_were_read_empties_the_cache(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = f"memory:{tmp_path.name}"
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1)
+    assert db.get("a") == b"1"
+    quoit.connect(url).set("a", 2)
+
+    def interrupt(reply: Any) -> None:
+        monkeypatch.undo()
+        raise InterruptedByLimit
+
+    monkeypatch.setattr(memory, "_is_news", interrupt)
+    with pytest.raises(InterruptedByLimit):
+        db.get("a")
     assert db.get("a") == b"2"

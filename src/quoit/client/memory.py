@@ -361,9 +361,19 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
     def read_response(
         self, disable_decoding: bool = False, *, disconnect_on_error: bool = True, **options: Any
     ) -> Any:
+        try:
+            return self._respond(not disable_decoding, disconnect_on_error, options)
+        except redis.ResponseError:
+            raise
+        except BaseException:
+            # A message may have been read and not handled, and nobody will get it again.
+            self.forget_cached()
+            raise
+
+    def _respond(self, decode: bool, disconnect_on_error: bool, options: dict[str, Any]) -> Any:
         while True:
             try:
-                reply = self._read(not disable_decoding, disconnect_on_error)
+                reply = self._read(decode, disconnect_on_error)
             except redis.ConnectionError:
                 words = self.unsent()
                 if words is None:
@@ -376,12 +386,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
                 return reply
             forget = getattr(self._parser, "invalidation_push_handler_func", None)
             if forget is not None:  # redis-py's cache is on.
-                try:
-                    forget(reply)
-                except BaseException:
-                    # Nobody will get this message again.
-                    self.forget_cached()
-                    raise
+                forget(reply)
             if options.get("push_request"):
                 return None
 
