@@ -571,3 +571,12 @@ def test_an_exception_directly_after_news_were_read_empties_the_cache(
     with pytest.raises(InterruptedByLimit):
         db.get("a")
     assert db.get("a") == b"2"
+
+
+def test_a_ranking_does_not_stay_in_the_cache_after_a_change(url: str) -> None:
+    """redis-py takes each letter of the key of ZREVRANGE for a key, and names none for ZRANK."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    for score, name in enumerate((b"ann", b"bob")):
+        db.zadd("board", {name: score})
+        until(lambda name=name: db.zrevrange("board", 0, 0) == [name], "the new leader")
+        assert (db.zrank("board", name), db.zrevrank("board", "ann")) == (score, score)

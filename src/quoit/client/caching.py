@@ -48,7 +48,13 @@ class Caching(CacheProxyConnection):
 
         After WATCH, a cached value could be older than the WATCH, and EXEC would overwrite a newer one. After
         MULTI, the cache would keep QUEUED as the value. It also knows nothing of SELECT."""
-        if self._conn.is_plain(self._cached_db):
+        keys = options.get("keys")
+        if isinstance(keys, (str, bytes)):
+            # The cache would take each letter for a key, and miss the changes. This concerns ZREVRANGE.
+            options["keys"] = [keys]
+        # The cache raises ValueError for a read whose keys redis-py does not name, such as ZRANK.
+        lacks_keys = keys is None and self._cache.config.is_allowed_to_cache(args[0])
+        if self._conn.is_plain(self._cached_db) and not lacks_keys:
             self._conn.pass_time()
             super().send_command(*args, **cache_options(args, options))
         else:
