@@ -580,3 +580,38 @@ def test_a_ranking_does_not_stay_in_the_cache_after_a_change(url: str) -> None:
         db.zadd("board", {name: score})
         until(lambda name=name: db.zrevrange("board", 0, 0) == [name], "the new leader")
         assert (db.zrank("board", name), db.zrevrank("board", "ann")) == (score, score)
+
+
+def test_a_program_may_change_the_reply_that_it_got(url: str) -> None:
+    """redis-py's cache keeps the very object that the first read returns."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.hset("user", mapping={"name": "ann", "password": "x"})
+    del db.hgetall("user")[b"password"]
+    assert db.hgetall("user") == {b"name": b"ann", b"password": b"x"}
+
+
+def test_a_late_reply_does_not_replace_a_newer_value(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A thread has its reply, and another one changes and reads the key before that reply is stored."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1)
+    slow = db.client()
+    connection = slow.connection._conn
+    read = connection.read_response
+
+    def change() -> None:
+        db.set("a", 2)
+        until(lambda: connection.can_read() or not db.get_cache().size, "the news")
+        assert db.get("a") == b"2"
+
+    def read_slowly(*args: Any, **options: Any) -> Any:
+        monkeypatch.undo()
+        reply = read(*args, **options)
+        with ThreadPoolExecutor(1) as other:
+            other.submit(change).result()
+        return reply
+
+    monkeypatch.setattr(connection, "read_response", read_slowly)
+    assert slow.get("a") == b"1"
+    assert db.get("a") == b"2"

@@ -4,13 +4,46 @@ With a cache, redis-py wraps each connection in a proxy, and its clients see onl
 module only if there is a cache, because redis-py 5.0 has none.
 """
 
+import copy
 from typing import Any
 
+from redis.cache import CacheEntryStatus
 from redis.connection import CacheProxyConnection
 
 from quoit.client.versions import NEWS, cache_options
 
 __all__ = ["Caching"]
+
+
+class _View:
+    """The shared cache as one connection sees it. redis-py sets an entry before it sends a read, and puts the
+    reply into whichever entry it finds later. If the key has changed meanwhile, that can be the entry of
+    another connection, which has the newer value and will get no further news.
+
+    is_reading  whether the present command has set an entry. It then sees no entries of other connections
+    """
+
+    def __init__(self, cache: Any, connection: Any) -> None:
+        self.cache = cache
+        self.connection = connection
+        self.is_reading = False
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.cache, name)
+
+    def get(self, key: Any) -> Any:
+        entry = self.cache.get(key)
+        if self.is_reading and entry is not None and entry.connection_ref is not self.connection:
+            return None
+        return entry
+
+    def set(self, entry: Any) -> Any:
+        if entry.status is CacheEntryStatus.IN_PROGRESS:
+            self.is_reading = True
+        else:
+            # The program gets the same object, and may change it.
+            entry.cache_value = copy.deepcopy(entry.cache_value)
+        return self.cache.set(entry)
 
 
 class Caching(CacheProxyConnection):
@@ -20,6 +53,7 @@ class Caching(CacheProxyConnection):
     """
 
     _conn: Any
+    _cache: Any
     _cached_db: Any
 
     @classmethod
@@ -30,6 +64,7 @@ class Caching(CacheProxyConnection):
         # All connections share the cache, but redis-py gives each of them a lock of its own. A second
         # common lock could be taken in another order than the pool's.
         proxy._cache_lock = lock
+        proxy._cache = _View(proxy._cache, proxy._conn)
         proxy._cached_db = proxy._conn.db
         proxy._conn.serve_cache()
 
@@ -48,6 +83,7 @@ class Caching(CacheProxyConnection):
 
         After WATCH, a cached value could be older than the WATCH, and EXEC would overwrite a newer one. After
         MULTI, the cache would keep QUEUED as the value. It also knows nothing of SELECT."""
+        self._cache.is_reading = False
         keys = options.get("keys")
         if isinstance(keys, (str, bytes)):
             # The cache would take each letter for a key, and miss the changes. This concerns ZREVRANGE.
