@@ -133,3 +133,27 @@ def test_two_tasks_of_a_subscriber_open_its_connection_only_once(
 
     with closing(_node(b"$1\r\nx\r\n")) as node:
         runner.run(main(node))
+
+
+@pytest.mark.parametrize("timeout", [0, PATIENCE_S])
+def test_a_listener_does_not_read_while_another_task_logs_in(
+    runner: asyncio.Runner, timeout: float
+) -> None:
+    """The connection looks open then. The listener would end with RuntimeError, or take a reply."""
+    subscribed = b">3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n"
+
+    async def main(node: FakeNode) -> None:
+        url = f"redis://{node.address}"
+        async with quoit.connect_async(url, protocol=3) as db, db.pubsub() as listener:
+            await listener.connect()
+            await listener.connection.disconnect()
+            subscribing = asyncio.create_task(listener.subscribe("a"))
+            while not listener.connection.is_connected:
+                await asyncio.sleep(0)
+            message = await listener.get_message(timeout=timeout)
+            await subscribing
+            message = message or await listener.get_message(timeout=PATIENCE_S)
+            assert (message["type"], message["channel"]) == ("subscribe", b"a")
+
+    with closing(_node(subscribed)) as node:
+        runner.run(main(node))

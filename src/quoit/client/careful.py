@@ -732,11 +732,15 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
             if self._writer is not None:
                 raise
 
-    async def connect(self) -> None:
+    async def _await_opening(self) -> None:
+        """Wait while another task opens the connection, and raise its error if it fails."""
         while (other := self._opening) is not None and other.is_of_another_task():
             await other.ended.wait()
             if other.error is not None:
                 raise other.error
+
+    async def connect(self) -> None:
+        await self._await_opening()
         if self._is_interrupted() or self._is_foreign() or self._must_renew():
             self._start_anew()
             self._bound = self._multi = False
@@ -844,6 +848,16 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
         self._sent = sending
 
     async def read_response(self, *args: Any, **kwargs: Any) -> Any:
+        if self._opening is not None and self._opening.is_of_another_task():
+            # A listener takes the connection for open during the login, and would read the replies to that.
+            timeout_s = kwargs.get("timeout")
+            try:
+                async with asyncio.timeout(None if timeout_s == math.inf else timeout_s) as limit:
+                    await self._await_opening()
+            except TimeoutError:
+                if limit.expired():
+                    return None
+                raise
         if self._answered:
             self._answered = False
             self._unread -= 1
