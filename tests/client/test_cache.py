@@ -615,3 +615,29 @@ def test_a_late_reply_does_not_replace_a_newer_value(
     monkeypatch.setattr(connection, "read_response", read_slowly)
     assert slow.get("a") == b"1"
     assert db.get("a") == b"2"
+
+
+def test_a_store_in_memory_that_has_started_again_forgets_its_caches(tmp_path: Path) -> None:
+    """The new node does not know them. When one left, the next command of any client raised KeyError."""
+    url = f"memory:{tmp_path.name}"
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1)
+    assert db.get("a") == b"1"
+    store_named(tmp_path.name).damaged = True
+    other = quoit.connect(url)
+    other.set("a", 2)
+    assert (db.get("a"), other.incr("a")) == (b"2", 3)
+
+
+def test_the_next_command_does_not_join_an_interrupted_transaction(url: str) -> None:
+    """With a cache, redis-py's pool hands out every connection that is open."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+
+    def interrupt(reply: Any) -> None:
+        raise InterruptedByLimit
+
+    db.set_response_callback("MULTI", interrupt)
+    with pytest.raises(InterruptedByLimit):
+        db.execute_command("MULTI")
+    assert db.set("a", 1) is True
+    assert quoit.connect(url).get("a") == b"1"

@@ -139,16 +139,17 @@ class _Channel:
         return redis.ConnectionError(closed if self.pipe.closed else missing)
 
     def is_used(self, reader: Any) -> bool:
-        """Whether the pool must not hand out this connection: there are unread replies, an exception has
-        interrupted a transaction or the connecting, or the store has closed the connection or will do so."""
-        pipe = self.pipe
-        return bool(
-            pipe.replies
-            or pipe.closed
+        """Whether the pool must not hand out this connection: there are unread replies, or it is spoiled."""
+        return bool(self.pipe.replies or self.is_spoiled() or reader.has_data())
+
+    def is_spoiled(self) -> bool:
+        """Whether an exception has interrupted a transaction or the connecting, or the store has closed the
+        connection or will do so."""
+        return (
+            self.pipe.closed
             or not self.ready
             or self.store.damaged
             or (self.left and self.in_transaction())
-            or reader.has_data()
         )
 
     def released(self) -> None:
@@ -248,6 +249,12 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
     def repr_pieces(self) -> list[tuple[str, Any]]:
         return [("name", self.name), ("db", self.db)]
 
+    def connect(self) -> None:
+        # The pool calls this before it hands out the connection. With a cache, it ignores `can_read`.
+        if self.has_cache and (channel := self._sock) is not None and channel.is_spoiled():
+            self.disconnect()
+        super().connect()
+
     def connect_check_health(self, *args: Any, **options: Any) -> None:
         self._was_bound = False
         if self._sock is None:
@@ -346,8 +353,9 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
                 # There may be news among them, and that thread may not read for a long time.
                 self.forget_cached()
             return False
-        if self.has_cache and channel.owes and not (timeout or channel.is_subscriber()):
-            # The cache would raise an error among the replies to an interrupted command.
+        looks_for_news = self.has_cache and not (timeout or channel.is_subscriber())
+        if looks_for_news and (channel.owes or channel.is_spoiled()):
+            # The cache would raise an error among the replies to an interrupted command, or find no reply.
             self.forget_cached()
             return False
         if timeout and channel.must_wait(reader):

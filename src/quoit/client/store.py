@@ -194,8 +194,11 @@ class Store:
     def _restart(self) -> None:
         """Start the node again after an exception. If another exception ends this, the next caller repeats
         it."""
-        for pipe in self.pipes.values():
+        for connection, pipe in self.pipes.items():
             pipe.close()
+            # The next node will not know this cache. The exception may have come before this one did.
+            with contextlib.suppress(KeyError):
+                connection.cache(None)
         self.gateway.clients.clear()
         self.engine = engine = self.engine.repaired()
         (replica,) = self.node.replicas.values()
