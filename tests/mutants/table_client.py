@@ -223,4 +223,25 @@ CLIENT_MUTANTS = [
         test="tests/client/test_cache.py::"
         "test_an_exception_while_news_are_handled_reaches_the_program",
     ),
+    Mutant(
+        id="xA14",
+        what="a client in memory with a cache gets the replies to an interrupted pipeline",
+        module="quoit.client.memory",
+        function="MemoryConnection._owed",
+        old="replies + self._sock.owes",
+        new="1",
+        checks="test",
+        test="tests/client/test_cache.py::"
+        "test_nobody_gets_the_last_replies_to_an_interrupted_pipeline",
+    ),
+    Mutant(
+        id="xA15",
+        what="a late reply replaces a newer value in redis-py's cache",
+        module="quoit.client.caching",
+        function="_View.set",
+        old="self.is_reading = True",
+        new="pass",
+        checks="test",
+        test="tests/client/test_cache.py::test_a_late_reply_does_not_replace_a_newer_value",
+    ),
 ]
