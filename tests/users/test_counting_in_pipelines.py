@@ -1,5 +1,8 @@
 """The gateway counts and lists keys with a session of its own, but in the order of the client's pipeline."""
 
+import gc
+import sys
+
 import pytest
 
 from quoit.base.slots import slot_of
@@ -35,3 +38,16 @@ def test_the_writes_behind_a_question_run_although_the_client_has_gone(
     line.connection.connection_lost(None)
     cluster.run(0.5)
     assert not commands.pending and cluster.line()("GET a") == b"1"
+
+
+@pytest.mark.parametrize("question", QUESTIONS)
+def test_an_answered_question_is_freed_without_the_garbage_collector(cluster, question):
+    line = cluster.line()
+    gc.disable()
+    try:
+        connection = line.connection
+        references = sys.getrefcount(connection)
+        line(question)
+        assert sys.getrefcount(connection) == references
+    finally:
+        gc.enable()
