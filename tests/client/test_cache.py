@@ -641,3 +641,12 @@ def test_the_next_command_does_not_join_an_interrupted_transaction(url: str) -> 
         db.execute_command("MULTI")
     assert db.set("a", 1) is True
     assert quoit.connect(url).get("a") == b"1"
+
+
+def test_a_read_without_named_keys_does_not_get_the_value_of_an_interrupted_one(url: str) -> None:
+    """Since 8.2, redis-py puts a cached value aside when the command is sent, and returns it for the reply."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig()).client()
+    db.mset({"a": 1, "b": 2})
+    assert db.get("a") == b"1"
+    db.connection.send_command("GET", "a", keys=["a"])
+    assert db.execute_command("GET", "b") == b"2"

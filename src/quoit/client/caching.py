@@ -21,15 +21,20 @@ class _View:
     another connection, which has the newer value and will get no further news.
 
     is_reading  whether the present command has set an entry. It then sees no entries of other connections
+    has_keys    whether redis-py has named the keys of the present command
     """
 
     def __init__(self, cache: Any, connection: Any) -> None:
         self.cache = cache
         self.connection = connection
-        self.is_reading = False
+        self.is_reading = self.has_keys = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.cache, name)
+
+    def is_cachable(self, key: Any) -> bool:
+        # Before 8.2, redis-py raises ValueError for a read whose keys it does not name, such as ZRANK.
+        return self.has_keys and bool(self.cache.is_cachable(key))
 
     def get(self, key: Any) -> Any:
         entry = self.cache.get(key)
@@ -88,9 +93,8 @@ class Caching(CacheProxyConnection):
         if isinstance(keys, (str, bytes)):
             # The cache would take each letter for a key, and miss the changes. This concerns ZREVRANGE.
             options["keys"] = [keys]
-        # The cache raises ValueError for a read whose keys redis-py does not name, such as ZRANK.
-        lacks_keys = keys is None and self._cache.config.is_allowed_to_cache(args[0])
-        if self._conn.is_plain(self._cached_db) and not lacks_keys:
+        self._cache.has_keys = keys is not None
+        if self._conn.is_plain(self._cached_db):
             self._conn.pass_time()
             super().send_command(*args, **cache_options(args, options))
         else:
