@@ -644,9 +644,21 @@ def test_the_next_command_does_not_join_an_interrupted_transaction(url: str) -> 
 
 
 def test_a_read_without_named_keys_does_not_get_the_value_of_an_interrupted_one(url: str) -> None:
-    """Since 8.2, redis-py puts a cached value aside when the command is sent, and returns it for the reply."""
+    """Since 8.2, redis-py puts a cached value aside when it sends, and returns it as the next reply."""
     db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig()).client()
     db.mset({"a": 1, "b": 2})
     assert db.get("a") == b"1"
     db.connection.send_command("GET", "a", keys=["a"])
     assert db.execute_command("GET", "b") == b"2"
+
+
+def test_a_large_reply_is_copied_without_a_call_for_each_element(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """`deepcopy` takes longer than the command, and other threads wait for it."""
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+    db.zadd("board", {"ann": 1, "bob": 2})
+    monkeypatch.setattr("quoit.client.caching.copy", None)
+    db.execute_command("ZRANGE", "board", 0, -1, "WITHSCORES", keys=["board"])[0].clear()
+    (entry,) = db.get_cache().collection.values()
+    assert entry.cache_value == [[b"ann", 1.0], [b"bob", 2.0]]

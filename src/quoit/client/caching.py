@@ -14,6 +14,21 @@ from quoit.client.versions import NEWS, cache_options
 
 __all__ = ["Caching"]
 
+_IMMUTABLE = frozenset({bytes, str, int, float, bool, type(None)})
+
+
+def _copied(reply: Any) -> Any:
+    """A deep copy of a reply. `deepcopy` alone would double the time of a large read."""
+    kind = type(reply)
+    if kind is list:
+        return [part if type(part) in _IMMUTABLE else _copied(part) for part in reply]
+    if kind is dict:
+        return {
+            name: part if type(part) in _IMMUTABLE else _copied(part)
+            for name, part in reply.items()
+        }
+    return reply if kind in _IMMUTABLE else copy.deepcopy(reply)
+
 
 class _View:
     """The shared cache as one connection sees it. redis-py sets an entry before it sends a read, and puts the
@@ -47,7 +62,7 @@ class _View:
             self.is_reading = True
         else:
             # The program gets the same object, and may change it.
-            entry.cache_value = copy.deepcopy(entry.cache_value)
+            entry.cache_value = _copied(entry.cache_value)
         return self.cache.set(entry)
 
 
