@@ -51,3 +51,20 @@ def test_an_answered_question_is_freed_without_the_garbage_collector(cluster, qu
         assert sys.getrefcount(connection) == references
     finally:
         gc.enable()
+
+
+@pytest.mark.parametrize("question", QUESTIONS)
+def test_the_questions_of_a_pipeline_wait_for_a_leader_together(cluster, question):
+    line = cluster.line()
+    cluster.kill(2)
+    cluster.kill(3)
+    line.send(*[question] * 20)
+    cluster.run(10)
+    assert all(str(line.take(0)).startswith("CLUSTERDOWN") for _ in range(20))
+
+
+def test_a_write_waits_for_all_questions_before_it(cluster):
+    line = cluster.line(cluster.leader("a"))
+    empty = [line(question) for question in reversed(QUESTIONS)]
+    line.send(*reversed(QUESTIONS), "SET a 1", QUESTIONS[1], QUESTIONS[2], "DEL a")
+    assert [line.take() for _ in range(7)] == [*empty, b"OK", 1, [b"a"], 1]

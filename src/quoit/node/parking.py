@@ -29,7 +29,8 @@ FOLLOW = msgspec.structs.replace(COMMANDS[b"XREAD"], arity=4)
 ASIDE = Spec(name="ASIDE", arity=1, first_key=0)
 """The `spec` of a command that the gateway runs with a session of its own (Dispatcher.submit_aside)."""
 ALONE = (SPANNING, MOMENT, BLOCKED, FOLLOW, ASIDE)
-"""These commands start only when all earlier ones of their pipeline are answered."""
+"""These commands start only when all earlier ones of their pipeline are answered. Several ASIDE in a row
+start together."""
 _AGAIN_US_MAX = FORGET_MS * 250
 """How long a command may wait until it is sent again. Its receipt lives much longer."""
 _AFTER_DOUBT = (
@@ -118,8 +119,13 @@ class Parking:
         owner.window = min(2 * owner.window, limits.PIPELINE_COMMANDS_MAX)
         owner.begin_burst()
         count = 0
-        holds = False
+        holds = is_after_aside = False
         for place, (ticket, shard, item, until) in enumerate(waiting[: owner.window]):
+            if is_after_aside and item.spec is ASIDE:
+                # They only read. One after the other, each would wait for a missing leader anew.
+                count += 1
+                commands.start_aside(owner, item)
+                continue
             if not owner.may_run or (holds and owner.under_way):
                 break
             # All parts of a command leave together.
@@ -157,6 +163,7 @@ class Parking:
                 after = not isinstance(owner, Session) or shard in owner.unanswered
                 if commands.run_or_forward(owner, shard, item, after, until):
                     count += 1
+                    is_after_aside = item.spec is ASIDE
                     continue
                 must_start_alone = item.spec in ALONE
                 late = until and (
