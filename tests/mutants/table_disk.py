@@ -640,4 +640,14 @@ DISK_MUTANTS = [
         checks="test",
         test=_TEST_QUARANTINE + "test_a_copy_that_is_made_again_does_not_count_as_complete",
     ),
+    Mutant(
+        id="xE40",
+        what="a salvage leaves out a table whose data a merged state record counts as applied",
+        module=_SALVAGE,
+        function="leave_out_newest",
+        old="_dispensable(source)",
+        new="source.new_tables()",
+        checks="test",
+        test=_TEST_SALVAGE + "test_a_table_stays_if_its_applied_index_was_merged_before_it",
+    ),
 ]

@@ -134,7 +134,7 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
     and the log has everything since. None if there is no such state. Raises EngineDamaged if nothing can be
     read."""
     source = open_damaged(data)
-    new = source.new_tables()
+    new = _dispensable(source)
     tables = [name for name, _, _ in source.tables()]
     source.close()
     older = data / "older"
@@ -162,6 +162,19 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
         logger.warning("older_data_damaged", reason=str(error))
     shutil.rmtree(older, ignore_errors=True)
     return None
+
+
+def _dispensable(source: RocksEngine) -> list[str]:
+    """The new tables, newest first, without those whose data a merged state record may count as applied.
+
+    RocksDB merges a table before older ones that it does not overlap. So the oldest new tables may have been
+    passed over if they have no state records, and a table with such records was made after them."""
+    new = source.new_tables()
+    with_states = [name for name, first, _ in source.tables() if first < OWN_RANGES[0][1]]
+    merged = max((int(Path(name).stem) for name in with_states if name not in new), default=0)
+    while new and new[-1] not in with_states and int(Path(new[-1]).stem) < merged:
+        new.pop()
+    return new
 
 
 def _link(data: Path, tables: list[str], place: Path) -> None:

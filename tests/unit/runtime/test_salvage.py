@@ -816,3 +816,48 @@ def test_tables_that_are_newer_than_a_salvage_can_be_left_out(tmp_path: Path) ->
     older = leave_out_newest(fresh, Recovery({0: log}))
     assert older is not None
     assert salvaged(older) == {b"m": b"1"}
+
+
+def flush_state(engine: RocksEngine, applied_index: int, items: Records) -> None:
+    state = encode_state(ShardState(applied_index=applied_index, slot_high=16383))
+    engine.write([([], {state_key(0): state, **items})])
+    engine.flush()
+
+
+def log_between(compacted: int, last: int) -> Recovery:
+    log = ShardRecovery.empty(0)
+    log.compacted, log.entries = (compacted, 1), entries(compacted + 1, last)
+    return Recovery({0: log})
+
+
+def test_a_table_stays_if_its_applied_index_was_merged_before_it(tmp_path: Path) -> None:
+    """RocksDB flushes by itself when its memory is full, so a table may have no state record. It merges a
+    newer table first if the two do not overlap."""
+    data = tmp_path / "data"
+    with closing(RocksEngine(str(data))) as engine:
+        engine.write([([], {b"m2": b"2"})])
+        engine.flush()
+        flush_state(engine, 1, {b"m1": b"1"})
+        engine._merge_new()
+        flush_state(engine, 2, {b"m3": b"3"})
+        damaged, _ = engine.new_tables()
+    (data / damaged).write_bytes(bytes(1000))
+    older = leave_out_newest(data, log_between(1, 2))
+    assert older is not None
+    assert salvaged(older) == {b"m1": b"1", b"m2": b"2"}
+
+
+def test_a_table_without_states_is_left_out_if_it_is_newer_than_all_merged_ones(
+    tmp_path: Path,
+) -> None:
+    data = tmp_path / "data"
+    with closing(RocksEngine(str(data))) as engine:
+        flush_state(engine, 1, {b"m1": b"1"})
+        engine._merge_new()
+        engine.write([([], {b"m2": b"2"})])
+        engine.flush()
+        (damaged,) = engine.new_tables()
+    (data / damaged).write_bytes(bytes(1000))
+    older = leave_out_newest(data, log_between(1, 2))
+    assert older is not None
+    assert salvaged(older) == {b"m1": b"1"}
