@@ -6,6 +6,7 @@ import pytest
 from tests.unit.data.conftest import Shard
 
 from quoit.data.collections.buckets import LinearHash
+from quoit.data.deadline import Deadline
 from quoit.data.effects import encode_effects
 from quoit.data.errors import Unfinished
 from quoit.data.table import COMMANDS, Context
@@ -86,3 +87,15 @@ def test_ranks_that_fit_into_no_batch_are_refused_before_the_work(
     monkeypatch.delattr(LinearHash, "discard")
     monkeypatch.delattr(LinearHash, "update")
     assert shard.run("ZREMRANGEBYRANK", "z", 0, last).startswith(b"-ERR too much would change")
+
+
+@pytest.mark.parametrize(("short", "long", "room"), [(3000, 300, 700_000), (500, 500, 390_000)])
+def test_a_transaction_removes_a_range_that_only_just_fits(
+    shard: Shard, short: int, long: int, room: int
+) -> None:
+    """It cannot work in parts. Unlike a single command, it has a deadline."""
+    fill(shard, short, long, 1_000)
+    shard.view.bytes_max = room
+    shard.view.begin_batch(shard.now_ms, shard.seq, shard.counts)
+    shard.view.deadline = Deadline()
+    assert shard.handle([b"ZREMRANGEBYSCORE", b"z", b"0", b"0"]) == resp.integer(short)

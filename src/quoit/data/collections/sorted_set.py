@@ -240,15 +240,17 @@ class SortedSet(Collection):
         left = (length - count) / length
         room, end = bytes_max * _SURELY, first + count
         # The members that stay may be longer than the others. Where that matters, read the smaller group.
+        # A transaction or script, which has a deadline, cannot work in parts. So it tries what may fit.
+        may_try = self.view.deadline is not None
         if count > length // 2:
             size = 2 * scores.about_bytes()
             fits = size <= room or (
-                size * left <= room and self._others(first, end, room) is not None
+                size * left <= room and (may_try or self._others(first, end, room) is not None)
             )
         else:
             pages = scores.width * -expm1(-count / scores.width)
             left_max = (room / pages - _CHANGE_BYTES) / page_bytes
-            if left <= left_max < 1:
+            if left <= left_max < 1 and not may_try:
                 left = (
                     1 - sum(map(len, islice(self._order.walk(first, count), count))) / scores.size
                 )
