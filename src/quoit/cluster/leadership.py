@@ -63,6 +63,7 @@ class Leadership(Service):
         self.cluster = cluster
         self.founding = founding
         self.room = room
+        shards.full = room.full
         self.trace = trace
         self.hangs = False
         self.suspended = bool(founding.missing)

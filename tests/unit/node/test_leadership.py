@@ -346,3 +346,31 @@ def test_an_idle_shard_goes_to_another_successor_if_the_disk_of_the_first_hangs(
         cluster.disks[leader].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
     cluster.pass_ms(1_500)
     assert cluster.leader() == healthy
+
+
+@pytest.mark.parametrize("reason", ["stops", "hangs"])
+def test_a_leader_does_not_hand_over_to_a_full_node_while_another_has_room(reason):
+    cluster = Cluster()
+    leader = cluster.leader()
+    full, healthy = cluster.followers()
+    cluster.disks[full].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_ms(1_500)
+    if reason == "stops":
+        cluster.nodes[leader].begin_stop()
+    else:
+        cluster.held = {leader}
+        Client(cluster, leader).send("SET", "a", "1")
+    for _ in range(30):
+        cluster.pass_ms(50)
+        assert not cluster.nodes[full].serving
+    assert cluster.leader() == healthy
+
+
+def test_a_stopping_leader_does_not_wait_for_a_successor_that_has_fallen_silent():
+    cluster = Cluster()
+    leader = cluster.leader()
+    silent, healthy = cluster.followers()
+    cluster.cut = {(silent, leader), (leader, silent)}
+    cluster.pass_ms(500)
+    cluster.nodes[leader].begin_stop()
+    assert Client(cluster, healthy).ask("SET", "a", "1") == OK
