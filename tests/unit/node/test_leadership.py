@@ -336,7 +336,7 @@ def test_an_idle_shard_goes_to_another_successor_if_the_disk_of_the_first_hangs(
     leader = cluster.leader()
     hangs, healthy = cluster.followers()
     if is_favoured:
-        monkeypatch.setattr(ClusterState, "in_lead_zones", frozenset({hangs}))
+        monkeypatch.setattr(ClusterState, "in_lead_zones", property(lambda _: frozenset({hangs})))
     cluster.held = {hangs}
     Client(cluster, leader).send("SET", "a", "of the other shard")
     cluster.pass_ms(1_500)
@@ -374,3 +374,22 @@ def test_a_stopping_leader_does_not_wait_for_a_successor_that_has_fallen_silent(
     cluster.pass_ms(500)
     cluster.nodes[leader].begin_stop()
     assert Client(cluster, healthy).ask("SET", "a", "1") == OK
+
+
+def test_a_voter_in_the_lead_zones_that_once_failed_to_take_over_is_favoured_again(monkeypatch):
+    cluster = Cluster()
+    leader = cluster.leader()
+    near = cluster.followers()[-1]
+    monkeypatch.setattr(
+        ClusterState, "in_lead_zones", property(lambda _: frozenset({leader, near}))
+    )
+    core = cluster.nodes[leader].replicas[0].core
+    cluster.cut = {(leader, near)}
+    core.transfer(near, cluster.clock.now_us())
+    cluster.pass_ms(400)
+    cluster.cut = set()
+    cluster.pass_s(11)
+    assert cluster.leader() == leader
+    cluster.nodes[leader].begin_stop()
+    cluster.run()
+    assert cluster.leader() == near
