@@ -384,9 +384,7 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
     busy = set(under_way)
     leaving = {node.id for node in state.nodes if node.state == DECOMMISSIONING}
     outdated = 0
-    removals = [step for step in left if not step.add]
-    removals.sort(key=lambda step: _health(state, seen, step.remove))
-    for step in [step for step in left if step.add] + removals:
+    for step in sorted(left, key=lambda step: _turn(state, seen, step)):
         if step.shard in busy:
             continue
         busy.add(step.shard)  # its later steps wait for this one
@@ -401,7 +399,8 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         if request.pair in pairs or _is_blocked(step.shard, report, seen, out):
             continue
         # A node that has to go may be slow for good.
-        source = 0 if step.remove in leaving else step.remove
+        must_go = step.remove in leaving or step.remove in report.members.learners
+        source = 0 if must_go else step.remove
         if _paused(state, seen, (report.leader, step.add, source), out):
             continue
         if step.add and step.add not in seen.connected and request.kind != "remove-replica":
@@ -426,6 +425,17 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         out.requests.append(request)
         pairs.add(request.pair)
         count += 1
+
+
+def _turn(state: ClusterState, seen: Observed, step: Step) -> int:
+    """When the step comes. Learners that were left behind go first, because they only take room. Voters that
+    nobody replaces go last."""
+    if step.add:
+        return 1
+    report = seen.shards.get(step.shard)
+    if report is not None and step.remove in report.members.learners:
+        return 0
+    return 2 + _health(state, seen, step.remove)
 
 
 def _health(state: ClusterState, seen: Observed, node: int) -> int:

@@ -300,6 +300,20 @@ def test_a_learner_that_was_left_behind_goes():
     assert decide(state, seen).requests == [OperationRequest("remove-replica", idle, 4, 0, 7)]
 
 
+def test_a_learner_that_was_left_behind_goes_before_the_moves_of_a_job_begin():
+    state = record(nodes=4)
+    moved = {step.shard for step in preview(state, look(state)).steps}
+    idle = next(shard for shard in state.shards if shard.id not in moved)
+    seen = seen_as(look(state), idle.id, members=Members(idle.replicas, (4,)))
+    state = replace(state, settings=replace(state.settings, rebalance_moves=1))
+    state = after(state, decide(state, seen).change)
+    (first,) = decide(state, seen).requests
+    assert (first.kind, first.shard, first.node) == ("remove-replica", idle.id, 4)
+    # A slow disk may be the reason why it was left behind.
+    slow = Load(sync_us=10_000_000)
+    assert decide(state, replace(seen, loads={4: slow})).requests == [first]
+
+
 def test_the_meta_shard_is_kept_complete_and_off_nodes_that_leave():
     state = record(nodes=4)
     state = after(state, SetState(1, "decommissioning"))
