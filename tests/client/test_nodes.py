@@ -143,6 +143,15 @@ def test_a_write_without_a_password_is_refused_and_not_unknown(connect: Connect)
     assert node.names == [b"SET"]
 
 
+def test_a_node_that_asks_for_a_password_is_not_reported_as_silent(
+    connect: Connect, caplog: pytest.LogCaptureFixture
+) -> None:
+    nodes = [FakeNode(b"-NOAUTH Authentication required.\r\n") for _ in range(2)]
+    with pytest.raises(redis.AuthenticationError):
+        connect(f"redis://{nodes[0].address},{nodes[1].address}").set("k", "v")
+    assert "does not answer" not in caplog.text
+
+
 def test_user_password_database_and_options_come_from_the_url(connect: Connect) -> None:
     node = FakeNode()
     db = connect(f"redis://ada:s%40cret@{node.address},{node.address}/3?client_name=me", protocol=3)

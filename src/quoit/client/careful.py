@@ -628,7 +628,7 @@ class Careful(_Rule, ConnectionBase):
                 raise
             self._failed()
             raise_own(error)
-            self.avoid()
+            self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
             raise self._unanswered(error) from None
         except AttributeError as error:
             raise_own(error)
@@ -882,7 +882,7 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
         except BROKEN as error:
             self._failed()
             raise_own(error)
-            self.avoid()
+            self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
             raise self._unanswered(error) from None
         finally:
             if self._usual_s and not (self._unread > 0 and self.is_connected):
