@@ -105,7 +105,7 @@ def _load(copy: redis.Redis, file: Path, as_json: bool) -> list[bytes]:
 def test(
     file: Annotated[Path, typer.Argument(help="A library of Lua functions with contracts.")],
     url: Annotated[
-        str, typer.Argument(envvar="QUOIT_URL", help="Address of any node.")
+        str, typer.Argument(envvar="QUOIT_URL", help="Address of any node, or file:DIRECTORY.")
     ] = DEFAULT_URL,
     keys: Annotated[str, typer.Option(help="Copy only the keys that match this pattern.")] = "*",
     json: AsJson = False,

@@ -26,7 +26,9 @@ from quoit.runtime.paths import expanded
 
 __all__ = ["DEFAULT_URL", "AsJson", "Server", "Url"]
 
-Url = Annotated[str, typer.Option(envvar="QUOIT_URL", help="Address of any node.")]
+Url = Annotated[
+    str, typer.Option(envvar="QUOIT_URL", help="Address of any node, or file:DIRECTORY.")
+]
 AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 DEFAULT_URL = "redis://127.0.0.1:7379/0"
 

@@ -28,7 +28,7 @@ INTERRUPTED = 130
 API_VERSION = "quoit/v1"
 HOW_TO_REACH = (
     "ask another node with --admin HOST:PORT or QUOIT_ADMIN; "
-    "if you have no cluster yet, start a node with `quoit serve`"
+    "if you have no cluster yet, start a node with `quoit serve`; a `file:` store has no admin port"
 )
 """The hint for commands that got no answer from the admin API. The rest of the cluster may be well."""
 _RETRYABLE = (CONNECT, UNAVAILABLE)
