@@ -263,11 +263,7 @@ class LocalCluster:
         pid = node["pid"]
         if not pid:
             return False
-        try:
-            line = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-        except OSError:
-            return False
-        return node["data"].encode() in line and _state(pid) not in ("Z", "")
+        return node["data"].encode() in _arguments(pid) and _state(pid) not in ("Z", "")
 
     def start(self, timeout_s: float = START_S) -> None:
         """Start every member that does not run, and wait until all of them know a leader for every shard.
@@ -514,6 +510,22 @@ class LocalCluster:
 def _level_will_rise(status: dict[str, Any]) -> bool:
     held_by = (status.get("upgrade") or {}).get("held_by", {})
     return status.get("level", PROTOCOL) < PROTOCOL and HOLDS not in held_by.values()
+
+
+def _arguments(pid: int) -> list[bytes]:
+    """The command line of the process; empty if it has ended. The kernel shows none during an exec, by which
+    a node with damaged data restarts itself, so this waits up to a second for the new one."""
+    deadline = time.monotonic() + 1.0
+    while True:
+        try:
+            line = Path(f"/proc/{pid}/cmdline").read_bytes()
+        except OSError:
+            return []
+        if line:
+            return line.split(b"\0")
+        if _state(pid) in ("Z", "") or time.monotonic() > deadline:
+            return []
+        time.sleep(0.005)
 
 
 def _state(pid: int) -> str:

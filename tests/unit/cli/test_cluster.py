@@ -172,6 +172,20 @@ def test_a_process_is_started_recorded_and_killed(sleepers: LocalCluster) -> Non
         sleepers.kill(node)
 
 
+def test_a_node_that_restarts_itself_is_not_taken_for_stopped(
+    sleepers: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = sleepers.nodes[0]
+    sleepers.launch(node)
+    read, during_exec = Path.read_bytes, [b""]
+
+    def read_bytes(path: Path) -> bytes:
+        return during_exec.pop() if path.name == "cmdline" and during_exec else read(path)
+
+    monkeypatch.setattr(Path, "read_bytes", read_bytes)
+    assert sleepers.running(node)
+
+
 def test_what_another_process_started_is_not_forgotten(sleepers: LocalCluster) -> None:
     other = LocalCluster(sleepers.directory)
     sleepers.launch(sleepers.nodes[0])
