@@ -38,7 +38,8 @@ Where it deviates from Redis 7.2, on purpose:
     after a call with keys of several shards, and when another node becomes the leader.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again.
-  - MONITOR, SLOWLOG and CLIENT PAUSE concern the node to which the client is connected.
+  - MONITOR and CLIENT PAUSE concern the node to which the client is connected.
+  - SLOWLOG lists what this node has run as a shard's leader, whichever node the client used.
   - CLIENT TRACKING with NOLOOP also names the client's own changes.
   - CONFIG SET notify-keyspace-events changes all nodes, until all of them have been restarted. The events for
     new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
