@@ -178,8 +178,8 @@ LOAD_MUTANTS = [
     Mutant(
         id="xH92",
         what="messages that wait for a reply do not count for the memory of all clients",
-        module="quoit.gateways.resp.connection",
-        function="RespConnection._weigh_messages",
+        module="quoit.gateways.resp.outlet",
+        function="Outlet._weigh_messages",
         old="size >= COUNTED_BYTES_MIN",
         new="False",
         checks="test",

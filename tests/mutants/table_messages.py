@@ -282,8 +282,8 @@ MESSAGE_MUTANTS = [
     Mutant(
         id="xW31",
         what="the name of a changed key overtakes the reply to its read",
-        module="quoit.gateways.resp.connection",
-        function="RespConnection.push",
+        module="quoit.gateways.resp.outlet",
+        function="Outlet.push",
         old="if not count:",
         new="if True:",
         checks="node",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from quoit.gateways.resp import connection
+from quoit.gateways.resp import connection, outlet
 from quoit.gateways.resp.traffic import is_timed
 from tests.unit.gateways.harness import Place, encode
 
@@ -21,6 +21,7 @@ def test_a_request_is_timed_until_its_last_reply_and_not_all_are(
 ) -> None:
     now_ns = 1_000
     monkeypatch.setattr(connection, "clock_gettime_ns", lambda _: now_ns)
+    monkeypatch.setattr(outlet, "clock_gettime_ns", lambda _: now_ns)
     place = Place()
     client = place.client()
     client.send(encode("GET", "a") + encode("SET", "a", "1"))

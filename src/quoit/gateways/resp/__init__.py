@@ -1,7 +1,8 @@
 """The Redis protocol. It parses clients' bytes, passes commands to the node, and sends replies in order.
 
 gateway.py      what all connections of a node share
-connection.py   one connection: running commands, ordering replies, backpressure
+connection.py   one connection: running commands, backpressure
+outlet.py       its sending side: replies in order, and messages between them
 gate.py         refuses, queues or runs the commands that cannot go straight to the node
 transaction.py  the queue of MULTI, and EXEC
 splice.py       splits an encoded array of replies

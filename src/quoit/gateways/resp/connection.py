@@ -1,8 +1,7 @@
-"""The connection of one client. It parses commands, passes them to the node, and sends the replies in order.
+"""The connection of one client. It parses commands, passes them to the node, and takes their replies.
 
 The class has the methods of asyncio's Protocol and uses nothing else of asyncio, so a command needs no future
-or task. Each command reserves a slot for its reply in a list, and the slot's ticket is a number that only
-grows. Slots are filled in any order. All complete replies at the front of the list go out in one write.
+or task. outlet.py has the slots for the replies, and the phases of a connection's life.
 gate.py decides about the commands that cannot go straight to the node.
 
 Backpressure: The connection stops reading while the client leaves too many replies unread, while too many
@@ -10,15 +9,6 @@ commands have no reply, or while too many reply bytes wait for earlier replies. 
 parsed then wait in `_backlog`. This bounds the memory that a client can use. Many clients send a whole
 pipeline before they read the first reply, so the limit for unread replies is far above the transport's
 high-water mark.
-
-Phases: A connection only goes forward through these phases, and may skip some.
-
-    phase      later commands  replies                  begins
-    OPEN       run             written once complete    with the connection
-    REFUSING   get an error    written once complete    when the node stops, on the directory's socket
-    DRAINING   are ignored     written once complete    with QUIT, a protocol error or the node's stop
-    LINGERING  are ignored     written ones may arrive  when all are written, or with CLIENT KILL
-    CLOSED     are ignored     dropped                  when the connection is lost or aborted
 
 Bugs: An exception in the node stops the node, because it may have left the node's state inconsistent
 (`Host.crash`). All other exceptions end only this connection.
@@ -40,9 +30,9 @@ from quoit.data.users import DEFAULT
 from quoit.gateways.resp.caching import Caching
 from quoit.gateways.resp.client import Client
 from quoit.gateways.resp.gate import answer_own, refuse, run_checked
-from quoit.gateways.resp.gathering import Gathering
 from quoit.gateways.resp.intake import PIPELINE_BYTES, PIPELINE_COMMANDS
-from quoit.gateways.resp.own import address, full_name, unknown_command, wrong_arity
+from quoit.gateways.resp.outlet import CLOSED, DRAINING, LINGERING, OPEN, REFUSING, Outlet, Sizes
+from quoit.gateways.resp.own import full_name, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
 from quoit.gateways.resp.subscriptions import Subscriptions
 from quoit.gateways.resp.traffic import SAMPLE_NS, is_timed
@@ -57,8 +47,6 @@ if TYPE_CHECKING:
 
 __all__ = ["RespConnection"]
 
-OPEN, REFUSING, DRAINING, LINGERING, CLOSED = range(5)
-"""See the module's docstring."""
 _LARGE = 64 * 1024
 """When the replies to a chunk of commands reach this size, they are sent before the rest of the chunk
 runs."""
@@ -80,46 +68,9 @@ def _memory_of(args: list[bytes]) -> int:
     return _COMMAND_BYTES + ARGUMENT_BYTES * len(args) + sum(map(len, args))
 
 
-class _Followed:
-    """Adds the messages that have come meanwhile to a reply, after `change` if there is one."""
-
-    __slots__ = ("change", "messages")
-
-    def __init__(self, change: Callable[[bytes], bytes] | None) -> None:
-        self.change = change
-        self.messages: list[bytes] = []
-
-    def __call__(self, reply: bytes) -> bytes:
-        if self.change is not None:
-            reply = self.change(reply)
-        return reply + b"".join(self.messages)
-
-
-class _Sizes:
-    """Memory that commands hold until they have their replies.
-
-    total  Invariant: the sum of `_sizes`
-    _sizes  ticket -> bytes
-    """
-
-    __slots__ = ("_sizes", "total")
-
-    def __init__(self) -> None:
-        self.total = 0
-        self._sizes: dict[int, int] = {}
-
-    def add(self, ticket: int, size: int) -> None:
-        self._sizes[ticket] = self._sizes.get(ticket, 0) + size
-        self.total += size
-
-    def release(self, ticket: int) -> None:
-        self.total -= self._sizes.pop(ticket, 0)
-
-
-class RespConnection:
+class RespConnection(Outlet):
     """See the module's docstring. The commands that the gateway answers itself use the public attributes.
 
-    session   what the node remembers about the client
     client    what CLIENT LIST shows besides (client.py)
     multi     the open MULTI, or None
     guest     whether the client still has to log in
@@ -132,18 +83,10 @@ class RespConnection:
     no_evict  whether the client stays connected when all clients hold too much memory (room.py)
     completing  whether later commands wait for one of the gateway, such as an AUTH or a SELECT in a MULTI
     publishing  (ticket, transaction) while the node runs an EXEC with a PUBLISH; otherwise None
-    _phase    how far the life of the connection has got (see the module's docstring)
     _eof      whether the client will send nothing more
     _linger_bytes  how many bytes may still arrive and be ignored, so that the client gets its last replies; 0
                    if the connection does not wait for that
     _special  whether commands have to go through `run_checked` (gate.py)
-    _slots    replies in the order of their commands; None for those that are missing
-    _base     the ticket of _slots[0]
-    _waiting  the number of missing replies in _slots
-    _held     the number of reply bytes in _slots
-    _pushed   the number of messages so far that answer no command
-    _after    ticket -> a function that changes the reply before it is sent
-    _following  the messages that `_after` will add to replies
     _later    functions to call when the present commands have their slots
     _running  whether commands are running, so that not all of them have their slots
     _wants_turn  whether one of them has asked for a turn of the node
@@ -151,34 +94,27 @@ class RespConnection:
     _kept     the arguments of the gateway's commands that wait. The node's limits do not see them
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE
     _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
-    _blocking  the ticket of the latest blocking command that takes something, such as BLPOP
     _large_waits  (ticket, bytes) of the large commands that may block, oldest first. Only the first one
                   without a reply can have begun; the node's limits cover the others
-    _congested  whether the transport is above its high-water mark. Then `_transport` is a Gathering
-    _unread   the reply bytes that the gateway counts for this client while it is congested
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
     _counted  the bytes that this client holds, as far as the gateway knows
     _backlog_bytes  about how much memory the backlog takes
     _postponed  input that has to wait for the next pass of the event loop (intake.py), or for a log-in
-    _timed    when the request that is being timed arrived, and the ticket after its last command; or None
     """
 
     __slots__ = (
-        "_after", "_backlog", "_backlog_bytes", "_base", "_blocking", "_congested", "_counted",
-        "_crowded", "_eof", "_following", "_gave_way", "_held", "_is_paused", "_kept", "_large_waits",
-        "_later", "_linger_bytes", "_ordered", "_parser", "_phase", "_postponed", "_pushed",
-        "_reading_paused", "_running", "_slots", "_special", "_timed", "_transport", "_unread", "_waiting",
-        "_wants_turn", "caching", "client", "completing", "former", "gateway", "guest", "host", "multi",
-        "no_evict", "publishing", "rights", "session", "skip", "subscriptions", "trusted", "user",
+        "_backlog", "_backlog_bytes", "_counted", "_crowded", "_eof", "_gave_way", "_is_paused", "_kept",
+        "_large_waits", "_later", "_linger_bytes", "_ordered", "_parser", "_postponed", "_reading_paused",
+        "_running", "_special", "_wants_turn", "caching", "client", "completing", "former", "guest", "host",
+        "multi", "no_evict", "publishing", "rights", "skip", "subscriptions", "trusted", "user",
     )  # fmt: skip
 
     def __init__(
         self, gateway: "RespGateway", host: "Host", client_id: int, *, trusted: bool = False
     ) -> None:
         settings = gateway.settings
-        self.gateway = gateway
+        super().__init__(gateway, Session(self, client_id))
         self.host = host
-        self.session = Session(self, client_id)
         self.client = Client(host.commands.wall_ms)
         self.trusted = trusted
         self.guest = True
@@ -198,36 +134,20 @@ class RespConnection:
             settings.request_bytes_max,
             guest=self.guest,
         )
-        self._transport: Any = None
-        self._slots: list[bytes | None] = []
-        self._timed: tuple[int, int] | None = None
-        self._base = 0
-        self._waiting = 0
-        self._held = 0
-        self._pushed = 0
         self._backlog: deque[list[bytes]] = deque()
         self._backlog_bytes = 0
-        self._after: dict[int, Callable[[bytes], bytes]] = {}
         self._later: list[Callable[[], None]] = []
         self._running = self._wants_turn = False
         self._ordered: deque[tuple[int, Callable[[], bytes]]] = deque()
-        self._kept = _Sizes()
-        self._following = _Sizes()
+        self._kept = Sizes()
         self._special = self.guest
-        self._phase = OPEN
         self._linger_bytes = 0
         self._eof = False
-        self._congested = self._crowded = self._is_paused = self._gave_way = False
-        self._blocking = -1
+        self._crowded = self._is_paused = self._gave_way = False
         self._large_waits: list[tuple[int, int]] = []
-        self._unread = 0
         self._counted = 0
         self._postponed = b""
         self._reading_paused = False
-
-    def _enter(self, phase: int) -> None:
-        """Begin this phase, unless the connection has reached it already."""
-        self._phase = max(self._phase, phase)
 
     # The transport's side
 
@@ -361,11 +281,6 @@ class RespConnection:
             self._timed = (now_ns, end)
             self._end_timing(now_ns, end)
 
-    def _end_timing(self, began_ns: int, end: int) -> None:
-        if self._base >= end:
-            self._timed = None
-            self.gateway.meter.latency.add((clock_gettime_ns(CLOCK_BOOTTIME) - began_ns) // 1000)
-
     def go_on(self) -> None:
         """Read the input that had to wait for another pass of the event loop."""
         self._look_at_clock()
@@ -460,30 +375,6 @@ class RespConnection:
         self._linger_bytes -= size
         if self._linger_bytes < 0 and self._phase == LINGERING:
             self.abort()
-
-    def pause_writing(self) -> None:
-        """The transport's buffer is above its high-water mark."""
-        if not self._congested:
-            self._congested = True
-            self._transport = Gathering(self._transport)
-        self._weigh()
-
-    def _weigh(self) -> None:
-        """Count the replies that a congested client has not read, and let it wait if there are too many."""
-        gateway = self.gateway
-        self._report()
-        unread = self._unread
-        settings = gateway.settings
-        if (
-            unread > settings.unread_bytes_max
-            or gateway.unread_bytes > settings.all_unread_bytes_max
-        ):
-            self.session.blocked = True
-            self._pause_reading()
-
-    def _set_unread(self, size: int) -> None:
-        self.gateway.unread_bytes += size - self._unread
-        self._unread = size
 
     def resume_writing(self) -> None:
         """The transport's buffer has drained."""
@@ -728,34 +619,6 @@ class RespConnection:
         if self._counted or self._held >= COUNTED_BYTES_MIN or self.session.watched:
             self._report()
 
-    def _send(self) -> None:
-        slots = self._slots
-        if self._phase >= LINGERING:
-            return
-        if not slots or slots[0] is None:
-            if self._held > self.gateway.settings.output_bytes_max:
-                self._cut_off()
-            return
-        if self._waiting:
-            count = slots.index(None)
-            data = b"".join(slots[:count])  # type: ignore[arg-type]
-            del slots[:count]
-            self._base += count
-        else:
-            data = b"".join(slots)  # type: ignore[arg-type]
-            self._base += len(slots)
-            slots.clear()
-        if self._timed is not None:
-            self._end_timing(*self._timed)
-        if data:
-            self._held -= len(data)
-            self.gateway.output_bytes += len(data)
-            self._transport.write(data)
-            if self._congested:
-                self._weigh()
-            if self._unread + self._held > self.gateway.settings.output_bytes_max:
-                self._cut_off()
-
     def _settle(self) -> None:
         """Send replies after commands have run. Then pause reading or close the connection if necessary."""
         parser = self._parser
@@ -920,11 +783,6 @@ class RespConnection:
             return False
         return self._waiting > 0 or self._is_paused or self._gave_way or bool(self._postponed)
 
-    @property
-    def progress(self) -> int:
-        """See Holder."""
-        return self.next_ticket + self._base + self._pushed
-
     def _report(self) -> None:
         """Tell the gateway how much memory this client holds."""
         size = self.measure()
@@ -953,10 +811,6 @@ class RespConnection:
             reason=f"the clients hold more memory than maxmemory-clients allows, and {reason}",
         )
         self.host.commands.counters["clients_evicted"] += 1
-        self.abort()
-
-    def _cut_off(self) -> None:
-        self.gateway.output_limit_disconnections += 1
         self.abort()
 
     # For the commands
@@ -1001,55 +855,6 @@ class RespConnection:
         if self._wants_turn:
             self._wants_turn = False
             self.kick()
-
-    def may_block(self, ticket: int) -> None:
-        """This command may wait for ever before it takes something, as BLPOP does. See `push`."""
-        self._blocking = ticket
-
-    def push(self, data: bytes) -> None:
-        """Send something that answers no command. It comes after the replies to all commands so far, but does
-        not wait for that to a last one that may block for ever."""
-        if self._phase >= DRAINING:
-            return
-        self._pushed += 1
-        slots: list[Any] = self._slots
-        count = len(slots)
-        if count and slots[-1] is None and self._base + count - 1 == self._blocking:
-            count -= 1
-        if not count:
-            self.gateway.output_bytes += len(data)
-            self._transport.write(data)
-            if self._congested:
-                self._weigh()
-                if self._unread > self._messages_max():
-                    self._cut_off()
-            return
-        last = slots[count - 1]
-        if last is not None:
-            if self._waiting:
-                # This may become long, so do not copy it each time.
-                last = last if isinstance(last, bytearray) else bytearray(last)
-                slots[count - 1] = last
-                last += data
-            else:
-                slots[count - 1] = last + data
-            self._held += len(data)
-            self._weigh_messages(self._held)
-            return
-        ticket = self._base + count - 1
-        followed = self._after.get(ticket)
-        if not isinstance(followed, _Followed):
-            followed = self._after[ticket] = _Followed(followed)
-        followed.messages.append(data)
-        self._following.add(ticket, len(data))
-        self._weigh_messages(self._following.total)
-
-    def _weigh_messages(self, size: int) -> None:
-        """A message has to wait for a missing reply, among `size` bytes."""
-        if size > self._messages_max():
-            self._cut_off()
-        elif size >= COUNTED_BYTES_MIN:
-            self._report()
 
     def _messages_max(self) -> int:
         """The most bytes that may wait for the client when it gets a message. A client that only keeps a
@@ -1113,21 +918,6 @@ class RespConnection:
         self.go_on()
         self.flush()
 
-    @property
-    def next_ticket(self) -> int:
-        """The ticket of the next command."""
-        return self._base + len(self._slots)
-
-    def unanswered(self, ticket: int) -> list[int]:
-        """The tickets before this one that have no reply."""
-        slots = self._slots[: max(0, ticket - self._base)]
-        return [number for number, slot in enumerate(slots, self._base) if slot is None]
-
-    def change_reply(self, ticket: int, change: Callable[[bytes], bytes]) -> None:
-        """Let `change` make the reply of a command from what the node answers later."""
-        outer = self._after.get(ticket)
-        self._after[ticket] = (lambda reply: outer(change(reply))) if outer else change
-
     def kick(self) -> None:
         """Let the node take a turn after the present commands. In the middle of them, it would bring replies
         for which this connection is not ready, and would not see what the present command does."""
@@ -1146,11 +936,6 @@ class RespConnection:
     def finish(self) -> None:
         """Run no more commands, and close the connection when all replies are sent."""
         self._enter(DRAINING)
-
-    @property
-    def is_waiting(self) -> bool:
-        """Whether a command has no reply yet."""
-        return self._waiting > 0
 
     @property
     def busy(self) -> bool:
@@ -1199,11 +984,6 @@ class RespConnection:
         self._run(backlog)
         self.flush()
 
-    def close(self) -> None:
-        """Disconnect without waiting for replies. What was already written is still sent."""
-        self._enter(LINGERING)
-        self._transport.close()
-
     def kill(self) -> None:
         """Disconnect for CLIENT KILL. Without `abort`, a client that does not read would stay, and so would
         its replies."""
@@ -1231,19 +1011,6 @@ class RespConnection:
     def limit(self, bulk_bytes_max: int) -> None:
         """Change the maximum length of an argument."""
         self._parser.limit(bulk_bytes_max)
-
-    def address(self, which: str) -> str:
-        """The address `peername` or `sockname` as host:port."""
-        return address(self._transport, which)
-
-    def socket(self) -> Any:
-        """The socket, or None if there is none."""
-        return self._transport.get_extra_info("socket")
-
-    def descriptor(self) -> int:
-        """The file descriptor of the socket, or -1 if there is none."""
-        found = self.socket()
-        return found.fileno() if found is not None else -1
 
     def buffered(self) -> tuple[int, int, int]:
         """The bytes of incomplete commands, the number of waiting replies, and their bytes."""

@@ -1,0 +1,291 @@
+"""The sending side of a client's connection (connection.py): replies in order, and messages between them.
+
+Each command reserves a slot for its reply in a list, and the slot's ticket is a number that only grows. Slots
+are filled in any order. All complete replies at the front of the list go out in one write.
+
+Phases: A connection only goes forward through these phases, and may skip some.
+
+    phase      later commands  replies                  begins
+    OPEN       run             written once complete    with the connection
+    REFUSING   get an error    written once complete    when the node stops, on the directory's socket
+    DRAINING   are ignored     written once complete    with QUIT, a protocol error or the node's stop
+    LINGERING  are ignored     written ones may arrive  when all are written, or with CLIENT KILL
+    CLOSED     are ignored     dropped                  when the connection is lost or aborted
+"""
+
+from collections.abc import Callable
+from time import CLOCK_BOOTTIME, clock_gettime_ns
+from typing import TYPE_CHECKING, Any
+
+from quoit.gateways.resp.gathering import Gathering
+from quoit.gateways.resp.own import address
+from quoit.gateways.resp.room import COUNTED_BYTES_MIN
+from quoit.node.session import Session
+
+if TYPE_CHECKING:
+    from quoit.gateways.resp.gateway import RespGateway
+
+__all__ = ["CLOSED", "DRAINING", "LINGERING", "OPEN", "REFUSING", "Outlet", "Sizes"]
+
+OPEN, REFUSING, DRAINING, LINGERING, CLOSED = range(5)
+"""See the module's docstring."""
+
+
+class _Followed:
+    """Adds the messages that have come meanwhile to a reply, after `change` if there is one."""
+
+    __slots__ = ("change", "messages")
+
+    def __init__(self, change: Callable[[bytes], bytes] | None) -> None:
+        self.change = change
+        self.messages: list[bytes] = []
+
+    def __call__(self, reply: bytes) -> bytes:
+        if self.change is not None:
+            reply = self.change(reply)
+        return reply + b"".join(self.messages)
+
+
+class Sizes:
+    """Memory that commands hold until they have their replies.
+
+    total  Invariant: the sum of `_sizes`
+    _sizes  ticket -> bytes
+    """
+
+    __slots__ = ("_sizes", "total")
+
+    def __init__(self) -> None:
+        self.total = 0
+        self._sizes: dict[int, int] = {}
+
+    def add(self, ticket: int, size: int) -> None:
+        self._sizes[ticket] = self._sizes.get(ticket, 0) + size
+        self.total += size
+
+    def release(self, ticket: int) -> None:
+        self.total -= self._sizes.pop(ticket, 0)
+
+
+class Outlet:
+    """See the module's docstring. It is a base class of the connection, because every command uses its slots
+    directly.
+
+    session   what the node remembers about the client
+    _phase    how far the life of the connection has got (see the module's docstring)
+    _slots    replies in the order of their commands; None for those that are missing
+    _base     the ticket of _slots[0]
+    _waiting  the number of missing replies in _slots
+    _held     the number of reply bytes in _slots
+    _pushed   the number of messages so far that answer no command
+    _after    ticket -> a function that changes the reply before it is sent
+    _following  the messages that `_after` will add to replies
+    _blocking  the ticket of the latest blocking command that takes something, such as BLPOP
+    _congested  whether the transport is above its high-water mark. Then `_transport` is a Gathering
+    _unread   the reply bytes that the gateway counts for this client while it is congested
+    _timed    when the request that is being timed arrived, and the ticket after its last command; or None
+    """
+
+    __slots__ = (
+        "_after", "_base", "_blocking", "_congested", "_following", "_held", "_phase", "_pushed", "_slots",
+        "_timed", "_transport", "_unread", "_waiting", "gateway", "session",
+    )  # fmt: skip
+
+    def __init__(self, gateway: "RespGateway", session: Session) -> None:
+        self.gateway = gateway
+        self.session = session
+        self._transport: Any = None
+        self._phase = OPEN
+        self._slots: list[bytes | None] = []
+        self._base = 0
+        self._waiting = 0
+        self._held = 0
+        self._pushed = 0
+        self._after: dict[int, Callable[[bytes], bytes]] = {}
+        self._following = Sizes()
+        self._blocking = -1
+        self._unread = 0
+        self._timed: tuple[int, int] | None = None
+        self._congested = False
+
+    # What the connection provides
+
+    def abort(self) -> None:
+        """Disconnect at once."""
+        raise NotImplementedError
+
+    def _report(self) -> None:
+        """Tell the gateway how much memory this client holds."""
+        raise NotImplementedError
+
+    def _pause_reading(self) -> None:
+        raise NotImplementedError
+
+    def _messages_max(self) -> int:
+        """The most bytes that may wait for the client when it gets a message."""
+        raise NotImplementedError
+
+    # Slots
+
+    @property
+    def next_ticket(self) -> int:
+        """The ticket of the next command."""
+        return self._base + len(self._slots)
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a command has no reply yet."""
+        return self._waiting > 0
+
+    @property
+    def progress(self) -> int:
+        """See Holder."""
+        return self.next_ticket + self._base + self._pushed
+
+    def unanswered(self, ticket: int) -> list[int]:
+        """The tickets before this one that have no reply."""
+        slots = self._slots[: max(0, ticket - self._base)]
+        return [number for number, slot in enumerate(slots, self._base) if slot is None]
+
+    def change_reply(self, ticket: int, change: Callable[[bytes], bytes]) -> None:
+        """Let `change` make the reply of a command from what the node answers later."""
+        outer = self._after.get(ticket)
+        self._after[ticket] = (lambda reply: outer(change(reply))) if outer else change
+
+    def may_block(self, ticket: int) -> None:
+        """This command may wait for ever before it takes something, as BLPOP does. See `push`."""
+        self._blocking = ticket
+
+    # Sending
+
+    def _send(self) -> None:
+        slots = self._slots
+        if self._phase >= LINGERING:
+            return
+        if not slots or slots[0] is None:
+            if self._held > self.gateway.settings.output_bytes_max:
+                self._cut_off()
+            return
+        if self._waiting:
+            count = slots.index(None)
+            data = b"".join(slots[:count])  # type: ignore[arg-type]
+            del slots[:count]
+            self._base += count
+        else:
+            data = b"".join(slots)  # type: ignore[arg-type]
+            self._base += len(slots)
+            slots.clear()
+        if self._timed is not None:
+            self._end_timing(*self._timed)
+        if data:
+            self._held -= len(data)
+            self.gateway.output_bytes += len(data)
+            self._transport.write(data)
+            if self._congested:
+                self._weigh()
+            if self._unread + self._held > self.gateway.settings.output_bytes_max:
+                self._cut_off()
+
+    def _end_timing(self, began_ns: int, end: int) -> None:
+        if self._base >= end:
+            self._timed = None
+            self.gateway.meter.latency.add((clock_gettime_ns(CLOCK_BOOTTIME) - began_ns) // 1000)
+
+    def push(self, data: bytes) -> None:
+        """Send something that answers no command. It comes after the replies to all commands so far, but does
+        not wait for that to a last one that may block for ever."""
+        if self._phase >= DRAINING:
+            return
+        self._pushed += 1
+        slots: list[Any] = self._slots
+        count = len(slots)
+        if count and slots[-1] is None and self._base + count - 1 == self._blocking:
+            count -= 1
+        if not count:
+            self.gateway.output_bytes += len(data)
+            self._transport.write(data)
+            if self._congested:
+                self._weigh()
+                if self._unread > self._messages_max():
+                    self._cut_off()
+            return
+        last = slots[count - 1]
+        if last is not None:
+            if self._waiting:
+                # This may become long, so do not copy it each time.
+                last = last if isinstance(last, bytearray) else bytearray(last)
+                slots[count - 1] = last
+                last += data
+            else:
+                slots[count - 1] = last + data
+            self._held += len(data)
+            self._weigh_messages(self._held)
+            return
+        ticket = self._base + count - 1
+        followed = self._after.get(ticket)
+        if not isinstance(followed, _Followed):
+            followed = self._after[ticket] = _Followed(followed)
+        followed.messages.append(data)
+        self._following.add(ticket, len(data))
+        self._weigh_messages(self._following.total)
+
+    def _weigh_messages(self, size: int) -> None:
+        """A message has to wait for a missing reply, among `size` bytes."""
+        if size > self._messages_max():
+            self._cut_off()
+        elif size >= COUNTED_BYTES_MIN:
+            self._report()
+
+    # Clients that do not read
+
+    def pause_writing(self) -> None:
+        """The transport's buffer is above its high-water mark."""
+        if not self._congested:
+            self._congested = True
+            self._transport = Gathering(self._transport)
+        self._weigh()
+
+    def _weigh(self) -> None:
+        """Count the replies that a congested client has not read, and let it wait if there are too many."""
+        gateway = self.gateway
+        self._report()
+        unread = self._unread
+        settings = gateway.settings
+        if (
+            unread > settings.unread_bytes_max
+            or gateway.unread_bytes > settings.all_unread_bytes_max
+        ):
+            self.session.blocked = True
+            self._pause_reading()
+
+    def _set_unread(self, size: int) -> None:
+        self.gateway.unread_bytes += size - self._unread
+        self._unread = size
+
+    def _cut_off(self) -> None:
+        self.gateway.output_limit_disconnections += 1
+        self.abort()
+
+    # The transport
+
+    def _enter(self, phase: int) -> None:
+        """Begin this phase, unless the connection has reached it already."""
+        self._phase = max(self._phase, phase)
+
+    def close(self) -> None:
+        """Disconnect without waiting for replies. What was already written is still sent."""
+        self._enter(LINGERING)
+        self._transport.close()
+
+    def address(self, which: str) -> str:
+        """The address `peername` or `sockname` as host:port."""
+        return address(self._transport, which)
+
+    def socket(self) -> Any:
+        """The socket, or None if there is none."""
+        return self._transport.get_extra_info("socket")
+
+    def descriptor(self) -> int:
+        """The file descriptor of the socket, or -1 if there is none."""
+        found = self.socket()
+        return found.fileno() if found is not None else -1
