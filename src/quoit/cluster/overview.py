@@ -150,8 +150,10 @@ class _Merge:
         return nodes
 
     def _needed(self) -> set[int] | None:
-        """The nodes without which some shard would accept no writes; None if one accepts none already."""
+        """The nodes without which some shard would accept no writes; None if one accepts none already.
+        A node with a full disk will soon fall behind, so it is no reason to do without another one."""
         needed: set[int] = set()
+        full = {peer.id for peer in self.status.peers if peer.full}
         for shard in self.status.every_shard:
             good = [node for node in shard.replicas if not self._is_behind(shard, node)]
             spare = len(good) - self._needs(shard)
@@ -159,6 +161,8 @@ class _Merge:
                 return None
             if not spare:
                 needed.update(good)
+            elif spare <= len(full.intersection(good)):
+                needed.update(node for node in good if node not in full)
         return needed
 
     def _node(self, record: NodeRecord, peer: PeerStatus | None, ids: list[int]) -> FrameNode:

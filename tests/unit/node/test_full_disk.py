@@ -5,6 +5,7 @@ import pytest
 
 from quoit.base import limits
 from quoit.cli.status import sentence
+from quoit.cluster.overview import frame_of
 from quoit.gateways.admin.health import losses
 from tests.unit.node.harness import Client, Cluster
 
@@ -234,6 +235,7 @@ def test_every_node_says_that_no_other_may_stop_beside_one_with_a_full_disk():
         status = member.status()
         assert losses(status) == losses(status, without=full) == {}
         assert losses(status, without=other)[0].endswith(f"(disk full: n{full})")
+        assert [node.id for node in frame_of(member, status).nodes if node.may_stop] == [full]
         is_healthy, text = sentence(msgspec.to_builtins(status))
         assert not is_healthy
         assert f"you can lose no more nodes. No room for writes on n{full}" in text
