@@ -245,14 +245,14 @@ WAITING_MUTANTS = [
     ),
     Mutant(
         id="xW43",
-        what="the next command of a client that has hung up while it waited loses an element",
+        what="a client that is killed before it has waited loses an element",
         module=_WAITING,
         function="Waiting._finish",
         old="session in self._gone",
         new="(session in self._gone and wait.has_waited)",
         checks="test",
         test=_TEST_GONE
-        + "test_a_client_that_hangs_up_while_it_waits_takes_nothing_with_its_next_commands",
+        + "test_an_element_goes_back_if_its_client_is_killed_during_the_first_attempt",
     ),
     Mutant(
         id="xW44",
