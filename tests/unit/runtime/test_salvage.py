@@ -798,6 +798,8 @@ def test_a_second_salvage_leaves_out_no_table_of_the_first_one(
             engine._db.compact_range(state_key(0), state_key(0))
     log = ShardRecovery.empty(0)
     log.compacted = (1, 1)
+    # The tables of a salvage must be safe even without the guess which ones RocksDB has passed over.
+    monkeypatch.setattr("quoit.runtime.salvage._dispensable", RocksEngine.new_tables)
     assert salvaged(leave_out_newest(fresh, Recovery({0: log})) or fresh) == model
 
 
