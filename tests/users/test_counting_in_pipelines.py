@@ -6,6 +6,7 @@ import sys
 import pytest
 
 from quoit.base.slots import slot_of
+from quoit.node.dispatcher import Dispatcher
 
 SLOT = slot_of(b"a")
 QUESTIONS = ["INFO keyspace", f"CLUSTER COUNTKEYSINSLOT {SLOT}", f"CLUSTER GETKEYSINSLOT {SLOT} 9"]
@@ -68,3 +69,19 @@ def test_a_write_waits_for_all_questions_before_it(cluster):
     empty = [line(question) for question in reversed(QUESTIONS)]
     line.send(*reversed(QUESTIONS), "SET a 1", QUESTIONS[1], QUESTIONS[2], "DEL a")
     assert [line.take() for _ in range(7)] == [*empty, b"OK", 1, [b"a"], 1]
+
+
+def test_long_listings_of_a_pipeline_do_not_pile_up(cluster, monkeypatch):
+    """Their replies together could exceed what a client may leave unread."""
+    start, together = Dispatcher.start_aside, []
+
+    def counted(commands, owner, item):
+        together.append(owner.under_way + 1)
+        start(commands, owner, item)
+
+    monkeypatch.setattr(Dispatcher, "start_aside", counted)
+    line = cluster.line()
+    line("SET a 1")
+    line.send(*[f"CLUSTER GETKEYSINSLOT {SLOT} 500"] * 10)
+    assert [line.take() for _ in range(10)] == [[b"a"]] * 10
+    assert max(together) == 2

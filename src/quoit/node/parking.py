@@ -31,6 +31,8 @@ ASIDE = Spec(name="ASIDE", arity=1, first_key=0)
 ALONE = (SPANNING, MOMENT, BLOCKED, FOLLOW, ASIDE)
 """These commands start only when all earlier ones of their pipeline are answered. Several ASIDE in a row
 start together."""
+_LISTED_KEYS_MAX = 1000
+"""ASIDE that start together list at most so many keys, because nothing holds their replies back."""
 _AGAIN_US_MAX = FORGET_MS * 250
 """How long a command may wait until it is sent again. Its receipt lives much longer."""
 _AFTER_DOUBT = (
@@ -118,10 +120,12 @@ class Parking:
         # vain.
         owner.window = min(2 * owner.window, limits.PIPELINE_COMMANDS_MAX)
         owner.begin_burst()
-        count = 0
+        count = listed = 0
         holds = is_after_aside = False
         for place, (ticket, shard, item, until) in enumerate(waiting[: owner.window]):
-            if is_after_aside and item.spec is ASIDE:
+            if item.spec is ASIDE:
+                listed += item.args.keys
+            if is_after_aside and item.spec is ASIDE and listed <= _LISTED_KEYS_MAX:
                 # They only read. One after the other, each would wait for a missing leader anew.
                 count += 1
                 commands.start_aside(owner, item)

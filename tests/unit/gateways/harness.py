@@ -95,7 +95,7 @@ class FakeNode:
         session.sent()
         return None
 
-    def submit_aside(self, session: Session, ticket: int, start: Any) -> None:
+    def submit_aside(self, session: Session, ticket: int, start: Any, keys: int = 0) -> None:
         def answer(reply: bytes) -> None:
             session.sink.fill(ticket, reply)
             session.sink.flush()

@@ -104,7 +104,7 @@ class Commands(Protocol):
         """Run a script with the session's rights."""
         ...
 
-    def submit_aside(self, session: Session, ticket: int, start: Start) -> None:
+    def submit_aside(self, session: Session, ticket: int, start: Start, keys: int = 0) -> None:
         """Call `start` in the order of the session's commands."""
         ...
 

@@ -307,7 +307,7 @@ def _slot_keys(connection: "RespConnection", args: list[bytes], ticket: int) -> 
             return b"-ERR Invalid number of keys\r\n"
         limit = min(number, _GETKEYS_MAX)
     keys = SlotKeys(connection, slot, limit)
-    connection.host.commands.submit_aside(connection.session, ticket, keys.start)
+    connection.host.commands.submit_aside(connection.session, ticket, keys.start, max(limit, 0))
     return None
 
 
