@@ -428,8 +428,8 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
 
 
 def _turn(state: ClusterState, seen: Observed, step: Step) -> int:
-    """When the step comes. Learners that were left behind go first, because they only take room. Voters that
-    nobody replaces go last."""
+    """The sort key of a step. Leftover learners are removed first, because they only take up space. Voters
+    without a replacement are removed last."""
     if step.add:
         return 1
     report = seen.shards.get(step.shard)

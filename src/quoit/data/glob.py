@@ -20,7 +20,7 @@ _ANY = bytes(range(256))
 _STAR, _QUESTION, _OPEN, _CLOSE, _CARET, _DASH, _ESCAPE = b"*?[]^-\\"
 
 _Token = int | bytes
-"""One byte, or all that a class allows. A set of them would take sixty times the memory."""
+"""A single byte, or all the bytes that a class allows. A frozenset would take far more memory."""
 
 
 def _class(pattern: bytes, at: int) -> tuple[bytes, int]:

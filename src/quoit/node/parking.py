@@ -29,10 +29,10 @@ FOLLOW = msgspec.structs.replace(COMMANDS[b"XREAD"], arity=4)
 ASIDE = Spec(name="ASIDE", arity=1, first_key=0)
 """The `spec` of a command that the gateway runs with a session of its own (Dispatcher.submit_aside)."""
 ALONE = (SPANNING, MOMENT, BLOCKED, FOLLOW, ASIDE)
-"""These commands start only when all earlier ones of their pipeline are answered. Several ASIDE in a row
-start together."""
+"""These commands start only when all earlier ones of their pipeline are answered. Consecutive ASIDE
+commands start together."""
 _LISTED_KEYS_MAX = 1000
-"""ASIDE that start together list at most so many keys, because nothing holds their replies back."""
+"""ASIDE commands that start together may list this many keys in all, because nothing delays their replies."""
 _AGAIN_US_MAX = FORGET_MS * 250
 """How long a command may wait until it is sent again. Its receipt lives much longer."""
 _AFTER_DOUBT = (

@@ -108,7 +108,7 @@ class Outlet:
         self._timed: tuple[int, int] | None = None
         self._congested = False
 
-    # What the connection provides
+    # RespConnection implements these.
 
     def abort(self) -> None:
         """Disconnect at once."""
@@ -119,6 +119,7 @@ class Outlet:
         raise NotImplementedError
 
     def _pause_reading(self) -> None:
+        """Stop reading from the client."""
         raise NotImplementedError
 
     def _messages_max(self) -> int:
