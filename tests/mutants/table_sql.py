@@ -209,13 +209,34 @@ SQL_MUTANTS = [
     ),
     Mutant(
         id="xSQLd13",
-        what="a statement that runs again sees the rowid and the changes of its first attempt",
+        what="a statement that runs again sees the rowid and the total of its first attempt",
         module="quoit.client.sql.session",
         function="Session._execute",
-        old="self.counters.restore(sql)",
+        old="self.counters.restore()",
         new="pass",
         checks="test",
-        test="tests/sql/test_transactions.py::"
-        + "test_a_statement_that_runs_again_sees_the_counters_of_the_one_before",
+        test="tests/sql/test_counters.py::"
+        + "test_views_defaults_and_triggers_see_the_counters_of_plain_sqlite",
+    ),
+    Mutant(
+        id="xSQLd14",
+        what="a statement that runs again sees the changes() of its first attempt",
+        module="quoit.client.sql.session",
+        function="Session._run",
+        old="self.counters.restore_changes()",
+        new="pass",
+        checks="test",
+        test="tests/sql/test_counters.py::"
+        + "test_views_defaults_and_triggers_see_the_counters_of_plain_sqlite",
+    ),
+    Mutant(
+        id="xSQLd15",
+        what="setting changes() creates a database that was deleted",
+        module="quoit.client.sql.session",
+        function="Session._run",
+        old=" and self._file.length:",
+        new=":",
+        checks="test",
+        test="tests/sql/test_counters.py::test_setting_the_counter_does_not_revive_a_deleted_database",
     ),
 ]

@@ -217,7 +217,7 @@ class Session:
                 shares = self._committing = False
                 self._reset()
                 self._leave()
-                self.counters.restore(sql)
+                self.counters.restore()
         if isinstance(outcome, Result):
             return outcome
         try:
@@ -261,7 +261,7 @@ class Session:
                     raise
                 if not (file.denied and isinstance(error, apsw.BusyError)):
                     return error_for(error) if isinstance(error, apsw.Error) else error
-                self.counters.restore(sql)
+                self.counters.restore()
 
     def _run(self, sql: str, word: str, bindings: Any) -> Result:
         sqlite = self.sqlite
@@ -283,6 +283,9 @@ class Session:
         cursor.exec_trace = check
         try:
             sqlite.set_progress_handler(self._progress, _STEPS)
+            # A statement that changes the count ends up as a writer. An empty file has to stay empty.
+            if self._writer is not None and self._file.length:
+                self.counters.restore_changes()
             if word in _CHECKED:
                 sqlite.authorizer = _authorize
             cursor.execute(sql, bindings, can_cache=word not in _CHECKED)

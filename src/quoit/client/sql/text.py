@@ -5,16 +5,7 @@ from collections.abc import Iterator
 
 import apsw
 
-__all__ = [
-    "creates_temporary",
-    "keyword",
-    "name_in",
-    "savepoint_in",
-    "split",
-    "stripped",
-    "without_texts",
-    "words",
-]
+__all__ = ["creates_temporary", "keyword", "name_in", "savepoint_in", "split", "stripped", "words"]
 
 _COMMENT = r"--[^\n]*|/\*.*?(?:\*/|\Z)"
 _QUOTED = r"""(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]"""
@@ -41,11 +32,6 @@ def keyword(sql: str) -> str:
 def words(sql: str) -> list[str]:
     """The words and quoted names of a statement."""
     return [word for word in _TOKEN.findall(sql) if word]
-
-
-def without_texts(sql: str) -> str:
-    """`sql` with a space in place of each comment and each text in single quotes."""
-    return _TOKEN.sub(lambda found: " " if found[0][0] in "-/'" else found[0], sql)
 
 
 def creates_temporary(sql: str) -> bool:
