@@ -303,3 +303,21 @@ def test_a_restore_does_not_compare_each_name_with_each_library(
 
 def test_a_scripts_own_error_about_memory_keeps_its_text():
     assert b"on host 3" in Shard().run("EVAL", "error('not enough memory on host 3')", "0")
+
+
+@pytest.mark.parametrize(
+    "loop",
+    [
+        "('x'):rep(1e4):gsub('.', ('a'):gmatch('.*x'))",
+        "table.sort(t)",
+    ],
+)
+def test_the_time_limit_ends_loops_in_c_that_call_a_slow_function_in_c(loop: str) -> None:
+    """The iterator of gmatch can search again in each call, and `next` can pass a million empty places."""
+    source = f"""local one, t = setmetatable({{}}, {{__lt = rawget}}), {{}}
+        for i = 1, 1000 do t[i] = one end
+        local _ = {loop}"""
+    shard = Shard()
+    assert shard.run("EVAL", source, 0) == b"$-1\r\n"
+    shard.scripts.run_us_max = 20
+    assert b"ran for too long" in shard.run("EVAL", source, 0)

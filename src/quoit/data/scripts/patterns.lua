@@ -322,7 +322,8 @@ function safe.match(subject, pattern, from)
   end
 end
 
--- After the last match, each further call of Lua's own iterator searches the rest of the subject again.
+-- After the last match, each further call of Lua's own iterator searches the rest of the subject again. So scripts
+-- never get that iterator, which gsub could call a million times without running the hook.
 local function found(...)
   if not ... then
     check()
@@ -337,9 +338,6 @@ function safe.gmatch(subject, pattern)
   end
   if quick(subject, pattern) then
     local following = gmatch(subject, pattern)
-    if type(pattern) ~= 'string' or steps(#subject, pattern) <= 10 * MANY then
-      return following
-    end
     return function()
       return found(following())
     end

@@ -411,7 +411,7 @@ local SORT_BYTES_MAX = 2e7
 local COMPARISON_BYTES = 4 -- A comparison of numbers takes as long as that of this many bytes.
 
 -- Whether table.sort may compare the values itself, in C, where no hook runs. For some orders of the values, the number
--- of comparisons grows with the square of their number.
+-- of comparisons grows with the square of their number. Tables are compared by a metamethod, which may be in C, too.
 local function is_quick(values)
   local longest = math.min(SORT_BYTES_MAX / (#values * #values) - COMPARISON_BYTES, 1000)
   if longest < 0 then
@@ -419,7 +419,7 @@ local function is_quick(values)
   end
   for place = 1, #values do
     local value = rawget(values, place)
-    if type(value) == 'string' and #value > longest then
+    if type(value) ~= 'number' and (type(value) ~= 'string' or #value > longest) then
       return false
     end
   end
