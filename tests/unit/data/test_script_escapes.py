@@ -321,3 +321,11 @@ def test_the_time_limit_ends_loops_in_c_that_call_a_slow_function_in_c(loop: str
     assert shard.run("EVAL", source, 0) == b"$-1\r\n"
     shard.scripts.run_us_max = 20
     assert b"ran for too long" in shard.run("EVAL", source, 0)
+
+
+def test_garbage_does_not_fill_the_memory_of_a_script_that_keeps_more_than_half() -> None:
+    source = """local text, kept = ('x'):rep(1e6), {}
+        for i = 1, 45 do kept[i] = text .. i end
+        for i = 1, 60 do local _ = text .. 'y' .. i end
+        return #kept"""
+    assert Shard().run("EVAL", source, 0) == b":45\r\n"

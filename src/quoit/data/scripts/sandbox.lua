@@ -70,8 +70,13 @@ function watch()
   sethook(watch, '', pause)
 end
 
+local MEMORY_KB = python.memory_max / 1024
+
 getmetatable(trap_model).__gc = function()
   if env then
+    -- Lua collects again when its memory has doubled, which may be beyond the limit. Let it do so halfway to the limit.
+    local percent = 50 + 50 * MEMORY_KB / collectgarbage('count')
+    collectgarbage('setpause', percent > 200 and 200 or percent < 110 and 110 or percent)
     sethook(watch, '', 1)
   end
 end
