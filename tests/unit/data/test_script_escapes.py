@@ -329,3 +329,12 @@ def test_garbage_does_not_fill_the_memory_of_a_script_that_keeps_more_than_half(
         for i = 1, 60 do local _ = text .. 'y' .. i end
         return #kept"""
     assert Shard().run("EVAL", source, 0) == b":45\r\n"
+
+
+def test_the_arguments_of_an_earlier_script_take_no_memory_from_the_next() -> None:
+    source = """local text, kept = ('x'):rep(1e6), {}
+        for i = 1, 55 do kept[i] = text .. i end
+        return #kept"""
+    shard = Shard()
+    assert shard.run("EVAL", "return #ARGV", 0, b"a" * 15_000_000) == b":1\r\n"
+    assert shard.run("EVAL", source, 0) == b":55\r\n"

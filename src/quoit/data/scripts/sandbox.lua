@@ -1062,12 +1062,16 @@ local function finish(name, ok, value)
   return ok, value
 end
 
+local NO_GLOBALS = {}
+
 -- Run a compiled script.
 local function run(name, keys, argv, client_proto)
   env = globals({KEYS = keys, ARGV = argv})
   local body = setfenv(functions[name], env)
   start('@user_script', client_proto)
-  return finish(name, xpcall(body, located))
+  local ok, value = xpcall(body, located)
+  setfenv(body, NO_GLOBALS) -- The compiled script stays, and must not keep its arguments.
+  return finish(name, ok, value)
 end
 
 -- Digest of a library -> {its globals, its functions}. As in Redis, the globals persist between calls.
