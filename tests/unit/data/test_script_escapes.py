@@ -338,3 +338,17 @@ def test_the_arguments_of_an_earlier_script_take_no_memory_from_the_next() -> No
     shard = Shard()
     assert shard.run("EVAL", "return #ARGV", 0, b"a" * 15_000_000) == b":1\r\n"
     assert shard.run("EVAL", source, 0) == b":55\r\n"
+
+
+@pytest.mark.parametrize(
+    ("source", "number"),
+    [
+        ("return (select(2, cmsgpack.unpack_one(cmsgpack.pack(5, 6), '1')))", 6),
+        ("return (select(3, cmsgpack.unpack_limit(cmsgpack.pack(5, 6, 7), '2', '1')))", 7),
+        ("return (cmsgpack.unpack_limit(cmsgpack.pack(5, 6, 7), 1.5, 0.5))", 1),
+        ("local t = {5} table.insert(t, 0, 7) return t[0] + t[2]", 12),
+        ("return select('#', xpcall(error, function() return 1, 2 end))", 2),
+    ],
+)
+def test_unusual_arguments_mean_the_same_as_in_redis(source: str, number: int) -> None:
+    assert Shard().run("EVAL", source, 0) == b":%d\r\n" % number

@@ -3,7 +3,7 @@
 
 local struct = ...
 
-local byte, char, sub, concat, floor = string.byte, string.char, string.sub, table.concat, math.floor
+local byte, char, sub, concat, floor, modf = string.byte, string.char, string.sub, table.concat, math.floor, math.modf
 
 local NESTING_MAX = 16
 
@@ -233,12 +233,12 @@ function cmsgpack.unpack(text)
 end
 
 function cmsgpack.unpack_one(text, offset)
-  local values, count, following = some(text, 1, offset or 0)
+  local values, count, following = some(text, 1, (modf(offset or 0)))
   return following, unpack(values, 1, count)
 end
 
 function cmsgpack.unpack_limit(text, limit, offset)
-  local values, count, following = some(text, limit, offset or 0)
+  local values, count, following = some(text, modf(limit), (modf(offset or 0)))
   return following, unpack(values, 1, count)
 end
 

@@ -136,7 +136,7 @@ local function handled(handler, ok, ...)
   if is_exception((...)) then
     error((...), 0)
   end
-  return false, select(2, base.pcall(handler, ...))
+  return false, (select(2, base.pcall(handler, ...)))
 end
 
 function base.xpcall(body, handler)
@@ -463,7 +463,8 @@ end
 function tables.insert(values, ...)
   if select('#', ...) == 2 then
     local position = tonumber((...))
-    if position and (position < 1 or position >= 2 ^ 31) then -- C would take a larger one for a negative one.
+    -- C goes through all positions down to a negative one, and would take one from 2^31 on for a negative one.
+    if position and not (position >= 0 and position < 2 ^ 31) then
       error("bad argument #2 to 'insert' (position out of bounds)", 2)
     end
     check_length(values)
