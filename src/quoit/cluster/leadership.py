@@ -206,7 +206,8 @@ class Leadership(Service):
         if not core.is_leader or core.transfer_to:
             return
         up = {*self.links.connected} - {self.config.node_id}
-        up = up - self.room.full or up
+        if self.commands.has_room:
+            up -= self.room.full  # A full node would pass the shard back.
         able = {
             node.id
             for node in record.nodes

@@ -228,6 +228,29 @@ def test_a_drained_node_tries_another_successor_if_the_best_one_cannot_take_over
     assert cluster.leader() == other
 
 
+@pytest.mark.parametrize("third", ["full", "down"])
+def test_a_drained_node_keeps_leading_while_it_alone_has_room(third):
+    """A full node would refuse writes, and pass the shard back within a second."""
+    cluster = Cluster(shards=1, meta_shard=True)
+    record = Record(cluster)
+    leader = cluster.leader()
+    full, other = cluster.followers()
+    for node in (full, other) if third == "full" else (full,):
+        cluster.disks[node].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+    cluster.pass_s(2)
+    record.change(SetState(leader, "draining"))
+    if third == "down":
+        cluster.stop(other)
+    cluster.pass_s(3)
+    for _ in range(25):
+        cluster.pass_ms(100, tick_ms=50)
+        assert cluster.leader() == leader
+    assert Client(cluster, full).ask("SET", "k", "v") == OK
+    del cluster.disks[full].free_bytes
+    cluster.pass_s(3)
+    assert cluster.leader() == full
+
+
 def test_a_dead_node_that_leads_the_meta_shard_takes_itself_in_again():
     """It has won an election before anybody recorded its return, and no live node could take over."""
     cluster = Cluster(shards=1, meta_shard=True)
