@@ -136,7 +136,7 @@ class Leadership(Service):
         self.shards.favoured = self.cluster.state.in_lead_zones
         if self.hangs or not self.commands.has_room:
             # Two full nodes would pass leaderships to each other for ever.
-            self.shards.hand_over(now_us, () if self.hangs else self.room.full)
+            self.shards.hand_over(now_us, needs_room=not self.hangs)
         own = self.cluster.state.node(self.config.node_id)
         leaves = own is not None and own.state != LIVE
         serving = self.shards.serving
@@ -176,21 +176,8 @@ class Leadership(Service):
         settled_us = self.shards.since.get(replica.id, 0) + _CHECK_US
         if now_us < max(settled_us, self.retries.get(replica.id, (0, 0))[0]):
             return 0
-        able = {
-            node
-            for node in core.members.voters
-            if node in favoured and node in self.links.connected and node not in self.room.full
-            if core.keeps_up(node) and core.hears((node,), now_us)
-        }
-        return self._next_in_turn(replica, able) if able else 0
-
-    def _next_in_turn(self, replica: Replica, able: set[int]) -> int:
-        """The best successor in `able`. One whose disk hangs may seem to keep up, so each gets its turn
-        before any is tried again."""
-        core = replica.core
-        oldest_us = min(map(core.missed_us, able))
-        due = {node for node in able if core.missed_us(node) == oldest_us}
-        return preferred_leader(self.cluster.state, replica.id, core.members, due)
+        able = self.shards.successors(replica, now_us, favoured, needs_room=True)
+        return preferred_leader(state, replica.id, core.members, set(able)) if able else 0
 
     def preferred(self, replica: Replica) -> int:
         """The node that should lead the shard, even if it is unreachable now."""
@@ -205,18 +192,12 @@ class Leadership(Service):
         core, record = replica.core, self.cluster.state
         if not core.is_leader or core.transfer_to:
             return
-        up = {*self.links.connected} - {self.config.node_id}
-        if self.commands.has_room:
-            up -= self.room.full  # A full node would pass the shard back.
-        able = {
-            node.id
-            for node in record.nodes
-            if node.state == LIVE and node.id in up and node.id in core.members.voters
-            if core.keeps_up(node.id) and core.hears((node.id,), now_us)
-        }
+        live = {node.id for node in record.nodes if node.state == LIVE}
+        # A full node would pass the shard back to one that has room.
+        able = self.shards.successors(replica, now_us, live, needs_room=self.commands.has_room)
         if not able:
             return
-        successor = self._next_in_turn(replica, able)
+        successor = preferred_leader(record, replica.id, core.members, set(able))
         self.trace("give_away", shard=replica.id, to=successor)
         core.transfer(successor, now_us)
 

@@ -206,25 +206,13 @@ class Membership(Service):
                 known = " ".join(str(id) for id in sorted(self.cluster.peers.nodes))
                 plan.against.append(f"there is no node {node}; the cluster has {known}")
         if not plan.against:
-            plan.steps = steps_of(request, members, self.config.node_id, self._able(replica))
+            able = self.shards.successors(replica, self.clock.now_us())
+            plan.steps = steps_of(request, members, self.config.node_id, able)
             self._check(plan, replica)
         running = self.operations.get(request.shard)
         if running is not None and running.state == "running":
             plan.against.append(f"an operation on shard {request.shard} is under way; wait for it")
         return plan
-
-    def _able(self, replica: Replica) -> list[int]:
-        """The voters that could take over soon. One that has failed to do so waits until the others have had
-        their turn."""
-        core, now_us = replica.core, self.clock.now_us()
-        able = [
-            node
-            for node in core.members.voters
-            if node in self.links.connected and core.keeps_up(node) and core.hears((node,), now_us)
-        ]
-        able = [node for node in able if node not in self.room.full] or able
-        oldest_us = min(map(core.missed_us, able), default=0)
-        return [node for node in able if core.missed_us(node) == oldest_us]
 
     def _check(self, plan: Plan, replica: Replica) -> None:
         request, members, against = plan.request, plan.members, plan.against
