@@ -207,14 +207,14 @@ class Leadership(Service):
         connected_since = self.links.connected.get(preferred)
         if connected_since is None or not core.is_leader or core.transfer_to:
             return False
-        if preferred in self.room.full:
+        if not self.shards.successors(replica, now_us, (preferred,), needs_room=True):
             return False
         if any(peer not in core.members.observers for peer in replica.pending_snapshots):
             return False  # Another leader would have to begin these copies anew.
         if now_us < self.retries.get(replica.id, (0, 0))[0]:
             return False
         if self.wanted[replica.id][1] > self.shards.since.get(replica.id, 0):
-            return core.keeps_up(preferred)  # the record changed since this node began to lead
+            return True  # the record changed since this node began to lead
         wait_us = self.config.give_back_after_us
         # A node whose replica moves away passes the leadership to the new replica, which then removes it.
         has_moved = core.term_at(replica.state.config_index) == core.term
@@ -223,4 +223,4 @@ class Leadership(Service):
             # the leadership away. Wait much longer.
             wait_us *= _LOST_FACTOR
         begun = max(connected_since, self.shards.since.get(replica.id, 0))
-        return now_us - begun >= wait_us and core.keeps_up(preferred)
+        return now_us - begun >= wait_us

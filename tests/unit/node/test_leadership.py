@@ -393,3 +393,20 @@ def test_a_voter_in_the_lead_zones_that_once_failed_to_take_over_is_favoured_aga
     cluster.nodes[leader].begin_stop()
     cluster.run()
     assert cluster.leader() == near
+
+
+def test_a_shard_is_not_offered_to_a_preferred_leader_that_has_fallen_silent():
+    cluster = Cluster(give_back_after_us=1_000_000)
+    preferred = cluster.leader()
+    cluster.stop(preferred)
+    cluster.settle()
+    client = Client(cluster, cluster.leader())
+    cluster.start(preferred)
+    cluster.pass_ms(200)
+    cluster.cut = {link for other in ALL for link in ((preferred, other), (other, preferred))}
+    for _ in range(25):
+        cluster.pass_ms(100)
+        assert client.ask("SET", "a", "1") == OK
+    cluster.cut = set()
+    cluster.pass_s(2)
+    assert cluster.leader() == preferred
