@@ -410,3 +410,22 @@ def test_a_shard_is_not_offered_to_a_preferred_leader_that_has_fallen_silent():
     cluster.cut = set()
     cluster.pass_s(2)
     assert cluster.leader() == preferred
+
+
+def test_a_full_leader_does_not_hold_up_deletions_for_a_successor_that_has_fallen_silent():
+    cluster = Cluster()
+    leader = cluster.leader()
+    full, silent = cluster.followers()
+    client = Client(cluster, leader)
+    for key in range(15):
+        client.ask("SET", f"k{key}", "1")
+    cluster.cut = {(silent, leader), (leader, silent)}
+    for node in (full, leader):
+        cluster.disks[node].free_bytes = lambda: limits.DISK_RESERVE_BYTES - 1
+        cluster.pass_ms(1_500)
+    for key in range(15):
+        cluster.pass_ms(100)
+        assert client.ask("DEL", f"k{key}") == b":1\r\n"
+    cluster.cut = set()
+    cluster.pass_s(2)
+    assert cluster.leader() == silent
