@@ -261,4 +261,14 @@ TRANSACTION_MUTANTS = [
             "think_us": 5_000,
         },
     ),
+    Mutant(
+        id="xSP1",
+        what="later commands of a pipeline reach the target of a MOVE first",
+        module="quoit.node.rerouting",
+        function="may_spread",
+        old="len(router.all_shards) == 1",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_undeclared_keys.py::test_later_commands_wait_for_one_that_writes_to_another_database",
+    ),
 ]

@@ -3,11 +3,15 @@
 from collections.abc import Container
 
 from quoit.base.slots import META_SHARD
+from quoit.data.table import Spec
 from quoit.node.router import Router
 from quoit.shard.batch import EXEC, MOMENT, SPANNING, VERSIONS, Transaction, declared_keys
 from quoit.shard.items import Item
 
-__all__ = ["has_other_home", "is_gone", "may_lose_home", "route_again"]
+__all__ = ["MAY_SPREAD", "has_other_home", "is_gone", "may_lose_home", "may_spread", "route_again"]
+
+MAY_SPREAD = frozenset(("COPY", "EXEC", "MOVE", "SORT", "SORT_RO"))
+"""`may_spread` is false for all other commands."""
 
 
 def route_again(
@@ -84,6 +88,23 @@ def may_lose_home(router: Router, transaction: Transaction) -> bool:
         and all(watched_db != db for watched_db, _ in transaction.watched)
         and not router.transaction({}, commands)
     )
+
+
+def may_spread(router: Router, item: Item) -> bool:
+    """Whether the leader may find that the item also needs a key of another shard, which later commands of
+    its pipeline must not reach first. Scripts and contracts do not count, because any of them might."""
+    if len(router.all_shards) == 1:
+        return False
+    if item.spec is EXEC:
+        return any(_uses_unnamed_keys(*command) for command in item.args.commands)
+    return _uses_unnamed_keys(item.db, item.spec, item.args)
+
+
+def _uses_unnamed_keys(db: int, spec: Spec, args: list[bytes]) -> bool:
+    """Whether a command uses another database, or keys that a pattern finds in other slots."""
+    if spec.name in ("SORT", "SORT_RO"):
+        return not db and any(b"*" in word for word in args[2:])
+    return spec.name == "MOVE" or (spec.name == "COPY" and b"DB" in map(bytes.upper, args[3:]))
 
 
 def is_gone(router: Router, shard: int) -> bool:

@@ -482,3 +482,34 @@ def test_a_search_that_has_gathered_too_many_names_still_looks_at_the_keys_that_
     source = SUM.format("redis.call('EXISTS', ('x'):rep(1000) .. k)")
     assert client.ask("EVAL", source, "1", "ids").startswith(b"-ERR too much is needed from one")
     assert settled(cluster)
+
+
+@pytest.mark.parametrize("in_multi", [False, True])
+@pytest.mark.parametrize("at_leader", [False, True])
+@pytest.mark.parametrize("line", ["MOVE {0} 1", "COPY {0} {0} db 1"])
+def test_later_commands_wait_for_one_that_writes_to_another_database(line, at_leader, in_multi):
+    cluster = Cluster(shards=4)
+    shard = int(cluster.nodes[1].commands.router.home[1] == 0)
+    key = key_in(cluster, shard)
+    client = Client(cluster, cluster.leader(shard) if at_leader else cluster.follower(shard))
+    client.ask("SET", key, "old")
+    if in_multi:
+        client.send_exec(line.format(key))
+    else:
+        client.send(*line.format(key).split())
+    client.session.db = 1
+    assert client.ask("DEL", key) == b":1\r\n"
+    assert client.ask("EXISTS", key) == b":0\r\n"
+
+
+@pytest.mark.parametrize("at_leader", [False, True])
+@pytest.mark.parametrize("name", ["SORT", "SORT_RO"])
+def test_sort_does_not_see_what_its_client_changes_afterwards(name, at_leader):
+    cluster = Cluster(shards=4)
+    near, far = key_in(cluster, 0), key_in(cluster, 1)
+    client = Client(cluster, cluster.leader() if at_leader else cluster.follower())
+    client.ask("RPUSH", near, far)
+    client.ask("SET", far, "old")
+    ticket = client.send(name, near, "BY", "nosort", "GET", "*")
+    client.ask("DEL", far)
+    assert client.replies[ticket] == b"*1\r\n$3\r\nold\r\n"
