@@ -94,4 +94,14 @@ EXPIRY_MUTANTS = [
         checks="test",
         test="tests/unit/shard/test_borrowed.py::test_each_key_expires_by_the_time_of_its_own_shard",
     ),
+    Mutant(
+        id="xC9",
+        what="EXEC runs although a watched key has expired since it was locked",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._run",
+        old="if not one & ABSENT",
+        new="if False",
+        checks="test",
+        test="tests/unit/node/test_spanning_expiry.py::test_exec_fails_if_a_watched_key_expires_while_other_keys_are_locked",
+    ),
 ]

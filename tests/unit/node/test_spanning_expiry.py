@@ -212,3 +212,16 @@ def test_a_slow_shard_does_not_change_the_expiry_times_that_a_read_returns(scene
     scene.cluster.pass_ms(1_500, tick_ms=50)
     reads.release()
     assert client.replies[ticket] == b"*2\r\n" + b":1800000000000\r\n" * 2
+
+
+@pytest.mark.parametrize("command", ["INCR {}", "DEL {}"])
+@pytest.mark.parametrize("waited_ms", [100, 400])
+def test_exec_fails_if_a_watched_key_expires_while_other_keys_are_locked(scene, command, waited_ms):
+    """INCR would otherwise create the key anew, and it would never expire."""
+    scene.reader.ask("SET", scene.home, "5", "PX", "300")
+    scene.writer.watch(scene.home.encode(), key_in(scene.cluster, 0, "absent").encode())
+    scene.begin(Lock, command.format(scene.home), f"DEL {scene.other}")
+    scene.cluster.pass_ms(waited_ms)
+    assert scene.end().startswith(b"*-1" if waited_ms > 300 else b"*2")
+    scene.cluster.pass_ms(200)
+    assert scene.reader.ask("EXISTS", scene.home) == b":0\r\n"
