@@ -271,4 +271,14 @@ TRANSACTION_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_undeclared_keys.py::test_later_commands_wait_for_one_that_writes_to_another_database",
     ),
+    Mutant(
+        id="xSP2",
+        what="a read trusts versions that it got during a split",
+        module="quoit.node.moment",
+        function="_Read._answered",
+        old="self.map != self.dispatcher.router.changes",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_spanning_merges.py::test_a_read_sees_one_moment_although_a_shard_splits_before_its_second_round",
+    ),
 ]

@@ -189,6 +189,9 @@ class _Read:
         elif self.spec is SHOW:
             self._collect()
             self.ask(RECHECK)
+        elif self.map != self.dispatcher.router.changes:
+            # A part may have run as a transaction, which does not know the versions of missing keys.
+            self.ask(SHOW)
         elif [msgspec.msgpack.decode(reply) for reply in self.replies] == self.versions:
             try:
                 self._finish(self._run())

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base.slots import slot_of
 from quoit.cluster.state import ClusterState
 from quoit.data.table import COMMANDS
 from quoit.node.services.participant import Done, End, Vote
@@ -9,7 +10,7 @@ from quoit.placement.shard_map import ShardRange
 from quoit.shard.batch import SPANNING, Transaction
 from quoit.shard.items import Item
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import HeldLetters, key_in
+from tests.unit.node.held_letters import HeldLetters, HeldReads, key_in
 from tests.unit.node.test_splitting import merge, split
 
 OK = b"+OK\r\n"
@@ -116,3 +117,28 @@ def test_a_decision_is_forgotten_although_a_participant_was_merged_before_it_con
     assert not client.node.replicas[OTHER].locks.decisions
     letters.release()
     assert client.ask("MGET", given, other) == b"*2\r\n$3\r\nnew\r\n$3\r\nnew\r\n"
+
+
+def test_a_read_sees_one_moment_although_a_shard_splits_before_its_second_round(cluster):
+    """`flag` is missing in both rounds, but exists whenever `value` is "during"."""
+    flag, value = key_in(cluster, GIVER), key_in(cluster, TAKER)
+    slot = slot_of(flag.encode())
+    names = (f"more{number}" for number in range(5000))
+    more = next(name for name in names if slot < slot_of(name.encode()) < 12288)
+    reader, writer = Client(cluster, 3), Client(cluster, 2)
+    cluster.slow = {(3, 1)}
+    ticket = reader.send("MGET", value, flag, more)
+    cluster.run()
+    assert writer.ask("MSET", flag, "set", value, "during") == OK
+    reads = HeldReads(cluster, b"RECHECK")
+    cluster.release()
+    cluster.run()
+    cluster.frames += [frame for frame in reads.held if frame[1] == 1]
+    reads.held = [frame for frame in reads.held if frame[1] != 1]
+    cluster.edit = None
+    cluster.run()
+    assert writer.transact(f"DEL {flag}", f"SET {value} after") == b"*2\r\n:1\r\n" + OK
+    split(cluster, GIVER, slot + 1, 3)
+    reads.release()
+    cluster.pass_ms(100)
+    assert reader.replies[ticket] == b"*3\r\n$5\r\nafter\r\n$-1\r\n$-1\r\n"
