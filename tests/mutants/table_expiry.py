@@ -104,4 +104,14 @@ EXPIRY_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_spanning_expiry.py::test_exec_fails_if_a_watched_key_expires_while_other_keys_are_locked",
     ),
+    Mutant(
+        id="xC10",
+        what="keys that a script sets after a flush keep the times of its own clock",
+        module="quoit.shard.borrowed",
+        function="Borrowed.run",
+        old="in self.wholes:",
+        new="in []:",
+        checks="test",
+        test="tests/unit/node/test_clock_errors.py::test_a_key_that_a_script_sets_after_a_flush_has_its_time_to_live",
+    ),
 ]

@@ -146,3 +146,11 @@ def test_a_merge_changes_no_time_to_live(wrong):
     # A split needs exact counts.
     split(cluster, child=2)
     assert cluster.nodes[1].commands.router.all_shards == [0, 2]
+
+
+def test_a_key_that_a_script_sets_after_a_flush_has_its_time_to_live(scene):
+    _, client, ahead, right = scene
+    source = "redis.call('FLUSHDB') for _, key in ipairs(ARGV) do redis.call('SETEX', key, 1800, 'v') end"
+    client.ask("EVAL", source, "0", ahead, right)
+    assert 1790 <= seconds(client, ahead) <= 1800
+    assert 1790 <= seconds(client, right) <= 1800
