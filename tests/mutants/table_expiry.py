@@ -114,4 +114,14 @@ EXPIRY_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_clock_errors.py::test_a_key_that_a_script_sets_after_a_flush_has_its_time_to_live",
     ),
+    Mutant(
+        id="xC11",
+        what="a shard forgets the fresh receipts of a neighbour whose time was behind",
+        module="quoit.shard.retiming",
+        function="retimed",
+        old="renewed(take.receipts, now_ms)",
+        new="take.receipts",
+        checks="test",
+        test="tests/unit/node/test_clock_errors.py::test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behind",
+    ),
 ]

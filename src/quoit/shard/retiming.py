@@ -132,6 +132,9 @@ def _moved(expire_ms: int, by_ms: int) -> int:
 def retimed(take: Take, now_ms: int, wall_ms: int) -> Take:
     """What a shard takes from its neighbour, with all times on the taker's clock. `now_ms` is the taker's
     time, and `wall_ms` Unix time on this node."""
+    # By the taker's time, the receipts could be old enough to be forgotten. A giver whose time is behind
+    # looks like one that had no writes lately, so this does not depend on the difference.
+    take = msgspec.structs.replace(take, receipts=renewed(take.receipts, now_ms))
     by_ms = now_ms - max(take.stamp_ms, wall_ms)
     if abs(by_ms) <= SKEW_MS:
         return take
@@ -147,6 +150,4 @@ def retimed(take: Take, now_ms: int, wall_ms: int) -> Take:
         stamp_ms=now_ms,
         counts={kind: count for kind, count in counts.items() if count},
         records=[(physical, raw) for physical, raw in records.items() if raw is not None],
-        # By the taker's time, they could be old enough to be forgotten.
-        receipts=renewed(take.receipts, now_ms),
     )

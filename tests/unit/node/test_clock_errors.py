@@ -2,9 +2,11 @@
 
 import pytest
 
+from quoit.shard import receipts
 from tests.unit.node import harness
 from tests.unit.node.harness import Client
 from tests.unit.node.held_letters import another_leaders_shard, key_in
+from tests.unit.node.test_receipts import count
 from tests.unit.node.test_splitting import merge, split
 
 OK = b"+OK\r\n"
@@ -154,3 +156,27 @@ def test_a_key_that_a_script_sets_after_a_flush_has_its_time_to_live(scene):
     client.ask("EVAL", source, "0", ahead, right)
     assert 1790 <= seconds(client, ahead) <= 1800
     assert 1790 <= seconds(client, right) <= 1800
+
+
+def test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behind(monkeypatch):
+    monkeypatch.setattr(receipts, "FORGET_MS", 2_000)
+    cluster = Cluster()
+    split(cluster)
+    if cluster.leader(0) == cluster.leader(1):
+        cluster.nodes[cluster.leader(1)].replicas[1].core.transfer(
+            cluster.follower(1), cluster.clock.us
+        )
+        cluster.pass_ms(100)
+    for number, clock in cluster.clocks.items():
+        # Since now, because a shard's time does not follow a clock that is set back.
+        clock.ahead_ms = 0 if number == cluster.leader(1) else HOUR_MS
+    taken, given = key_in(cluster, 0), key_in(cluster, 1)
+    other, client, again = (Client(cluster, cluster.leader(0)) for _ in range(3))
+    other.ask("SET", taken, "v")
+    cluster.pass_s(3)
+    count(client, 5)
+    assert client.ask("INCR", given) == b":1\r\n"
+    merge(cluster)
+    other.ask("SET", taken, "v")
+    count(again, 5, again=1)
+    assert again.ask("INCR", given) == b":1\r\n"

@@ -78,7 +78,7 @@ def test_the_common_time_is_the_earliest_plausible_one():
 
 def test_normal_differences_change_no_expiry_time():
     take = Take(1, 8192, 16383, 1, NOW_MS + SKEW_MS, 7, {0: 1}, [(b"m", b"record")])
-    assert retimed(take, NOW_MS, NOW_MS) is take
+    assert retimed(take, NOW_MS, NOW_MS) == take
 
 
 @pytest.mark.parametrize("ahead_ms", [HOUR_MS, -HOUR_MS])
