@@ -42,6 +42,9 @@ def apply_overlay(
     if order is None:
         order = sorted(physical for physical in overlay if low <= physical < high)
     at, end = bisect_left(order, low), bisect_left(order, high)
+    if any(first <= low and high <= last for first, last in ranges):
+        # After a flush, passing over millions of deleted keys would stop the node.
+        base = iter(())
     for physical, raw in base:
         while at < end and order[at] < physical:
             value = overlay[order[at]]

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from quoit.data.effects import Effects
 from quoit.data.keys import generation_prefix, physical_key
 from quoit.data.record import PAGED, SET, encode_record
@@ -90,3 +92,28 @@ def test_a_scan_in_a_transaction_does_not_look_through_all_earlier_writes(shard)
     assert len(keys) == 301
     assert b"last" in keys
     assert keys == [physical[8:] for physical in sorted(overlay)]
+
+
+@pytest.mark.parametrize("in_flight", [False, True])
+def test_a_scan_does_not_pass_over_the_keys_of_a_flush_that_is_not_applied_yet(shard, in_flight):
+    """There may be millions of them, and no deadline would end that."""
+    shard.run("MSET", *[word for key in KEYS for word in (key, "old")])
+    view, passed = shard.view, []
+
+    def scan(low, high):
+        for physical, raw in shard.scan(low, high):
+            passed.append(physical)
+            yield physical, raw
+
+    view._engine_scan = scan
+    view.begin_batch(shard.now_ms, shard.seq, shard.counts)
+    shard.handle([b"FLUSHDB"])
+    shard.handle([b"SET", b"new", b"1"])
+    if in_flight:
+        effects = view.finish()
+        effects.count_into(shard.counts)
+        view.begin_batch(shard.now_ms, effects.seq, shard.counts, [effects])
+    assert shard.handle([b"KEYS", b"*"]) == b"*1\r\n$3\r\nnew\r\n"
+    assert shard.handle([b"SCAN", b"1"]).endswith(b"*1\r\n$3\r\nnew\r\n")
+    assert shard.handle([b"RANDOMKEY"]) == b"$3\r\nnew\r\n"
+    assert not passed
