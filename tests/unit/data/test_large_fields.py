@@ -39,3 +39,26 @@ def test_a_table_that_shrinks_moves_only_what_fits_into_the_batch(shard: Shard, 
     shard.view.bytes_max = 600_000
     assert shard.run("HDEL" if kind == "hash" else "SREM", "k", *small) == b":1000\r\n"
     assert shard.run("HDEL" if kind == "hash" else "SREM", "k", *large) == b":40\r\n"
+
+
+def test_a_hash_with_long_values_always_takes_another_short_field(shard: Shard) -> None:
+    """The pages that were next to be split did not fit into a batch together, so every new field was refused.
+    All sizes are a thousandth of the real ones."""
+    shard.view.bytes_max = 55_000
+    for number in range(57):
+        shard.run("HSET", "h", f"file16:{number * 7919}", bytes(8_000))
+    assert shard.run("HSET", "h", "short", "v") == b":1\r\n"
+
+
+@pytest.mark.parametrize("kind", ["HSET", "HSETEX", "SADD"])
+def test_a_table_that_grows_moves_only_what_fits_into_the_batch(shard: Shard, kind: str) -> None:
+    """The new names fit with the pages that get them, but not with all pages that would be split."""
+
+    def add(name: str, names: list[bytes]) -> bytes:
+        words = names if name == "SADD" else [word for one in names for word in (one, b"")]
+        return shard.run(name, "k", *(("FIELDS", len(names)) if name == "HSETEX" else ()), *words)
+
+    add(kind.removesuffix("EX"), [b"%d" % number + bytes(20_000) for number in range(200)])
+    shard.view.bytes_max = 1_350_000
+    assert add(kind, [b"small%d" % number for number in range(80)])[:1] == b":"
+    assert shard.run("SCARD" if kind == "SADD" else "HLEN", "k") == b":280\r\n"

@@ -28,9 +28,9 @@ _RESIZES_PER_NAME = 8
 """A change adds or removes at most this many pages for each name, and later changes go on. This keeps up with
 names and values of any length. If a hash with a million long values gets short ones, the next HDEL would
 otherwise merge most of its pages at once."""
-_MERGES_PART = 8
-"""A command merges no more pages once those have taken this part of a batch, because it needs the rest for
-its removals."""
+_RESIZES_PART = 8
+"""A command splits or merges no more pages once those have taken this part of a batch, because it needs the
+rest for its own changes."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_bytes = msgspec.msgpack.Decoder(dict[bytes, bytes]).decode
@@ -46,10 +46,10 @@ class LinearHash(Generic[_Value]):
     width  number of pages, including empty ones
     part   the part of the collection that contains these pages (pages.py)
     changed  page number -> page that `pack` will write
-    _merged  bytes of the pages that merges have changed since the last `pack`
+    _resized  bytes of the pages that splits and merges have changed since the last `pack`
     """
 
-    __slots__ = ("_decode", "_merged", "changed", "count", "pages", "part", "size", "width")
+    __slots__ = ("_decode", "_resized", "changed", "count", "pages", "part", "size", "width")
 
     def __init__(
         self,
@@ -68,7 +68,7 @@ class LinearHash(Generic[_Value]):
         self.size = size
         self.width = width
         self.changed: dict[int, dict[bytes, _Value]] = {}
-        self._merged = 0
+        self._resized = 0
 
     # Pages
 
@@ -99,7 +99,7 @@ class LinearHash(Generic[_Value]):
         for number, page in self.changed.items():
             self.pages.store(self.part, number, _encode(page) if page else None)
         self.changed = {}
-        self._merged = 0
+        self._resized = 0
 
     # Reading
 
@@ -109,8 +109,7 @@ class LinearHash(Generic[_Value]):
 
     def page_bytes(self, name: bytes) -> int:
         """The size of the page that has, or would have, a name."""
-        page = self._load(self._cover(crc32(name))[0])
-        return sum(map(len, page)) + sum(map(len, page.values()))
+        return _bytes(self._load(self._cover(crc32(name))[0]))
 
     def about_bytes(self) -> int:
         """About how many bytes all pages take."""
@@ -182,7 +181,7 @@ class LinearHash(Generic[_Value]):
         page[name] = value
         self._store(number, page)
         self._count(name, old, value)
-        if self._is_full(self.width):
+        if self._is_full(self.width) and self._may_resize():
             self._grow()
         return old
 
@@ -201,7 +200,7 @@ class LinearHash(Generic[_Value]):
                 self._count(name, page.get(name), value)
             self._store(number, page | added)
         for _ in range(_RESIZES_PER_NAME * len(items)):
-            if not self._is_full(self.width):
+            if not (self._is_full(self.width) and self._may_resize()):
                 break
             self._grow()
 
@@ -224,9 +223,7 @@ class LinearHash(Generic[_Value]):
         self.count -= len(gone)
         self.size -= sum(len(name) + len(value) for name, value in gone.items())
         for _ in range(_RESIZES_PER_NAME * len(gone)):
-            if self.width == 1 or self._is_full(self.width // 4):
-                break
-            if self._merged > self.pages.view.bytes_max // _MERGES_PART:
+            if self.width == 1 or self._is_full(self.width // 4) or not self._may_resize():
                 break
             self._shrink()
         return gone
@@ -247,6 +244,9 @@ class LinearHash(Generic[_Value]):
         too_many = count > width * _NAMES_PER_PAGE
         return too_many or ((size or self.size) > width * PAGE_BYTES and width < 2 * count)
 
+    def _may_resize(self) -> bool:
+        return self._resized <= self.pages.view.bytes_max // _RESIZES_PART
+
     def _halves(self) -> tuple[int, int]:
         """The numbers of the two pages that result from the next split."""
         bits = self.width.bit_length() - 1
@@ -260,6 +260,8 @@ class LinearHash(Generic[_Value]):
         self.pages.view.spend(len(page) // _NAMES_PER_PAGE)
         moved = {name: value for name, value in page.items() if crc32(name) >= second}
         if moved:
+            if first not in self.changed:  # Otherwise these bytes are written anyway.
+                self._resized += _bytes(page)
             self._store(first, {name: page[name] for name in page if name not in moved})
             self._store(second, moved)
         self.width += 1
@@ -270,9 +272,13 @@ class LinearHash(Generic[_Value]):
         moved = self._load(second)
         if moved:
             page = self._load(first) | moved
-            self._merged += sum(map(len, page)) + sum(map(len, page.values()))
+            self._resized += _bytes(page)
             self._store(first, page)
             self._store(second, {})
+
+
+def _bytes(page: Mapping[bytes, Sized]) -> int:
+    return sum(map(len, page)) + sum(map(len, page.values()))
 
 
 class Buckets(LinearHash[bytes]):
