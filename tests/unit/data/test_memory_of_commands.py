@@ -119,3 +119,20 @@ def test_a_union_that_fits_into_no_batch_is_refused_before_it_is_complete(
         shard.run("SADD", number, b"%d" % number + LARGE)
     reply = run_in_little_memory(shard, *command, *range(TIMES))
     assert reply.startswith(b"-ERR too much would change")
+
+
+def test_streams_are_read_one_after_the_other(shard: Shard) -> None:
+    """The record of a stream with a single entry contains that entry."""
+    for number in range(TIMES):
+        shard.run("XADD", number, "*", "field", LARGE)
+    reply = run_in_little_memory(shard, "XREAD", "STREAMS", *range(TIMES), *["$"] * TIMES)
+    assert reply == b"*-1\r\n"
+
+
+def test_a_group_stops_opening_streams_at_the_limit(shard: Shard) -> None:
+    for number in range(TIMES):
+        shard.run("XADD", number, "*", "field", LARGE)
+        shard.run("XGROUP", "CREATE", number, "group", "$")
+    streams = [*range(TIMES), *[">"] * TIMES]
+    reply = run_in_little_memory(shard, "XREADGROUP", "GROUP", "group", "one", "STREAMS", *streams)
+    assert reply.startswith(TOO_LARGE)

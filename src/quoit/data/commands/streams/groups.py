@@ -101,9 +101,12 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
     name = reading.group or b""
     opened: dict[bytes, tuple[Stream, Group]] = {}
     afters: list[bytes | None] = []
+    # A record may contain a long entry. No batch could write as many as this allows.
+    records = Room()
     for key, text in zip(reading.keys, reading.ids, strict=True):
         if key not in opened:
             stream = Stream(view, context.db, key)
+            records.take(stream.payload)
             group = stream.group(name)
             if group is None:
                 raise _no_group([key, name], " in XREADGROUP with GROUP option")

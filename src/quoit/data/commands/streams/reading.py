@@ -198,12 +198,12 @@ def xread(view: View, args: list[bytes], context: Context) -> bytes:
     """XREAD [COUNT n] [BLOCK ms] STREAMS key [key ...] id [id ...]. The ID `$` returns nothing, `+` the last
     entry."""
     reading = parse_reading(args, "xread")
-    streams: list[tuple[bytes, Stream, bytes]] = []
-    opened: dict[bytes, Stream] = {}
+    afters: list[bytes] = []
+    found: list[tuple[bytes, bytes]] = []
+    room = Room()
+    # One after the other, because the records of all streams may not fit into the memory.
     for key, text in zip(reading.keys, reading.ids, strict=True):
-        if key not in opened:
-            opened[key] = Stream(view, context.db, key)
-        stream = opened[key]
+        stream = Stream(view, context.db, key)
         if text == b">":
             raise CommandError(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> "
@@ -217,18 +217,14 @@ def xread(view: View, args: list[bytes], context: Context) -> bytes:
             after = ZERO_ID if newest is None else shift_id(newest[0], -1)
         else:
             after = parse_id(text)
-        streams.append((key, stream, after))
-    found: list[tuple[bytes, bytes]] = []
-    room = Room()
-    for key, stream, after in streams:
-        view.spend(1)
+        afters.append(after)
         if after < stream.last:
             entries = list(islice(stream.walk(shift_id(after, 1), MAX_ID), reading.count))
             if entries:
                 found.append((key, room.take(entries_reply(entries))))
     if not found and reading.blocks:
         # Later, `$` would stand for another ID.
-        ids = [id_text(after) for _, _, after in streams]
+        ids = [id_text(after) for after in afters]
         null = resp.null_array(context.proto)
         return context.nothing(view, reading.keys, null, [*args[: -len(ids)], *ids])
     return by_key(found, context.proto)
