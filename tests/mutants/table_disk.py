@@ -27,6 +27,7 @@ _TEST_DAMAGE_ALONE = "tests/unit/runtime/test_damage_alone.py::"
 _TEST_QUARANTINE = "tests/unit/runtime/test_quarantine.py::"
 _TEST_ALONE = "tests/unit/node/test_alone.py::"
 _TEST_SALVAGE = "tests/unit/runtime/test_salvage.py::"
+_TEST_LEFT_OUT = "tests/unit/runtime/test_left_out_tables.py::"
 _TEST_REPAIR = "tests/unit/cli/test_repair.py::"
 _TEST_DRIVER = "tests/unit/runtime/test_driver.py::"
 _TEST_FULL_DISK = "tests/unit/node/test_full_disk.py::"
@@ -649,5 +650,15 @@ DISK_MUTANTS = [
         new="source.new_tables()",
         checks="test",
         test=_TEST_SALVAGE + "test_a_table_stays_if_its_applied_index_was_merged_before_it",
+    ),
+    Mutant(
+        id="xE41",
+        what="RocksDB may merge an applied index before the data that it counts",
+        module="quoit.storage.engine",
+        function="RocksEngine.write",
+        old="delete(_BEHIND_ALL)",
+        new="pass",
+        checks="test",
+        test=_TEST_LEFT_OUT + "test_a_state_record_is_never_merged_before_the_data_that_it_counts",
     ),
 ]

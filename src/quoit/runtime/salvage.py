@@ -168,7 +168,8 @@ def _dispensable(source: RocksEngine) -> list[str]:
     """The new tables, newest first, without those whose data a merged state record may count as applied.
 
     RocksDB merges a table before older ones that it does not overlap. So the oldest new tables may have been
-    passed over if they have no state records, and a table with such records was made after them."""
+    passed over if they have no state records, and a table with such records was made after them. Only older
+    releases allowed that (storage/engine.py)."""
     new = source.new_tables()
     with_states = [name for name, first, _ in source.tables() if first < OWN_RANGES[0][1]]
     merged = max((int(Path(name).stem) for name in with_states if name not in new), default=0)

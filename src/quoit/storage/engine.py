@@ -4,6 +4,10 @@ RocksDB's own log is off, because the node's log contains the effects. After a c
 from the applied index that was flushed. With only one column family, the flushed data are always a prefix
 of the atomic batches that were written.
 
+RocksDB merges a new table before older ones that it does not overlap. An applied index must not get ahead of
+its data like that, because a salvage may leave out new tables and replay the log from that index. So each
+batch with a record of the node also deletes a key behind all data, and its table overlaps all that have any.
+
 This adapter relies on the following facts. Tests check each of them:
   - A cursor from `iter()` sees the data as they were when it was created, even after later seeks.
   - A cursor ends at a damaged block without an error. Only `status()` reports the damage.
@@ -81,6 +85,10 @@ _DELETION_BYTES = 16
 """What a record needs besides its key and value."""
 _FILES_BYTES = 64 * 1024
 """Room for what a flush writes besides the data."""
+_OWN_END = b'"'
+"""The keys of the node's own records are less than this."""
+_BEHIND_ALL = b"y"
+"""No record has this key or a greater one."""
 
 
 class RocksEngine:
@@ -219,6 +227,8 @@ class RocksEngine:
                         batch.delete_range(*dropped)
                 else:
                     put(key, value)
+            if items and min(items) < _OWN_END:
+                delete(_BEHIND_ALL)
         size = batch.size_in_bytes()
         self._written += size
         self._hold_back(size)

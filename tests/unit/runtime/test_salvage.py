@@ -769,6 +769,13 @@ def test_a_power_cut_may_take_only_the_middle_of_what_a_flush_adds_to_the_manife
     assert salvaged(after) == model
 
 
+@pytest.fixture
+def narrow_tables(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As in older releases, a table with state records need not overlap the others."""
+    monkeypatch.setattr("quoit.storage.engine._OWN_END", b"")
+
+
+@pytest.mark.usefixtures("narrow_tables")
 @pytest.mark.parametrize("merges_states", [False, True])
 def test_a_second_salvage_leaves_out_no_table_of_the_first_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, merges_states: bool
@@ -832,6 +839,7 @@ def log_between(compacted: int, last: int) -> Recovery:
     return Recovery({0: log})
 
 
+@pytest.mark.usefixtures("narrow_tables")
 def test_a_table_stays_if_its_applied_index_was_merged_before_it(tmp_path: Path) -> None:
     """RocksDB flushes by itself when its memory is full, so a table may have no state record. It merges a
     newer table first if the two do not overlap."""
