@@ -187,6 +187,7 @@ def test_damage_to_log_and_engine_costs_no_write_that_either_has(tmp_path: Path)
         client = Client(await serve(long(copy)))
         assert await client.ask("GET", "late") == b"$1\r\nx\r\n"
         assert await client.ask("DBSIZE") == b":%d\r\n" % (KEYS + 2)
+        assert "the log was damaged" in client.driver.member.status().mended
         await client.driver.stop()
 
     run(main)
