@@ -137,6 +137,7 @@ class DataDirectory:
         self.log, recovery = open_log(disk, self._options.node, self.engine, self._options.data_dir)
         for note in recovery.notes:
             logger.warning("recovered", note=note)
+        recovery.mended = "; ".join(filter(None, (self.quarantine.given_up, recovery.mended)))
         return recovery
 
     def _open_engine(self) -> Engine:

@@ -36,7 +36,15 @@ import structlog
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
-from quoit.runtime.salvage import Gap, leave_out_newest, log_has_all, salvage, voters_of
+from quoit.runtime.salvage import (
+    Gap,
+    is_behind,
+    leave_out_newest,
+    log_has_all,
+    newest_own,
+    salvage,
+    voters_of,
+)
 from quoit.runtime.spares import read_own
 from quoit.storage.api import Recovery
 from quoit.storage.small_file import read_file, replace_file
@@ -52,6 +60,10 @@ _STAYS = (
 _HOPELESS = (
     ". Nothing in it can be read, and no other node has these data. Nothing was removed, so a backup of the "
     "damaged files, or a repaired disk, can still bring them back"
+)
+_GIVEN_UP = (
+    "the newest data file could not be read, and the log was older than the data, so the writes behind the "
+    "end of the log were given up"
 )
 
 _NAME = "damage.json"
@@ -91,7 +103,8 @@ def lacks_salvaged_data(directory: Path) -> bool:
 class Quarantine:
     """The damage in one node's data directory.
 
-    advice  what happens next, to be added to the reason of a failure
+    advice    what happens next, to be added to the reason of a failure
+    given_up  which writes `repair` has given up although no read will report them, for people, or ""
     """
 
     def __init__(self, path: str, *, alone: bool, node: int = 0, knows_ends: bool = True) -> None:
@@ -103,7 +116,7 @@ class Quarantine:
         self._alone = alone
         self._knows_ends = knows_ends
         self._note = self._read()
-        self.advice = ""
+        self.advice = self.given_up = ""
 
     @property
     def rebuilding(self) -> str:
@@ -185,7 +198,9 @@ class Quarantine:
             shutil.rmtree(fresh, ignore_errors=True)
             lost: list[Gap] = []
             rebuilt = False
-            from_log = log_has_all(recovery, shards, read_own(data))
+            own = newest_own(data)
+            # Without a spare copy, a scan that ends at the damage may have missed some shards.
+            from_log = bool(read_own(data)) and log_has_all(recovery, shards, own)
             try:
                 if from_log:
                     RealDisk(str(fresh))
@@ -200,6 +215,9 @@ class Quarantine:
                     )
                     if older is not None:
                         shutil.rmtree(older, ignore_errors=True)
+                        if is_behind(recovery, own):
+                            self.given_up = _GIVEN_UP
+                            logger.error("writes_given_up", reason=_GIVEN_UP, kept=kept.name)
                 if lost:
                     note_loss(data, reason, lost)
                 peers = reason if rebuilt else note.reason

@@ -9,7 +9,8 @@ compaction needs the block, and then no write succeeds any more.
    in the bad block: the filter of a table knows which keys the table has.
 
 If the damage is only in the newest tables, and the log still has all that is in them, these tables are left
-out instead, and nothing is lost. After a power cut, disks that ignore syncs have such damage.
+out instead, and nothing is lost. After a power cut, disks that ignore syncs have such damage. If the log is
+older than the newest table, that is done only if the table is of no use any more.
 
 The damaged files stay where they are, because they know which reads need a bad block (lost.py).
 """
@@ -21,7 +22,7 @@ from pathlib import Path
 
 import structlog
 
-from quoit.base.errors import EngineDamaged
+from quoit.base.errors import DiskFault, EngineDamaged
 from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
 from quoit.data.effects import index_keys
@@ -44,8 +45,10 @@ __all__ = [
     "INDEX_RANGE",
     "USER_RANGES",
     "Gap",
+    "is_behind",
     "leave_out_newest",
     "log_has_all",
+    "newest_own",
     "read_log",
     "salvage",
     "voters_of",
@@ -131,17 +134,20 @@ def salvage(
 
 def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
     """A directory in `data` with the same engine as it was before some of the last flushes. It has no damage,
-    and the log has everything since. None if there is no such state. Raises EngineDamaged if nothing can be
-    read."""
+    and the log goes on from there. None if there is no such state, or if the newest table still has changes
+    that the log lacks. Raises EngineDamaged if nothing can be read."""
     source = open_damaged(data)
     new = _dispensable(source)
-    tables = [name for name, _, _ in source.tables()]
+    tables = {name: (first, last) for name, first, last in source.tables()}
+    is_of_use = bool(new) and any(_can_get(source, key) for key in tables[new[0]])
     source.close()
+    if is_of_use and is_behind(recovery, newest_own(data)):
+        return None
     older = data / "older"
     shutil.rmtree(older, ignore_errors=True)
     try:
         older.mkdir()
-        _link(data, tables, older)
+        _link(data, list(tables), older)
         most = 0
         for count in range(1, len(new) + 1):
             with (
@@ -162,6 +168,37 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
         logger.warning("older_data_damaged", reason=str(error))
     shutil.rmtree(older, ignore_errors=True)
     return None
+
+
+def _can_get(source: Engine, key: bytes) -> bool:
+    try:
+        source.get(key)
+    except EngineDamaged:
+        return False
+    return True
+
+
+def newest_own(data: Path) -> dict[bytes, bytes]:
+    """The node's own records from the spare copy, with the state records of the damaged engine where these
+    are newer. The copy is not renewed while the disk is nearly full."""
+    own = read_own(data)
+    with contextlib.suppress(EngineDamaged, DiskFault, OSError):
+        forget_options(data)
+        check_manifest(data)
+        with contextlib.closing(RocksEngine(str(data), read_only=True)) as source:
+            for key, raw in source.scan(*OWN_RANGES[0]):
+                if decode_state(raw).applied_index > decode_state(own.get(key)).applied_index:
+                    own[key] = raw
+    return own
+
+
+def is_behind(recovery: Recovery, own: dict[bytes, bytes]) -> bool:
+    """Whether the log of a shard ends before an entry that these records of the node count as applied."""
+    for key, state in _states(own.items()).items():
+        log = recovery.shards.get(int.from_bytes(key[1:], "big"))
+        if log is not None and log.compacted[0] + len(log.entries) < state.applied_index:
+            return True
+    return False
 
 
 def _dispensable(source: RocksEngine) -> list[str]:

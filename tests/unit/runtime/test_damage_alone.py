@@ -235,3 +235,42 @@ def test_a_log_that_is_gone_does_not_replace_the_engine(tmp_path: Path) -> None:
         assert not log_has_all(recovery, 1, own)
 
     run(main)
+
+
+@pytest.mark.parametrize("damage", ["first block", "a block", "a block, and stale copies", "all"])
+def test_an_older_log_loses_no_newer_writes_in_silence(tmp_path: Path, damage: str) -> None:
+    place = tmp_path / "n1"
+    is_stale = "stale" in damage
+
+    async def main() -> None:
+        await fill(long(tmp_path))
+        shutil.copytree(place, tmp_path / "before", ignore=shutil.ignore_patterns("*sock*"))
+        driver = Driver(long(tmp_path))
+        await driver.start()
+        words = [
+            word for number in range(KEYS) for word in (f"k{number}", value(-1 - number)[::-1])
+        ]
+        assert await Client(driver).ask("MSET", *words) == OK
+        await driver.stop()
+        # The node makes no copies while its disk is nearly full.
+        for name in ("log", "data/spare") if is_stale else ("log",):
+            shutil.rmtree(place / name)
+            (tmp_path / "before" / name).rename(place / name)
+        newest = max((place / "data").glob("*.sst"))
+        with open(newest, "r+b") as file:
+            file.seek(5 * BLOCK if damage.startswith("a block") else 0)
+            file.write(bytes(newest.stat().st_size if damage == "all" else BLOCK))
+        Quarantine(str(place), alone=True).found(EngineDamaged("block 7"), 1000, alone=True)
+        client = Client(await serve(long(tmp_path)))
+        status = client.driver.member.status()
+        replies = [(await client.ask("GET", key)).decode() for key in words[::2]]
+        await client.driver.stop()
+        if damage == "all":
+            assert "older than the data" in status.mended
+            assert all(value(number) in reply for number, reply in enumerate(replies))
+        else:
+            others = [one for one, new in zip(replies, words[1::2], strict=True) if new not in one]
+            assert status.lost and len(others) < KEYS // 4
+            assert all(reply.startswith("-LOST") for reply in others)
+
+    run(main)
