@@ -192,7 +192,7 @@ MESSAGE_MUTANTS = [
         id="xW24",
         what="a peer that has not said what it wants gets no messages",
         module=_CHANNELS,
-        function="Channels.publish",
+        function="Channels._send",
         old=" or peer.names is None",
         new="",
         checks="MSG",
@@ -202,7 +202,7 @@ MESSAGE_MUTANTS = [
         id="xW25",
         what="messages travel in urgent frames",
         module=_CHANNELS,
-        function="Channels.publish",
+        function="Channels._send",
         old="Published(peer.sent, name, text)",
         new="Published(peer.sent, name, text), urgent=True",
         checks="MSG",
@@ -331,5 +331,16 @@ MESSAGE_MUTANTS = [
         checks="test",
         test="tests/unit/gateways/test_caching.py::"
         "test_a_stream_that_was_named_during_the_wait_is_named_again_after_the_reply",
+    ),
+    Mutant(
+        id="xW45",
+        what="a PUBLISH overtakes the messages that wait for this node's subscribers",
+        module="quoit.node.services.channels",
+        function="Channels.publish",
+        old="if not self._queue:",
+        new="if True:",
+        checks="test",
+        test="tests/unit/node/test_channels.py::"
+        "test_a_message_neither_overtakes_those_that_wait_nor_reaches_a_later_subscriber",
     ),
 ]

@@ -437,3 +437,68 @@ def test_subscribers_learn_that_a_deposed_coordinator_has_dropped_a_message(away
     heal()
     assert Client(cluster, old).ask("GET", keys[0]) == b"$1\r\n1\r\n"
     assert len(subscriber.got) + subscriber.missed == 1
+
+
+class Crowd(Subscriber):
+    """Stands for so many subscribers that each message takes their node 5 ms."""
+
+    def receive(self, pattern, name, text):
+        self.cluster.clock.us += 5000
+        self.got.append(text)
+
+
+_TEXTS = [b"%d" % number for number in range(30)]
+
+
+def flood(cluster, source, number):
+    """Give node `number` many messages at once, from a peer or from a script that it runs."""
+    if source == "peer":
+        for text in _TEXTS:
+            cluster.members[number % 3 + 1].channels.publish(b"cnews", text)
+    else:
+        script = "for _, text in ipairs(ARGV) do redis.call('PUBLISH', 'news', text) end"
+        Client(cluster, number).send("EVAL", script, "1", "key", *_TEXTS)
+    cluster.run()
+
+
+@pytest.mark.parametrize("source", ["peer", "script"])
+def test_many_messages_for_many_subscribers_let_the_node_do_its_other_work(cluster, source):
+    number = cluster.leader()
+    crowd = Crowd(cluster, number, b"cnews")
+    cluster.run()
+    flood(cluster, source, number)
+    assert 0 < len(crowd.got) <= 5
+    cluster.pass_ms(10)
+    assert 5 < len(crowd.got) <= 10
+    cluster.pass_ms(100)
+    assert crowd.got == _TEXTS and not crowd.missed
+
+
+def test_a_message_neither_overtakes_those_that_wait_nor_reaches_a_later_subscriber(cluster):
+    crowd = Crowd(cluster, 1, b"cnews")
+    cluster.run()
+    flood(cluster, "peer", 1)
+    assert publish(cluster, 1, b"cnews", b"before") == 1
+    late = Subscriber(cluster, 1, b"cnews", b"pn*")
+    assert publish(cluster, 1, b"cnews", b"after") == 3
+    cluster.pass_ms(100)
+    assert crowd.got == [*_TEXTS, b"before", b"after"]
+    assert [message[-1] for message in late.got] == [b"after"] * 2
+
+
+@pytest.mark.parametrize("source", ["peer", "script"])
+def test_subscribers_get_all_messages_or_learn_that_too_many_have_waited(
+    cluster, source, monkeypatch
+):
+    """A node can slow down only its own publishers."""
+    monkeypatch.setattr("quoit.node.services.channels._QUEUE_BYTES_MAX", 1000)
+    number = cluster.leader()
+    crowd = Crowd(cluster, number, b"cnews")
+    cluster.run()
+    flood(cluster, source, number)
+    if source == "peer":
+        assert crowd.missed
+    else:
+        assert len(crowd.got) > 20
+        cluster.pass_ms(100)
+        assert crowd.got == _TEXTS and not crowd.missed

@@ -11,6 +11,9 @@ receiving node disconnects its subscribers, as Redis does with a slow one. They 
 the data. Without this, a client could wait for ever for a message that was lost without a word. The same
 happens if a node gives up the messages of a write because it cannot learn whether that was committed.
 
+A message may have thousands of subscribers on a node, and thousands of messages may come at once, from a peer
+or from a batch. So a node delivers only for a short time between two ticks, and the rest waits in a queue.
+
 A name begins with a letter for its kind: "c" for a channel, "p" for a pattern, "s" for a sharded channel.
 """
 
@@ -37,6 +40,12 @@ _LATE_BYTES_MAX = 8 * 1024 * 1024
 """How many bytes may wait for a peer whose connection takes nothing more."""
 _TEXT_BYTES_MAX = limits.ENTRY_BYTES_MAX
 """Longer messages do not fit into a frame. Subscribers of other nodes learn that they have missed one."""
+_DELIVER_US = 20_000
+"""How long a node delivers the messages of peers and batches between two ticks."""
+_QUEUE_BYTES_MAX = 64 * 1024 * 1024
+"""How much memory the messages may take that wait for this node's subscribers."""
+_QUEUED_BYTES = 150
+"""About what a message takes in that queue besides its name and text."""
 
 _NAME_BYTES = 20
 """What a name takes in a message besides its text, at most."""
@@ -146,7 +155,8 @@ class _Peer:
 
 
 class Channels(Service):
-    """clients  name -> its subscribers on this node, in the order in which they came
+    """clients  name -> its subscribers on this node, in the order in which they came -> the number of the
+             change with which each has subscribed
     dropped  how many messages this process has given up (see `drop`)
     _own     how many subscribers there are
     _peers   peer -> what is known of it. Releases up to f19666d never say anything
@@ -154,6 +164,9 @@ class Channels(Service):
     _changes  how often this node's subscriptions have changed
     _overdue  the newest change that was confirmed because its deadline had passed
     _waiting  (change, deadline, what to call): subscriptions that are not confirmed, the oldest first
+    _queue   (name, text, `_changes` when it came): messages for this node's subscribers, the oldest first
+    _queue_bytes  about how much memory they take
+    _spent_us  how long this node has delivered from the queue since the latest tick
     """
 
     number = 16
@@ -162,12 +175,14 @@ class Channels(Service):
         self.clock = clock
         self.links = links
         self.shards = shards
-        self.clients: dict[bytes, dict[Subscriber, None]] = {}
+        self.clients: dict[bytes, dict[Subscriber, int]] = {}
         self.dropped = 0
         self._own = _Names()
         self._peers: dict[int, _Peer] = {}
         self._published = self._changes = self._overdue = 0
         self._waiting: deque[tuple[int, int, Callable[[], None]]] = deque()
+        self._queue: deque[tuple[bytes, bytes, int]] = deque()
+        self._queue_bytes = self._spent_us = 0
         commands.publish = self.publish_all
         commands.drop_messages = self.drop
 
@@ -179,7 +194,7 @@ class Channels(Service):
         """Add subscriptions. Returns True if nobody else has to know. Otherwise `confirmed` is called
         later."""
         for name in names:
-            self.clients.setdefault(name, {})[client] = None
+            self.clients.setdefault(name, {})[client] = self._changes + 1
         self._tell(names)
         if self._is_heard(self._changes):
             return True
@@ -194,7 +209,19 @@ class Channels(Service):
 
     def publish(self, name: bytes, text: bytes) -> int:
         """Send a message to a channel. Returns how many subscriptions get it."""
-        receivers = self._deliver(name, text)
+        if not self._queue:
+            return self._deliver(name, text, self._changes) + self._send(name, text)
+        receivers = self._own.receivers(name)
+        if receivers:
+            # Delivering the oldest message instead keeps the publisher from going faster than this node.
+            self._enqueue(name, text)
+            self._deliver_next()
+            self._deliver_some()
+        return receivers + self._send(name, text)
+
+    def _send(self, name: bytes, text: bytes) -> int:
+        """Send a message to the peers. Returns how many of their subscriptions get it."""
+        receivers = 0
         self._published += 1
         for number, peer in self._peers.items():
             if number not in self.links.connected:
@@ -215,7 +242,13 @@ class Channels(Service):
     def publish_all(self, messages: list[Message]) -> None:
         """Send what scripts have published."""
         for name, text in messages:
-            self.publish(name, text)
+            if self.shards.disk.log.volatile:
+                # A store in memory has no heartbeats to send, and gets no ticks while nobody calls it.
+                self.publish(name, text)
+            else:
+                self._enqueue(name, text)
+                self._deliver_some()
+                self._send(name, text)
 
     def drop(self, messages: list[Message]) -> None:
         """Give up the messages of a write that may have been committed. The nodes that would have got one of
@@ -258,15 +291,39 @@ class Channels(Service):
         peers = [peer.names for one, peer in self._peers.items() if one in self.links.connected]
         return [self._own, *(names for names in peers if names is not None)]
 
-    def _deliver(self, name: bytes, text: bytes) -> int:
-        """Give a message to this node's subscribers, and return how often it was given."""
+    def _enqueue(self, name: bytes, text: bytes) -> None:
+        self._queue.append((name, text, self._changes))
+        self._queue_bytes += _QUEUED_BYTES + len(name) + len(text)
+
+    def _deliver_some(self) -> None:
+        """Deliver from the queue while there is time, or while it is too long."""
+        while self._queue and (
+            self._spent_us < _DELIVER_US or self._queue_bytes > _QUEUE_BYTES_MAX
+        ):
+            began_us = self.clock.now_us()
+            self._deliver_next()
+            self._spent_us += self.clock.now_us() - began_us
+
+    def _deliver_next(self) -> None:
+        name, text, change = self._queue.popleft()
+        self._queue_bytes -= _QUEUED_BYTES + len(name) + len(text)
+        self._deliver(name, text, change)
+
+    def _deliver(self, name: bytes, text: bytes, change: int) -> int:
+        """Give a message to the clients of this node that had subscribed up to this change. Returns how often
+        it was given."""
+        clients = self.clients
         found: list[tuple[Subscriber, bytes | None]] = [
-            (client, None) for client in self.clients.get(name, ())
+            (client, None) for client, since in clients.get(name, {}).items() if since <= change
         ]
         if self._own.patterns and name[:1] == CHANNEL:
             for pattern, (glob, _) in self._own.patterns.items():
                 if glob.matches(name[1:]):
-                    found += [(client, pattern[1:]) for client in self.clients[pattern]]
+                    found += [
+                        (client, pattern[1:])
+                        for client, since in clients[pattern].items()
+                        if since <= change
+                    ]
         for client, pattern_text in found:
             client.receive(pattern_text, name, text)
         return len(found)
@@ -338,7 +395,11 @@ class Channels(Service):
             if known.got not in (-1, message.number - 1):
                 self._miss()
             known.got = message.number
-            self._deliver(message.name, message.text)
+            self._enqueue(message.name, message.text)
+            if self._queue_bytes > _QUEUE_BYTES_MAX:
+                # Nothing slows down the publishers of other nodes.
+                self._miss()
+            self._deliver_some()
         elif isinstance(message, Heard):
             known.heard = max(known.heard, message.number)
             self._confirm(now_us)
@@ -358,6 +419,8 @@ class Channels(Service):
 
     def _miss(self) -> None:
         """Messages were lost. Disconnect all subscribers, so that their programs learn of it."""
+        self._queue.clear()
+        self._queue_bytes = 0
         for client in {client: None for found in self.clients.values() for client in found}:
             client.miss()
 
@@ -374,8 +437,10 @@ class Channels(Service):
             confirmed()
 
     def tick(self, now_us: int) -> None:
-        """Confirm subscriptions although a peer does not answer, and tell peers that messages were left out.
-        Perhaps no later message would show them the gap."""
+        """Go on delivering, confirm subscriptions although a peer does not answer, and tell peers that
+        messages were left out. Perhaps no later message would show them the gap."""
+        self._spent_us = 0
+        self._deliver_some()
         if self._waiting:
             self._confirm(now_us)
         for number, peer in self._peers.items():
@@ -387,7 +452,7 @@ class Channels(Service):
     @property
     def in_a_hurry(self) -> bool:
         """See Service."""
-        return bool(self._waiting)
+        return bool(self._waiting or self._queue)
 
     def replica_changed(self, shard: int, now_us: int) -> None:
         """Let scripts know how many receivers a channel has."""
