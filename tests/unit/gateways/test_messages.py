@@ -196,3 +196,24 @@ def test_a_transaction_publishes_with_its_writes_although_its_client_has_gone(
     assert place.client().run("GET", "a") == b"$1\r\n%d\r\n" % (not is_disturbed)
     assert listener.taken() == (b"" if is_disturbed else PUSHED % b"a")
     assert client.connection.session.closed
+
+
+def test_counting_subscribers_does_not_go_through_all_channels(
+    place: Place, listener: Client, client: Client
+) -> None:
+    """With a channel for each user, every PUBSUB NUMSUB would delay all other clients."""
+
+    class Unlisted(dict[bytes, int]):
+        def __iter__(self) -> Iterator[bytes]:
+            raise AssertionError("all channels were listed")
+
+        keys = items = __iter__  # type: ignore[assignment]
+
+    listener.run("PSUBSCRIBE", "n*")
+    listener.run("SSUBSCRIBE", "sharded")
+    own = place.host.member.channels._own
+    own.channels = Unlisted(own.channels)
+    for word, news, sharded in (("NUMSUB", 1, 0), ("SHARDNUMSUB", 0, 1)):
+        expected = b"*4\r\n$4\r\nnews\r\n:%d\r\n$7\r\nsharded\r\n:%d\r\n" % (news, sharded)
+        assert client.run("PUBSUB", word, "news", "sharded") == expected
+    assert client.run("PUBSUB", "NUMPAT") == b":1\r\n"

@@ -270,6 +270,14 @@ class Channels(Service):
         """How many subscriptions would get a message on the channel `name`."""
         return sum(names.receivers(name) for names in self._everywhere())
 
+    def subscribers(self, name: bytes) -> int:
+        """How many clients of all nodes have subscribed to the channel `name` itself, not to a pattern."""
+        return sum(names.channels.get(name, 0) for names in self._everywhere())
+
+    def patterns(self) -> int:
+        """To how many different patterns the clients of all nodes have subscribed."""
+        return len({pattern for names in self._everywhere() for pattern in names.patterns})
+
     def subscriptions(self, kind: bytes) -> dict[bytes, int]:
         """Name without its letter -> number of subscribers on all nodes, for names of this kind."""
         found: dict[bytes, int] = {}

@@ -8,7 +8,7 @@ from quoit.base import limits
 from quoit.data.glob import Glob
 from quoit.gateways.resp.own import own
 from quoit.gateways.resp.subscriptions import Subscriptions
-from quoit.node.services.channels import CHANNEL, PATTERN, SHARDED
+from quoit.node.services.channels import CHANNEL, SHARDED
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -133,21 +133,22 @@ def pubsub(connection: "RespConnection", args: list[bytes], ticket: int) -> byte
     if name == b"HELP":
         return resp.simple_array(_HELP)
     if name == b"NUMPAT":
-        return resp.integer(len(channels.subscriptions(PATTERN)))
-    found = channels.subscriptions(SHARDED if name.startswith(b"SHARD") else CHANNEL)
-    if (rights := connection.rights) is not None:
-        found = {
-            word: count
-            for word, count in found.items()
-            if rights.may_hear(word) and not rights.hides(word)
-        }
+        return resp.integer(channels.patterns())
+    kind = SHARDED if name.startswith(b"SHARD") else CHANNEL
+    rights = connection.rights
+
+    def is_shown(word: bytes) -> bool:
+        return rights is None or (rights.may_hear(word) and not rights.hides(word))
+
     if name.endswith(b"NUMSUB"):
         parts = []
         for word in args[2:]:
-            parts += [resp.bulk(word), resp.integer(found.get(word, 0))]
+            count = channels.subscribers(kind + word)
+            parts += [resp.bulk(word), resp.integer(count if count and is_shown(word) else 0)]
         return resp.array(parts)
     matches = Glob(args[2]).matches if len(args) > 2 else lambda word: True
-    return resp.bulk_array([word for word in found if matches(word)])
+    found = channels.subscriptions(kind)
+    return resp.bulk_array([word for word in found if is_shown(word) and matches(word)])
 
 
 _HELP = (
