@@ -691,3 +691,9 @@ def test_a_setting_with_thousands_of_digits_is_refused(place: Place, name: str) 
     reply = place.client().raw(encode("MULTI") + change + encode("EXEC"))
     assert place.host.failures == []
     assert b"argument must be between" in reply
+
+
+def test_info_answers_in_the_protocol_in_which_it_was_asked() -> None:
+    client = Place().client()
+    assert client.raw(encode("INFO", "keyspace") + encode("HELLO", 3)).startswith(b"$")
+    assert client.raw(encode("INFO", "keyspace") + encode("RESET")).startswith(b"=")

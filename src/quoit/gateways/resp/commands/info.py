@@ -279,21 +279,26 @@ def info(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes 
             wanted.update(dict.fromkeys(key for key in _SECTIONS if key not in _NOT_BY_DEFAULT))
         elif name in _SECTIONS:
             wanted[name] = None
+    # A later command of the pipeline may change the protocol before the counts come.
+    answer = partial(_answer, connection, connection.session.proto, wanted)
     if "keyspace" not in wanted:
-        return _answer(connection, wanted, {})
+        return answer({})
     if ticket < 0:
-        return _answer(connection, wanted, _IN_TRANSACTION)
+        return answer(_IN_TRANSACTION)
     status = connection.gateway.status(connection.host.member)
     if not all(shard.leader for shard in status.shards):
         # Monitoring tools must get an answer even while a shard has no leader.
-        return _answer(connection, wanted, _NO_LEADER)
-    counts = AskCounts(connection, partial(_answer, connection, wanted))
+        return answer(_NO_LEADER)
+    counts = AskCounts(connection, answer)
     connection.host.commands.submit_aside(connection.session, ticket, counts.start)
     return None
 
 
 def _answer(
-    connection: "RespConnection", wanted: dict[str, None], counts: dict[int, int] | bytes
+    connection: "RespConnection",
+    proto: int,
+    wanted: dict[str, None],
+    counts: dict[int, int] | bytes,
 ) -> bytes:
     """The reply, with the cluster's key counts or the reason why they are unknown."""
     if isinstance(counts, bytes) and list(wanted) == ["keyspace"]:
@@ -317,4 +322,4 @@ def _answer(
             facts = _keyspace(counts, connection.host.commands.wall_ms)
         lines = "".join(f"{key}:{value}\r\n" for key, value in facts.items())
         parts.append(f"# {title}\r\n{lines}")
-    return resp.verbatim("\r\n".join(parts), connection.session.proto)
+    return resp.verbatim("\r\n".join(parts), proto)
