@@ -662,3 +662,16 @@ def test_a_large_reply_is_copied_without_a_call_for_each_element(
     db.execute_command("ZRANGE", "board", 0, -1, "WITHSCORES", keys=["board"])[0].clear()
     (entry,) = db.get_cache().collection.values()
     assert entry.cache_value == [[b"ann", 1.0], [b"bob", 2.0]]
+
+
+def test_a_thread_that_looks_for_news_does_not_open_the_connection_of_another(url: str) -> None:
+    """The owner has closed it to open it again, for example to another node. It would then find it open, and
+    send its pipeline in the middle of the login, before SELECT."""
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1)
+    assert db.get("a") == b"1"
+    connection = db.connection_pool.get_connection()._conn
+    connection.disconnect()
+    quoit.connect(url).set("a", 2)
+    assert db.get("a") == b"2"
+    assert not connection.is_connected

@@ -244,4 +244,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_cache.py::test_a_late_reply_does_not_replace_a_newer_value",
     ),
+    Mutant(
+        id="xA16",
+        what="a thread that looks for news logs in on the connection of another thread",
+        module="quoit.client.memory",
+        function="MemoryConnection.can_read",
+        old="self.has_cache or ",
+        new="",
+        checks="test",
+        test="tests/client/test_cache.py::"
+        "test_a_thread_that_looks_for_news_does_not_open_the_connection_of_another",
+    ),
 ]

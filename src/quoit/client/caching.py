@@ -10,6 +10,7 @@ from typing import Any
 from redis.cache import CacheEntryStatus
 from redis.connection import CacheProxyConnection
 
+from quoit.client.kinds import OF_CONNECTIONS
 from quoit.client.versions import NEWS, cache_options
 
 __all__ = ["Caching"]
@@ -110,6 +111,9 @@ class Caching(CacheProxyConnection):
             options["keys"] = [keys]
         self._cache.has_keys = keys is not None
         if self._conn.is_plain(self._cached_db):
+            if not self._conn.is_connected and args[0] not in OF_CONNECTIONS:
+                # redis-py sends a write while it holds the lock, so all threads would wait for the login.
+                self._conn.connect_check_health(check_health=False, retry_socket_connect=False)
             self._conn.pass_time()
             super().send_command(*args, **cache_options(args, options))
         else:

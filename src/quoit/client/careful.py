@@ -518,9 +518,9 @@ class Careful(_Rule, ConnectionBase):
         if self._is_foreign():
             # The cache also asks the connections of other commands, and would read the parent's news.
             self._start_anew()
-        if (self._bound or self._unread > 0) and not self.is_connected:
-            # The cache asks before each command. redis-py would connect, and a transaction would go on
-            # without its WATCH. A connection that was interrupted stays closed, too, and gets no news.
+        if (self.has_cache or self._bound or self._unread > 0) and not self.is_connected:
+            # The cache asks before each command, also in other threads. redis-py would connect, so two
+            # threads could log in at once, or a transaction would go on without its WATCH.
             self.forget_cached()
             return False
         try:

@@ -341,7 +341,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
 
     def can_read(self, timeout: float = 0) -> bool:
         if self._sock is None:
-            if self._was_bound:
+            if self.has_cache or self._was_bound:
                 # redis-py's cache asks before each command, as in careful.py.
                 self.forget_cached()
                 return False
