@@ -675,3 +675,61 @@ def test_a_thread_that_looks_for_news_does_not_open_the_connection_of_another(ur
     quoit.connect(url).set("a", 2)
     assert db.get("a") == b"2"
     assert not connection.is_connected
+
+
+def _read_in_another_thread(db: Any, key: str) -> None:
+    """Let another thread read the key now, unless it would have to wait for this one."""
+    lock = db.connection_pool._lock
+
+    def read() -> None:
+        if lock.acquire(blocking=False):
+            lock.release()
+            db.get(key)
+
+    with ThreadPoolExecutor(1) as threads:
+        threads.submit(read).result()
+
+
+def test_two_threads_do_not_receive_news_into_the_same_buffer(node: FakeNode) -> None:
+    _needs_redis_py(7)
+    node.answers.extend((b"$1\r\n1\r\n", b"$1\r\n1\r\n", b"+PONG\r\n", b"$1\r\n2\r\n"))
+    db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
+    assert db.get("a") == db.get("c") == b"1"
+    sock = db.connection_pool._available_connections[0]._conn._sock
+
+    def tell(news: bytes) -> None:
+        node.open[0].sendall(news)
+        assert select.select([sock], [], [], PATIENCE_S)[0]
+
+    def switch(frame: Any, event: str, function: Any) -> None:
+        if event == "c_return" and function.__name__ == "recv_into":
+            sys.setprofile(None)
+            tell(_CHANGED.replace(b"\na\r", b"\nb\r"))
+            _read_in_another_thread(db, "c")
+
+    tell(_CHANGED)
+    sys.setprofile(switch)
+    try:
+        assert db.ping()
+    finally:
+        sys.setprofile(None)
+    assert db.get("a") == b"2"
+
+
+def test_another_thread_does_not_take_the_news_that_a_connection_has_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = f"memory:{tmp_path.name}"
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.mset({"a": 1, "c": 1})
+    assert db.get("a") == db.get("c") == b"1"
+    quoit.connect(url).set("a", 2)
+    connection = db.connection_pool._available_connections[0]._conn
+
+    def read_late(**options: Any) -> Any:
+        monkeypatch.undo()
+        _read_in_another_thread(db, "c")
+        return connection.read_response(**options)
+
+    monkeypatch.setattr(connection, "read_response", read_late)
+    assert db.get("a") == b"2"

@@ -255,4 +255,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_cache.py::"
         "test_a_thread_that_looks_for_news_does_not_open_the_connection_of_another",
     ),
+    Mutant(
+        id="xA17",
+        what="two threads read the news of a connection at once, and lose a message",
+        module="quoit.client.caching",
+        function="Caching.adopt",
+        old="proxy._cache_lock = lock",
+        new="proxy._cache_lock = contextlib.nullcontext()",
+        checks="test",
+        test="tests/client/test_cache.py::"
+        "test_two_threads_do_not_receive_news_into_the_same_buffer",
+    ),
 ]

@@ -4,6 +4,7 @@ With a cache, redis-py wraps each connection in a proxy, and its clients see onl
 module only if there is a cache, because redis-py 5.0 has none.
 """
 
+import contextlib
 import copy
 from typing import Any
 
@@ -124,6 +125,17 @@ class Caching(CacheProxyConnection):
         # Older releases remember a read that has failed, and take its value for a reply to this pipeline.
         self._current_command_cache_key = None
         super().send_packed_command(command, check_health)
+
+    def can_read(self, timeout: float = 0) -> bool:
+        """The pool asks this, and with TLS that may read. A subscriber waits without the lock."""
+        with contextlib.nullcontext() if timeout else self._cache_lock:
+            return super().can_read(timeout)
+
+    def _process_pending_invalidations(self) -> None:
+        # Other threads read this connection's news while they hold the lock. Two readers would share one
+        # buffer, in which a message could overwrite an earlier one.
+        with self._cache_lock:
+            super()._process_pending_invalidations()
 
     def _on_invalidation_callback(self, data: Any) -> Any:
         # redis-py raises KeyError if a message names two keys of the same reply, such as that to an MGET.
