@@ -733,3 +733,16 @@ def test_another_thread_does_not_take_the_news_that_a_connection_has_found(
 
     monkeypatch.setattr(connection, "read_response", read_late)
     assert db.get("a") == b"2"
+
+
+def test_a_pipeline_is_not_sent_while_another_thread_reads_news(node: FakeNode) -> None:
+    """A long pipeline receives while it is sent, so that thread would get a reply instead of the news."""
+    db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
+    proxy = db.connection_pool.get_connection()
+    with ThreadPoolExecutor(1) as owner:
+        with db.connection_pool._lock:
+            sending = owner.submit(proxy.send_packed_command, proxy.pack_commands([("PING",)]))
+            with pytest.raises(TimeoutError):
+                sending.result(0.2)
+        sending.result()
+    assert proxy.read_response() == b"OK"

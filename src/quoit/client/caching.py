@@ -88,7 +88,7 @@ class Caching(CacheProxyConnection):
         proxy._cache_lock = lock
         proxy._cache = _View(proxy._cache, proxy._conn)
         proxy._cached_db = proxy._conn.db
-        proxy._conn.serve_cache()
+        proxy._conn.serve_cache(lock)
 
     @property
     def retry(self) -> Any:

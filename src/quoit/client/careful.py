@@ -558,6 +558,7 @@ class Careful(_Rule, ConnectionBase):
         # If a signal handler raises an exception from here on, the connection is not used any more. Otherwise
         # the two sides could count differently.
         self._unread += replies
+        self.await_readers()
         self._begin(sending, replies)
         if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)

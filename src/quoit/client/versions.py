@@ -230,14 +230,16 @@ class ConnectionBase(_Rules, _Sync):
     """The base of synchronous connections.
 
     has_cache  whether the connection belongs to redis-py's cache (caching.py)
+    _cache_lock  what other threads hold while they read its news, if it does
     """
 
     has_cache = False
 
-    def serve_cache(self) -> None:
+    def serve_cache(self, lock: Any) -> None:
         """Note that the connection belongs to the cache, and let exceptions pass its parser. Newer parsers
         only log what is raised while the cache handles a message, and return None, which could be a reply."""
         self.has_cache = True
+        self._cache_lock = lock
         parser: Any = self._parser
         usual: Any = getattr(parser, "handle_push_response", None)
 
@@ -247,6 +249,13 @@ class ConnectionBase(_Rules, _Sync):
             return usual(message, *args, **options)
 
         parser.handle_push_response = handle
+
+    def await_readers(self) -> None:
+        """Wait until no other thread reads this connection's news. Such a thread has changed the socket's
+        time-out, and could receive a reply."""
+        if self.has_cache:
+            with self._cache_lock:
+                pass
 
     def read_news(self, *args: Any, **options: Any) -> Any:
         """Give the cache the next message and return NEWS, or return the next reply."""
