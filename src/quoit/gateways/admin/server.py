@@ -12,7 +12,7 @@ from typing import Any, Protocol, cast
 
 import msgspec
 from aiohttp import web
-from aiohttp.http import HttpProcessingError
+from aiohttp.http import HttpProcessingError, RawRequestMessage
 from prometheus_client import CollectorRegistry, ProcessCollector, generate_latest
 
 from quoit.base.version import VERSION
@@ -111,7 +111,9 @@ async def serve_admin(
     )
     logging.getLogger("aiohttp.server").addFilter(_is_fit_for_the_log)
     await runner.setup()
-    accept: Callable[[], Any] = partial(_accept, cast(web.Server, runner.server))
+    http = cast(web.Server, runner.server)
+    http.request_factory = partial(_make_request, http.request_factory)
+    accept: Callable[[], Any] = partial(_accept, http)
     if encryption is not None:
         accept = encryption.guarded("local admin" if local else "admin", accept)
     try:
@@ -129,6 +131,21 @@ def _is_fit_for_the_log(record: logging.LogRecord) -> bool:
     fill the log with requests that break off."""
     of_callers = (HttpProcessingError, web.RequestPayloadError, ConnectionResetError)
     return not (record.exc_info and isinstance(record.exc_info[1], of_callers))
+
+
+def _make_request(
+    make: Callable[..., web.BaseRequest], message: RawRequestMessage, *more: Any
+) -> web.BaseRequest:
+    """The request, without the parts that aiohttp fails on before the guard runs: a host in the request line
+    that it cannot decode, and an Expect header that it cannot quote. Each failure would write a traceback to
+    the log. The guard uses only the Host header."""
+    if message.url.absolute:
+        message = message._replace(url=message.url.relative())
+    if not message.headers.get("Expect", "").isascii():
+        headers = message.headers.copy()
+        headers["Expect"] = "unknown"
+        message = message._replace(headers=type(message.headers)(headers))
+    return make(message, *more)
 
 
 def _accept(server: web.Server, /) -> asyncio.BaseProtocol:

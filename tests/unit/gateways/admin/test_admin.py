@@ -3,7 +3,7 @@
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from types import SimpleNamespace
 from typing import Any
 
@@ -389,3 +389,30 @@ def test_an_endless_number_in_a_path_is_not_found() -> None:
             assert status == 404
 
     ask(questions)
+
+
+@pytest.mark.parametrize(
+    ("head", "status"),
+    [
+        (b"GET /livez HTTP/1.1\r\nExpect: \xff", 417),
+        (b"GET /nowhere HTTP/1.1\r\nExpect: \xff", 417),
+        (b"GET http://xn--/livez HTTP/1.1", 200),
+        (b"GET http://localhost/v1/status HTTP/1.1", 401),
+    ],
+)
+def test_a_strangers_odd_request_is_answered_and_not_logged(
+    head: bytes, status: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def run() -> bytes:
+        port = choose(1, 0)[0][0]
+        runner = await serve_admin(FakeDriver(), "0.0.0.0", port, "secret")
+        try:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            with closing(writer):
+                writer.write(head + b"\r\nHost: localhost\r\n\r\n")
+                return await asyncio.wait_for(reader.readline(), 10)
+        finally:
+            await runner.cleanup()
+
+    assert int(asyncio.run(run()).split()[1]) == status
+    assert not caplog.records
