@@ -132,6 +132,15 @@ def test_a_stranger_with_broken_bodies_writes_nothing_to_the_log(node):
     assert "Traceback" not in log_of(node)
 
 
+@pytest.mark.parametrize("number", [2**64, -(2**63) - 1])
+@pytest.mark.parametrize(
+    ("path", "field"), [("/v1/shards/0/split", "at"), ("/v1/settings", "split_bytes")]
+)
+def test_a_number_that_the_record_cannot_hold_is_a_bad_request(root, path, field, number):
+    root.sure("POST", "/v1/tokens", {})  # This waits until the record can be changed.
+    assert root.send("POST", path, {field: number})[0] == 400
+
+
 def test_a_node_with_too_many_clients_is_busy(db, root):
     (before,) = db.config_get("maxclients").values()
     db.config_set("maxclients", 1)

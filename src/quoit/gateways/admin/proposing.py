@@ -5,7 +5,15 @@ from collections.abc import Callable
 
 from aiohttp import web
 
-from quoit.cluster.changes import STALE, Change, Guarded, NotYet, Plain, require_readable
+from quoit.cluster.changes import (
+    STALE,
+    Change,
+    Guarded,
+    NotYet,
+    Plain,
+    encode_change,
+    require_readable,
+)
 from quoit.cluster.member import Member
 from quoit.cluster.record import UNKNOWN, Proposal
 from quoit.cluster.state import ClusterState
@@ -63,6 +71,11 @@ async def _once(member: Member, change: Change) -> tuple[Proposal, bool]:
         )
     except NotYet as reason:
         raise Wrong(error(503, "NOT_YET", f"{reason}; nothing was changed")) from None
+    try:
+        encode_change(change)
+    except OverflowError:
+        text = "a number does not fit into 64 bits; nothing was changed"
+        raise Wrong(error(400, "BAD_REQUEST", text)) from None
     future: asyncio.Future[str] = asyncio.get_running_loop().create_future()
 
     def done(outcome: str) -> None:
