@@ -157,9 +157,17 @@ class LocalCluster:
     ) -> None:
         """Describe a new cluster in cluster.json without starting it. The nodes get ports from `base_port`
         up. If that is 0 they get the default ports, provided that `prefer_defaults` is set and all of them
-        are free, and otherwise any free ones. Raises BadRequest if a value is invalid."""
+        are free, and otherwise any free ones. Raises BadRequest if a value is invalid, or if a file would
+        be overwritten."""
         if count < 1:
             raise BadRequest("a cluster needs at least one node")
+        secret = self.directory / "secret"
+        for path in (self.file, secret):
+            if os.path.lexists(path):
+                raise BadRequest(
+                    f"{path} exists, and a new cluster would overwrite it; nothing was changed; choose "
+                    "another --dir"
+                )
         settled(
             {"shards": shards, "consensus": consensus, "quorum": quorum}
         )  # This raises BadRequest.
@@ -188,7 +196,6 @@ class LocalCluster:
         }  # fmt: skip
         try:
             self.directory.mkdir(parents=True, exist_ok=True)
-            secret = self.directory / "secret"
             secret.touch(mode=0o600)
             secret.write_text(secrets.token_hex(16))
             self._save()

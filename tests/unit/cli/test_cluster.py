@@ -487,3 +487,15 @@ def test_a_node_starts_although_its_port_for_cluster_clients_is_taken(
     assert sleepers.running(node)
     assert node["cluster"] != before[0] and other["cluster"] == before[1]
     assert LocalCluster(sleepers.directory).data == sleepers.data
+
+
+@pytest.mark.parametrize("name", ["secret", "cluster.json"])
+def test_a_new_cluster_overwrites_no_file(
+    name: str, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The data directory of a secured node has a file `secret`, too."""
+    monkeypatch.setattr(LocalCluster, "start", lambda self: pytest.fail("it was created"))
+    (tmp_path / name).write_text('{"mine": 1}')
+    assert dispatch(["local", "start", "--dir", str(tmp_path)]) == 2
+    assert f"{tmp_path / name} exists" in capsys.readouterr().err
+    assert {one.name: one.read_text() for one in tmp_path.iterdir()} == {name: '{"mine": 1}'}
