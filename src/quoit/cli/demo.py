@@ -15,8 +15,8 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -78,10 +78,8 @@ def demo(
     try:
         if grow:
             cluster = LocalCluster(place)
-            try:
+            with _stopping_new_nodes(cluster):
                 return grow_cluster(cluster, seconds)
-            finally:
-                cluster.stop_all()
         _show_memory()
         data = tempfile.mkdtemp(prefix="quoit-demo-")
         try:
@@ -89,7 +87,8 @@ def demo(
         finally:
             _delete(data)
         cluster = LocalCluster(place)
-        with _Demo(cluster, temporary, console or _has_a_person()) as last_part:
+        stays = console or _has_a_person()
+        with _Demo(cluster, temporary, stays) as last_part, _stopping_new_nodes(cluster):
             return last_part.story(seconds)
     except (BadRequest, redis.RedisError) as error:
         print(f"quoit: the demo failed: {error}", file=sys.stderr)
@@ -97,6 +96,17 @@ def demo(
     finally:
         if temporary:
             shutil.rmtree(place, ignore_errors=True)
+
+
+@contextmanager
+def _stopping_new_nodes(cluster: LocalCluster) -> Iterator[None]:
+    """Afterwards, stop the cluster's nodes, except those that were running before."""
+    before = [node["id"] for node in cluster.nodes if cluster.running(node)]
+    try:
+        yield
+    finally:
+        cluster.reload()
+        cluster.stop_all([node for node in cluster.nodes if node["id"] not in before])
 
 
 def _has_a_person() -> bool:
@@ -174,8 +184,6 @@ class _Demo:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self.cluster.reload()
-        self.cluster.stop_all()
         if self.cables is not None:
             self.cables.close()
 
@@ -207,13 +215,14 @@ class _Demo:
 
     def _sample(self) -> None:
         first, last = connect(self.ports[0]), connect(self.ports[-1])
-        first.set("user:1", json.dumps({"name": "Ada", "likes": "engines"}))
-        read = last.get("user:1")
+        # The cluster may have keys of its own, so all of the demo's begin with `demo:`.
+        first.set("demo:user", json.dumps({"name": "Ada", "likes": "engines"}))
+        read = last.get("demo:user")
         text = read.decode() if isinstance(read, bytes) else "nothing"
-        first.incr("visits")
-        visits = last.incr("visits")
+        first.incr("demo:visits")
+        visits = last.incr("demo:visits")
         names = self.cluster.members[0]["name"], self.cluster.members[-1]["name"]
-        _say(f"SET user:1 at {names[0]}, GET user:1 at {names[1]}: {text}; visits: {visits}")
+        _say(f"SET demo:user at {names[0]}, GET demo:user at {names[1]}: {text}; visits: {visits}")
 
     def _kill_and_check(self, seconds: float) -> tuple[str, int]:
         cluster = self.cluster

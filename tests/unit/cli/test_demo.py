@@ -1,0 +1,52 @@
+"""What `quoit demo --dir` leaves of a cluster that is in that directory already."""
+
+import signal
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import quoit
+from quoit.cli import demo
+from quoit.cli.cluster import LocalCluster
+from quoit.cli.main import dispatch
+
+
+@pytest.fixture
+def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> set[str]:
+    """The nodes that run, of a cluster in `tmp_path` that has no processes. At first these are n1 and n2."""
+    names = {"n1", "n2"}
+
+    def stop_all(self: LocalCluster, nodes: list[dict[str, Any]] | None = None) -> None:
+        names.difference_update(node["name"] for node in (self.nodes if nodes is None else nodes))
+
+    LocalCluster(tmp_path).create(3)
+    monkeypatch.setattr(LocalCluster, "running", lambda self, node: node["name"] in names)
+    monkeypatch.setattr(LocalCluster, "status", lambda self, node: None)
+    monkeypatch.setattr(LocalCluster, "start", lambda self: names.add("n3"))
+    monkeypatch.setattr(LocalCluster, "stop_all", stop_all)
+    monkeypatch.setattr(signal, "signal", lambda *_: None)
+    return names
+
+
+def test_a_demo_that_refuses_a_cluster_does_not_stop_it(
+    running: set[str], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert dispatch(["demo", "--grow", "--dir", str(tmp_path)]) == 1
+    assert "has a cluster already" in capsys.readouterr().err
+    assert running == {"n1", "n2"}
+
+
+def test_the_demo_leaves_the_keys_and_the_running_nodes_of_a_cluster(
+    running: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    db = quoit.connect(f"memory:{tmp_path.name}")
+    db.mset({"user:1": "mine", "visits": 7})
+    monkeypatch.setattr(demo, "connect", lambda port: db)
+    monkeypatch.setattr(demo, "_show_memory", lambda: None)
+    monkeypatch.setattr(demo, "_show_directory", lambda data: None)
+    monkeypatch.setattr(demo, "_has_a_person", lambda: False)
+    monkeypatch.setattr(demo._Demo, "_kill_and_check", lambda self, seconds: ("", 0))
+    assert dispatch(["demo", "--dir", str(tmp_path)]) == 0
+    assert db.mget("user:1", "visits") == [b"mine", b"7"]
+    assert running == {"n1", "n2"}
