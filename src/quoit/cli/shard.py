@@ -291,7 +291,8 @@ def _shard(status: dict[str, Any], shard: int, as_json: bool) -> dict[str, Any]:
 
 def _node(status: dict[str, Any], text: str, as_json: bool) -> int:
     peers = status["peers"]
-    found = next((one for one in peers if text in (one["name"], str(one["id"]))), None)
+    fitting = [one for one in peers if text in (one["name"], str(one["id"]))]
+    found = max(fitting, key=lambda one: one["name"] == text, default=None)
     if found is None:
         known = ", ".join(peer["name"] for peer in peers)
         fail(NOT_FOUND, "NO_SUCH_NODE", f"there is no node {text!r}; there are: {known}",

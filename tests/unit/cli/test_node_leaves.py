@@ -1,17 +1,22 @@
 """Commands that follow a job: to its end, to its failure, and when the node that was asked goes away."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
+import msgspec
 import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cli import job as job_module
+from quoit.cli import shard as shard_module
 from quoit.cli.admin_client import ask
 from quoit.cli.cluster_client import entries
 from quoit.cli.config import load
 from quoit.cli.main import dispatch
 from quoit.cluster.changes import SetState
+from quoit.cluster.member import Member
+from quoit.cluster.state import DRAINING, ClusterState
+from quoit.gateways.admin.health import find_node
 from tests.unit.cli.served import Served
 
 
@@ -209,3 +214,28 @@ def test_other_entries_are_the_connected_nodes() -> None:
 
 def test_a_token_may_come_from_the_environment() -> None:
     assert load({}, {"QUOIT_JOIN_TOKEN": "abc", "QUOIT_JOIN": "h:1"}).join_token == "abc"
+
+
+def test_a_node_whose_name_is_the_number_of_another_one_is_not_mistaken(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Earlier releases let founders have such names. Node 1 is called 0, node 2 is called 1, and so on."""
+    with served.lock:
+        for member in served.cluster.members.values():
+            state, peers = member.cluster.state, member.peers.nodes
+            nodes = tuple(msgspec.structs.replace(one, name=str(one.id - 1)) for one in state.nodes)
+            member.cluster.state = msgspec.structs.replace(state, nodes=nodes)
+            for number, peer in peers.items():
+                peers[number] = msgspec.structs.replace(peer, name=str(number - 1))
+    admin, changes = served.admins[1], []
+
+    async def agreed(member: Member, judge: Callable[[ClusterState], object]) -> None:
+        changes.append(judge(member.cluster.state))
+
+    monkeypatch.setattr("quoit.gateways.admin.nodes.agreed", agreed)
+    ask(admin, "/v1/nodes/0/drain", {})
+    assert changes == [SetState(1, DRAINING)]
+    path = ask(admin, "/v1/preview", {"action": "drain", "node": "1"})["request"]["path"]
+    assert ask(admin, path.removesuffix("/drain"))["record"]["id"] == 2
+    assert shard_module._node(ask(admin, "/v1/status"), "1", False) == 2
+    assert find_node(served.cluster.members[4].status(), "1") == 2

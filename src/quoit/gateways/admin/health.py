@@ -29,10 +29,9 @@ def shard_name(shard: int) -> str:
 
 def find_node(status: NodeStatus, name: str) -> int:
     """The number of the node with this name or number, or 0 if there is none."""
-    for peer in status.peers:
-        if name in (peer.name, str(peer.id)):
-            return peer.id
-    return 0
+    named = [peer.id for peer in status.peers if peer.name == name]
+    numbered = [peer.id for peer in status.peers if str(peer.id) == name]
+    return (named or numbered or [0])[0]
 
 
 def readiness(status: NodeStatus, stopping: bool) -> dict[str, bool]:

@@ -179,13 +179,13 @@ def _view(status: NodeStatus, record: NodeRecord) -> NodeView:
 
 
 def find_record(member: Member, state: ClusterState, name: str) -> NodeRecord:
-    """The node with this name or number, preferably one that was not removed. Raises Wrong if there is
-    none."""
+    """The node with this name or number, preferably one that was not removed. A founder's name may be the
+    number of another node, and then the name counts. Raises Wrong if there is none."""
     if not state.nodes:
         raise Wrong(no_record(member))
     found = [node for node in state.nodes if name in (node.name, str(node.id))]
     if found:
-        return max(found, key=lambda node: (node.state != REMOVED, node.id))
+        return max(found, key=lambda node: (node.state != REMOVED, node.name == name, node.id))
     known = ", ".join(node.name for node in state.nodes if node.state != REMOVED)
     raise Wrong(error(404, "NO_SUCH_NODE", f"there is no node {name!r}; there are: {known}"))
 
@@ -264,17 +264,15 @@ class NodeRoutes:
                 text = f"there is no action {action!r}; there are: {', '.join(_ACTIONS)}"
                 return error(404, "NO_SUCH_ACTION", text)
             name = request.match_info["node"]
-            number = find_record(member, member.cluster.state, name).id
+            record = find_record(member, member.cluster.state, name)
 
             def judge(state: ClusterState) -> Plain:
-                return change_for(
-                    member, state, find_record(member, state, str(number)), action, body
-                )
+                return change_for(member, state, state.node(record.id) or record, action, body)
 
             await agreed(member, judge)
         except Wrong as wrong:
             return wrong.answer
-        return as_json(member.cluster.state.node(number))
+        return as_json(member.cluster.state.node(record.id))
 
     async def token(self, request: web.Request) -> web.Response:
         # The cluster's record holds only a digest of the token.

@@ -8,6 +8,7 @@ import json
 import shlex
 from collections.abc import Callable, Iterator
 from typing import Any, Literal, Protocol
+from urllib.parse import quote
 
 import msgspec
 from aiohttp import web
@@ -155,7 +156,9 @@ class _Planner:
             found = _preview(words, f"/v1/shards/{shard}/operations", body)
             return found, lambda: self._move(wanted)
         node, verb = self._node(action.node), action.action.replace("undrain", "recommission")
-        found = _preview(["node", verb, node.name], f"/v1/nodes/{node.id}/{verb}", {})
+        # The number may be the name of another node.
+        word = str(node.id) if self._node(node.id) == node else quote(node.name, safe="")
+        found = _preview(["node", verb, node.name], f"/v1/nodes/{word}/{verb}", {})
         return found, lambda: self._change(node, verb)
 
     def _node(self, name: int | str | None) -> NodeRecord:
