@@ -54,6 +54,13 @@ _TLS_NAME = re.compile(
     r"(\*\.)?([\w-]{1,63}\.)*[\w-]{1,63}\.?|[0-9A-Fa-f]*:[0-9A-Fa-f.]*:[0-9A-Fa-f:.]*"
 )
 SECRET_CHARACTERS_MIN = 16
+_VITAL = (
+    ("password", "password_file"),
+    ("secret", "secret_file"),
+    ("key", "key_file", "key_command"),
+    ("data_dir",),
+)
+"""Settings that must not get lost unnoticed, each with all of its forms."""
 
 
 class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
@@ -254,10 +261,22 @@ def load(
 def merged(
     flags: dict[str, Any], environment: dict[str, str] | None = None, file: str | None = None
 ) -> dict[str, Any]:
-    """The values from all sources, without defaults. Raises BadRequest for unknown settings."""
+    """The values from all sources, without defaults. Raises BadRequest for unknown settings, and if an empty
+    variable would cancel a vital setting of the file."""
     values = _from_file(expanded(file)) if file else {}
-    _override(values, _from_environment(dict(os.environ if environment is None else environment)))
-    _override(values, {key: value for key, value in flags.items() if value is not None})
+    in_file = dict(values)
+    variables = _from_environment(dict(os.environ if environment is None else environment))
+    given = {key: value for key, value in flags.items() if value is not None}
+    _override(values, variables)
+    _override(values, given)
+    for names in _VITAL:
+        cancelled = any(map(in_file.get, names)) and not any(map(values.get, names))
+        if cancelled and given.keys().isdisjoint(names):
+            empty = next(name for name in names if name in variables)
+            raise BadRequest(
+                f"QUOIT_{empty.upper()} is empty, which would cancel the {names[0]} in {file}; give the "
+                "variable a value, or unset it"
+            )
     return values
 
 
@@ -351,6 +370,11 @@ def _fill_from_own_entry(values: dict[str, Any]) -> None:
 
 
 def _check(config: ServeConfig) -> None:
+    if not config.password and os.path.isfile(config.password_file):
+        raise BadRequest(
+            f"{config.password_file} is empty, so the node would have no password; write one into the file, "
+            "or leave out password_file"
+        )
     _check_exposure(config)
     if config.tls_key_file and not config.tls_cert_file:
         raise BadRequest("tls_key_file needs its certificate; set tls_cert_file as well")

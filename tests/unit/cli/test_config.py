@@ -263,3 +263,35 @@ def test_settings_from_a_pipe_are_not_forgotten_when_it_is_read_again() -> None:
             again()
     os.close(reading)
     assert load({"password_file": os.devnull}, {}).password == ""
+
+
+@pytest.mark.parametrize(
+    ("setting", "variable"),
+    [
+        ("password_file", "QUOIT_PASSWORD"), ("password_file", "QUOIT_PASSWORD_FILE"),
+        ("password", "QUOIT_PASSWORD"), ("secret_file", "QUOIT_SECRET"),
+        ("key_file", "QUOIT_KEY_FILE"), ("data_dir", "QUOIT_DATA_DIR"),
+    ],
+)  # fmt: skip
+def test_an_empty_variable_does_not_cancel_the_protection_or_the_directory_of_the_file(
+    setting: str, variable: str, tmp_path: Path
+) -> None:
+    """Templates make such variables of values that are missing."""
+    file = _file(tmp_path, f'{setting} = "x"')
+    with pytest.raises(BadRequest, match=f"{variable} is empty"):
+        merged({}, {variable: ""}, file)
+    assert merged({setting: "flag"}, {variable: ""}, file)[setting] == "flag"
+    assert not any(merged({}, {variable: ""}).values())
+
+
+def test_an_empty_variable_may_make_room_for_another_source(tmp_path: Path) -> None:
+    file = _file(tmp_path, 'key_file = "x"\npassword = "word"')
+    environment = {"QUOIT_KEY_FILE": "", "QUOIT_KEY_COMMAND": "y", "QUOIT_PASSWORD_FILE": ""}
+    config = load({}, environment, file)
+    assert (config.key_file, config.key_command, config.password) == ("", "y", "word")
+
+
+def test_an_empty_password_file_does_not_open_the_node(tmp_path: Path) -> None:
+    """`command > FILE` leaves one if the command fails."""
+    with pytest.raises(BadRequest, match="is empty, so the node would have no password"):
+        load({"password_file": _file(tmp_path, "\n")}, {})
