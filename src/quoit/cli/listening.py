@@ -54,11 +54,11 @@ def open_ports(
     first = Path(config.data_dir) / "worker-1" if workers > 1 else config.data_dir
     view = known_cluster(first)
     founds = not config.join if view is None else (config.node_id or view.own or 1) in view.founders
+    if view is not None:
+        _check_stopped(Path(first))
     # Workers open their ports themselves if they found a cluster or are listed as peers.
     if workers > 1 and (founds or config.peers):
         return config, {}
-    if view is not None:
-        _check_stopped(Path(first))
     named = [name for name in PORTS if name in given or config.peers or founds]
     config, sockets = bind_ports(ports_before(config, named, view), named, workers)
     if view is not None:

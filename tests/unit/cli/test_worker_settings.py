@@ -3,13 +3,16 @@
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 
 from quoit.base.errors import BadRequest
-from quoit.cli.config import ServeConfig
+from quoit.cli.config import ServeConfig, node_options
+from quoit.cli.listening import Unusable
 from quoit.cli.ports import choose
 from quoit.cli.worker_settings import remember_workers, workers_of
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 
@@ -51,3 +54,18 @@ def test_each_worker_has_its_own_port_for_cluster_clients_if_the_machine_has_one
     assert "--cluster-port 7412" in " ".join(workers[1].words)
     with pytest.raises(BadRequest, match=r"7411 .*cluster_port of n1"):
         workers_of({}, {**values, "cluster_port": 7411})
+
+
+def test_a_second_supervisor_is_refused_before_it_can_remove_the_ready_files(
+    tmp_path: Path,
+) -> None:
+    values: dict[str, Any] = {"data_dir": str(tmp_path), "workers": 2}
+    first = workers_of({}, values)[0].config
+    node = msgspec.structs.replace(node_options(first).node, founders=(1, 2))
+    write_view(RealDisk(first.data_dir), view_of(node, node.nodes))
+    lock = DirectoryLock(Path(first.data_dir))
+    try:
+        with pytest.raises(Unusable, match="another process uses"):
+            workers_of({}, values)
+    finally:
+        lock.release()
