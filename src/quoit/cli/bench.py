@@ -11,9 +11,9 @@ from typing import Annotated
 import redis
 import typer
 
-from quoit.cli.clients import call, connect_url
-from quoit.cli.password import HOW_TO_GIVE
-from quoit.cli.shared import AUTH, CONNECT, fail, new_app, print_json, run_app
+from quoit.cli.clients import connect_url
+from quoit.cli.server import Server
+from quoit.cli.shared import USAGE, fail, new_app, print_json, run_app
 
 __all__ = ["main"]
 
@@ -32,15 +32,10 @@ def bench(
     """Measure the speed of a running cluster. Example: quoit bench --clients 16
 
     The clients run SET, then GET, on 100,000 keys named bench:N. The keys are not deleted afterwards."""
-    try:
-        call(connect_url(url), "PING")
-    except redis.AuthenticationError:
-        fail(AUTH, "UNAUTHENTICATED", "wrong or missing password",
-             f"{HOW_TO_GIVE}, or give --url redis://:PASSWORD@HOST:PORT/DB", as_json=json)  # fmt: skip
-    except PermissionError as error:
-        fail(AUTH, "UNAUTHENTICATED", str(error), as_json=json)
-    except (redis.RedisError, ValueError) as error:
-        fail(CONNECT, "CANNOT_CONNECT", f"no answer from {url}: {error}", as_json=json)
+    if url.startswith("file:"):
+        fail(USAGE, "USAGE", "quoit bench needs the address of a node, such as redis://127.0.0.1:7379/0",
+             as_json=json)  # fmt: skip
+    Server(url, json).call("PING")
     rows = [_phase(name, url, clients, pipeline, seconds, size) for name in ("SET", "GET")]
     if json:
         print_json("Bench", rows)

@@ -95,8 +95,13 @@ def test_a_file_that_cannot_be_read_is_named(
         assert f"cannot read QUOIT_PASSWORD_FILE {missing}: No such file" in error
 
 
-def test_an_error_does_not_show_the_password(capsys: pytest.CaptureFixture[str]) -> None:
-    assert dispatch(["kv", "get", "a", "--url", "redis://:hidden@127.0.0.1:1/0"]) == 3
+@pytest.mark.parametrize("words", [["kv", "get", "a"], ["bench"]])
+def test_an_error_does_not_show_the_password(
+    words: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert dispatch([*words, "--url", "redis://:hidden/x@127.0.0.1:1/0"]) != 0
+    assert "hidden" not in capsys.readouterr().err
+    assert dispatch([*words, "--url", "redis://:hidden@127.0.0.1:1/0"]) == 3
     error = capsys.readouterr().err
     assert "redis://127.0.0.1:1/0" in error and "hidden" not in error
 
