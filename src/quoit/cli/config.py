@@ -5,6 +5,8 @@ Secrets can be given as files (`password_file`, `secret_file`, QUOIT_PASSWORD_FI
 neither in `ps` nor in the environment of child processes. If one source has both, the file takes precedence.
 """
 
+import codecs
+import io
 import os
 import re
 import tomllib
@@ -315,7 +317,7 @@ def _override(values: dict[str, Any], by: dict[str, Any]) -> None:
 
 def _from_file(path: str) -> dict[str, Any]:
     try:
-        values = tomllib.loads(_read(path))
+        values = tomllib.loads(_read(path, marked=True))
     except tomllib.TOMLDecodeError as error:
         raise BadRequest(f"{path} is not TOML: {error}") from None
     for key in values:
@@ -344,9 +346,14 @@ def _from_environment(environment: dict[str, str]) -> dict[str, Any]:
     return values
 
 
-def _read(path: str) -> str:
+def _read(path: str, *, marked: bool = False) -> str:
+    """The text of a file. A `marked` one is UTF-8, or what its byte order mark says. In a secret such a mark
+    stays, because clusters have derived their certificates from it."""
     try:
-        text = Path(path).read_text()
+        data = Path(path).read_bytes()
+        wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        encoding = ("utf-16" if wide else "utf-8-sig") if marked else None
+        text = io.TextIOWrapper(io.BytesIO(data), encoding).read()
     except (OSError, UnicodeDecodeError) as error:
         raise BadRequest(f"{path} cannot be read: {error}") from None
     if not text and Path(path).is_fifo():

@@ -295,3 +295,11 @@ def test_an_empty_password_file_does_not_open_the_node(tmp_path: Path) -> None:
     """`command > FILE` leaves one if the command fails."""
     with pytest.raises(BadRequest, match="is empty, so the node would have no password"):
         load({"password_file": _file(tmp_path, "\n")}, {})
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_settings_may_begin_with_a_byte_order_mark(encoding: str, tmp_path: Path) -> None:
+    path = tmp_path / "quoit.toml"
+    path.write_bytes('data_dir = "Größe"\r\nshards = 2\r'.encode(encoding))
+    config = load({}, {}, str(path))
+    assert (config.data_dir, config.shards) == ("Größe", 2)
