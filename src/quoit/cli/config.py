@@ -10,6 +10,7 @@ import io
 import os
 import re
 import tomllib
+from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -261,10 +262,13 @@ def load(
 
 
 def merged(
-    flags: dict[str, Any], environment: dict[str, str] | None = None, file: str | None = None
+    flags: dict[str, Any],
+    environment: dict[str, str] | None = None,
+    file: str | None = None,
+    warn: Callable[[str], object] = lambda text: None,
 ) -> dict[str, Any]:
-    """The values from all sources, without defaults. Raises BadRequest for unknown settings, and if an empty
-    variable would cancel a vital setting of the file."""
+    """The values from all sources, without defaults. Raises BadRequest for unknown settings. Calls `warn` if
+    an empty variable cancels a vital setting of the file: templates make such variables of missing values."""
     values = _from_file(expanded(file)) if file else {}
     in_file = dict(values)
     variables = _from_environment(dict(os.environ if environment is None else environment))
@@ -275,10 +279,7 @@ def merged(
         cancelled = any(map(in_file.get, names)) and not any(map(values.get, names))
         if cancelled and given.keys().isdisjoint(names):
             empty = next(name for name in names if name in variables)
-            raise BadRequest(
-                f"QUOIT_{empty.upper()} is empty, which would cancel the {names[0]} in {file}; give the "
-                "variable a value, or unset it"
-            )
+            warn(f"QUOIT_{empty.upper()} is empty, which cancels the {names[0]} in {file}")
     return values
 
 
@@ -377,11 +378,6 @@ def _fill_from_own_entry(values: dict[str, Any]) -> None:
 
 
 def _check(config: ServeConfig) -> None:
-    if not config.password and os.path.isfile(config.password_file):
-        raise BadRequest(
-            f"{config.password_file} is empty, so the node would have no password; write one into the file, "
-            "or leave out password_file"
-        )
     _check_exposure(config)
     if config.tls_key_file and not config.tls_cert_file:
         raise BadRequest("tls_key_file needs its certificate; set tls_cert_file as well")

@@ -47,13 +47,7 @@ def joined(config: ServeConfig) -> ServeConfig:
         _check_observer(config, view)
     if view is None:
         if not config.join:
-            number = config.node_id or 1
-            if config.name.isdigit() and config.name != str(number):
-                raise BadRequest(
-                    f"node {number} cannot be called {config.name}, because that looks like the number of "
-                    "another node; choose another --name"
-                )
-            return msgspec.structs.replace(config, node_id=number)
+            return msgspec.structs.replace(config, node_id=config.node_id or 1)
         view, name = _ask_for_number(config)
         config = msgspec.structs.replace(config, node_id=view.own, name=name)
     elif not config.node_id:

@@ -2,6 +2,7 @@
 runs the node, and workers.py supervises the workers."""
 
 import inspect
+import os
 import sys
 from functools import partial
 from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
@@ -64,10 +65,12 @@ def serve(
     Each option can also be set by an environment variable (QUOIT_DATA_DIR) or in the TOML file (data_dir)."""
     flags = {name: value for name, value in given.items() if value not in (None, [])}
     try:
-        named = merged(flags, None, config)
+        named = merged(flags, None, config, _warn)
         protection = protect(placed(unsealed(named)), flags)
         values = protection.values
         settings = settled(values)
+        if not settings.password and os.path.isfile(settings.password_file):
+            _warn(f"{settings.password_file} is empty, so it sets no password")
         if settings.workers > 1:
             passed = {**flags, **({"config": config} if config else {})}
             machine = workers_of(passed, values)
@@ -89,6 +92,10 @@ def serve(
     from quoit.cli.process import run_node
 
     return run_node(options, settings, sockets, protection)
+
+
+def _warn(text: str) -> None:
+    print(f"quoit: warning: {text}", file=sys.stderr)
 
 
 def main(argv: list[str]) -> int:

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from quoit.base.errors import BadRequest
+from quoit.cli import serve
 from quoit.cli.cluster import LocalCluster
 from quoit.cli.config import ServeConfig, load, merged, node_options, parse_peer
 from quoit.cluster.changes import Found, SetSettings, change_cluster
@@ -273,15 +274,17 @@ def test_settings_from_a_pipe_are_not_forgotten_when_it_is_read_again() -> None:
         ("key_file", "QUOIT_KEY_FILE"), ("data_dir", "QUOIT_DATA_DIR"),
     ],
 )  # fmt: skip
-def test_an_empty_variable_does_not_cancel_the_protection_or_the_directory_of_the_file(
+def test_an_empty_variable_cancels_the_protection_or_the_directory_only_with_a_warning(
     setting: str, variable: str, tmp_path: Path
 ) -> None:
     """Templates make such variables of values that are missing."""
     file = _file(tmp_path, f'{setting} = "x"')
-    with pytest.raises(BadRequest, match=f"{variable} is empty"):
-        merged({}, {variable: ""}, file)
-    assert merged({setting: "flag"}, {variable: ""}, file)[setting] == "flag"
-    assert not any(merged({}, {variable: ""}).values())
+    warnings: list[str] = []
+    assert merged({setting: "flag"}, {variable: ""}, file, warnings.append)[setting] == "flag"
+    assert not any(merged({}, {variable: ""}, None, warnings.append).values())
+    assert not warnings
+    assert not any(merged({}, {variable: ""}, file, warnings.append).values())
+    assert [text.partition(",")[0] for text in warnings] == [f"{variable} is empty"]
 
 
 def test_an_empty_variable_may_make_room_for_another_source(tmp_path: Path) -> None:
@@ -291,10 +294,15 @@ def test_an_empty_variable_may_make_room_for_another_source(tmp_path: Path) -> N
     assert (config.key_file, config.key_command, config.password) == ("", "y", "word")
 
 
-def test_an_empty_password_file_does_not_open_the_node(tmp_path: Path) -> None:
+def test_an_empty_password_file_opens_the_node_only_with_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """`command > FILE` leaves one if the command fails."""
-    with pytest.raises(BadRequest, match="is empty, so the node would have no password"):
-        load({"password_file": _file(tmp_path, "\n")}, {})
+    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
+    monkeypatch.setattr("quoit.cli.process.run_node", lambda *_: 0)
+    file = _file(tmp_path, "\n")
+    assert serve.main(["--data-dir", str(tmp_path / "data"), "--password-file", file]) == 0
+    assert f"warning: {file} is empty" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])

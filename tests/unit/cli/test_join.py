@@ -1,13 +1,8 @@
 """What a node that has just joined says about itself."""
 
-from pathlib import Path
-
 import msgspec
-import pytest
 
-from quoit.base.errors import BadRequest
-from quoit.cli.config import ServeConfig
-from quoit.cli.join import joined, spare_text
+from quoit.cli.join import spare_text
 from quoit.cluster.changes import Join, NodeSeen, PlaceShards, change_cluster
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.state import ClusterState, NodeRecord
@@ -28,9 +23,3 @@ def test_a_node_that_gets_no_replica_says_so_when_that_is_decided() -> None:
     assert spare_text(state, 4) is None
     assert "split a shard" in (spare_text(_planned(state, 1, 2, 3), 4) or "")
     assert spare_text(_planned(state, 1, 2, 4), 4) == ""
-
-
-def test_a_new_founder_cannot_be_called_like_the_number_of_another_node(tmp_path: Path) -> None:
-    with pytest.raises(BadRequest, match="choose another --name"):
-        joined(ServeConfig(data_dir=str(tmp_path), name="2"))
-    assert joined(ServeConfig(data_dir=str(tmp_path), name="2", node_id=2)).name == "2"

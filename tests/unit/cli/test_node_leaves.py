@@ -219,7 +219,7 @@ def test_a_token_may_come_from_the_environment() -> None:
 def test_a_node_whose_name_is_the_number_of_another_one_is_not_mistaken(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Earlier releases let founders have such names. Node 1 is called 0, node 2 is called 1, and so on."""
+    """Founders may have such names. Node 1 is called 0, node 2 is called 1, and so on."""
     with served.lock:
         for member in served.cluster.members.values():
             state, peers = member.cluster.state, member.peers.nodes
