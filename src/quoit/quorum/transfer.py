@@ -14,9 +14,11 @@ __all__ = ["begin", "expire"]
 
 def begin(core: SharedCore, to: NodeId, now_us: int) -> bool:
     """Start to hand leadership to `to`. Proposals are refused until it has taken over or the time is up.
-    False: this replica does not lead, or `to` cannot."""
+    False: this replica does not lead, `to` cannot, or this transfer is under way."""
     if core.role != LEADER or to not in core.progress or to not in core.members.voters:
         return False
+    if to == core.transfer_to:
+        return False  # To begin it again would keep it from ever failing.
     core.lease.revoked = True
     core.transfer_to = to
     core.transfer_deadline_us = now_us + core.config.election_timeout_us

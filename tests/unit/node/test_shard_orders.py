@@ -107,6 +107,23 @@ def test_a_replica_that_ends_remembers_what_it_acknowledged_even_without_old_seg
     assert node.replicas[1].core.must_reach >= last
 
 
+@pytest.mark.only("raft", "paxos")
+def test_a_leader_that_has_to_end_finds_another_successor_if_the_disk_of_the_first_hangs():
+    cluster = Cluster(shards=2)
+    leader = cluster.leader(1)
+    hangs, healthy = cluster.followers(1)
+    cluster.held = {hangs}
+    Client(cluster, leader).send("SET", LOWER, "of the other shard")
+    cluster.pass_ms(1_500)
+    node = cluster.nodes[leader]
+    for _ in range(20):
+        if 1 in node.serving:
+            # A replica that waits for the slots asks again at each heartbeat.
+            node.shards.make_free(0, HALF, 16383, -1)
+        cluster.pass_ms(60)
+    assert cluster.leader(1) == healthy
+
+
 def interrupt(source, target, frame):
     """Copies stop after their first chunk."""
     late = [one for one in letters(frame) if isinstance(one, SnapshotChunk) and one.number]
