@@ -65,3 +65,20 @@ def test_replicas_of_two_releases_stay_equal(old, new, older):
         cluster.start(away)
         cluster.check_replicas()
         assert cluster.members[away].counters["snapshots_installed"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("leader", [1, 3])
+def test_a_paxos_shard_splits_among_nodes_of_two_releases(old, new, leader):
+    releases = {1: old, 2: old, 3: new}
+    cluster = cluster_of(releases, way_back_us=1 << 50, consensus="paxos")
+    cluster.lead(leader)
+    assert cluster.client(leader).ask("MSET", "a", "1", "b", "2") == b"+OK\r\n"
+    cluster.pass_ms(1000)
+    change = releases[leader].part("cluster.changes").BeginSplit(0, 0)
+    cluster.members[leader].cluster.propose(change, lambda outcome: None)
+    cluster.pass_ms(3000)
+    cluster.check_replicas()
+    for number in (1, 2, 3):
+        assert len(cluster.members[number].cluster.state.shards) == 2
+        assert cluster.client(number).ask("MGET", "a", "b") == b"*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
