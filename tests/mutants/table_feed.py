@@ -82,6 +82,17 @@ FEED_MUTANTS = [
         "test_a_source_that_restarts_without_its_data_does_not_empty_the_target",
     ),
     Mutant(
+        id="xCPnew",
+        what="a copy overwrites a key that a client has created since it was read",
+        module="quoit.copying.copier",
+        function="Copier._write",
+        old="and not self._options.replace",
+        new="and False",
+        checks="test",
+        test="tests/real/test_copy_target.py::"
+        "test_a_key_that_a_client_creates_just_before_the_copy_does_is_left_alone",
+    ),
+    Mutant(
         id="xCP2",
         what="a copy empties its target when the directory of its source is moved away",
         module="quoit.copying.store",

@@ -284,7 +284,8 @@ class Copier:
         if db == _LIBRARIES:
             failures = _write_libraries(self._target, values)
         else:
-            failures = write(self._target, self._there(db), values, self._prefix)
+            new = {name for name in values if pairs[name][1] is None and not self._options.replace}
+            failures = write(self._target, self._there(db), values, self._prefix, new)
         # From now on, the old value would be somebody else's.
         done = [(name, b"", after) for name, before, after in rows if before and name in values]
         self._ledger.claim(db, [row for row in done if row[0] not in failures])

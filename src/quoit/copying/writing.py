@@ -2,16 +2,19 @@
 
 A small value is replaced in one MULTI. A large one is built under a scratch name in the same hash slot, and
 then renamed. A scratch key expires by itself if the copy never comes back.
+
+A client may create a key after the copy has found it missing. So such a key is written with SET NX or
+RENAMENX, and even a small collection is built under a scratch name for that.
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import chain, count
 
 from redis.crc import key_slot
 
-from quoit.base.limits import COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS
+from quoit.base.limits import COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS, SLOTS
 from quoit.copying.errors import Refused
 from quoit.copying.store import Command, Store
 from quoit.copying.value import Stream, Value
@@ -22,6 +25,7 @@ _SCRATCH = re.compile(rb"quoit:copy:[0-9a-f]{32}:")
 _SCRATCH_MS = 24 * 3600 * 1000
 _WORD_BYTES = 64
 """Each argument counts as this much more than its length, which limits the number of arguments, too."""
+_TAKEN = "a client has created it meanwhile"
 _LENGTH = {
     b"string": "STRLEN", b"list": "LLEN", b"set": "SCARD", b"hash": "HLEN", b"zset": "ZCARD",
     b"stream": "XLEN",
@@ -39,23 +43,28 @@ def is_scratch(key: bytes) -> bool:
 
 
 def write(
-    store: Store, db: int, values: dict[bytes, Value | None], prefix: bytes
+    store: Store,
+    db: int,
+    values: dict[bytes, Value | None],
+    prefix: bytes,
+    new: Container[bytes] = (),
 ) -> dict[bytes, str]:
-    """Replace keys, or delete those without a value. Returns why for each key that was not written."""
+    """Replace keys, or delete those without a value. The `new` keys are written only if they do not exist.
+    Returns why for each key that was not written."""
     failures: dict[bytes, str] = {}
     small: list[tuple[bytes, Command]] = []
     for key, value in values.items():
         try:
-            commands = _at_once(store, key, value)
+            commands = _at_once(store, key, value, prefix, key in new)
             if commands:
                 small += [(key, command) for command in commands]
             elif value is not None:
-                _write_large(store, db, key, value, prefix + _tag(key_slot(key)))
+                _write_large(store, db, key, value, _scratch(prefix, key), key in new)
         except Refused as error:
             failures[key] = str(error)
     replies = store.run(db, [command for _, command in small])
-    for (key, _), reply in zip(small, replies, strict=True):
-        if error_ := _first_error(reply):
+    for (key, command), reply in zip(small, replies, strict=True):
+        if error_ := _failure(command, reply, key in new):
             failures.setdefault(key, store.says(error_))
     return failures
 
@@ -65,8 +74,32 @@ def _first_error(reply: object) -> Exception | None:
     return next((part for part in parts if isinstance(part, Exception)), None)
 
 
-def _at_once(store: Store, key: bytes, value: Value | None) -> list[Command]:
-    """The commands that replace a key at one moment, or none if the value is too large for that."""
+def _failure(command: Command, reply: object, is_new: bool) -> Exception | str | None:
+    """Why this reply means that a key was not written, or None."""
+    if is_new and command[0] == "SET" and reply is None:
+        return _TAKEN
+    if is_new and command[0] == "EXEC" and isinstance(reply, list):
+        *building, renamed, _ = reply  # See `_creating`.
+        if renamed == 0:
+            return _TAKEN
+        if "no such key" in str(renamed):
+            return _first_error(building)  # The value has expired already.
+    return _first_error(reply)
+
+
+def _creating(scratch: bytes, key: bytes) -> list[Command]:
+    """The end of a transaction that gives a scratch key's value to `key`, unless that exists."""
+    return [("RENAMENX", scratch, key), ("UNLINK", scratch), ("EXEC",)]
+
+
+def _expiry(key: bytes, value: Value) -> Command:
+    return ("PEXPIREAT", key, value.expires_ms) if value.expires_ms else ("PERSIST", key)
+
+
+def _at_once(
+    store: Store, key: bytes, value: Value | None, prefix: bytes, is_new: bool
+) -> list[Command]:
+    """The commands that write a key at one moment, or none if the value is too large for that."""
     if value is None:
         return [("UNLINK", key)]
     if value.fields_ms and not store.has_field_expiry:
@@ -75,19 +108,26 @@ def _at_once(store: Store, key: bytes, value: Value | None) -> list[Command]:
         if len(value.data) > store.bulk_bytes_max:
             raise Refused(store.says(f"a string has at most {store.bulk_bytes_max} bytes there"))
         expiry: Command = ("PXAT", value.expires_ms) if value.expires_ms else ()
-        return [("SET", key, value.data, *expiry)] if len(value.data) <= COPY_PIECE_BYTES else []
-    parts = _parts(store, chain(_building(key, value), _field_expiry(key, value)))
+        options = (*expiry, "NX") if is_new else expiry
+        return [("SET", key, value.data, *options)] if len(value.data) <= COPY_PIECE_BYTES else []
+    # This name is free outside of transactions, unlike that of a large value.
+    name = _scratch(prefix + b"small", key) if is_new else key
+    parts = _parts(store, chain(_building(name, value), _field_expiry(name, value)))
     first = next(parts)
     if next(parts, None):
         return []
-    ending: list[Command] = [("PEXPIREAT", key, value.expires_ms)] if value.expires_ms else []
+    ending = [_expiry(name, value)] if value.expires_ms else []
+    if is_new:
+        return [("MULTI",), *first, *ending, *_creating(name, key)]
     return [("MULTI",), ("UNLINK", key), *first, *ending, ("EXEC",)]
 
 
-def _write_large(store: Store, db: int, key: bytes, value: Value, scratch: bytes) -> None:
+def _write_large(
+    store: Store, db: int, key: bytes, value: Value, scratch: bytes, is_new: bool
+) -> None:
     def run(commands: list[Command]) -> None:
-        for reply in store.run(db, commands):
-            if error := _first_error(reply):
+        for command, reply in zip(commands, store.run(db, commands), strict=True):
+            if error := _failure(command, reply, is_new):
                 raise Refused(store.says(error))
 
     lease = ("PEXPIRE", scratch, _SCRATCH_MS)
@@ -100,23 +140,32 @@ def _write_large(store: Store, db: int, key: bytes, value: Value, scratch: bytes
             raise Refused(store.says("it was evicted or deleted there while it was written"))
         for part in _parts(store, _field_expiry(scratch, value)):
             run(part)
-        if value.fields_ms and not store.call(db, "EXISTS", scratch):
+        if is_new:
+            run([("MULTI",), _expiry(scratch, value), *_creating(scratch, key)])
+        elif value.fields_ms and not store.call(db, "EXISTS", scratch):
             run([("UNLINK", key)])  # All fields have expired.
-            return
-        # RENAME brings the lease along, so the key's own expiry comes in the same transaction.
-        expiry: Command = (
-            ("PEXPIREAT", key, value.expires_ms) if value.expires_ms else ("PERSIST", key)
-        )
-        run([("MULTI",), ("RENAME", scratch, key), expiry, ("EXEC",)])
+        else:
+            # RENAME brings the lease along, so the key's own expiry comes in the same transaction.
+            run([("MULTI",), ("RENAME", scratch, key), _expiry(key, value), ("EXEC",)])
     except Refused:
         store.ask(db, [("UNLINK", scratch)])
         raise
 
 
+def _scratch(prefix: bytes, key: bytes) -> bytes:
+    """A scratch name in the key's slot. Within a slot, quoit renames a key without copying its value."""
+    return b"%b{%d}" % (prefix, _tags()[key_slot(key)])
+
+
 @cache
-def _tag(slot: int) -> bytes:
-    """A hash tag for this slot. Within a slot, quoit renames a key without copying its value."""
-    return next(b"{%d}" % number for number in count() if key_slot(b"%d" % number) == slot)
+def _tags() -> dict[int, int]:
+    """Slot -> the first number that has it as a hash tag."""
+    tags: dict[int, int] = {}
+    numbers = count()
+    while len(tags) < SLOTS:
+        number = next(numbers)
+        tags.setdefault(key_slot(b"%d" % number), number)
+    return tags
 
 
 def _weight(words: Command) -> int:
