@@ -93,6 +93,17 @@ FEED_MUTANTS = [
         "test_a_key_that_a_client_creates_just_before_the_copy_does_is_left_alone",
     ),
     Mutant(
+        id="xCPttl",
+        what="a copy undoes a client's change to the expiry of a key, or to a field that expires",
+        module="quoit.copying.value",
+        function="descends",
+        old="len(earlier) == _DIGEST_BYTES",
+        new="earlier := earlier[:_DIGEST_BYTES]",
+        checks="test",
+        test="tests/real/test_copy_target.py::"
+        "test_a_client_that_changes_only_what_expires_makes_the_key_its_own",
+    ),
+    Mutant(
         id="xCP2",
         what="a copy empties its target when the directory of its source is moved away",
         module="quoit.copying.store",

@@ -16,7 +16,7 @@ from quoit.copying.errors import Denied, Refused, Unreachable
 from quoit.copying.ledger import Ledger
 from quoit.copying.reading import Unread, read_large, read_small
 from quoit.copying.store import Store, facts
-from quoit.copying.value import Value, agree, digest
+from quoit.copying.value import Value, agree, digest, fingerprint
 from quoit.copying.writing import is_scratch, scratch_prefix, write
 from quoit.data.glob import Glob
 
@@ -231,7 +231,7 @@ class Copier:
 
     def _may_change(self, db: int, name: bytes, ours: Value | None, theirs: Value | None) -> bool:
         is_asked = self._options.delete if ours is None else self._options.replace
-        return theirs is None or is_asked or self._ledger.owns(db, name, digest(theirs))
+        return theirs is None or is_asked or self._ledger.owns(db, name, fingerprint(theirs))
 
     def _reconcile(self, db: int, pairs: _Pairs, tally: Tally) -> None:
         differing = {
@@ -268,7 +268,9 @@ class Copier:
 
     def _write(self, db: int, pairs: _Pairs) -> dict[bytes, str]:
         """Make the target's values those of the source. Returns why for each that was not written."""
-        rows = [(name, digest(theirs), digest(ours)) for name, (ours, theirs) in pairs.items()]
+        rows = [
+            (name, fingerprint(theirs), fingerprint(ours)) for name, (ours, theirs) in pairs.items()
+        ]
         overwrites = any(theirs is not None and ours != theirs for ours, theirs in pairs.values())
         if overwrites and self._source.may_have_lost_data():
             # The target may have the only copy by now.

@@ -4,7 +4,7 @@ A key is ours while it holds what this copy wrote there or found equal to the so
 replaced or deleted without being asked. The file is a SQLite database:
 
     owned(name, before, after)  name is a hash of database and key. A row is stored before the key is written,
-                                and has the digests of the old and the new value, so a crash leaves either
+                                with the fingerprints of the old and the new value, so a crash leaves either
     notes(name, text)           the scratch keys' token, the source's IDs and role, and a setting to put back
 
 It has no names of keys, no values and no passwords. If it is lost, keys that differ become conflicts.
@@ -17,6 +17,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from quoit.copying.errors import Unsuitable
+from quoit.copying.value import descends
 
 __all__ = ["Ledger"]
 
@@ -62,13 +63,14 @@ class Ledger:
         self.token = token or secrets.token_hex(16)
         self.note("token", self.token)
 
-    def owns(self, db: int, key: bytes, digest: bytes) -> bool:
-        """Whether a key of the target that has this digest is ours."""
-        query = "SELECT 1 FROM owned WHERE name = ? AND ? IN (before, after)"
-        return self._file.execute(query, (_name(db, key), digest)).fetchone() is not None
+    def owns(self, db: int, key: bytes, fingerprint: bytes) -> bool:
+        """Whether a key of the target that has this fingerprint is ours."""
+        query = "SELECT before, after FROM owned WHERE name = ?"
+        row = self._file.execute(query, (_name(db, key),)).fetchone()
+        return any(descends(fingerprint, known) for known in row or ())
 
     def claim(self, db: int, rows: Iterable[tuple[bytes, bytes, bytes]]) -> None:
-        """Store (key, digest before, digest after) for keys that are about to be written, or were."""
+        """Store (key, old fingerprint, new one) for keys that are about to be written, or were."""
         with self._file:
             for key, before, after in rows:
                 if before or after:

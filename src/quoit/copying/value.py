@@ -5,8 +5,9 @@ from typing import Any
 
 import msgspec
 
-__all__ = ["Group", "Stream", "Value", "agree", "digest"]
+__all__ = ["Group", "Stream", "Value", "agree", "descends", "digest", "fingerprint"]
 
+_DIGEST_BYTES = 16
 _SOON_MS = 1000
 """The clocks of two stores may differ by this much more than we have measured."""
 
@@ -78,8 +79,30 @@ def digest(value: Value | None) -> bytes:
     """A checksum that does not change while nobody writes to the key. It is empty for no value."""
     if value is None:
         return b""
-    encoded = msgspec.msgpack.encode((value.type, _content(value)))
-    return hashlib.blake2b(encoded, digest_size=16).digest()
+    return _hashed((value.type, _content(value)))
+
+
+def fingerprint(value: Value | None) -> bytes:
+    """The digest, followed by checksums of the key's expiry time and of each field that expires."""
+    if value is None:
+        return b""
+    fields = map(_hashed, _expiring_fields(value, 0))
+    return b"".join((digest(value), _hashed(value.expires_ms), *fields))
+
+
+def descends(later: bytes, earlier: bytes) -> bool:
+    """Whether the values with these fingerprints differ only in fields that may have expired since."""
+    if len(earlier) == _DIGEST_BYTES:
+        return later.startswith(earlier)  # An older release has stored only the digest.
+    return bool(later) and _checksums(later) <= _checksums(earlier)
+
+
+def _checksums(joined: bytes) -> set[bytes]:
+    return {joined[at : at + _DIGEST_BYTES] for at in range(0, len(joined), _DIGEST_BYTES)}
+
+
+def _hashed(facts: object) -> bytes:
+    return hashlib.blake2b(msgspec.msgpack.encode(facts), digest_size=_DIGEST_BYTES).digest()
 
 
 def _expiring_fields(value: Value, horizon_ms: int) -> list[tuple[bytes, bytes, int]]:
