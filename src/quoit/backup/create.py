@@ -73,7 +73,8 @@ def create(
 
 def _close_chain(source: Source, archive: Archive, last: Backup | None, full: Backup) -> None:
     """Give the chain that ends with `last` the moments until the next one begins, unless it has them."""
-    if last is not None and last.moment < (end := full.restores[0][0] - 1):
+    # The full backup may have a gap of its own, if it has used bases of an interrupted run.
+    if last is not None and last.moment < (end := full.restores[-1][0] - 1):
         closing = _Run(source, archive, last, lambda part, size: None)
         closing.follow_all(end)
         closing.finish(end, last.origin)

@@ -278,6 +278,25 @@ def test_the_next_run_closes_the_chain_that_an_interrupted_one_has_left_open(arc
     assert values(archive, between) == {b"between"}
 
 
+def test_a_split_after_an_interrupted_full_backup_leaves_no_gap(archive):
+    cluster = Cluster()
+    write(cluster, "old")
+    back_up(cluster, archive)
+
+    def before(name, *numbers):
+        if name == "LOG":
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        create(Source(Through(cluster, 1, before)), archive, chain_s=0)
+    split(cluster)
+    between = write(cluster, "between")
+    write(cluster, "new")
+    create(Source(Through(cluster, 1)), archive, chain_s=0)
+    assert len(restorable(archive)) == 1
+    assert values(archive, between) == {b"between"}
+
+
 def test_two_runs_at_the_same_time_both_count(archive):
     cluster = Cluster(shards=2)
     write(cluster, "0")
