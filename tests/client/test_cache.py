@@ -746,3 +746,23 @@ def test_a_pipeline_is_not_sent_while_another_thread_reads_news(node: FakeNode) 
                 sending.result(0.2)
         sending.result()
     assert proxy.read_response() == b"OK"
+
+
+@pytest.mark.parametrize("words", [("SET", "a", 1), ("WATCH", "a"), ("ZRANK", "a", "b")])
+def test_no_thread_enters_a_store_in_memory_with_the_lock_of_its_pool(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, words: tuple[Any, ...]
+) -> None:
+    """A finalizer can run in a thread that is in the store, and ask the pool for a connection. Both threads
+    would then wait for ever."""
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+    store = store_named(tmp_path.name)
+    feed = store.feed
+    held = []
+
+    def note(*arguments: Any) -> bool:
+        held.append(db.connection_pool._lock._is_owned())
+        return feed(*arguments)
+
+    monkeypatch.setattr(store, "feed", note)
+    db.execute_command(*words)
+    assert held and not any(held)

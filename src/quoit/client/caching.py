@@ -8,10 +8,9 @@ import contextlib
 import copy
 from typing import Any
 
-from redis.cache import CacheEntryStatus
+from redis.cache import CacheEntryStatus, CacheKey
 from redis.connection import CacheProxyConnection
 
-from quoit.client.kinds import OF_CONNECTIONS
 from quoit.client.versions import NEWS, cache_options
 
 __all__ = ["Caching"]
@@ -112,14 +111,15 @@ class Caching(CacheProxyConnection):
             options["keys"] = [keys]
         self._cache.has_keys = keys is not None
         if self._conn.is_plain(self._cached_db):
-            if not self._conn.is_connected and args[0] not in OF_CONNECTIONS:
-                # redis-py sends a write while it holds the lock, so all threads would wait for the login.
-                self._conn.connect_check_health(check_health=False, retry_socket_connect=False)
             self._conn.pass_time()
-            super().send_command(*args, **cache_options(args, options))
-        else:
-            self._current_command_cache_key = None
-            self._conn.send_command(*args, **options)
+            if self._cache.is_cachable(CacheKey(command=args[0], redis_keys=())):
+                super().send_command(*args, **cache_options(args, options))
+                return
+            self._process_pending_invalidations()
+        # redis-py would hold the pool's lock while it logs in and sends, so all threads would wait. In
+        # memory, this thread could wait for one in the store, where a finalizer needs that lock.
+        self._current_command_cache_key = None
+        self._conn.send_command(*args, **options)
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         # Older releases remember a read that has failed, and take its value for a reply to this pipeline.
