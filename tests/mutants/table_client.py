@@ -266,4 +266,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_cache.py::"
         "test_two_threads_do_not_receive_news_into_the_same_buffer",
     ),
+    Mutant(
+        id="xA18",
+        what="a task counts as done before the future that queues its writes has run",
+        module="quoit.client.once",
+        function="commit_if_async",
+        old="await result",
+        new="pass",
+        checks="test",
+        test="tests/client/test_once.py::test_a_task_waits_for_the_future_that_queues_its_writes",
+    ),
 ]

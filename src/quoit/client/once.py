@@ -51,7 +51,8 @@ def once(
     MULTI, and the id counts as done. A write before `tx.multi()` raises ValueError, and so do
     `tx.execute()` and `tx.discard()`.
 
-    With a client for asyncio, await the result. `writes` may then be a coroutine function."""
+    With a client for asyncio, await the result. `writes` may then be a coroutine function, or return
+    another awaitable."""
     if not isinstance(id, str | bytes | int) or id in ("", b""):
         raise ValueError(f"the id of a task must be a number or a string that is not empty: {id!r}")
     if not isinstance(keep_s, int) or keep_s < 1:
@@ -81,11 +82,7 @@ def commit_if(
                     _begin(tx)
                 with _guarded(tx) as sent:
                     result = writes(tx)
-                if inspect.iscoroutine(result):
-                    result.close()
-                    raise TypeError(
-                        "a coroutine function needs a client for asyncio; nothing was changed"
-                    )
+                _check_finished(result)
                 if _may_have_unwatched(tx, sent):
                     tx.immediate_execute_command("WATCH", key)
                     # redis-py's cache refuses a read without `keys`.
@@ -117,8 +114,10 @@ async def commit_if_async(
                 if not watches:
                     _begin(tx)
                 with _guarded(tx) as sent:
-                    if inspect.iscoroutine(result := writes(tx)):
+                    if inspect.isawaitable(result := writes(tx)):
                         await result
+                    else:
+                        _check_finished(result)
                 if _may_have_unwatched(tx, sent):
                     await tx.immediate_execute_command("WATCH", key)
                     if not _equals(await tx.immediate_execute_command("GET", key), old):
@@ -155,6 +154,17 @@ def _guarded(tx: Any) -> Iterator[set[str]]:
         yield sent
     finally:
         del tx.immediate_execute_command, tx.execute, tx.discard
+
+
+def _check_finished(result: object) -> None:
+    """Raise TypeError if the result of `writes` is work that nobody will do. The task would count as done
+    without its writes."""
+    if inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise TypeError("a coroutine function needs a client for asyncio; nothing was changed")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("queue the writes instead of returning a generator; nothing was changed")
 
 
 def _may_have_unwatched(tx: Any, sent: set[str]) -> bool:

@@ -1,0 +1,45 @@
+"""`quoit.once` with a function `writes` that has not finished its work when it returns."""
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import quoit
+
+
+def test_a_task_waits_for_the_future_that_queues_its_writes(tmp_path: Path) -> None:
+    async def count(tx: Any, key: str) -> None:
+        await asyncio.sleep(0)
+        tx.incr(key)
+
+    async def main() -> None:
+        db = quoit.connect_async(f"memory:{tmp_path.name}")
+        assert await quoit.once(db, 1, lambda tx: asyncio.gather(count(tx, "a"), count(tx, "b")))
+        assert await db.mget("a", "b") == [b"1", b"1"]
+
+    asyncio.run(main())
+
+
+def test_a_task_is_not_done_if_nobody_runs_its_writes(tmp_path: Path) -> None:
+    url = f"memory:{tmp_path.name}"
+    db = quoit.connect(url)
+
+    def generator(tx: Any) -> Any:
+        yield tx.incr("a")
+
+    async def async_generator(tx: Any) -> Any:
+        yield tx.incr("a")
+
+    async def main() -> None:
+        with pytest.raises(TypeError, match="asyncio"):
+            quoit.once(db, 1, lambda tx: asyncio.Future())
+        for writes in generator, async_generator:
+            with pytest.raises(TypeError, match="generator"):
+                quoit.once(db, 1, writes)
+            with pytest.raises(TypeError, match="generator"):
+                await quoit.once(quoit.connect_async(url), 1, writes)
+
+    asyncio.run(main())
+    assert db.keys() == []
