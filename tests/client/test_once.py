@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 
 import quoit
 
@@ -43,3 +44,31 @@ def test_a_task_is_not_done_if_nobody_runs_its_writes(tmp_path: Path) -> None:
 
     asyncio.run(main())
     assert db.keys() == []
+
+
+@pytest.mark.real
+def test_a_task_may_gather_its_reads(tmp_path: Path) -> None:
+    """They share one connection. If they overlapped, it would be closed, and the task would begin again."""
+    calls = 0
+
+    async def add(tx: Any) -> None:
+        nonlocal calls
+        calls += 1
+        assert calls == 1
+        values = await asyncio.gather(tx.get("a"), tx.get("b"))
+        tx.multi()
+        tx.set("sum", sum(map(int, values)))
+
+    async def fail(tx: Any) -> None:
+        await asyncio.gather(tx.llen("a"), tx.get("a"), tx.get("b"))
+
+    async def main() -> None:
+        async with quoit.connect_async(f"file:{tmp_path}/data?idle_s=1") as db:
+            await db.mset({"a": 1, "b": 2})
+            assert await quoit.once(db, 1, add, "a", "b")
+            with pytest.raises(redis.ResponseError, match="WRONGTYPE"):
+                await quoit.once(db, 2, fail, "a", "b")
+            assert asyncio.all_tasks() == {asyncio.current_task()}
+            assert await db.get("sum") == b"3"
+
+    asyncio.run(main())

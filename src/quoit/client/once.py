@@ -1,9 +1,10 @@
 """Writes that take effect once, however often a task is delivered. They commit together with a key that has
 the task's id, in one MULTI that watches this key."""
 
+import asyncio
 import inspect
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any, overload
 
 import redis
@@ -80,7 +81,7 @@ def commit_if(
                     return False
                 if not watches:
                     _begin(tx)
-                with _guarded(tx) as sent:
+                with _guarded(tx, tx.immediate_execute_command) as sent:
                     result = writes(tx)
                 _check_finished(result)
                 if _may_have_unwatched(tx, sent):
@@ -113,11 +114,12 @@ async def commit_if_async(
                     return False
                 if not watches:
                     _begin(tx)
-                with _guarded(tx) as sent:
-                    if inspect.isawaitable(result := writes(tx)):
-                        await result
-                    else:
-                        _check_finished(result)
+                async with _one_by_one(tx.immediate_execute_command) as run:
+                    with _guarded(tx, run) as sent:
+                        if inspect.isawaitable(result := writes(tx)):
+                            await result
+                        else:
+                            _check_finished(result)
                 if _may_have_unwatched(tx, sent):
                     await tx.immediate_execute_command("WATCH", key)
                     if not _equals(await tx.immediate_execute_command("GET", key), old):
@@ -129,11 +131,28 @@ async def commit_if_async(
             return True
 
 
+@asynccontextmanager
+async def _one_by_one(run: Callable[..., Any]) -> AsyncIterator[Callable[..., Any]]:
+    """Yield a function like `run` whose calls wait for each other. Reads that overlap, as those of
+    asyncio.gather do, would close the transaction's connection, and it would begin again for ever."""
+    turn = asyncio.Lock()
+
+    async def run_in_turn(*args: Any, **options: Any) -> Any:
+        async with turn:
+            return await run(*args, **options)
+
+    try:
+        yield run_in_turn
+    except Exception:
+        # If one read of `gather` fails, the others go on. They must end before the pool gets the connection.
+        async with turn:
+            raise
+
+
 @contextmanager
-def _guarded(tx: Any) -> Iterator[set[str]]:
+def _guarded(tx: Any, run: Callable[..., Any]) -> Iterator[set[str]]:
     """Refuse writes that would take effect without the key. A write to a watched key would even make the
-    transaction begin again for ever. Yields the names of the commands that have run at once."""
-    run = tx.immediate_execute_command
+    transaction begin again for ever. Yields the names of the commands that `run` has run at once."""
     sent: set[str] = set()
 
     def read(*args: Any, **options: Any) -> Any:
