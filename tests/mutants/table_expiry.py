@@ -124,4 +124,14 @@ EXPIRY_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_clock_errors.py::test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behind",
     ),
+    Mutant(
+        id="xC12",
+        what="a merge leaves receipts that are ahead of the shard's time",
+        module="quoit.shard.retiming",
+        function="retimed",
+        old="max(take.stamp_ms, now_ms)",
+        new="take.stamp_ms",
+        checks="test",
+        test="tests/unit/node/test_clock_errors.py::test_replies_are_dropped_although_the_clock_was_ahead_during_a_merge",
+    ),
 ]

@@ -137,7 +137,8 @@ def retimed(take: Take, now_ms: int, wall_ms: int) -> Take:
     take = msgspec.structs.replace(take, receipts=renewed(take.receipts, now_ms))
     by_ms = now_ms - max(take.stamp_ms, wall_ms)
     if abs(by_ms) <= SKEW_MS:
-        return take
+        # The next leader's time must not be before the receipts', or they and all later ones would stay.
+        return msgspec.structs.replace(take, stamp_ms=max(take.stamp_ms, now_ms))
     records = shifted(dict(take.records), by_ms)
     counts = dict(take.counts)
     for physical, raw in take.records:

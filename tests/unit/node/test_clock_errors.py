@@ -180,3 +180,25 @@ def test_a_write_is_recognized_after_a_merge_although_its_leaders_clock_was_behi
     other.ask("SET", taken, "v")
     count(again, 5, again=1)
     assert again.ask("INCR", given) == b":1\r\n"
+
+
+def test_replies_are_dropped_although_the_clock_was_ahead_during_a_merge():
+    """They may contain deleted values, which have to be erased."""
+    cluster = Cluster()
+    split(cluster)
+    key = key_in(cluster, 1)
+    client = Client(cluster, cluster.leader(1))
+    client.ask("SET", key, "secret")
+    count(client, 5)
+    client.ask("GETDEL", key)
+    wrong = cluster.clocks[cluster.leader(0)]
+    wrong.ahead_ms = 1000 * HOUR_MS
+    merge(cluster)
+    replica = cluster.nodes[cluster.move_leader(0)].replicas[0]
+    wrong.ahead_ms = 0
+    cluster.pass_s(1)
+    replica.drop_replies(500, cluster.clock.us)
+    cluster.pass_ms(100)
+    kept = [receipt for _, receipt in replica.engine.scan(*receipts.receipts_range(0))]
+    assert kept
+    assert not any(b"secret" in receipt for receipt in kept)
