@@ -281,4 +281,14 @@ TRANSACTION_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_spanning_merges.py::test_a_read_sees_one_moment_although_a_shard_splits_before_its_second_round",
     ),
+    Mutant(
+        id="xSP3",
+        what="SCRIPT FLUSH overtakes a script of its own pipeline",
+        module="quoit.node.fanout",
+        function="waits_for_pipeline",
+        old='origin.spec.name == "SCRIPT"',
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_order_of_scripts.py::test_a_flush_does_not_overtake_a_script_that_waits_for_a_lock",
+    ),
 ]

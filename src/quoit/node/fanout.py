@@ -23,7 +23,9 @@ from quoit.shard.items import Item, Origin
 from quoit.shard.replica import Replica
 from quoit.wire import resp
 
-__all__ = ["MOVED", "MOVING", "Dispatcher", "fan_out", "holds_pipeline", "led_here"]
+__all__ = [
+    "MOVED", "MOVING", "Dispatcher", "fan_out", "holds_pipeline", "led_here", "waits_for_pipeline",
+]  # fmt: skip
 
 
 MOVED = resp.error(SLOTS_MOVED)
@@ -213,6 +215,8 @@ class _Gather(_FanOut):
         self.missing = len(self.shards)
         if not self.shards:
             self._finish()
+        if session.under_way and spec.name == "SCRIPT":
+            session.hold()  # See `waits_for_pipeline`.
         guard = within(spec)
         for number, shard in enumerate(self.shards):
             low, high = slots[shard]
@@ -298,6 +302,13 @@ def holds_pipeline(item: Item) -> bool:
     """Whether the item is a part of a command for whose reply the later ones of its client have to wait."""
     origin = item.origin
     return type(origin) is _Gather and origin.spec.name in _REPEATED
+
+
+def waits_for_pipeline(item: Item) -> bool:
+    """Whether the item is a part of a command that starts when the earlier ones have their replies. All
+    shards of a node share one cache of scripts, so SCRIPT could overtake a script in another shard."""
+    origin = item.origin
+    return type(origin) is _Gather and origin.spec.name == "SCRIPT"
 
 
 class _Any(_FanOut):

@@ -12,7 +12,7 @@ import msgspec
 from quoit.base import limits
 from quoit.data.scripts.cache import TURN_US
 from quoit.data.table import COMMANDS, Spec
-from quoit.node.fanout import MOVED, holds_pipeline
+from quoit.node.fanout import MOVED, holds_pipeline, waits_for_pipeline
 from quoit.node.rerouting import is_gone, route_again
 from quoit.node.session import Pipeline, Session
 from quoit.shard.batch import BLOCKED, MOMENT, SPANNING
@@ -131,6 +131,8 @@ class Parking:
                 commands.start_aside(owner, item)
                 continue
             if not owner.may_run or (holds and owner.under_way):
+                break
+            if owner.under_way and waits_for_pipeline(item) and waiting[place - 1][0] != ticket:
                 break
             # All parts of a command leave together.
             holds = holds_pipeline(item) and (
