@@ -115,7 +115,7 @@ def use_the_demo(address, link):
     assert not stranger.get("/v1/session")["demo"]
     assert stranger.send("POST", "/v1/demo/n1/kill", {})[0] == 403
     assert browser.send("POST", "/v1/demo/n1/kill", {}, Quoit_Console=None)[0] == 415
-    assert "Ada" in browser.get(path_of(b"user:1"))["text"]
+    assert "Ada" in browser.get(path_of(b"demo:user"))["text"]
     port = browser.get("/v1/nodes/n1")["record"]["admin_port"]
     assert Browser(f"127.0.0.1:{port}").send("POST", "/v1/demo/n1/kill", {})[0] == 404
 

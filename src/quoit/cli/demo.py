@@ -331,7 +331,7 @@ class _Demo:
         if self.temporary:
             print("This cluster is temporary. It is deleted when you leave this prompt.")
         port = self.ports[0]
-        print(f"Try: redis-cli -p {port} get user:1\n{COMMANDS}")
+        print(f"Try: redis-cli -p {port} get demo:user\n{COMMANDS}")
         while True:
             try:
                 words = input("demo> ").split()

@@ -50,3 +50,17 @@ def test_the_demo_leaves_the_keys_and_the_running_nodes_of_a_cluster(
     assert dispatch(["demo", "--dir", str(tmp_path)]) == 0
     assert db.mget("user:1", "visits") == [b"mine", b"7"]
     assert running == {"n1", "n2"}
+
+
+def test_the_prompt_suggests_a_key_that_the_demo_has_written(
+    running: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:  # fmt: skip
+    db = quoit.connect(f"memory:{tmp_path.name}")
+    monkeypatch.setattr(demo, "connect", lambda port: db)
+    monkeypatch.setattr("builtins.input", lambda prompt: "bye")
+    part = demo._Demo(LocalCluster(tmp_path), temporary=False, stays=True)
+    part.ports = [1]
+    part._sample()
+    part._prompt(lambda: None)
+    assert db.get(capsys.readouterr().out.partition("redis-cli -p 1 get ")[2].split()[0])
