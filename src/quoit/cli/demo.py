@@ -100,10 +100,17 @@ def demo(
 
 @contextmanager
 def _stopping_new_nodes(cluster: LocalCluster) -> Iterator[None]:
-    """Afterwards, stop the cluster's nodes, except those that were running before."""
+    """Afterwards, stop the cluster's nodes, except those that were running before. If the demo ends early,
+    it may have killed one of those, which is then started again."""
     before = [node["id"] for node in cluster.nodes if cluster.running(node)]
     try:
         yield
+    except BaseException:
+        cluster.reload()
+        for node in cluster.nodes:
+            if node["id"] in before and not cluster.running(node):
+                cluster.launch(node)
+        raise
     finally:
         cluster.reload()
         cluster.stop_all([node for node in cluster.nodes if node["id"] not in before])

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 import quoit
+from quoit.base.errors import BadRequest
 from quoit.cli import demo
 from quoit.cli.cluster import LocalCluster
 from quoit.cli.main import dispatch
@@ -64,3 +65,20 @@ def test_the_prompt_suggests_a_key_that_the_demo_has_written(
     part._sample()
     part._prompt(lambda: None)
     assert db.get(capsys.readouterr().out.partition("redis-cli -p 1 get ")[2].split()[0])
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt(), BadRequest("no node knows a leader")])
+def test_a_demo_that_ends_early_starts_the_node_that_it_has_killed(
+    error: BaseException, running: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def kill_and_end(self: object, seconds: float) -> None:
+        running.remove("n1")
+        raise error
+
+    monkeypatch.setattr(LocalCluster, "launch", lambda self, node: running.add(node["name"]))
+    monkeypatch.setattr(demo, "_show_memory", lambda: None)
+    monkeypatch.setattr(demo, "_show_directory", lambda data: None)
+    monkeypatch.setattr(demo._Demo, "_sample", lambda self: None)
+    monkeypatch.setattr(demo._Demo, "_kill_and_check", kill_and_end)
+    assert dispatch(["demo", "--dir", str(tmp_path)]) != 0
+    assert running == {"n1", "n2"}
