@@ -137,6 +137,9 @@ class _Connection(http.client.HTTPConnection):
 
 def _place(admin: str) -> tuple[str, int]:
     address = admin.removeprefix("http://").removeprefix("https://")
+    if "@" in address:
+        # The password would be sent to a name server, as a part of the host.
+        raise ValueError(f"an admin address cannot contain a user or a password; {HOW_TO_GIVE}")
     host, _, port = address.rstrip("/").rpartition(":")
     if not host or not port.isdecimal():
         raise ValueError("this is not an address; write it as in 127.0.0.1:7400")

@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from quoit.cli.admin_client import AdminError, ask
+from quoit.cli.password import without_password
 from quoit.cli.shared import (
     AUTH,
     CONFLICT,
@@ -85,7 +86,7 @@ def ask_cluster(
                 at = admin = left.pop(0)
                 continue
             fail(
-                CONNECT, "CANNOT_CONNECT", f"no node answers at {at}: {error}",
+                CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(at)}: {error}",
                 HOW_TO_REACH, as_json=as_json,
             )  # fmt: skip
 

@@ -15,6 +15,7 @@ from quoit.base.version import VERSION
 from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster
+from quoit.cli.password import without_password
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, ClusterState
@@ -93,7 +94,7 @@ async def find_others(driver: Driver, join: str) -> None:
             logger.warning("join_ignored", join=join, reason=str(error))
             return
         except (OSError, ValueError) as error:
-            logger.debug("join_unanswered", join=join, reason=str(error))
+            logger.debug("join_unanswered", join=without_password(join), reason=str(error))
             await asyncio.sleep(_ASK_AGAIN_S)
             continue
         if status["cluster_id"] != driver.member.config.cluster_id:
@@ -149,7 +150,7 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
         try:
             known = ask(admin, f"/v1/nodes/{own}")["record"]
         except (AdminError, OSError, ValueError) as error:
-            logger.debug("removal_unconfirmed", asked=admin, reason=str(error))
+            logger.debug("removal_unconfirmed", asked=without_password(admin), reason=str(error))
             continue
         if known["state"] == REMOVED:
             continue  # It may not have the newest record.
@@ -212,8 +213,8 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
         raise BadRequest(f"the cluster does not let this node join: {error}") from None
     except (OSError, ValueError) as error:
         raise BadRequest(
-            f"no node of a cluster answers at {config.join}: {error}; give --join the admin address "
-            "of a running node, such as 127.0.0.1:7400"
+            f"no node of a cluster answers at {without_password(config.join)}: {error}; give --join the "
+            "admin address of a running node, such as 127.0.0.1:7400"
         ) from None
     # Store the address as well. If this start fails and the next one uses another address, the node then
     # knows that it has moved.

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from quoit.runtime.paths import expanded
 
-__all__ = ["HOW_TO_GIVE", "password_from_environment", "user_from_environment"]
+__all__ = ["HOW_TO_GIVE", "password_from_environment", "user_from_environment", "without_password"]
 
 HOW_TO_GIVE = "set QUOIT_PASSWORD_FILE or QUOIT_PASSWORD"
 
@@ -26,3 +26,11 @@ def password_from_environment() -> str:
 def user_from_environment() -> str:
     """The user that QUOIT_USER names, or `default`."""
     return os.environ.get("QUOIT_USER") or "default"
+
+
+def without_password(address: str) -> str:
+    """An address or a URL for messages, without the parts that may contain a password."""
+    scheme, slashes, rest = address.partition("://") if "://" in address else ("", "", address)
+    login, _, place = rest.rpartition("@")
+    # The last `@` may belong to a password in the query.
+    return scheme + slashes + ("..." if "password=" in login else place.partition("?")[0])

@@ -25,6 +25,7 @@ from quoit.cli.admin_client import AdminError, ask, fetch_authorities
 from quoit.cli.config import WORKER, ServeConfig, is_exposed, node_options, settled, typed
 from quoit.cli.credentials import known
 from quoit.cli.listening import known_cluster
+from quoit.cli.password import without_password
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
@@ -219,8 +220,8 @@ def _from_cluster(
         raise BadRequest(f"the cluster does not let this node join: {error}") from None
     except (OSError, ValueError) as error:
         raise BadRequest(
-            f"no node of a cluster answers with TLS at {config.join}: {error}; give --join the admin "
-            "address of a running node, as `quoit node token` prints it"
+            f"no node of a cluster answers with TLS at {without_password(config.join)}: {error}; give "
+            "--join the admin address of a running node, as `quoit node token` prints it"
         ) from None
     return {name: given[name] for name in missing}
 

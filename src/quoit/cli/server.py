@@ -12,7 +12,7 @@ import typer
 import quoit
 from quoit.cli.clients import call, connect_carefully, connect_url, is_verified
 from quoit.cli.credentials import known
-from quoit.cli.password import HOW_TO_GIVE
+from quoit.cli.password import HOW_TO_GIVE, without_password
 from quoit.cli.shared import (
     AUTH,
     CONNECT,
@@ -50,12 +50,6 @@ def _node_in(directory: str) -> str:
     return ""
 
 
-def _shown(url: str) -> str:
-    """The URL without the parts that may contain a password."""
-    scheme, slashes, rest = url.partition("://") if "://" in url else ("", "", url)
-    return scheme + slashes + rest.rpartition("@")[2].partition("?")[0]
-
-
 class Server:
     """A connection to one node. An error ends the command with the matching exit code. With `data_dir`, it
     goes to the socket in that directory, which needs no password. So it does if the password that it has
@@ -79,8 +73,8 @@ class Server:
             self.client = quoit.connect(url) if data_dir else connect(url)
         except ValueError as error:
             # The reason may quote a part of the password.
-            why = f": {error}" if _shown(url) == url else ""
-            fail(USAGE, "USAGE", f"{_shown(url)!r} is not an address{why}",
+            why = f": {error}" if without_password(url) == url else ""
+            fail(USAGE, "USAGE", f"{without_password(url)!r} is not an address{why}",
                  "write it as in redis://127.0.0.1:7379/0", as_json=as_json)  # fmt: skip
         except PermissionError as error:
             fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
@@ -110,7 +104,7 @@ class Server:
         except redis.ResponseError as error:
             self._refused(error)
         except redis.RedisError as error:
-            fail(CONNECT, "CANNOT_CONNECT", f"no answer from {_shown(self.url)}: {error}",
+            fail(CONNECT, "CANNOT_CONNECT", f"no answer from {without_password(self.url)}: {error}",
                  "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
                  as_json=self.as_json)  # fmt: skip
 

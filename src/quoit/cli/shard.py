@@ -7,6 +7,7 @@ from typing import Annotated, Any, NoReturn
 import typer
 
 from quoit.cli.cluster_client import ask_cluster
+from quoit.cli.password import without_password
 from quoit.cli.shard_work import Refused, Unreachable, ask_leader, carry_out, describe
 from quoit.cli.shared import (
     AUTH,
@@ -263,7 +264,7 @@ def _status(admin: str, as_json: bool) -> dict[str, Any]:
 
 
 def _no_answer(admin: str, error: Exception, as_json: bool) -> NoReturn:
-    fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {admin}: {error}",
+    fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(admin)}: {error}",
          HOW_TO_REACH, as_json=as_json)  # fmt: skip
 
 

@@ -1,12 +1,14 @@
 """What all commands share: running a typer application, exit codes, and the format of errors."""
 
 import json
+import re
 import sys
 from typing import Any, NoReturn
 
 import typer
 
 from quoit.cli.admin_client import fetch_status
+from quoit.cli.password import without_password
 
 __all__ = [
     "AUTH", "CONFLICT", "CONNECT", "FAILED", "HOW_TO_REACH", "NOT_FOUND", "OK", "UNAVAILABLE",
@@ -32,6 +34,7 @@ HOW_TO_REACH = (
 )
 """The hint for commands that got no answer from the admin API. The rest of the cluster may be well."""
 _RETRYABLE = (CONNECT, UNAVAILABLE)
+_ADDRESS = re.compile(r"\b\w+:\S*(@|password=)[^\s')]*")
 
 # These are UsageError and ClickException. Typer exports neither: since 0.29 it contains its own copy of
 # click, and older versions import the real one. Both are ancestors of BadParameter in every version.
@@ -72,7 +75,9 @@ def _show_usage_error(error: Any, as_json: bool) -> None:
         print(error.format_message(), file=sys.stderr)
         return
     path = error.ctx.command_path if error.ctx else "quoit"
-    _print_error(USAGE, "USAGE", error.format_message(), f"{path} --help", as_json)
+    # The message repeats a word that is in the wrong place.
+    message = _ADDRESS.sub(lambda found: without_password(found[0]), error.format_message())
+    _print_error(USAGE, "USAGE", message, f"{path} --help", as_json)
 
 
 def fail(code: int, kind: str, message: str, hint: str = "", *, as_json: bool = False) -> NoReturn:

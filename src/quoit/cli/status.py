@@ -7,6 +7,7 @@ import typer
 
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import size
+from quoit.cli.password import without_password
 from quoit.cli.security_status import security_lines
 from quoit.cli.shared import (
     AUTH,
@@ -45,7 +46,7 @@ def status(
     except PermissionError as error:
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=json)
     except (OSError, ValueError) as error:
-        fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {admin}: {error}",
+        fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(admin)}: {error}",
              HOW_TO_REACH, as_json=json)  # fmt: skip
     good, text = sentence(found)
     if json:

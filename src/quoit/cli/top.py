@@ -12,6 +12,7 @@ import typer
 from quoit.base.histogram import percentile_ms
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, size
 from quoit.cli.columns import aligned
+from quoit.cli.password import without_password
 from quoit.cli.shared import (
     AUTH,
     CONNECT,
@@ -80,7 +81,7 @@ def _fetch_all(admin: str, as_json: bool) -> dict[int, Sample]:
     except PermissionError as error:
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
     except (OSError, ValueError) as error:
-        fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {admin}: {error}",
+        fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(admin)}: {error}",
              HOW_TO_REACH, as_json=as_json)  # fmt: skip
     found = {first["node_id"]: (time.monotonic(), first)}
     for peer in first["peers"]:

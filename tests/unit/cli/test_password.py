@@ -1,6 +1,7 @@
 """Where the commands take the password from, and what they say when a node refuses it."""
 
 import json
+import socket
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -10,6 +11,7 @@ from typing import Any
 import pytest
 import redis
 
+from quoit.cli import serve
 from quoit.cli.clients import connect_url
 from quoit.cli.main import dispatch
 
@@ -118,3 +120,34 @@ def test_kv_says_how_to_give_a_password(
     error = json.loads(capsys.readouterr().err)["error"]
     assert error["message"] == "wrong or missing password"
     assert "QUOIT_PASSWORD_FILE" in error["hint"] and "redis://:PASSWORD@" in error["hint"]
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "redis://:hunter2@127.0.0.1:{}/0",
+        "http://ada:hunter2@127.0.0.1:{}",
+        "ada:hunter2@127.0.0.1:{}",
+        "redis://127.0.0.1:{}/0?password=a@hunter2",
+    ],
+)
+@pytest.mark.parametrize(
+    "words",
+    ["status --admin", "top --admin", "shard ls --admin", "node ls --admin", "kv get k --url",
+     "status", "serve --join"],
+)  # fmt: skip
+def test_no_error_repeats_the_password_in_an_address(
+    words: str, address: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+) -> None:  # fmt: skip
+    asked = []
+
+    def unknown(host: str, *_: object) -> None:
+        asked.append(host)
+        raise socket.gaierror
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(socket, "getaddrinfo", unknown)
+    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
+    assert dispatch([*words.split(), address.format(7400)]) != 0
+    assert "hunter2" not in f"{capsys.readouterr()} {asked}"
