@@ -12,8 +12,9 @@ import redis
 import typer
 
 from quoit.cli.clients import connect_url
+from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.server import Server
-from quoit.cli.shared import USAGE, fail, new_app, print_json, run_app
+from quoit.cli.shared import AUTH, USAGE, fail, new_app, print_json, run_app
 
 __all__ = ["main"]
 
@@ -35,7 +36,11 @@ def bench(
     if url.startswith("file:"):
         fail(USAGE, "USAGE", "quoit bench needs the address of a node, such as redis://127.0.0.1:7379/0",
              as_json=json)  # fmt: skip
-    Server(url, json).call("PING")
+    server = Server(url, json)
+    server.call("PING")
+    if server.url != url:
+        # Only the socket in the node's directory has answered, and the clients would all be refused.
+        fail(AUTH, "UNAUTHENTICATED", "wrong or missing password", HOW_TO_GIVE, as_json=json)
     rows = [_phase(name, url, clients, pipeline, seconds, size) for name in ("SET", "GET")]
     if json:
         print_json("Bench", rows)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import redis
 
-from quoit.cli import serve
+from quoit.cli import bench, serve, server
 from quoit.cli.clients import connect_url
 from quoit.cli.main import dispatch
 
@@ -151,3 +151,18 @@ def test_no_error_repeats_the_password_in_an_address(
     monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
     assert dispatch([*words.split(), address.format(7400)]) != 0
     assert "hunter2" not in f"{capsys.readouterr()} {asked}"
+
+
+def test_bench_does_not_measure_with_a_password_that_no_longer_works(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def refuse(*_: object) -> None:
+        raise redis.AuthenticationError
+
+    client = redis.Redis()
+    monkeypatch.setattr(client, "execute_command", refuse)
+    monkeypatch.setattr(server, "connect_url", lambda url: client)
+    # Other commands go on through the socket in the node's directory.
+    monkeypatch.setattr(server.Server, "_own_node", lambda self: "memory:bench")
+    monkeypatch.setattr(bench, "_phase", lambda *_: {})
+    assert dispatch(["bench", "--json"]) == 7
