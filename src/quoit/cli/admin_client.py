@@ -141,7 +141,7 @@ def _place(admin: str) -> tuple[str, int]:
         # The password would be sent to a name server, as a part of the host.
         raise ValueError(f"an admin address cannot contain a user or a password; {HOW_TO_GIVE}")
     host, _, port = address.rstrip("/").rpartition(":")
-    if not host or not port.isdecimal():
+    if not host or not port.isdecimal() or int(port) > 65_535:
         raise ValueError("this is not an address; write it as in 127.0.0.1:7400")
     return host.strip("[]"), int(port)
 

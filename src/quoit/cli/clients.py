@@ -20,13 +20,15 @@ from quoit.client.place import NODES, parse
 from quoit.client.pool import Pool
 from quoit.runtime.tls import NEEDS_TLS
 
-__all__ = ["call", "connect", "connect_carefully", "connect_url", "is_verified"]
+__all__ = ["as_typed", "call", "connect", "connect_carefully", "connect_url", "is_verified"]
 
 ANSWER_S = 8.0
 """Longer than a node waits to learn the outcome of a write."""
 CONNECT_S = 2.0
 _REDIS_PORT = 6379
 """Where redis-py connects if a URL has no port."""
+_ESCAPED = re.compile("[\udc80-\udcff]")
+"""How Python represents the bytes that it could not decode."""
 
 
 def connect(port: int) -> redis.Redis:
@@ -48,11 +50,19 @@ def connect_url(url: str) -> redis.Redis:
     found: redis.Redis = redis.Redis.from_url(
         url,
         # A node that needs no password refuses one that comes without a user name.
-        **({"username": user_from_environment(), "password": password} if password else {}),
+        **(
+            {"username": user_from_environment(), "password": as_typed(password)}
+            if password
+            else {}
+        ),
         socket_timeout=ANSWER_S,
         socket_connect_timeout=CONNECT_S,
         retry=_never(),
     )
+    # The URL may be that of a program, with options that only `quoit.connect` knows or that commands
+    # cannot use.
+    for name in ("wait", "max_age", "decode_responses"):
+        found.connection_pool.connection_kwargs.pop(name, None)
     if verified:
         found.connection_pool.connection_class = _Verified
     return found
@@ -75,7 +85,7 @@ def connect_carefully(url: str) -> redis.Redis:
     password = None if place.options.get("password") else given()
     options: dict[str, Any] = {"connection_class": _VerifiedNode} if verified else {}
     if password:
-        options |= {"username": user_from_environment(), "password": password}
+        options |= {"username": user_from_environment(), "password": as_typed(password)}
     return Pool.client(f"{scheme}:{rest}", **options)
 
 
@@ -139,6 +149,11 @@ class _VerifiedNode(TlsNodeConnection, _Verified):
 def is_verified(pool: redis.ConnectionPool) -> bool:
     """Whether these connections reach only nodes of the authorities in credentials.py."""
     return pool.connection_class in (_Verified, _VerifiedNode)
+
+
+def as_typed(word: Any) -> Any:
+    """The bytes of a word from the command line or the environment that is not UTF-8; else the word."""
+    return os.fsencode(word) if isinstance(word, str) and _ESCAPED.search(word) else word
 
 
 def call(client: redis.Redis, *words: Any) -> Any:

@@ -86,8 +86,12 @@ class LocalCluster:
             self.data = json.loads(self.file.read_text())
         except FileNotFoundError:
             self.data = {}
-        except (OSError, json.JSONDecodeError) as error:
+        except (OSError, ValueError) as error:
             raise BadRequest(f"{self.file} cannot be read: {error}") from None
+        if not isinstance(self.data, dict) or (
+            "nodes" in self.data and "cluster_id" not in self.data
+        ):
+            raise BadRequest(f"{self.file} was not written by `quoit local`; choose another --dir")
         for node in self.nodes:
             # The directory may have been moved since the file was written.
             node["data"] = str(self.directory / node["name"])
@@ -270,7 +274,7 @@ class LocalCluster:
         pid = node["pid"]
         if not pid:
             return False
-        return node["data"].encode() in _arguments(pid) and _state(pid) not in ("Z", "")
+        return os.fsencode(node["data"]) in _arguments(pid) and _state(pid) not in ("Z", "")
 
     def start(self, timeout_s: float = START_S) -> None:
         """Start every member that does not run, and wait until all of them know a leader for every shard.

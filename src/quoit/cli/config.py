@@ -302,10 +302,17 @@ def typed(given: dict[str, Any]) -> ServeConfig:
         if values.get(f"{key}_file"):
             values[key] = _read(str(values[f"{key}_file"])).strip()
     _fill_from_own_entry(values)
+    for key in ("name", "cluster_id"):
+        if not _is_utf8(str(values.get(key, ""))):
+            raise BadRequest(f"{key} must be UTF-8")
     try:
         return msgspec.convert(values, ServeConfig, strict=False)
-    except msgspec.ValidationError as error:
+    except (msgspec.ValidationError, UnicodeError) as error:
         raise BadRequest(f"a setting is invalid: {error}") from None
+
+
+def _is_utf8(text: str) -> bool:
+    return text.encode("utf-8", "replace").decode() == text
 
 
 def _override(values: dict[str, Any], by: dict[str, Any]) -> None:

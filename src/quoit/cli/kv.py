@@ -11,6 +11,7 @@ from quoit.cli.shared import (
     CONFLICT,
     NOT_FOUND,
     fail,
+    finite,
     new_app,
     print_json,
     run_app,
@@ -49,7 +50,9 @@ def _shown(value: bytes) -> dict[str, str]:
 def put(
     key: str,
     value: Annotated[str, typer.Argument(help="The value, or - to read standard input.")],
-    ttl: Annotated[float, typer.Option(min=0, help="Expire after so many seconds; 0: never.")] = 0,
+    ttl: Annotated[
+        float, typer.Option(min=0, callback=finite, help="Expire after so many seconds; 0: never.")
+    ] = 0,
     if_absent: Annotated[
         bool, typer.Option("--if-absent", help="Fail with exit code 5 if the key exists.")
     ] = False,

@@ -133,7 +133,7 @@ def _bind(config: ServeConfig, name: str, above: int, sockets: Sockets, *, must:
     port = getattr(config, name) + above
     try:
         sockets[port] = bind(host, port)
-    except (OSError, OverflowError) as error:
+    except (OSError, OverflowError, UnicodeError) as error:
         taken = isinstance(error, OSError) and error.errno == errno.EADDRINUSE
         if taken and not must:
             return False

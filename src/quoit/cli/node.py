@@ -56,7 +56,7 @@ def _seen(one: dict[str, Any]) -> str:
 @app.command()
 def info(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     """Show a node's addresses, state, zone, weight and version."""
-    one = ask_cluster(admin, f"/v1/nodes/{quote(node, safe='')}", as_json=json)
+    one = ask_cluster(admin, _path(node), as_json=json)
     if json:
         print_json("Node", one)
         return
@@ -76,8 +76,12 @@ def info(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     print(f"  version   {record['version'] or 'not known yet'}")
 
 
+def _path(node: str) -> str:
+    return "/v1/nodes/" + quote(node, safe="", errors="surrogateescape")
+
+
 def _change(admin: str, node: str, action: str, body: dict[str, Any], as_json: bool) -> Any:
-    return ask_cluster(admin, f"/v1/nodes/{quote(node, safe='')}/{action}", body, as_json=as_json)
+    return ask_cluster(admin, f"{_path(node)}/{action}", body, as_json=as_json)
 
 
 def _done(record: dict[str, Any], text: str, as_json: bool) -> None:

@@ -51,7 +51,7 @@ def repair(
     Without --accept-loss, no acknowledged write is given up: the command only says what is missing.
     A node with peers needs no repair. Start it, and the others bring it up to date."""
     directory = Path(expanded(str(directory)))
-    if not (directory / "nodes.json").exists():
+    if not os.path.exists(directory / "nodes.json"):
         fail(
             NOT_FOUND,
             "NO_DIRECTORY",

@@ -82,9 +82,9 @@ def serve(
             settings = joined(settings)
             options = protection.options(settings)
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
-    except QuoitError as error:
+    except (QuoitError, OSError) as error:
         print(f"quoit: {error}", file=sys.stderr)
-        return FAILED if isinstance(error, Unusable) else USAGE
+        return FAILED if isinstance(error, Unusable | OSError) else USAGE
     if settings.workers > 1:
         from quoit.cli.workers import run_workers
 

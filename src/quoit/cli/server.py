@@ -10,7 +10,7 @@ import redis
 import typer
 
 import quoit
-from quoit.cli.clients import call, connect_carefully, connect_url, is_verified
+from quoit.cli.clients import as_typed, call, connect_carefully, connect_url, is_verified
 from quoit.cli.credentials import known
 from quoit.cli.password import HOW_TO_GIVE, without_password
 from quoit.cli.shared import (
@@ -72,10 +72,7 @@ class Server:
             connect = connect_carefully if careful or url.startswith("file:") else connect_url
             self.client = quoit.connect(url) if data_dir else connect(url)
         except ValueError as error:
-            # The reason may quote a part of the password.
-            why = f": {error}" if without_password(url) == url else ""
-            fail(USAGE, "USAGE", f"{without_password(url)!r} is not an address{why}",
-                 "write it as in redis://127.0.0.1:7379/0", as_json=as_json)  # fmt: skip
+            self._bad_url(error)
         except PermissionError as error:
             fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
 
@@ -83,7 +80,10 @@ class Server:
         """The reply to one command."""
         with self.failing():
             try:
-                return call(self.client, *words)
+                return call(self.client, *map(as_typed, words))
+            except (TypeError, ValueError) as error:
+                # redis-py looks at the options of a URL only when it connects.
+                self._bad_url(error)
             except redis.AuthenticationError:
                 if not (node := self._own_node()):
                     raise
@@ -107,6 +107,13 @@ class Server:
             fail(CONNECT, "CANNOT_CONNECT", f"no answer from {without_password(self.url)}: {error}",
                  "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
                  as_json=self.as_json)  # fmt: skip
+
+    def _bad_url(self, error: Exception) -> NoReturn:
+        shown = without_password(self.url)
+        # The reason may quote a part of the password.
+        why = f": {error}" if shown == self.url else "; check its password and its options"
+        fail(USAGE, "USAGE", f"{shown!r} is not an address{why}",
+             "write it as in redis://127.0.0.1:7379/0", as_json=self.as_json)  # fmt: skip
 
     def _own_node(self) -> str:
         """The address of the directory whose authority has verified the node, if nobody has named a user."""

@@ -24,13 +24,13 @@ def settings(
 ) -> None:
     """Show the cluster's settings, or change one. Example: quoit settings dead_after_s 120"""
     found: dict[str, Any] = ask_cluster(admin, "/v1/settings", as_json=json)
-    if name and name not in found:
+    if (name or value is not None) and name not in found:
         near = did_you_mean(name, found)
         fail(NOT_FOUND, "NO_SUCH_SETTING", f"there is no setting {name!r}.{near}",
              "quoit settings", as_json=json)  # fmt: skip
     if value is not None and isinstance(found.get(name), str):
         found = ask_cluster(admin, "/v1/settings", {name: value}, as_json=json)
-    elif value:
+    elif value is not None:
         new = _value(value)
         if type(new) is not type(found[name]):
             wanted = "on or off" if isinstance(found[name], bool) else "a whole number"

@@ -12,7 +12,7 @@ from quoit.cli.password import without_password
 
 __all__ = [
     "AUTH", "CONFLICT", "CONNECT", "FAILED", "HOW_TO_REACH", "NOT_FOUND", "OK", "UNAVAILABLE",
-    "UNHEALTHY", "USAGE", "fail", "fetch_status", "new_app", "print_json", "run_app",
+    "UNHEALTHY", "USAGE", "fail", "fetch_status", "finite", "new_app", "print_json", "run_app",
 ]  # fmt: skip
 
 # docs/reference/cli.md publishes these numbers, so their meaning must not change.
@@ -49,6 +49,13 @@ def new_app(text: str = "", *, group: bool = False) -> typer.Typer:
         help=text, add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False,
         no_args_is_help=group,
     )  # fmt: skip
+
+
+def finite(seconds: float) -> float:
+    """The callback for an option that is a time. It refuses one whose milliseconds exceed 64 bits."""
+    if seconds * 1000 >= 2**63:
+        raise typer.BadParameter("this time is too long")
+    return seconds
 
 
 def run_app(app: typer.Typer, argv: list[str], name: str) -> int:

@@ -19,6 +19,7 @@ from quoit.cli.shared import (
     HOW_TO_REACH,
     fail,
     fetch_status,
+    finite,
     new_app,
     print_json,
     run_app,
@@ -34,17 +35,21 @@ Sample = tuple[float, dict[str, Any]]
 """A time in seconds, and a node's status at that time."""
 
 _TIMEOUT_S = 0.8
+_INTERVAL_MAX_S = 1e9
+"""`time.sleep` refuses much longer times."""
 
 
 @app.command()
 def top(
     admin: Admin = DEFAULT,
-    interval: Annotated[float, typer.Option(help="Seconds between updates.")] = 1.0,
+    interval: Annotated[
+        float, typer.Option(callback=finite, help="Seconds between updates.")
+    ] = 1.0,
     once: Annotated[bool, typer.Option("--once", help="Print one table and exit.")] = False,
     json: AsJson = False,
 ) -> None:
     """Show what each node does, and update the table until you press Ctrl-C."""
-    interval = max(0.2, interval)
+    interval = min(max(0.2, interval), _INTERVAL_MAX_S)
     before = _fetch_all(admin, json)
     if once or json or not sys.stdout.isatty():
         while True:

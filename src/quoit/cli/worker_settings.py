@@ -161,6 +161,8 @@ class _Machine(msgspec.Struct, forbid_unknown_fields=True):
 def check_directory(config: ServeConfig) -> bool:
     """Whether DATA_DIR already has data of these workers. Raises BadRequest if it belongs to other workers or
     to a single node. Starting would then leave out nodes that have data, or create new ones beside them."""
+    if not config.data_dir and config.workers == 1:
+        raise BadRequest("data_dir is empty; name a directory, or leave the setting out")
     place = Path(config.data_dir)
     if config.workers > 1 and (place / "node.json").exists():
         raise BadRequest(
