@@ -5,6 +5,7 @@ import inspect
 import os
 import sys
 from functools import partial
+from pathlib import Path
 from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
 
 import typer
@@ -12,6 +13,7 @@ import typer
 from quoit.base.errors import QuoitError
 from quoit.cli.auto_join import placed
 from quoit.cli.config import ServeConfig, merged, settled
+from quoit.cli.foreign_data import keep_foreign_data
 from quoit.cli.join import joined
 from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, open_ports
@@ -78,6 +80,7 @@ def serve(
         else:
             check_directory(settings)
             settings, sockets = open_ports(settings, values)
+            keep_foreign_data(Path(settings.data_dir), _warn)
             protection.save()
             settings = joined(settings)
             options = protection.options(settings)

@@ -1,0 +1,37 @@
+"""What `quoit serve` does with a folder `data` that was in its directory before."""
+
+from pathlib import Path
+
+import pytest
+
+from quoit.cli import process, serve
+from quoit.cli.main import dispatch
+
+
+def start(directory: Path, names: list[str], monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Create these files, and start a node until it would open its engine. Returns the files then."""
+    (directory / "data").mkdir()
+    for name in names:
+        (directory / name).touch()
+    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
+    monkeypatch.setattr(process, "run_node", lambda *_: 0)
+    assert dispatch(["serve", "--data-dir", str(directory)]) == 0
+    return sorted(str(one.relative_to(directory)) for one in directory.rglob("*") if one.is_file())
+
+
+def test_a_folder_that_would_pass_for_a_damaged_engine_is_kept(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    found = start(tmp_path, ["data/2024.log", "data/x.csv"], monkeypatch)
+    assert found == ["data.before-quoit-1/2024.log", "data.before-quoit-1/x.csv"]
+    assert "data.before-quoit-1" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    "names",
+    [["data/x.csv"], ["data/1.sst", "data/MANIFEST-000005"], ["data/1.sst", "node.json.copy"]],
+)
+def test_a_harmless_folder_and_the_engine_of_a_node_stay(
+    names: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert start(tmp_path, names, monkeypatch) == names
