@@ -6,7 +6,9 @@ of the atomic batches that were written.
 
 RocksDB merges a new table before older ones that it does not overlap. An applied index must not get ahead of
 its data like that, because a salvage may leave out new tables and replay the log from that index. So each
-batch with a record of the node also deletes a key behind all data, and its table overlaps all that have any.
+batch with a record of the node also deletes an unused key just behind all keys that were written since the
+previous such batch. Its table then overlaps the tables with these keys, and all others with records of the
+node. A key behind all data would do as well, but then each merge would write unchanged data again, too.
 
 This adapter relies on the following facts. Tests check each of them:
   - A cursor from `iter()` sees the data as they were when it was created, even after later seeks.
@@ -89,6 +91,8 @@ _OWN_END = b'"'
 """The keys of the node's own records are less than this."""
 _BEHIND_ALL = b"y"
 """No record has this key or a greater one."""
+_SLOT_BYTES = 4
+"""The key of a page begins with so many bytes for its kind, database and slot."""
 
 
 class RocksEngine:
@@ -98,6 +102,8 @@ class RocksEngine:
     _deleted  the same for the marks of deleted records; _deleted_before: before the last flush began
     _deletions  how many records were deleted since the last compaction of all tables began
     _dropped  the deleted ranges whose data may still be on the disk. `compact` clears it in another thread
+    _greatest  the greatest key that was written since the last batch with a record of the node. For an
+              earlier process, the greatest key with which one of its new tables begins
     _step_bytes  how much room RocksDB needs to compact small tables, a few at a time
     _step_tables  how many tables it compacts at a time, except while all of them are merged
     _pause_s  when the next compaction may begin on a full disk
@@ -169,6 +175,7 @@ class RocksEngine:
         self._written = self._flushed = self._deleted = self._deleted_before = 0
         self._deletions = 0
         self._dropped: dict[tuple[bytes, bytes], None] = {}
+        self._greatest = max(self._new_starts(), default=b"!")
         self._lacked = 0
         self._step_bytes = (_STEP_TABLES + 1) * table_bytes
         self._pause_s = 0.0
@@ -215,6 +222,7 @@ class RocksEngine:
             for low, high in ranges:
                 batch.delete_range(low, high)
                 self._dropped[low, high] = None
+                self._greatest = max(self._greatest, low)
                 self._lacked = 0
             for key, value in items.items():
                 if value is None:
@@ -227,8 +235,11 @@ class RocksEngine:
                         batch.delete_range(*dropped)
                 else:
                     put(key, value)
-            if items and min(items) < _OWN_END:
-                delete(_BEHIND_ALL)
+            if items:
+                self._greatest = max(self._greatest, *items)
+                if min(items) < _OWN_END:
+                    delete(_unused_behind(self._greatest))
+                    self._greatest = b"!"
         size = batch.size_in_bytes()
         self._written += size
         self._hold_back(size)
@@ -365,10 +376,14 @@ class RocksEngine:
         if self._step_tables != _STEP_TABLES:
             self._set_options(max_compaction_bytes=str(tables * self._table_size))
 
+    def _new_starts(self) -> list[bytes]:
+        """The first key of each new table."""
+        return [table["start_key"] for table in self._db.live_files() if table["level"] == 0]
+
     def _merge_new(self) -> None:
         """Merge the new tables with the next level. They can only be merged all at once."""
         free = self._free_bytes()
-        new = [table["start_key"] for table in self._db.live_files() if table["level"] == 0]
+        new = self._new_starts()
         if new and _fits(self._largest_step(), free):
             options: Any = CompactOptions()
             options.set_exclusive_manual_compaction(False)
@@ -506,6 +521,14 @@ class RocksEngine:
                 # What could not be flushed is still in the node's log.
                 if not (self._interrupted or isinstance(translated, DiskFull)):
                     raise translated from error
+
+
+def _unused_behind(key: bytes) -> bytes:
+    """A key behind `key` that is too short for any record (data/keys.py). It begins the next slot if `key` is
+    that of a page, and otherwise the next kind of keys."""
+    size = _SLOT_BYTES if key[:1] == b"s" and len(key) > _SLOT_BYTES else 1
+    behind = int.from_bytes(min(key, _BEHIND_ALL)[:size], "big") + 1
+    return min(behind.to_bytes(size, "big"), _BEHIND_ALL)
 
 
 def _with_margin(step: int) -> int:

@@ -8,8 +8,13 @@ import pytest
 
 from quoit.runtime.salvage import leave_out_newest
 from quoit.shard.state import ShardState, encode_state, state_key
+from quoit.storage.api import Group
 from quoit.storage.engine import RocksEngine
 from tests.unit.runtime.test_salvage import flush_state, log_between, salvaged
+
+
+def page_in(slot: int) -> bytes:
+    return b"s\0" + slot.to_bytes(2, "big") + b"\xff" * 13
 
 
 @pytest.mark.parametrize("has_state", [False, True])
@@ -30,3 +35,41 @@ def test_a_state_record_is_never_merged_before_the_data_that_it_counts(
         engine._merge_new()
         assert not engine.new_tables()
     assert salvaged(leave_out_newest(data, log_between(2, 2)) or data)[b"m2"] == b"new"
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(
+    "group",
+    [([], {b"m": b"1"}), ([], {page_in(255): None}), ([], {b"x1": b""}), ([(b"s1", b"s2")], {})],
+)
+def test_no_later_state_record_passes_over_a_table(
+    tmp_path: Path, group: Group, restarts: bool
+) -> None:
+    engine = RocksEngine(str(tmp_path))
+    flush_state(engine, 1, {})
+    engine._merge_new()
+    engine.write([group])
+    engine.flush()
+    if restarts:
+        engine.close()
+        engine = RocksEngine(str(tmp_path))
+    with closing(engine):
+        engine.write([([], {b"#1": b""}), ([], {state_key(1): encode_state(ShardState())})])
+        engine.flush()
+        flush_state(engine, 2, {})
+        engine._merge_new()
+        assert not engine.new_tables()
+
+
+@pytest.mark.parametrize("key", [b"m1", b"r1", page_in(7)])
+def test_small_writes_do_not_make_rocksdb_write_other_pages_again(
+    tmp_path: Path, key: bytes
+) -> None:
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        engine.write([([], {page_in(8): b"page"})])
+        engine.flush()
+        flush_state(engine, 1, {})
+        engine._merge_new()
+        flush_state(engine, 2, {key: b"1"})
+        (new,) = engine.new_tables()
+        assert {name: last for name, _, last in engine.tables()}[new] < page_in(8)
