@@ -343,4 +343,15 @@ MESSAGE_MUTANTS = [
         test="tests/unit/node/test_channels.py::"
         "test_a_message_neither_overtakes_those_that_wait_nor_reaches_a_later_subscriber",
     ),
+    Mutant(
+        id="xW46",
+        what="an UNSUBSCRIBE overtakes the messages that wait for its client",
+        module="quoit.gateways.resp.subscriptions",
+        function="Subscriptions.holds",
+        old="if command not in _ENDING:",
+        new="if True:",
+        checks="test",
+        test="tests/unit/gateways/test_waiting_messages.py::"
+        "test_a_subscription_ends_after_the_messages_that_were_published_before",
+    ),
 ]

@@ -92,7 +92,7 @@ class RespConnection(Outlet):
     _wants_turn  whether one of them has asked for a turn of the node
     _ordered  (ticket, function): commands of the gateway that wait for the client's earlier ones
     _kept     the arguments of the gateway's commands that wait. The node's limits do not see them
-    _is_paused  whether the backlog waits for the end of a CLIENT PAUSE
+    _is_paused  whether the backlog waits for the end of a CLIENT PAUSE, or for the client's messages
     _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
     _large_waits  (ticket, bytes) of the large commands that may block, oldest first. Only the first one
                   without a reply can have begun; the node's limits cover the others
@@ -882,16 +882,19 @@ class RespConnection(Outlet):
 
     @property
     def is_paused(self) -> bool:
-        """Whether a command of this client waits for the end of a CLIENT PAUSE."""
+        """Whether a command of this client is held back (see `_is_held`)."""
         return self._is_paused
 
     def _is_held(self, spec: Spec) -> bool:
-        """Whether this command has to wait for the end of a CLIENT PAUSE. When the node stops, the client has
-        to learn at once that its commands do not run."""
-        return self._phase == OPEN and self.gateway.pause.holds(spec)
+        """Whether this command has to wait for the end of a CLIENT PAUSE, or for the client's messages. When
+        the node stops, the client has to learn at once that its commands do not run."""
+        return self._phase == OPEN and (
+            self.gateway.pause.holds(spec)
+            or (self.subscriptions is not None and self.subscriptions.holds(spec.name))
+        )
 
     def resume(self) -> None:
-        """Go on after a CLIENT PAUSE."""
+        """Go on with the command that was held back."""
         if self._is_paused:
             self._is_paused = False
             self._continue()

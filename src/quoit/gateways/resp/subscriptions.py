@@ -12,6 +12,8 @@ __all__ = ["Subscriptions", "confirmation", "message"]
 
 _KINDS = {b"subscribe": CHANNEL, b"psubscribe": PATTERN, b"ssubscribe": SHARDED}
 _MESSAGES = {CHANNEL: b"message", SHARDED: b"smessage"}
+_ENDING = frozenset(("PUNSUBSCRIBE", "QUIT", "RESET", "SUNSUBSCRIBE", "UNSUBSCRIBE"))
+"""The commands that end subscriptions."""
 _CHANNELS_MAX = 100_000
 _NAME_BYTES = 400
 """About what a subscription takes besides its name."""
@@ -35,15 +37,17 @@ class Subscriptions:
     names  channels and patterns, each with the letter of its kind (node/services/channels.py)
     memory  about how many bytes they take on this node
     _sharded  how many of them are sharded channels
+    _owed   what `Channels.taken` has to reach before the command that `holds` may run; None without one
     """
 
-    __slots__ = ("_connection", "_sharded", "memory", "names")
+    __slots__ = ("_connection", "_owed", "_sharded", "memory", "names")
 
     def __init__(self, connection: "RespConnection") -> None:
         self._connection = connection
         self.names: dict[bytes, None] = {}
         self.memory = 0
         self._sharded = 0
+        self._owed: int | None = None
 
     def __len__(self) -> int:
         return len(self.names)
@@ -51,6 +55,27 @@ class Subscriptions:
     def has_room(self, count: int) -> bool:
         """Whether the client may have so many more."""
         return len(self.names) + count <= _CHANNELS_MAX
+
+    def holds(self, command: str) -> bool:
+        """Whether the client's next command has to wait for the messages in the node's queue, because it
+        would end their subscriptions. The connection is resumed later."""
+        if command not in _ENDING:
+            return False
+        channels = self._connection.host.member.channels
+        if self._owed is None:
+            self._owed = channels.after_queue(self._resume)
+        if channels.taken >= self._owed:
+            self._owed = None
+        return self._owed is not None
+
+    def _resume(self) -> None:
+        # The client's commands may cause a turn, which must not begin in the middle of the node's tick.
+        connection = self._connection
+        soon = connection.gateway.intake.soon
+        if soon is None:
+            connection.resume()
+        else:
+            soon(connection.resume)
 
     def add(self, verb: bytes, words: list[bytes], proto: int) -> tuple[list[bytes], bytes]:
         """Subscribe to these. Returns the names that are new, and the reply."""

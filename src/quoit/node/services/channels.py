@@ -158,6 +158,7 @@ class Channels(Service):
     """clients  name -> its subscribers on this node, in the order in which they came -> the number of the
              change with which each has subscribed
     dropped  how many messages this process has given up (see `drop`)
+    taken    how many messages have left the queue
     _own     how many subscribers there are
     _peers   peer -> what is known of it. Releases up to f19666d never say anything
     _published  how many messages this process has had. A peer that it meets later has missed them
@@ -166,6 +167,7 @@ class Channels(Service):
     _waiting  (change, deadline, what to call): subscriptions that are not confirmed, the oldest first
     _queue   (name, text, `_changes` when it came): messages for this node's subscribers, the oldest first
     _queue_bytes  about how much memory they take
+    _behind  (what `taken` has to reach, what to call then), in rising order
     _spent_us  how long this node has delivered from the queue since the latest tick
     """
 
@@ -176,13 +178,14 @@ class Channels(Service):
         self.links = links
         self.shards = shards
         self.clients: dict[bytes, dict[Subscriber, int]] = {}
-        self.dropped = 0
+        self.dropped = self.taken = 0
         self._own = _Names()
         self._peers: dict[int, _Peer] = {}
         self._published = self._changes = self._overdue = 0
         self._waiting: deque[tuple[int, int, Callable[[], None]]] = deque()
         self._queue: deque[tuple[bytes, bytes, int]] = deque()
         self._queue_bytes = self._spent_us = 0
+        self._behind: deque[tuple[int, Callable[[], None]]] = deque()
         commands.publish = self.publish_all
         commands.drop_messages = self.drop
 
@@ -206,6 +209,14 @@ class Channels(Service):
         for name in names:
             self.clients.get(name, {}).pop(client, None)
         self._tell(names)
+
+    def after_queue(self, call: Callable[[], None]) -> int:
+        """If messages wait, call `call` at the first tick after their delivery. Returns what `taken` is
+        then."""
+        end = self.taken + len(self._queue)
+        if self._queue:
+            self._behind.append((end, call))
+        return end
 
     def publish(self, name: bytes, text: bytes) -> int:
         """Send a message to a channel. Returns how many subscriptions get it."""
@@ -314,6 +325,7 @@ class Channels(Service):
 
     def _deliver_next(self) -> None:
         name, text, change = self._queue.popleft()
+        self.taken += 1
         self._queue_bytes -= _QUEUED_BYTES + len(name) + len(text)
         self._deliver(name, text, change)
 
@@ -427,6 +439,7 @@ class Channels(Service):
 
     def _miss(self) -> None:
         """Messages were lost. Disconnect all subscribers, so that their programs learn of it."""
+        self.taken += len(self._queue)
         self._queue.clear()
         self._queue_bytes = 0
         for client in {client: None for found in self.clients.values() for client in found}:
@@ -449,6 +462,8 @@ class Channels(Service):
         messages were left out. Perhaps no later message would show them the gap."""
         self._spent_us = 0
         self._deliver_some()
+        while self._behind and self._behind[0][0] <= self.taken:
+            self._behind.popleft()[1]()
         if self._waiting:
             self._confirm(now_us)
         for number, peer in self._peers.items():
@@ -460,7 +475,7 @@ class Channels(Service):
     @property
     def in_a_hurry(self) -> bool:
         """See Service."""
-        return bool(self._waiting or self._queue)
+        return bool(self._waiting or self._queue or self._behind)
 
     def replica_changed(self, shard: int, now_us: int) -> None:
         """Let scripts know how many receivers a channel has."""
