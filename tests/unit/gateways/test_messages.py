@@ -217,3 +217,36 @@ def test_counting_subscribers_does_not_go_through_all_channels(
         expected = b"*4\r\n$4\r\nnews\r\n:%d\r\n$7\r\nsharded\r\n:%d\r\n" % (news, sharded)
         assert client.run("PUBSUB", word, "news", "sharded") == expected
     assert client.run("PUBSUB", "NUMPAT") == b":1\r\n"
+
+
+@pytest.mark.parametrize(
+    "sent",
+    [
+        encode("PUBLISH", "news", "a"),
+        encode("SET", "a", "1") + encode("PUBLISH", "news", "a"),
+        transaction("PUBLISH news a"),
+        transaction("SET a 1", "PUBLISH news a"),
+    ],
+    ids=["alone", "after a write", "transaction", "transaction that writes"],
+)
+def test_many_publishers_of_one_message_each_take_turns(
+    place: Place, listener: Client, monkeypatch: pytest.MonkeyPatch, sent: bytes
+) -> None:
+    writes = listener.transport.writes
+    monkeypatch.setattr("quoit.gateways.resp.intake.monotonic", lambda: 1 + 0.015 * len(writes))
+    passes: list[Callable[[], None]] = []
+    place.gateway.intake.soon = passes.append
+    place.client().send(encode("PUBLISH", "news", "b") * 30)
+    clients = [place.client() for _ in range(10)]
+    for client in clients:
+        client.send(sent)
+    place.host.turn()
+    assert len(writes) == 2
+    while passes:
+        before = len(writes)
+        passes.pop(0)()
+        place.host.turn()
+        assert len(writes) - before <= 2
+    assert writes[:20].count(PUSHED % b"a") == 10, "the pipeline does not keep them waiting"
+    assert len(writes) == 40
+    assert all(one.taken().endswith(b":1\r\n") and one.transport.reading for one in clients)

@@ -542,6 +542,7 @@ class RespConnection(Outlet):
         return self._gave_way
 
     def _next_pass(self) -> None:
+        self._look_at_clock()
         self._gave_way = False
         self.flush()
 
@@ -830,10 +831,12 @@ class RespConnection(Outlet):
         )
 
     def run_in_order(self, ticket: int, run: Callable[[], bytes]) -> bytes | None:
-        """Run a command of the gateway when all earlier commands of the client have their replies. Returns
-        its reply, or None if that comes later."""
+        """Run a command of the gateway when all earlier commands of the client have their replies, and a
+        pass of the event loop has time for it. Returns its reply, or None if that comes later."""
         session = self.session
-        if ticket < 0 or not (session.under_way or session.waiting or self._ordered):
+        if ticket < 0 or not (
+            session.under_way or session.waiting or self._ordered or self._give_way()
+        ):
             return run()
         self._ordered.append((ticket, run))
         return None
@@ -845,12 +848,10 @@ class RespConnection(Outlet):
         while self._ordered and not self._gave_way:
             ticket, run = self._ordered[0]
             at = self._slots.index(None, at)
-            if at != ticket - self._base:
+            if at != ticket - self._base or self._give_way():
                 break
             self._ordered.popleft()
             self.fill(ticket, run())
-            if self._ordered:
-                self._give_way()
         self._running = was_running
         if self._wants_turn:
             self._wants_turn = False

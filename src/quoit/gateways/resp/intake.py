@@ -2,12 +2,13 @@
 
 Many clients may send thousands of commands at the same time. If the node read all of them at once, it would
 send no heartbeats meanwhile. So after some time, the rest of what has arrived waits for the next pass.
-So does the rest of a pipeline that publishes, because each of its messages may have thousands of receivers.
+Messages have a time of their own, and even single ones wait, because each may have thousands of receivers.
 Pipelines that had to wait for something else, such as a leader, take their turns like new input.
 """
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from time import monotonic
 
 __all__ = ["PIPELINE_BYTES", "PIPELINE_COMMANDS", "Intake"]
@@ -20,43 +21,52 @@ PIPELINE_COMMANDS = 64
 """The same for commands that are parsed already."""
 
 
+_Soon = Callable[[Callable[[], None]], object]
+
+
 class Intake:
-    """soon     calls a function in the next pass of the event loop; None if there is no loop
-    _until_s  when this pass has read for long enough; 0 if it has not read a pipeline so far
-    _waiting  for each connection whose input waits, what lets it go on, in the order in which it arrived
-    """
+    """soon  calls a function in the next pass of the event loop; None if there is no loop"""
 
     def __init__(self) -> None:
-        self.soon: Callable[[Callable[[], None]], object] | None = None
-        self._until_s = 0.0
-        self._waiting: deque[Callable[[], None]] = deque()
+        self.soon: _Soon | None = None
+        self._pipelines = _Share()
+        self._messages = _Share()
 
     def must_wait(self, go_on: Callable[[], None]) -> bool:
         """Whether a connection has to keep its input until `go_on` is called."""
-        if self.soon is None or (self._has_time(self.soon) and not self._waiting):
+        share = self._pipelines
+        if self.soon is None or (share.has_time(self.soon) and not share.waiting):
             return False
-        self._waiting.append(go_on)
+        share.waiting.append(go_on)
         return True
 
     def give_way(self, go_on: Callable[[], None]) -> bool:
-        """Whether this pass has no time for more commands. Then the next one calls `go_on`."""
-        if self.soon is None or self._has_time(self.soon):
+        """Whether this pass has no time for more messages. Then a later one calls `go_on`."""
+        if self.soon is None or self._messages.has_time(self.soon):
             return False
-        self.soon(go_on)
+        self._messages.waiting.append(go_on)
         return True
 
-    def _has_time(self, soon: Callable[[Callable[[], None]], object]) -> bool:
+
+class _Share:
+    """The time that each pass has for one kind of work.
+
+    waiting   for each connection that waits, what lets it go on, in the order in which they came
+    _until_s  when this pass has worked for long enough; 0 if it has not begun
+    """
+
+    def __init__(self) -> None:
+        self.waiting: deque[Callable[[], None]] = deque()
+        self._until_s = 0.0
+
+    def has_time(self, soon: _Soon) -> bool:
         now_s = monotonic()
         if not self._until_s:
             self._until_s = now_s + PASS_S
-            soon(self._next_pass)
+            soon(partial(self._next_pass, soon))
         return now_s < self._until_s
 
-    def _next_pass(self) -> None:
+    def _next_pass(self, soon: _Soon) -> None:
         self._until_s = 0.0
-        if not self._waiting or self.soon is None:
-            return
-        self._until_s = monotonic() + PASS_S
-        self.soon(self._next_pass)
-        while self._waiting and monotonic() < self._until_s:
-            self._waiting.popleft()()
+        while self.waiting and self.has_time(soon):
+            self.waiting.popleft()()
