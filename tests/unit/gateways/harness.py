@@ -59,7 +59,8 @@ class FakeNode:
         # No peers, and no blocking commands.
         clock: Any = SimpleNamespace(now_us=lambda: 0)
         links: Any = SimpleNamespace(connected={}, busy=set())
-        shards: Any = SimpleNamespace(replicas={}, serving={0: None})
+        disk = SimpleNamespace(log=SimpleNamespace(volatile=False))
+        shards: Any = SimpleNamespace(replicas={}, serving={0: None}, disk=disk)
         self.leaders = SimpleNamespace(changes=0)
         self.slow_log = SlowLog()
         self.reads_anywhere = False

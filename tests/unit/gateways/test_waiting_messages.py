@@ -48,3 +48,23 @@ def test_an_unsubscribe_does_not_wait_for_later_messages(host: Host) -> None:
     while len(crowd.got) < 30:
         host.cluster.pass_ms(10)
     assert b"unsubscribe" in client.taken() and len(crowd.got) < 60
+
+
+@pytest.mark.parametrize("blocks", [False, True])
+def test_the_messages_of_a_client_that_has_gone_are_delivered_in_parts(
+    host: Host, monkeypatch: pytest.MonkeyPatch, blocks: bool
+) -> None:
+    crowd = Crowd(host.cluster, 1, b"cnews")
+    host.commands.load.target = 1000
+    monkeypatch.setattr(host.gateway.intake, "give_way", lambda go_on: bool(crowd.got))
+    client = host.client()
+    texts = [b"%d" % number for number in range(9)]
+    messages = b"".join(encode("PUBLISH", "news", text) for text in texts)
+    first = client.raw(encode("SET", "a", 1) + messages + encode("BLPOP", "jobs", 0) * blocks)
+    if blocks:
+        client.connection.eof_received()
+        assert first + client.taken() == b"+OK\r\n" + b":1\r\n" * 9
+    client.lost()
+    assert len(crowd.got) <= 5
+    host.cluster.pass_ms(300)
+    assert crowd.got == texts

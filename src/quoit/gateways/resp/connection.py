@@ -841,6 +841,11 @@ class RespConnection(Outlet):
         self._ordered.append((ticket, run))
         return None
 
+    @property
+    def takes_turns(self) -> bool:
+        """False while the client's messages are published all at once, because its connection ends."""
+        return self._phase < CLOSED and not self._gave_way
+
     def _run_ordered(self) -> None:
         at = 0
         # A turn in between could send replies, and so move the slots.

@@ -251,7 +251,7 @@ class Channels(Service):
         return receivers
 
     def publish_all(self, messages: list[Message]) -> None:
-        """Send what scripts have published."""
+        """Send messages whose publisher cannot be slowed down, such as those of scripts."""
         for name, text in messages:
             if self.shards.disk.log.volatile:
                 # A store in memory has no heartbeats to send, and gets no ticks while nobody calls it.

@@ -43,7 +43,11 @@ def publish(connection: "RespConnection", args: list[bytes], ticket: int) -> byt
         if ticket >= 0 and connection.session.given_up:
             return b"-ERR this connection is being closed; nothing was published\r\n"
         connection.kick()
-        return resp.integer(connection.host.member.channels.publish(kind + args[1], args[2]))
+        channels, name = connection.host.member.channels, kind + args[1]
+        if connection.takes_turns:
+            return resp.integer(channels.publish(name, args[2]))
+        channels.publish_all([(name, args[2])])
+        return resp.integer(channels.receivers(name))
 
     # Subscribers look at what the client has written before.
     return connection.run_in_order(ticket, run)
