@@ -1,7 +1,10 @@
 """Messages reach the subscribers of all nodes, in order, and nobody waits for one that was lost."""
 
+import random
+
 import pytest
 
+from quoit.data.glob import Glob
 from quoit.node.services.channels import Channels
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
@@ -502,3 +505,31 @@ def test_subscribers_get_all_messages_or_learn_that_too_many_have_waited(
         assert len(crowd.got) > 20
         cluster.pass_ms(100)
         assert crowd.got == _TEXTS and not crowd.missed
+
+
+def test_a_message_is_not_compared_with_the_patterns_of_all_other_users(cluster, monkeypatch):
+    users = [Subscriber(cluster, 2, b"puser:%d:*" % number) for number in range(100)]
+    cluster.run()
+    compared, matches = [], Glob.matches
+    monkeypatch.setattr(Glob, "matches", lambda *args: compared.append(args) or matches(*args))
+    assert publish(cluster, 1, b"cuser:7:mail") == 1
+    assert len(users[7].got) == 1 and len(compared) == 2
+
+
+@pytest.mark.parametrize("head", [b"", b"x" * 126])
+def test_a_message_reaches_each_matching_pattern_in_the_order_of_subscribing(cluster, head):
+    rng = random.Random(1)
+    client = Subscriber(cluster, 1)
+    patterns = []
+    for _ in range(500):
+        pattern = head + bytes(rng.choices(b"aab**?[]\\", k=rng.randrange(5)))
+        if pattern in patterns:
+            patterns.remove(pattern)
+            client.channels.unsubscribe(client, [b"p" + pattern])
+        else:
+            patterns.append(pattern)
+            client.subscribe(b"p" + pattern)
+        name = head + bytes(rng.choices(b"aab*\\", k=rng.randrange(5)))
+        client.got.clear()
+        assert client.channels.publish(b"c" + name, b"") == len(client.got)
+        assert [got[0] for got in client.got] == [p for p in patterns if Glob(p).matches(name)]

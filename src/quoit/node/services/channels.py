@@ -17,6 +17,7 @@ or from a batch. So a node delivers only for a short time between two ticks, and
 A name begins with a letter for its kind: "c" for a channel, "p" for a pattern, "s" for a sharded channel.
 """
 
+import re
 from collections import deque
 from collections.abc import Callable
 from typing import Protocol
@@ -28,6 +29,7 @@ from quoit.base.seams import Clock
 from quoit.data.glob import Glob
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
+from quoit.node.prefixes import Prefixes
 from quoit.node.service import Service, reader
 from quoit.node.shards import Shards
 
@@ -47,6 +49,8 @@ _QUEUE_BYTES_MAX = 64 * 1024 * 1024
 _QUEUED_BYTES = 150
 """About what a message takes in that queue besides its name and text."""
 
+_WILDCARD = re.compile(rb"[*?[\\]")
+"""Ends the part of a pattern that stands for itself."""
 _NAME_BYTES = 20
 """What a name takes in a message besides its text, at most."""
 
@@ -100,13 +104,17 @@ _read = reader(Wanted | Heard | Published)
 
 
 class _Names:
-    """How many subscribers a node has for each name."""
+    """How many subscribers a node has for each name.
 
-    __slots__ = ("channels", "patterns")
+    _prefixes  the names in `patterns`, each under its text before the first wildcard
+    """
+
+    __slots__ = ("_prefixes", "channels", "patterns")
 
     def __init__(self) -> None:
         self.channels: dict[bytes, int] = {}
         self.patterns: dict[bytes, tuple[Glob, int]] = {}
+        self._prefixes: Prefixes[bytes] = Prefixes()
 
     def set(self, name: bytes, count: int) -> None:
         """The node has so many subscribers for `name` now."""
@@ -115,17 +123,28 @@ class _Names:
                 self.channels[name] = count
             else:
                 self.channels.pop(name, None)
-        elif count:
+            return
+        prefix = _WILDCARD.split(name[1:], maxsplit=1)[0]
+        if count:
             self.patterns[name] = Glob(name[1:]), count
+            self._prefixes.add(prefix, name)
         else:
             self.patterns.pop(name, None)
+            self._prefixes.discard(prefix, name)
+
+    def matching(self, name: bytes) -> list[bytes]:
+        """The patterns that include the channel `name`, the oldest first."""
+        if not self.patterns or name[:1] != CHANNEL:
+            return []
+        word = name[1:]
+        candidates = self._prefixes.candidates(word)
+        return [pattern for pattern in candidates if self.patterns[pattern][0].matches(word)]
 
     def receivers(self, name: bytes) -> int:
         """How many subscriptions include the channel `name`."""
         found = self.channels.get(name, 0)
-        if self.patterns and name[:1] == CHANNEL:
-            matching = [count for glob, count in self.patterns.values() if glob.matches(name[1:])]
-            found += sum(matching)
+        for pattern in self.matching(name):
+            found += self.patterns[pattern][1]
         return found
 
     def all(self) -> dict[bytes, int]:
@@ -336,14 +355,12 @@ class Channels(Service):
         found: list[tuple[Subscriber, bytes | None]] = [
             (client, None) for client, since in clients.get(name, {}).items() if since <= change
         ]
-        if self._own.patterns and name[:1] == CHANNEL:
-            for pattern, (glob, _) in self._own.patterns.items():
-                if glob.matches(name[1:]):
-                    found += [
-                        (client, pattern[1:])
-                        for client, since in clients[pattern].items()
-                        if since <= change
-                    ]
+        for pattern in self._own.matching(name):
+            found += [
+                (client, pattern[1:])
+                for client, since in clients[pattern].items()
+                if since <= change
+            ]
         for client, pattern_text in found:
             client.receive(pattern_text, name, text)
         return len(found)
