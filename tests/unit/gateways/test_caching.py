@@ -325,3 +325,25 @@ def test_a_stream_that_was_named_during_the_wait_is_named_again_after_the_reply(
     writer.run("XADD", "s", "1-1", "field", "value")
     again = changed(b"s", b"t") if flushes else changed(b"s")
     assert reader.taken().endswith(b"value\r\n" + again)
+
+
+def test_a_changed_key_is_not_compared_with_the_prefixes_of_each_client(place: Place) -> None:
+    class Key(bytes):
+        comparisons = 0
+
+        def startswith(self, *args: Any) -> bool:
+            self.comparisons += 1
+            return super().startswith(*args)
+
+    prefixes = ["all:"] * 20 + [f"user:{number}:" for number in range(20)]
+    clients = [place.client() for _ in prefixes]
+    for client, prefix in zip(clients, prefixes, strict=True):
+        client.run("HELLO", "3")
+        client.run("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", prefix)
+    clients[0].run("CLIENT", "TRACKING", "OFF")
+    clients[1].run("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "user:0:")
+    shared, own = Key(b"all:a"), Key(b"user:0:a")
+    place.host.member.tracking._forget([shared, own])
+    expected = [b"", changed(shared, own), *[changed(shared)] * 18, changed(own), *[b""] * 19]
+    assert [client.taken() for client in clients] == expected
+    assert shared.comparisons == own.comparisons == 1

@@ -11,7 +11,7 @@ replies to all commands that it has sent so far (gateways/resp/caching.py).
 """
 
 from collections.abc import Iterable, Sequence
-from itertools import islice
+from itertools import chain, islice
 from typing import Protocol
 
 import msgspec
@@ -23,6 +23,7 @@ from quoit.data.effects import Effects
 from quoit.data.keys import MAIN, split_physical
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
+from quoit.node.prefixes import Prefixes
 from quoit.node.service import Service, reader
 from quoit.node.shards import Shards
 
@@ -79,6 +80,7 @@ class Tracking(Service):
              than half of the memory
     caches   the clients that want to know of changes -> the prefixes of the keys that concern them. None
              stands for the keys that they have read
+    _listeners  prefix -> the clients in `caches` that have it; _prefixes: the same prefixes, for searching
     _bytes   the bytes of the keys in `readers`
     _alone   client -> the tuple with only this client
     peers    the nodes that want to know which keys change
@@ -105,6 +107,8 @@ class Tracking(Service):
         self._bytes = 0
         self._alone: dict[Cache, tuple[Cache]] = {}
         self.caches: dict[Cache, list[bytes] | None] = {}
+        self._listeners: dict[bytes, dict[Cache, None]] = {}
+        self._prefixes: Prefixes[bytes] = Prefixes()
         self.peers: dict[int, None] = {}
         self._aware: dict[int, None] = {}
         self._late: dict[int, int] = {}
@@ -120,7 +124,11 @@ class Tracking(Service):
     def begin(self, cache: Cache, prefixes: list[bytes] | None) -> None:
         """Tell this client of changes from now on. See `caches`."""
         is_first = not self.caches
+        self._remove_prefixes(cache)
         self.caches[cache] = prefixes
+        for prefix in _distinct(prefixes):
+            self._listeners.setdefault(prefix, {})[cache] = None
+            self._prefixes.add(prefix, prefix)
         self._alone.setdefault(cache, (cache,))
         if is_first:
             self._aware.clear()
@@ -130,11 +138,19 @@ class Tracking(Service):
 
     def end(self, cache: Cache) -> None:
         """The client has no cache any more."""
+        self._remove_prefixes(cache)
         del self.caches[cache], self._alone[cache]
         if not self.caches:
             self.readers.clear()
             self._bytes = 0
             self._tell(False)
+
+    def _remove_prefixes(self, cache: Cache) -> None:
+        for prefix in _distinct(self.caches.get(cache)):
+            del self._listeners[prefix][cache]
+            if not self._listeners[prefix]:
+                del self._listeners[prefix]
+                self._prefixes.discard(prefix, prefix)
 
     def note(self, cache: Cache, keys: Sequence[bytes]) -> None:
         """The client reads these keys."""
@@ -169,7 +185,7 @@ class Tracking(Service):
     def _forget(self, keys: list[bytes] | None) -> None:
         """Let the clients of this node forget these keys, or everything."""
         if keys is None:
-            if any(prefixes is not None for prefixes in self.caches.values()):
+            if self._listeners:
                 self.commands.old_reads.changed(None)
             self.readers.clear()
             self._bytes = 0
@@ -177,14 +193,28 @@ class Tracking(Service):
                 cache.forget(None)
             return
         found = self._take_readers(keys)
-        for cache, prefixes in self.caches.items():
-            if prefixes is not None:
-                wanted = [key for key in keys if not prefixes or key.startswith(tuple(prefixes))]
-                if wanted:
-                    found[cache] = wanted
-                    self.commands.old_reads.changed(wanted)
+        if self._listeners:
+            found.update(self._match_prefixes(keys))
         for cache, concerned in found.items():
             cache.forget(concerned)
+
+    def _match_prefixes(self, keys: list[bytes]) -> dict[Cache, list[bytes]]:
+        """Which of these changed keys each client with prefixes has to hear of."""
+        by_prefix: dict[bytes, list[bytes]] = {}
+        for key in keys:
+            for prefix in self._prefixes.candidates(key):
+                if key.startswith(prefix):
+                    by_prefix.setdefault(prefix, []).append(key)
+        matched: dict[Cache, tuple[bytes, ...]] = {}
+        for prefix, wanted in by_prefix.items():
+            self.commands.old_reads.changed(wanted)
+            for cache in self._listeners[prefix]:
+                matched[cache] = (*matched.get(cache, ()), prefix)
+        lists = {
+            prefixes: list(chain.from_iterable(by_prefix[prefix] for prefix in prefixes))
+            for prefixes in dict.fromkeys(matched.values())
+        }
+        return {cache: lists[prefixes] for cache, prefixes in matched.items()}
 
     def _take_readers(self, keys: list[bytes]) -> dict[Cache, list[bytes]]:
         """Remove these keys from `readers`. Returns which of them each client has read."""
@@ -329,6 +359,11 @@ class Tracking(Service):
         return bool(unaware) or any(
             now_us - max(connected[peer], heard_us.get(peer, 0)) > _SILENT_US for peer in leading
         )
+
+
+def _distinct(prefixes: list[bytes] | None) -> Iterable[bytes]:
+    """Each prefix of a client once. An empty list stands for all keys."""
+    return () if prefixes is None else dict.fromkeys(prefixes or [b""])
 
 
 def _keys(changes: list[Effects]) -> list[bytes] | None:
