@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from quoit.gateways.resp.caching import Options
+from quoit.wire import resp
 from tests.unit.gateways.harness import Client, Place, encode
 from tests.unit.gateways.test_gone_while_blocked import Host
 
@@ -347,3 +348,17 @@ def test_a_changed_key_is_not_compared_with_the_prefixes_of_each_client(place: P
     expected = [b"", changed(shared, own), *[changed(shared)] * 18, changed(own), *[b""] * 19]
     assert [client.taken() for client in clients] == expected
     assert shared.comparisons == own.comparisons == 1
+
+
+def test_the_names_for_clients_with_the_same_prefixes_are_encoded_once(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    clients = [place.client() for _ in range(5)]
+    for client in clients:
+        client.run("HELLO", "3")
+        client.run("CLIENT", "TRACKING", "ON", "BCAST")
+    encoded, bulk_array = [], resp.bulk_array
+    monkeypatch.setattr(resp, "bulk_array", lambda keys: encoded.append(keys) or bulk_array(keys))
+    place.client().run("SET", "a", "1")
+    assert [client.taken() for client in clients] == [changed(b"a")] * 5
+    assert len(encoded) == 1

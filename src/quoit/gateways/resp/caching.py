@@ -9,6 +9,7 @@ import msgspec
 from quoit.data.table import Spec, keys_of
 from quoit.gateways.resp.subscriptions import message
 from quoit.node.services.channels import CHANNEL
+from quoit.node.services.tracking import SharedKeys
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -139,7 +140,10 @@ class Caching:
             if not keys:
                 return
         proto = target.session.proto
-        names = resp.null(proto) if keys is None else resp.bulk_array(list(keys))
+        if keys is None:
+            names = resp.null(proto)
+        else:
+            names = keys.encoded if isinstance(keys, SharedKeys) else resp.bulk_array(keys)
         if proto == 3:
             if self._blocked and target is source:
                 for key in self._blocked if keys is None else keys:

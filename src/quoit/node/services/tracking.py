@@ -11,6 +11,7 @@ replies to all commands that it has sent so far (gateways/resp/caching.py).
 """
 
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from itertools import chain, islice
 from typing import Protocol
 
@@ -26,8 +27,9 @@ from quoit.node.links import Links
 from quoit.node.prefixes import Prefixes
 from quoit.node.service import Service, reader
 from quoit.node.shards import Shards
+from quoit.wire import resp
 
-__all__ = ["Cache", "Tracking"]
+__all__ = ["Cache", "SharedKeys", "Tracking"]
 
 _KEYS_MAX = 1_000_000
 """How many keys a node remembers for its clients. Beyond that, they have to forget the oldest ones."""
@@ -51,6 +53,15 @@ class Cache(Protocol):
     def forget(self, keys: Sequence[bytes] | None) -> None:
         """These keys have changed, or perhaps all of them."""
         ...
+
+
+class SharedKeys(list[bytes]):
+    """Keys that many clients get. Nobody may change them."""
+
+    @cached_property
+    def encoded(self) -> bytes:
+        """The keys as an array of RESP."""
+        return resp.bulk_array(self)
 
 
 class Track(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -211,7 +222,7 @@ class Tracking(Service):
             for cache in self._listeners[prefix]:
                 matched[cache] = (*matched.get(cache, ()), prefix)
         lists = {
-            prefixes: list(chain.from_iterable(by_prefix[prefix] for prefix in prefixes))
+            prefixes: SharedKeys(chain.from_iterable(by_prefix[prefix] for prefix in prefixes))
             for prefixes in dict.fromkeys(matched.values())
         }
         return {cache: lists[prefixes] for cache, prefixes in matched.items()}
