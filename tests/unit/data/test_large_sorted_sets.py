@@ -99,3 +99,16 @@ def test_a_transaction_removes_a_range_that_only_just_fits(
     shard.view.begin_batch(shard.now_ms, shard.seq, shard.counts)
     shard.view.deadline = Deadline()
     assert shard.handle([b"ZREMRANGEBYSCORE", b"z", b"0", b"0"]) == resp.integer(short)
+
+
+@pytest.mark.parametrize(
+    "command", ["ZPOPMIN z 40", "ZREMRANGEBYSCORE z 0 0", "ZREMRANGEBYRANK z 0 39"]
+)
+def test_long_members_stay_in_their_pages_if_many_short_ones_go(shard: Shard, command: str) -> None:
+    """The long ones would fit into a batch twice, but not with the separators between them."""
+    members = [bytes(5_000) + b"%02d" % number for number in range(30)]
+    shard.run("ZADD", "z", *[word for number in range(40) for word in (0, number)])
+    shard.run("ZADD", "z", *[word for member in members for word in (1, member)])
+    shard.view.bytes_max = 400_000
+    assert shard.run(*command.split())[:1] != b"-"
+    assert shard.run("ZRANGE", "z", 0, -1) == resp.bulk_array(members)

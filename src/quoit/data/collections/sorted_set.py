@@ -211,11 +211,13 @@ class SortedSet(Collection):
         self.drop(first, end)
 
     def _keep_others(self, first: int, end: int) -> bool:
-        """Write the members outside a range of ranks to new pages, if they are the minority and fit into a
-        batch. That is cheaper than changing the old pages. Returns whether it did."""
-        if end - first <= len(self) // 2:
+        """Write the members outside a range of ranks to new pages, if they are the minority, fit into a
+        batch, and are so short that this is cheaper than changing the old pages. Returns whether it did."""
+        if self._scores is None or end - first <= len(self) // 2:
             return False
-        others = self._others(first, end, self.view.bytes_max)
+        # Removals from the old pages write each member that stays at most once, and work on a page each.
+        in_place = self._scores.size + (end - first) * PAGE_BYTES
+        others = self._others(first, end, min(in_place, self.view.bytes_max))
         if others is not None:
             self._start_over({entry[SCORE_BYTES:]: entry[:SCORE_BYTES] for entry in others})
         return others is not None
