@@ -1,5 +1,7 @@
 """Expired fields disappear from a hash whose other fields are large."""
 
+import tracemalloc
+
 import pytest
 from tests.unit.data.conftest import Shard
 
@@ -62,3 +64,19 @@ def test_a_table_that_grows_moves_only_what_fits_into_the_batch(shard: Shard, ki
     shard.view.bytes_max = 1_350_000
     assert add(kind, [b"small%d" % number for number in range(80)])[:1] == b":"
     assert shard.run("SCARD" if kind == "SADD" else "HLEN", "k") == b":280\r\n"
+
+
+def test_a_command_reads_only_a_few_expired_fields_with_long_names(shard: Shard) -> None:
+    shard.run("HSET", "h", "stays", "v")
+    for number in range(100):
+        shard.run("HSETEX", "h", "PX", 5, "FIELDS", 1, b"%d" % number + bytes(200_000), "v")
+    shard.now_ms += 6
+    tracemalloc.start()
+    try:
+        assert shard.run("HGET", "h", "stays") == b"$1\r\nv\r\n"
+        assert tracemalloc.get_traced_memory()[1] < 10_000_000
+    finally:
+        tracemalloc.stop()
+    for _ in range(100):
+        assert shard.run("HLEN", "h") == b":1\r\n"
+    assert not field_expiry_of(next(iter(shard.live().values())))

@@ -59,12 +59,13 @@ class Hash(Map):
     def _remove_due(self) -> None:
         view = self.view
         order = None if self._large is None else self._open_order()
+        due: Iterable[bytes]
         if order is None:
             due = [name for name, value in self._small.items() if self._live(value) is None]
             self._due = len(due)
         else:
             self._due = order.rank(_entry(view.now_ms, b""))
-            due = [entry[8:] for entry in islice(order.walk(), min(self._due, _REMOVED_MAX))]
+            due = (entry[8:] for entry in islice(order.walk(), min(self._due, _REMOVED_MAX)))
         view.saw_expired = True
         if not view.is_batch:
             return
@@ -72,12 +73,13 @@ class Hash(Map):
         if len(self):
             # If all fields have expired, `save` deletes the whole key instead.
             removed = changed_bytes = 0
-            while removed < len(due) and changed_bytes <= _REMOVED_BYTES_MAX:
-                name = due[removed]
+            for name in due:
                 super()._erase([name])
                 removed += 1
                 if self._large is not None:
-                    changed_bytes += self._large.page_bytes(name)
+                    changed_bytes += len(name) + self._large.page_bytes(name)
+                if changed_bytes > _REMOVED_BYTES_MAX:
+                    break
             self._due -= removed
             if order is not None:
                 order.splice(0, removed, [])
