@@ -616,6 +616,10 @@ class View:
             self.deadline.spend(1 + (len(raw) >> 10) if raw else 1)
         return raw is not None
 
+    def has_written(self, db: int, key: bytes) -> bool:
+        """Whether this batch has written or deleted the key."""
+        return physical_key(db, key) in self._overlay
+
     def version(self, db: int, key: bytes) -> int:
         """The version that WATCH compares. Keys that do not exist have one too: see deletions.py."""
         physical = physical_key(db, key)

@@ -80,3 +80,14 @@ def test_a_command_reads_only_a_few_expired_fields_with_long_names(shard: Shard)
     for _ in range(100):
         assert shard.run("HLEN", "h") == b":1\r\n"
     assert not field_expiry_of(next(iter(shard.live().values())))
+
+
+def test_the_commands_of_a_script_do_not_each_remove_expired_fields(shard: Shard) -> None:
+    """Together they removed more than fits into a batch or into the time of a script."""
+    shard.run("HSET", "h", *[word for number in range(4000) for word in (number, bytes(200))])
+    pairs = [word for number in range(8000) for word in (b"old%d" % number, b"v")]
+    shard.run("HSETEX", "h", "PX", 5, "FIELDS", 8000, *pairs)
+    shard.now_ms += 6
+    shard.view.bytes_max = 650_000
+    source = "for i = 1, 9 do redis.call('HGET', 'h', i) end return redis.call('HLEN', 'h')"
+    assert shard.run("EVAL", source, 0) == b":4000\r\n"

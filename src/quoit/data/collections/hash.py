@@ -23,8 +23,8 @@ __all__ = ["Hash"]
 _ORDER = 1
 _REMOVED_MAX = 1000
 _REMOVED_BYTES_MAX = 1 << 20
-"""A command removes at most this many expired fields, and none after it has changed pages with so many bytes.
-So it stays short and fits into a batch. The others remain invisible until the next command removes them."""
+"""A batch removes at most this many expired fields, and none after it has changed pages with so many bytes.
+So its commands stay short and have room. The others remain invisible until the next batch removes them."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_order = msgspec.msgpack.Decoder(tuple[int, Leaf | Inner]).decode
@@ -68,6 +68,9 @@ class Hash(Map):
             due = (entry[8:] for entry in islice(order.walk(), min(self._due, _REMOVED_MAX)))
         view.saw_expired = True
         if not view.is_batch:
+            return
+        if order is not None and len(self) and view.has_written(self.db, self.key):
+            # Once is enough. A script may open the hash thousands of times.
             return
         self.changed = True
         if len(self):
