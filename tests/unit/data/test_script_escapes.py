@@ -352,3 +352,44 @@ def test_the_arguments_of_an_earlier_script_take_no_memory_from_the_next() -> No
 )
 def test_unusual_arguments_mean_the_same_as_in_redis(source: str, number: int) -> None:
     assert Shard().run("EVAL", source, 0) == b":%d\r\n" % number
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "work(ARGV[1])",
+        "work(redis.pcall('GET', 'long'))",
+        "coroutine.wrap(work)(('x'):rep(1e7))",
+        "work(coroutine.wrap(string_of)(1e7))",
+        "local go = coroutine.wrap(function() work(coroutine.yield()) end) go() go(string_of(1e7))",
+    ],
+)
+def test_a_script_with_a_long_string_soon_looks_at_the_clock(source: str) -> None:
+    """A comparison of such strings can take a tenth of a second, and allocates nothing."""
+
+    def looks(comparisons: int) -> int:
+        prelude = f"""
+            local function string_of(size) return ('x'):rep(size) end
+            local function work(text) for _ = 1, {comparisons} do local _ = text == text end end
+            """
+        shard, long, calls = Shard(), b"x" * 10_000_000, itertools.count()
+        shard.run("SET", "long", long)
+        shard.scripts.now_us = lambda: next(calls) * 0
+        assert shard.run("EVAL", prelude + source, 0, long * ("ARGV" in source)) == b"$-1\r\n"
+        return next(calls)
+
+    assert looks(300) - looks(0) > 2
+
+
+@pytest.mark.parametrize("call", ["call", "pcall"])
+@pytest.mark.parametrize(("count", "size"), [(3, 12_000_000), (7, 6_000_000), (11, 3_000_000)])
+def test_garbage_does_not_fill_the_memory_of_a_script_that_keeps_long_replies(
+    call: str, count: int, size: int
+) -> None:
+    source = f"""local kept = {{}}
+        for i = 1, {count} do kept[i] = redis.{call}('GETRANGE', 'text', i, -1) end
+        for i = 1, 60 do redis.{call}('GETRANGE', 'text', 1, 1e6 + i) end
+        return #kept"""
+    shard = Shard()
+    shard.run("SET", "text", bytes(size))
+    assert shard.run("EVAL", source, 0) == b":%d\r\n" % count

@@ -17,6 +17,7 @@ local collectgarbage, sethook, getinfo = collectgarbage, debug.sethook, debug.ge
 -- Limits for run time and memory
 
 local FIRST_LOOK = 2000
+local EARLY_LOOK = 40 -- for a script that may have long arguments; enough instructions to enter it
 local stopped = false -- whether the script must end, so that none of its code may run any more
 local env -- the globals of the running script
 local proto = 2 -- the client's protocol
@@ -33,10 +34,33 @@ end
 -- limit, and with smaller steps, scripts that process long strings would leave too much garbage.
 collectgarbage('setstepmul', 0)
 
--- Return the result of a Python function, or stop the script if it is true.
+local MEMORY_KB = python.memory_max / 1024
+
+-- Lua collects again when its memory has doubled, which may be beyond the limit. Let it do so halfway to the limit.
+local function pace(used_kb)
+  local percent = 50 + 50 * MEMORY_KB / used_kb
+  collectgarbage('setpause', percent > 200 and 200 or percent < 110 and 110 or percent)
+end
+
+local watch -- the hook
+local SMALL_KB = 512 -- With less memory than this, no instruction takes long.
+local seen_kb = 0 -- the memory in use when the hook last ran, or when the script started
+
+-- Return the result of a Python function, or stop the script if it is true. The result may be a long string, of which
+-- the trap (see below) does not tell, because the caller keeps it.
 local function given(value, ...)
   if value == true then
     stop()
+  end
+  local used_kb = collectgarbage('count')
+  if used_kb > SMALL_KB then
+    pace(used_kb)
+    if used_kb > 1.1 * seen_kb then
+      if used_kb > MEMORY_KB / 3 then
+        collectgarbage() -- Lua may just have collected, and planned the next time at the old pace.
+      end
+      sethook(watch, '', 1)
+    end
   end
   return value, ...
 end
@@ -59,8 +83,8 @@ local traps = setmetatable({}, {__mode = 'v'})
 local trap_model = newproxy(true)
 
 -- The hook. python.look returns the number of instructions until the next call.
-local watch
 function watch()
+  seen_kb = collectgarbage('count')
   local pause = python.look()
   if pause == 0 then
     sethook(watch, '', FIRST_LOOK) -- leave room for ending the script
@@ -70,13 +94,9 @@ function watch()
   sethook(watch, '', pause)
 end
 
-local MEMORY_KB = python.memory_max / 1024
-
 getmetatable(trap_model).__gc = function()
   if env then
-    -- Lua collects again when its memory has doubled, which may be beyond the limit. Let it do so halfway to the limit.
-    local percent = 50 + 50 * MEMORY_KB / collectgarbage('count')
-    collectgarbage('setpause', percent > 200 and 200 or percent < 110 and 110 or percent)
+    pace(collectgarbage('count'))
     sethook(watch, '', 1)
   end
 end
@@ -227,16 +247,23 @@ local function resumed(ok, ...)
     end
     check()
   end
+  if seen_kb > SMALL_KB then
+    sethook(watch, '', 1)
+  end
   return ok, ...
 end
 
--- Each coroutine counts its instructions from the start, so the hook never runs in short ones.
+-- Each coroutine counts its instructions from the start, so the hook never runs in short ones. Nor does it learn
+-- that another one has made long strings. So with much memory, the hook runs after each switch.
 local resumes = 0
 
 function threads.resume(...)
   resumes = resumes + 1
   if resumes % 50 == 0 then
     check(1000)
+  end
+  if seen_kb > SMALL_KB and type((...)) == 'thread' then
+    sethook((...), watch, '', 1)
   end
   return resumed(coroutine.resume(...))
 end
@@ -1047,7 +1074,8 @@ local function start(chunk, client_proto)
   stopped, seeded, loading, proto, resp, origin = false, false, nil, client_proto, 2, chunk
   reset_json()
   traps[1] = traps[1] or newproxy(trap_model)
-  sethook(watch, '', FIRST_LOOK)
+  seen_kb = collectgarbage('count')
+  sethook(watch, '', seen_kb > SMALL_KB and EARLY_LOOK or FIRST_LOOK)
   python.begin()
 end
 
