@@ -69,7 +69,7 @@ class Rebalancer(Service):
     nodes      node -> its newest report, and when it came
     hot        node -> since when it has been overloaded
     asked      shard -> the requested operation and when it was requested, until the shard's leader
-               reports a change
+               reports a change, or another node leads
     backoffs   shard -> why no operation is requested now
     cooled     shard -> when its preferred leader was changed
     slots      the splits and merges that were under way at the last look, and since when
@@ -230,6 +230,10 @@ class Rebalancer(Service):
             ):
                 self.asked.pop(shard, None)
                 self.changed_us = now_us
+                self.decide_us = 0
+            if newest.term != known.term and shard in self.asked:
+                # The new leader has to do the rest, before it passes the leadership back.
+                del self.asked[shard]
                 self.decide_us = 0
             self.shards[shard] = newest
             self.heard_us[shard] = now_us

@@ -292,3 +292,15 @@ def test_after_an_outage_of_most_nodes_the_last_ones_get_their_full_time_to_retu
     assert site.cluster.leader(record) == 3
     assert set(states(site).values()) == {"live"}
     site.until(lambda: states(site)["n4"] == "dead", 2 * SOON_S)
+
+
+def test_fewer_replicas_are_reached_although_a_drained_node_has_to_remove_the_leader():
+    """A drained node passes a leadership back within a second, so it must be asked sooner."""
+    site = Site(size=3, shards=3)
+    site.wait(2)
+    site.command("drain", "n1")
+    site.wait(2)
+    site.settings(replication_factor=1)
+    site.until(lambda: all(len(shard.replicas) == 1 for shard in site.state.shards))
+    site.until(lambda: not site.unrest(), seconds=20)
+    site.check_whole()
