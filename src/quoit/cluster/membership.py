@@ -404,7 +404,7 @@ class Membership(Service):
             # This holds for a silent replica, too: it may return, and another one may be dead for good.
             if self._keeps_quorum(operation, replica, after, now_us):
                 core.change(after, now_us)
-        elif not core.transfer_to:
+        elif core.takes_proposals():
             self._hand_over(operation, replica, node, now_us)
         if what in ("learn", "vote"):
             if operation.is_blocked:

@@ -695,3 +695,16 @@ def test_what_an_earlier_replica_had_flushed_does_not_cut_the_log_of_the_next(cl
     cluster.still.add(4)
     finish(cluster, begin(cluster, "remove-replica", 4))
     assert 0 not in node.disk.compaction.durable
+
+
+def test_a_successor_gets_its_attempts_after_another_change_of_members(cluster):
+    """Paxos begins no transfer while a change is open, such as one that adds an observer."""
+    leader, successor = cluster.leader(), cluster.follower()
+    core = cluster.nodes[leader].replicas[0].core
+    cluster.slow = {(leader, other) for other in cluster.followers()}
+    core.change(core.members.with_observers((4,)), cluster.clock.us)
+    operation = begin(cluster, "leader", successor)
+    cluster.pass_ms(80)
+    cluster.release()
+    finish(cluster, operation)
+    assert cluster.leader() == successor
