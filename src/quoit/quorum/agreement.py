@@ -259,7 +259,9 @@ class Agreement(Protocol):
         ...
 
     def transfer(self, to: NodeId, now_us: int) -> None:
-        """Leader: hand the leadership over to `to`. The lease ends at once and for the rest of the term."""
+        """Leader: hand the leadership over to `to`. The lease ends at once and for the rest of the term.
+        A transfer to `to` that is under way keeps its deadline. Paxos begins one only while it
+        `takes_proposals`."""
         ...
 
     def compactable(self, index: Index) -> Index:
