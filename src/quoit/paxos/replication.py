@@ -176,6 +176,7 @@ def on_accepted(core: Core, sender: NodeId, message: Accepted, now_us: int) -> N
             return
         if follower.matched(message.match):
             maybe_choose(core)
+        follower.time_lap(log.last_index, now_us, core.config.election_timeout_us)
         if core.transfer_to == sender:
             hand_over(core)
     elif message.hint_index == NEEDS_SNAPSHOT:

@@ -57,11 +57,14 @@ class Progress:
     lost         how often in a row it then had nothing new
     retry_us     no entries are sent before this time, because too many were lost
     missed_us    when the follower last failed to take over the leadership in time; 0 if it never did
+    lap_index    the leader's last entry when the current lap began (see `time_lap`); 0 if none is under way
+    lap_us       when that lap began
+    paced_us     until when the follower counts as keeping pace, however many entries it lacks
     """
 
     __slots__ = (
-        "empties", "heard_us", "inflight", "lost", "match_index", "missed_us", "mode", "next_index",
-        "probing", "pushed", "retry_us", "round", "voting", "window",
+        "empties", "heard_us", "inflight", "lap_index", "lap_us", "lost", "match_index", "missed_us",
+        "mode", "next_index", "paced_us", "probing", "pushed", "retry_us", "round", "voting", "window",
     )  # fmt: skip
 
     def __init__(self, next_index: Index, window: int) -> None:
@@ -77,6 +80,9 @@ class Progress:
         self.pushed = False
         self.lost = self.retry_us = 0
         self.missed_us = 0
+        self.lap_index: Index = 0
+        self.lap_us = 0
+        self.paced_us = _NEVER
         self.window = window
 
     def may_send(self, *, from_disk: bool = False) -> bool:
@@ -114,6 +120,19 @@ class Progress:
         if self.next_index <= self.match_index:
             self.next_index = self.match_index + 1
         return news
+
+    def time_lap(self, last_index: Index, now_us: int, election_timeout_us: int) -> None:
+        """Measure how long the follower needs to get what the leader has, up to `last_index` (Ongaro's
+        thesis, section 4.2.1). Call this after `matched`. A lap of at most half an election time-out leaves
+        the other half for taking over. After such a lap, the follower keeps pace until the next one has taken
+        twice as long."""
+        if self.match_index < self.lap_index:
+            return
+        took_us = now_us - self.lap_us
+        if self.lap_index and 2 * took_us <= election_timeout_us:
+            self.paced_us = now_us + 2 * took_us
+        self.lap_index = last_index if last_index > self.match_index else 0
+        self.lap_us = now_us
 
     def rejected(self, prev: Index, back_to: Index) -> bool:
         """The follower's log does not match at `prev`, so the next append follows `back_to`. False if the
@@ -164,6 +183,7 @@ class Progress:
         count it until it is healed."""
         self.voting = False
         self.empties = 0
+        self.paced_us = _NEVER
         self.match_index = 0
         self._probe_from(next_index)
 
