@@ -212,6 +212,23 @@ def test_an_id_of_an_earlier_store_is_gone():
     assert consumer.read().startswith("GONE")
 
 
+@pytest.mark.parametrize("is_ours", [False, True])
+def test_an_id_from_before_the_first_write_of_a_taker_is_gone_only_if_it_is_foreign(is_ours):
+    cluster = Cluster(shards=2)
+    cluster.pass_ms(100)
+    for value in "12":
+        Client(cluster, 1).ask("SET", "a", value)  # The upper shard has this key.
+    consumer = Consumer(cluster)
+    consumer.read("COUNT", "1")
+    merge(cluster)
+    consumer.node = 2
+    if is_ours:
+        assert consumer.read_all() == [("a", "1"), ("a", "2")]
+    else:
+        consumer.after = f"{int(consumer.after.split('-')[0]) - 1}-0"
+        assert consumer.read().startswith("GONE")
+
+
 def test_a_waiting_consumer_causes_no_entries_until_a_key_matches():
     cluster = Cluster(shards=2)
     write(cluster, "old")

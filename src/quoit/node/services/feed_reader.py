@@ -185,10 +185,10 @@ class FeedReader:
         heads = yield from self._heads(HEAD)
         moment, rest = self.after
         origin = min((head.origin for head in heads if head.origin), default=_ENDLESS)
-        if 0 < moment < origin and not self.is_ours:
-            raise Gone
-        self.is_ours = True
         live = {head.position.shard: head.position for head in heads}
+        if 0 < moment < origin and not self.is_ours:
+            yield from self._check_ended_shards(live, moment)
+        self.is_ours = True
         if moment:
             starts = yield from self._seek(live, moment if rest == LAST else moment - 1)
         else:
@@ -200,6 +200,18 @@ class FeedReader:
             # A split or merge after the heads were read must not be left out.
             known = live[shard].index if shard in live else _ENDLESS
             self.cursors[shard] = _Cursor(Position(shard, min(start.after, known), 0, -1), known)
+
+    def _check_ended_shards(self, live: dict[int, Position], moment: int) -> Asking[None]:
+        """Raise Gone unless a shard that has ended shows that the store's history had begun at `moment`.
+        A taker does not inherit the origin of its giver."""
+        if any(at.taken for at in live.values()):
+            starts = yield from self._seek(live, 0)
+            for shard in starts:
+                if shard not in live:
+                    first = yield from _first_moment(shard, starts[shard].after)
+                    if 0 < first <= moment:
+                        return
+        raise Gone
 
     def _seek(self, live: dict[int, Position], moment: int) -> Asking[dict[int, Start]]:
         """Where to begin in all shards that have effects after `moment`."""
@@ -352,6 +364,23 @@ class FeedReader:
         del self.found[: len(taken)]
         self.size -= size
         return taken
+
+
+def _first_moment(shard: int, index: int) -> Asking[int]:
+    """The moment of the first effects after `index`, or 0 if there are none or the log is gone."""
+    at = Position(shard, index, 0, -1)
+    while True:
+        (reply,) = yield [Question(LOG, shard, at.index)]
+        if reply.startswith(b"-GONE"):
+            return 0
+        part = _decode(reply, LogPart)
+        for step in steps(at, part.entries):
+            at, what = step
+            if isinstance(what, Effects) and what.moment:
+                return what.moment
+        if not part.more:
+            return 0
+        yield []
 
 
 def _last_moment(giver: int, taker: int, index: int) -> Asking[int]:
