@@ -86,11 +86,22 @@ FEED_MUTANTS = [
         what="a copy overwrites a key that a client has created since it was read",
         module="quoit.copying.copier",
         function="Copier._write",
-        old="and not self._options.replace",
+        old="and not self._is_asked(values[name])",
         new="and False",
         checks="test",
         test="tests/real/test_copy_target.py::"
         "test_a_key_that_a_client_creates_just_before_the_copy_does_is_left_alone",
+    ),
+    Mutant(
+        id="xCPwatch",
+        what="a copy overwrites its own key although a client has changed it since it was read",
+        module="quoit.copying.guarding",
+        function="_attempt",
+        old="store.guarding(db, list(writes))",
+        new="store.guarding(db, [b'unused'])",
+        checks="test",
+        test="tests/real/test_copy_target.py::"
+        "test_a_key_of_the_copy_that_a_client_changes_at_the_last_moment_is_left_alone",
     ),
     Mutant(
         id="xCPttl",

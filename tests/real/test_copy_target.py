@@ -2,9 +2,12 @@
 
 import pytest
 
-from quoit.copying import copier
+from quoit.copying import copier, guarding
+from quoit.copying.store import Store
 from tests.compare.real import FAR_S
+from tests.real.nodes import sure
 from tests.real.test_copy import (  # noqa: F401  (fixtures)
+    CONTRACT,
     copy,
     follow,
     interrupt,
@@ -14,6 +17,7 @@ from tests.real.test_copy import (  # noqa: F401  (fixtures)
     small_pieces,
     snapshot,
     state,
+    unusual,
 )
 
 # ruff: noqa: F811  (Tests name the fixtures that are imported.)
@@ -92,3 +96,116 @@ def test_a_hash_stays_ours_when_one_of_its_fields_has_gone(old, new, follow):
     old.play("HPEXPIREAT key 1 FIELDS 1 b | HSET key a 2")
     assert copy(old.url, new.url) == 0
     assert snapshot(new) == snapshot(old)
+
+
+INDEX = """#!lua name=index
+redis.register_contract{name='index', keys='*', callback=function(key, old, new)
+  if new == true then redis.call('APPEND', 'index', key) end
+end}"""
+
+
+def test_contracts_and_readers_of_changes_see_a_small_collection_only_under_its_name(old, new):
+    old.play("HSET key a 1")
+    sure(lambda: new.call("FUNCTION", "LOAD", "REPLACE", INDEX))
+    stream = "__keyspace@0__:*"
+    ((_, ((start, _),)),) = sure(lambda: new.call("XREAD", "STREAMS", stream, "+"))
+    assert copy(old.url, new.url) == 0
+    assert new.call("GET", "index") == b"key"
+    ((_, changes),) = new.call("XREAD", "STREAMS", stream, start)
+    # The copy's first write, which tests the target, has a name that ends with a colon.
+    assert {fields[1] for _, fields in changes if fields[1][-1:] != b":"} == {b"key", b"index"}
+
+
+def limited(side, rights):
+    side.call("ACL", "SETUSER", "limited", "reset", "on", ">sesame", "+@all", *rights.split())
+    return side.url.replace("//", "//limited:sesame@")
+
+
+@pytest.mark.parametrize(
+    "rights", ["~key %W~quoit:copy:*", "~* -renamenx -eval", "~* -eval -watch"]
+)
+def test_small_collections_need_no_further_rights(old, new, rights):
+    new.play("HSET key a 1")
+    assert copy(new.url, limited(old, rights)) == 0
+    assert snapshot(old) == snapshot(new)
+
+
+def test_a_collection_that_cannot_be_completed_leaves_nothing(old, new):
+    new.play(f"HSET key a 1 | EXPIREAT key {FAR_S}")
+    assert copy(new.url, limited(old, "~* -pexpireat")) == 7
+    assert old.call("KEYS", "*") == []
+
+
+def test_an_entry_with_more_fields_than_a_script_can_pass_is_copied(old, new):
+    new.call("XADD", "key", "1-1", *range(10_000))
+    assert copy(new.url, old.url) == 0
+    assert snapshot(old) == snapshot(new)
+
+
+@pytest.mark.parametrize("change", [*VALUES, "deleted"])
+@pytest.mark.parametrize("into_redis", [False, True])
+@pytest.mark.parametrize("is_watched", [False, True])
+def test_a_key_of_the_copy_that_a_client_changes_at_the_last_moment_is_left_alone(
+    old, new, follow, small_pieces, monkeypatch, change, into_redis, is_watched
+):
+    source, target = (new, old) if into_redis else (old, new)
+    source.play("MSET key 1 other 1")
+    with pytest.raises(KeyboardInterrupt):
+        follow(source.url, target.url, interrupt)
+    source.play(f"SET other 2 | DEL key | {VALUES.get(change, 'PING')}")
+    module, name = (guarding, "_unchanged") if is_watched else (copier, "write")
+    function = getattr(module, name)
+    steps = [lambda: target.play("SET key acknowledged")]
+
+    def disturbed(store, db, keys, *more):
+        found = function(store, db, keys, *more) if is_watched else None
+        if b"key" in keys and steps:
+            steps.pop()()
+        return found if is_watched else function(store, db, keys, *more)
+
+    monkeypatch.setattr(module, name, disturbed)
+    assert copy(source.url, target.url) == (0 if change == "deleted" else 5)
+    assert target.all([("MGET", "key", "other"), ("DBSIZE",)]) == [[b"acknowledged", b"2"], 2]
+
+
+def test_a_connection_that_breaks_takes_no_watch_away(old, new, follow, monkeypatch):
+    new.play("SET key 1")
+    with pytest.raises(KeyboardInterrupt):
+        follow(new.url, old.url, interrupt)
+    new.play("SET key 2")
+    unchanged = guarding._unchanged
+
+    def disturbed(*arguments):
+        found = unchanged(*arguments)
+        old.play("CLIENT KILL TYPE normal | SET key acknowledged")
+        return found
+
+    monkeypatch.setattr(guarding, "_unchanged", disturbed)
+    assert copy(new.url, old.url) == 5
+    assert old.call("GET", "key") == b"acknowledged"
+
+
+def test_a_contract_that_refuses_one_key_does_not_hold_up_the_others(old, new, follow):
+    old.play("MSET stock:tea 1 stock:milk 1")
+    with pytest.raises(KeyboardInterrupt):
+        follow(old.url, new.url, interrupt)
+    sure(lambda: new.call("FUNCTION", "LOAD", "REPLACE", CONTRACT))
+    old.play("MSET stock:tea -1 stock:milk 2")
+    assert copy(old.url, new.url) == 1
+    assert new.call("MGET", "stock:tea", "stock:milk", "writes") == [b"1", b"2", b"1"]
+
+
+def test_a_full_redis_gets_no_more_collections(new, unusual):
+    new.play("HSET key a 1")
+    call = Store.call
+
+    def fill_after_the_test_of_the_target(store, db, *words):
+        reply = call(store, db, *words)
+        if words[0] == "UNLINK":
+            unusual.play("CONFIG SET maxmemory 1")
+        return reply
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Store, "call", fill_after_the_test_of_the_target)
+        assert copy(new.url, unusual.url) != 0
+    assert unusual.call("DBSIZE") == 0

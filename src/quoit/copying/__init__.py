@@ -7,6 +7,7 @@ store.py          one side of a copy: its address, its abilities, and its connec
 value.py          what a key holds, and when two values count as the same
 reading.py        reads values, each as of one moment
 writing.py        writes values, each at one moment
+guarding.py       leaves keys alone that a client writes just before the copy does
 ledger.py         the state file, which says which keys of the target are ours
 copier.py         brings keys and libraries of the target up to date, or compares them
 changes.py        the interface of a source of changed keys, and the thread that collects them

@@ -229,9 +229,14 @@ class Copier:
         now_ms = max(self._source.now_ms(), self._target.now_ms())
         return agree(one, other, now_ms, 0 if self._source.has_expire_times else _SLACK_MS)
 
+    def _is_asked(self, ours: Value | None) -> bool:
+        """Whether the user wants this value in the target, whatever is there."""
+        return self._options.delete if ours is None else self._options.replace
+
     def _may_change(self, db: int, name: bytes, ours: Value | None, theirs: Value | None) -> bool:
-        is_asked = self._options.delete if ours is None else self._options.replace
-        return theirs is None or is_asked or self._ledger.owns(db, name, fingerprint(theirs))
+        if theirs is None or self._is_asked(ours):
+            return True
+        return self._ledger.owns(db, name, fingerprint(theirs))
 
     def _reconcile(self, db: int, pairs: _Pairs, tally: Tally) -> None:
         differing = {
@@ -286,8 +291,12 @@ class Copier:
         if db == _LIBRARIES:
             failures = _write_libraries(self._target, values)
         else:
-            new = {name for name in values if pairs[name][1] is None and not self._options.replace}
-            failures = write(self._target, self._there(db), values, self._prefix, new)
+            expected = {
+                name: before
+                for name, before, _ in rows
+                if name in values and not self._is_asked(values[name])
+            }
+            failures = write(self._target, self._there(db), values, self._prefix, expected)
         # From now on, the old value would be somebody else's.
         done = [(name, b"", after) for name, before, after in rows if before and name in values]
         self._ledger.claim(db, [row for row in done if row[0] not in failures])

@@ -9,7 +9,7 @@ import os
 import re
 import socket
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import redis
@@ -228,7 +228,9 @@ class Store:
 
     def run(self, db: int, commands: Sequence[Command]) -> list[Any]:
         """Like `ask`, but raises for errors that every further key would meet, such as a lack of memory."""
-        replies = self.ask(db, commands)
+        return self._unless_fatal(self.ask(db, commands))
+
+    def _unless_fatal(self, replies: list[Any]) -> list[Any]:
         for reply in replies:
             if isinstance(reply, _FATAL):
                 is_denied = isinstance(reply, exceptions.NoPermissionError)
@@ -238,9 +240,12 @@ class Store:
     def ask(self, db: int, commands: Sequence[Command]) -> list[Any]:
         """The replies to a pipeline, with errors as values. Raises Unreachable if a retry may help."""
         with self._translated(), self._client(db).pipeline(transaction=False) as pipeline:
-            for command in commands:
-                pipeline.execute_command(*command)  # type: ignore[no-untyped-call]
-            replies: list[Any] = pipeline.execute(raise_on_error=False)
+            return self._send(pipeline, commands)
+
+    def _send(self, pipeline: Any, commands: Sequence[Command]) -> list[Any]:
+        for command in commands:
+            pipeline.pipeline_execute_command(*command)
+        replies: list[Any] = pipeline.execute(raise_on_error=False)
         for reply in replies:
             if isinstance(reply, Exception) and _is_passing(reply):
                 raise Unreachable(self.says(reply))
@@ -252,6 +257,20 @@ class Store:
         with self._translated(), self._client(db).pipeline() as pipeline:
             pipeline.watch(key)  # type: ignore[no-untyped-call]
             yield pipeline
+
+    @contextlib.contextmanager
+    def guarding(
+        self, db: int, keys: list[bytes]
+    ) -> Iterator[Callable[[Sequence[Command]], list[Any]]]:
+        """Watch the keys, if the user may. Yields a function like `run` for one transaction, whose EXEC
+        answers None if a key has changed."""
+        try:
+            with self._translated(), self._client(db).pipeline(transaction=False) as pipeline:
+                with contextlib.suppress(exceptions.NoPermissionError):
+                    pipeline.watch(*keys)  # type: ignore[no-untyped-call]
+                yield lambda commands: self._unless_fatal(self._send(pipeline, commands))
+        except redis.WatchError as error:
+            raise Unreachable(self.says(error)) from None  # The connection has broken.
 
     @contextlib.contextmanager
     def line(self) -> Iterator[socket.socket]:

@@ -3,12 +3,11 @@
 A small value is replaced in one MULTI. A large one is built under a scratch name in the same hash slot, and
 then renamed. A scratch key expires by itself if the copy never comes back.
 
-A client may create a key after the copy has found it missing. So such a key is written with SET NX or
-RENAMENX, and even a small collection is built under a scratch name for that.
+A client may write a key after the copy has read it. SET NX, RENAMENX and guarding.py leave such keys alone.
 """
 
 import re
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from itertools import chain, count
 
@@ -16,6 +15,7 @@ from redis.crc import key_slot
 
 from quoit.base.limits import COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS, SLOTS
 from quoit.copying.errors import Refused
+from quoit.copying.guarding import CHANGED, Expected, Writes, create, first_error, write_watched
 from quoit.copying.store import Command, Store
 from quoit.copying.value import Stream, Value
 
@@ -25,7 +25,6 @@ _SCRATCH = re.compile(rb"quoit:copy:[0-9a-f]{32}:")
 _SCRATCH_MS = 24 * 3600 * 1000
 _WORD_BYTES = 64
 """Each argument counts as this much more than its length, which limits the number of arguments, too."""
-_TAKEN = "a client has created it meanwhile"
 _LENGTH = {
     b"string": "STRLEN", b"list": "LLEN", b"set": "SCARD", b"hash": "HLEN", b"zset": "ZCARD",
     b"stream": "XLEN",
@@ -43,63 +42,64 @@ def is_scratch(key: bytes) -> bool:
 
 
 def write(
-    store: Store,
-    db: int,
-    values: dict[bytes, Value | None],
-    prefix: bytes,
-    new: Container[bytes] = (),
+    store: Store, db: int, values: dict[bytes, Value | None], prefix: bytes, expected: Expected
 ) -> dict[bytes, str]:
-    """Replace keys, or delete those without a value. The `new` keys are written only if they do not exist.
-    Returns why for each key that was not written."""
+    """Replace keys, or delete those without a value. The keys in `expected` are left alone if a client has
+    written them meanwhile. Returns why for each key that was not written."""
     failures: dict[bytes, str] = {}
-    small: list[tuple[bytes, Command]] = []
+    plain: list[tuple[bytes, Command]] = []
+    new: Writes = {}
+    watched: Writes = {}
     for key, value in values.items():
         try:
-            commands = _at_once(store, key, value, prefix, key in new)
-            if commands:
-                small += [(key, command) for command in commands]
-            elif value is not None:
-                _write_large(store, db, key, value, _scratch(prefix, key), key in new)
+            commands = _at_once(store, key, value)
+            if value is not None and not commands:
+                _write_large(store, db, key, value, _scratch(prefix, key), expected)
+            elif key not in expected:
+                whole = [("MULTI",), *commands, ("EXEC",)] if len(commands) > 1 else commands
+                plain += [(key, command) for command in whole]
+            elif expected[key]:
+                watched[key] = commands
+            elif commands[0][0] == "SET":
+                plain.append((key, (*commands[0], "NX")))
+            else:
+                # Without the UNLINK: after a first write, Redis lets a script exceed `maxmemory`.
+                new[key] = commands[1:]
         except Refused as error:
             failures[key] = str(error)
-    replies = store.run(db, [command for _, command in small])
-    for (key, command), reply in zip(small, replies, strict=True):
-        if error_ := _failure(command, reply, key in new):
+    replies = store.run(db, [command for _, command in plain])
+    for (key, _), reply in zip(plain, replies, strict=True):
+        if error_ := first_error(reply):
             failures.setdefault(key, store.says(error_))
+        elif reply is None and key in expected:
+            failures[key] = CHANGED
+    for group in _groups(watched | create(store, db, new)):
+        failures |= write_watched(store, db, group, expected)
     return failures
 
 
-def _first_error(reply: object) -> Exception | None:
-    parts = reply if isinstance(reply, list) else [reply]
-    return next((part for part in parts if isinstance(part, Exception)), None)
-
-
-def _failure(command: Command, reply: object, is_new: bool) -> Exception | str | None:
-    """Why this reply means that a key was not written, or None."""
-    if is_new and command[0] == "SET" and reply is None:
-        return _TAKEN
-    if is_new and command[0] == "EXEC" and isinstance(reply, list):
-        *building, renamed, _ = reply  # See `_creating`.
-        if renamed == 0:
-            return _TAKEN
-        if "no such key" in str(renamed):
-            return _first_error(building)  # The value has expired already.
-    return _first_error(reply)
-
-
-def _creating(scratch: bytes, key: bytes) -> list[Command]:
-    """The end of a transaction that gives a scratch key's value to `key`, unless that exists."""
-    return [("RENAMENX", scratch, key), ("UNLINK", scratch), ("EXEC",)]
+def _groups(writes: Writes) -> Iterator[Writes]:
+    """The writes in groups that each fit into a transaction."""
+    group: Writes = {}
+    weight = length = 0
+    for key, commands in writes.items():
+        more = sum(map(_weight, commands))
+        is_full = weight + more > COPY_PIECE_BYTES or length + len(commands) > COPY_PIECE_ELEMENTS
+        if group and is_full:
+            yield group
+            group, weight, length = {}, 0, 0
+        group[key] = commands
+        weight, length = weight + more, length + len(commands)
+    if group:
+        yield group
 
 
 def _expiry(key: bytes, value: Value) -> Command:
     return ("PEXPIREAT", key, value.expires_ms) if value.expires_ms else ("PERSIST", key)
 
 
-def _at_once(
-    store: Store, key: bytes, value: Value | None, prefix: bytes, is_new: bool
-) -> list[Command]:
-    """The commands that write a key at one moment, or none if the value is too large for that."""
+def _at_once(store: Store, key: bytes, value: Value | None) -> list[Command]:
+    """The commands that replace a key, or none if the value is too large for one transaction."""
     if value is None:
         return [("UNLINK", key)]
     if value.fields_ms and not store.has_field_expiry:
@@ -108,26 +108,21 @@ def _at_once(
         if len(value.data) > store.bulk_bytes_max:
             raise Refused(store.says(f"a string has at most {store.bulk_bytes_max} bytes there"))
         expiry: Command = ("PXAT", value.expires_ms) if value.expires_ms else ()
-        options = (*expiry, "NX") if is_new else expiry
-        return [("SET", key, value.data, *options)] if len(value.data) <= COPY_PIECE_BYTES else []
-    # This name is free outside of transactions, unlike that of a large value.
-    name = _scratch(prefix + b"small", key) if is_new else key
-    parts = _parts(store, chain(_building(name, value), _field_expiry(name, value)))
+        return [("SET", key, value.data, *expiry)] if len(value.data) <= COPY_PIECE_BYTES else []
+    parts = _parts(store, chain(_building(key, value), _field_expiry(key, value)))
     first = next(parts)
     if next(parts, None):
         return []
-    ending = [_expiry(name, value)] if value.expires_ms else []
-    if is_new:
-        return [("MULTI",), *first, *ending, *_creating(name, key)]
-    return [("MULTI",), ("UNLINK", key), *first, *ending, ("EXEC",)]
+    ending = [_expiry(key, value)] if value.expires_ms else []
+    return [("UNLINK", key), *first, *ending]
 
 
 def _write_large(
-    store: Store, db: int, key: bytes, value: Value, scratch: bytes, is_new: bool
+    store: Store, db: int, key: bytes, value: Value, scratch: bytes, expected: Expected
 ) -> None:
     def run(commands: list[Command]) -> None:
-        for command, reply in zip(commands, store.run(db, commands), strict=True):
-            if error := _failure(command, reply, is_new):
+        for reply in store.run(db, commands):
+            if error := first_error(reply):
                 raise Refused(store.says(error))
 
     lease = ("PEXPIRE", scratch, _SCRATCH_MS)
@@ -140,16 +135,31 @@ def _write_large(
             raise Refused(store.says("it was evicted or deleted there while it was written"))
         for part in _parts(store, _field_expiry(scratch, value)):
             run(part)
-        if is_new:
-            run([("MULTI",), _expiry(scratch, value), *_creating(scratch, key)])
-        elif value.fields_ms and not store.call(db, "EXISTS", scratch):
-            run([("UNLINK", key)])  # All fields have expired.
-        else:
-            # RENAME brings the lease along, so the key's own expiry comes in the same transaction.
-            run([("MULTI",), ("RENAME", scratch, key), _expiry(key, value), ("EXEC",)])
+        if expected.get(key) == b"":
+            _rename_if_missing(store, db, scratch, key, value)
+            return
+        # RENAME brings the lease along, so the key's own expiry comes in the same transaction.
+        ending: list[Command] = [("RENAME", scratch, key), _expiry(key, value)]
+        if value.fields_ms and not store.call(db, "EXISTS", scratch):
+            ending = [("UNLINK", key)]  # All fields have expired.
+        if key not in expected:
+            run([("MULTI",), *ending, ("EXEC",)])
+        elif failures := write_watched(store, db, {key: ending}, expected):
+            raise Refused(failures[key])
     except Refused:
         store.ask(db, [("UNLINK", scratch)])
         raise
+
+
+def _rename_if_missing(store: Store, db: int, scratch: bytes, key: bytes, value: Value) -> None:
+    commands = [_expiry(scratch, value), ("RENAMENX", scratch, key), ("UNLINK", scratch)]
+    *queued, results = store.run(db, [("MULTI",), *commands, ("EXEC",)])
+    if isinstance(results, list) and results[1] == 0:
+        raise Refused(CHANGED)
+    error = first_error(queued) or first_error(results)
+    # If the scratch key is missing, the value has expired already.
+    if error and "no such key" not in str(error):
+        raise Refused(store.says(error))
 
 
 def _scratch(prefix: bytes, key: bytes) -> bytes:
