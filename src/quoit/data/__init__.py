@@ -34,6 +34,8 @@ Where it deviates from Redis 7.2, on purpose:
   - A node that has just become a shard's leader may answer EVALSHA with NOSCRIPT, as a replica of Redis does.
     In a MULTI, such an EVALSHA makes EXEC answer EXECABORT, and nothing is changed, unless a client has sent
     the script through the same node before.
+  - In a MULTI, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH use only the cache of the node that runs the
+    transaction. Send them outside MULTI to reach the leaders of all shards.
   - The variables of a function library are set anew when the effects of a call may be lost: after an error,
     after a call with keys of several shards, and when another node becomes the leader.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
