@@ -701,4 +701,14 @@ DISK_MUTANTS = [
         checks="test",
         test=_TEST_LEFT_OUT + "test_no_later_state_record_passes_over_a_table",
     ),
+    Mutant(
+        id="xE46",
+        what="the history gets uncommitted entries that a snapshot has replaced",
+        module="quoit.storage.shard_scan",
+        function="ShardScan.take",
+        old="self._note_past()",
+        new="self.compacted = (a, b); self._note_past()",
+        checks="test",
+        test=_TEST_LOG + "test_entries_that_a_snapshot_replaced_never_reach_the_history",
+    ),
 ]

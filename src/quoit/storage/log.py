@@ -166,16 +166,19 @@ class Log:
         return log, recovery
 
     def _begin(self, found: Found) -> Recovery:
-        """Write the first record. It contains the end of the recovered records, the state of every shard, and
-        the unproven items (see recovery.py)."""
+        """Write the first record. It contains the end of the recovered records, the unproven items (see
+        recovery.py), and the state of every shard after them."""
         scans = found.scans
         known = known_sequence(self._disk, self._segment, found.sequence)
         segment = self._segment + 1
         for item in found.unproven:
             if item[0] not in (form.ORIGIN, form.AMNESIA):
                 scans.setdefault(item[2], ShardScan())
-        offset = form.RECORD_HEAD + form.ITEM_HEAD * (1 + 2 * len(scans))
-        tail: list[bytes] = []
+        parts: list[bytes] = []
+        offset = form.encode_item(
+            parts, segment, form.RECORD_HEAD, form.ORIGIN, 0, 0, found.end_segment,
+            found.end_offset, b"",
+        )  # fmt: skip
         highest: dict[ShardId, Index] = {}
         for kind, entry_kind, shard, a, b, data, _ in found.unproven:
             if kind == form.ORIGIN:
@@ -191,7 +194,7 @@ class Log:
                 highest[shard] = max(highest.get(shard, 0), a)
             else:
                 scans[shard].take((kind, entry_kind, shard, a, b, data, offset))
-            offset = form.encode_item(tail, segment, offset, kind, entry_kind, shard, a, b, data)
+            offset = form.encode_item(parts, segment, offset, kind, entry_kind, shard, a, b, data)
         for shard, scan in scans.items():
             scan.finish()
             self._shards[shard] = _Shard(scan)
@@ -199,13 +202,8 @@ class Log:
                 self.old.take(shard, first, locations)
             for index in scan.merges:
                 self.old.note_merge(shard, index)
-        parts: list[bytes] = []
-        at = form.encode_item(
-            parts, segment, form.RECORD_HEAD, form.ORIGIN, 0, 0, found.end_segment,
-            found.end_offset, b"",
-        )  # fmt: skip
-        self._encode_states(parts, segment, at)
-        parts += tail
+        # In front of an unproven RESET, its compaction point would count the replaced entries as committed.
+        offset = self._encode_states(parts, segment, offset)
         self._encode_ends(parts, segment, offset)
         self._segment, self._offset = segment, 0
         self._highest[segment] = highest

@@ -525,3 +525,16 @@ def test_the_log_remembers_that_a_damaged_replica_has_forgotten_no_promise() -> 
     for _ in range(2):
         _, recovery = restart(disk)
         assert recovery.shards[0].damaged and not recovery.shards[0].keeps_promises
+
+
+def test_entries_that_a_snapshot_replaced_never_reach_the_history() -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    write(log, update(0, entries(1, 6), hard=(2, 0)))
+    write(log, update(0, compacted=(2, 1)))
+    # Nothing proves that this record was synced, so the next start writes it again.
+    log.commit(log.prepare([update(0, reset=(9, 2))]))
+    for _ in range(3):
+        log, recovery = restart(disk)
+        assert recovery.shards[0].compacted == (9, 2)
+        assert [(run.first, run.last) for run in log.old.reader(0).runs] == [(1, 2)]
