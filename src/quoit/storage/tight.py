@@ -1,7 +1,7 @@
 """Gives back room that the log has reserved, so that a node can start on a disk that is completely full. The
 engine needs some for its own files before it opens."""
 
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from quoit.base.errors import Corruption, DiskFull
 from quoit.base.seams import Disk
@@ -17,8 +17,8 @@ START_BYTES = 1024 * 1024
 
 
 def give_room(disk: Disk) -> None:
-    """If the disk of the log is full, delete the history, shorten the spare segment, or cut off the unused
-    end of the last one. No other process may use the log."""
+    """If the disk of the log is full, delete the history, shorten the spare segment, or cut off all that
+    follows the last record. No other process may use the log."""
     if disk.free_bytes() >= START_BYTES or (sweep(disk) and disk.free_bytes() >= START_BYTES):
         return
     if form.SPARE in disk.list():
@@ -35,9 +35,13 @@ def give_room(disk: Disk) -> None:
         mark_file, mark = MarkFile.open(disk)
         mark_file.close()
         found = recover(disk, mark)
-        segment, end = found.last
-        if segment and not found.damaged:
-            file = disk.open(form.segment_name(segment))
-            if file.size() > end:
-                file.truncate(end)
-            file.close()
+        if found.damaged:
+            return
+        last, end = found.last
+        for number in found.highest:
+            if number >= last:
+                # A crash may have left newer segments, which have their room but no record.
+                size = end if number == last else 0
+                with closing(disk.open(form.segment_name(number))) as file:
+                    if file.size() > size:
+                        file.truncate(size)

@@ -431,6 +431,24 @@ def test_a_start_on_a_full_disk_gets_the_room_that_the_log_does_not_use(
     assert not log.is_scarce
 
 
+def test_a_start_on_a_full_disk_gets_the_room_of_a_segment_without_records(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    write(log, update(0, entries(1, 2, size=SEGMENT_BYTES)))
+    disk.sync_error()
+    with pytest.raises(DiskFault):
+        write(log, update(0, entries(2, 3)))  # The segment exists, but never gets this record.
+    disk.kill()
+    Room(monkeypatch, 0)
+    give_room(disk)
+    log, recovery = open_log(disk)
+    assert recovery.shards[0].entries == entries(1, 2, size=SEGMENT_BYTES)
+    assert not recovery.damaged
+    assert not log.is_scarce
+
+
 def test_a_start_on_a_full_disk_takes_only_a_part_of_the_spare_segment(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
