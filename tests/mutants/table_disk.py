@@ -278,6 +278,17 @@ DISK_MUTANTS = [
         + "test_a_damaged_log_is_a_reason_to_start_again_and_leaves_the_engine_alone",
     ),
     Mutant(
+        id="xEops1",
+        what="a worker that has not joined founds a cluster of its own",
+        module="quoit.cli.worker_settings",
+        function="workers_of",
+        old="configs.remove(config)",
+        new="pass",
+        checks="test",
+        test="tests/unit/cli/test_worker_settings.py::"
+        + "test_a_worker_that_has_not_joined_does_not_found_a_cluster_beside_the_others",
+    ),
+    Mutant(
         id="xE6",
         what="a repaired log goes on in the files from before the repair",
         module="quoit.cli.repair",

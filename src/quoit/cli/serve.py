@@ -75,7 +75,7 @@ def serve(
             _warn(f"{settings.password_file} is empty, so it sets no password")
         if settings.workers > 1:
             passed = {**flags, **({"config": config} if config else {})}
-            machine = workers_of(passed, values)
+            machine = workers_of(passed, values, _warn)
             protection.save()
         else:
             check_directory(settings)

@@ -4,7 +4,7 @@ Worker k (1 to N) has the number `node_id` + k - 1, the directory DATA_DIR/worke
 Its ports are 10 * (k - 1) higher than the machine's, unless a list of peers names other ones.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from socket import gethostname
 from typing import Any
@@ -36,13 +36,21 @@ class Worker(msgspec.Struct, kw_only=True):
         return self.config.name or Path(self.config.data_dir).name
 
 
-def workers_of(flags: Mapping[str, Any], values: Mapping[str, Any]) -> list[Worker]:
+def workers_of(
+    flags: Mapping[str, Any],
+    values: Mapping[str, Any],
+    warn: Callable[[str], object] = lambda text: None,
+) -> list[Worker]:
     """The machine's workers. `flags` are the values from the command line, and `values` those from all
-    sources (config.merged). Raises BadRequest if the workers cannot run side by side."""
+    sources (config.merged). Calls `warn` for each worker that is left out. Raises BadRequest if the workers
+    cannot run side by side."""
     base = settled(dict(values))
     if not base.node_id:
         stored = _stored(Path(base.data_dir))
-        first = stored.node_id if stored is not None else int(not base.join)
+        # A start that has failed before any worker had a number decides nothing.
+        names = _directories(stored)[: base.workers]
+        used = any(_is_a_node(Path(base.data_dir, name)) for name in names)
+        first = stored.node_id if stored is not None and used else int(not base.join)
         base = msgspec.structs.replace(base, node_id=first)
     base, sockets = open_ports(base, values, base.workers)
     # Each worker opens its own ports.
@@ -83,6 +91,11 @@ def workers_of(flags: Mapping[str, Any], values: Mapping[str, Any]) -> list[Work
         for config in configs:
             if peers or config.node_id in listed:
                 node_options(config)
+    if not base.join and not base.node_id:
+        # Without a number, a worker would found a cluster of its own, and its clients would not notice.
+        for config in [one for one in configs if not _is_a_node(Path(one.data_dir))]:
+            warn(f"{config.data_dir} has not joined the cluster, so it is not started; give --join")
+            configs.remove(config)
     return [Worker(config=one, words=_words(flags, one, bool(peers))) for one in configs]
 
 
@@ -183,6 +196,11 @@ def check_directory(config: ServeConfig) -> bool:
             "with the address of another machine"
         )
     return True
+
+
+def _is_a_node(directory: Path) -> bool:
+    """Whether the worker with this directory has run, or has got its number from the cluster."""
+    return any((directory / name).exists() for name in ("node.json", "nodes.json"))
 
 
 def _directories(machine: _Machine | None) -> list[str]:

@@ -69,3 +69,26 @@ def test_a_second_supervisor_is_refused_before_it_can_remove_the_ready_files(
             workers_of({}, values)
     finally:
         lock.release()
+
+
+def test_workers_that_never_joined_found_one_cluster_and_not_one_each(tmp_path: Path) -> None:
+    remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=0, workers=2))
+    workers = workers_of({}, {"data_dir": str(tmp_path), "workers": 2})
+    assert [(one.config.node_id, len(one.config.peers)) for one in workers] == [(1, 2), (2, 2)]
+
+
+def test_a_worker_that_has_not_joined_does_not_found_a_cluster_beside_the_others(
+    tmp_path: Path,
+) -> None:
+    resp, admin, peer = choose(20, 0)[0]
+    remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=0, workers=2))
+    own = PeerAddress(4, "n4", "127.0.0.1", peer, resp, admin)
+    node = NodeConfig(node_id=4, cluster_id="c", nodes=(own,), founders=(1,))
+    write_view(RealDisk(str(tmp_path / "worker-1")), view_of(node, [own]))
+    values = {"data_dir": str(tmp_path), "workers": 2}
+    assert [one.name for one in workers_of({}, values)] == ["worker-1"]
+    assert len(workers_of({}, {**values, "join": "127.0.0.1:7400"})) == 2
+    warnings: list[str] = []
+    workers_of({}, values, warnings.append)
+    assert len(warnings) == 1
+    assert "worker-2" in warnings[0]
