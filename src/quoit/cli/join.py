@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 import structlog
 
-from quoit.base.errors import BadRequest
+from quoit.base.errors import BadRequest, QuoitError
 from quoit.base.version import VERSION
 from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
@@ -28,7 +28,7 @@ from quoit.storage.peer_marks import read_peer_marks, write_peer_marks
 from quoit.storage.small_file import read_file, replace_file
 from quoit.wire.handshake import join_proof
 
-__all__ = ["find_others", "joined", "say_if_spare", "spare_text"]
+__all__ = ["find_others", "joined", "say_if_spare", "spare_text", "was_removed"]
 
 _PATIENCE_S = 15.0
 _RETRY_S = 0.3
@@ -133,17 +133,29 @@ def spare_text(state: ClusterState, own: int) -> str | None:
     )
 
 
+def was_removed(data_dir: str) -> bool:
+    """Whether this directory says that the cluster has removed its node. False if it cannot be read."""
+    try:
+        view = known_cluster(data_dir)
+        return view is not None and _knows_removal(RealDisk(data_dir), view.own)
+    except (QuoitError, OSError):
+        return False
+
+
+def _knows_removal(disk: RealDisk, own: int) -> bool:
+    record, marks = read_record(disk), read_peer_marks(disk)
+    node = record.node(own) if record is not None else None
+    removed = node is not None and node.state == REMOVED
+    return removed or (marks is not None and WAS_REMOVED in marks.refused)
+
+
 def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
     """Forget that the cluster has removed this node, if `quoit node recommission` has taken it back since.
 
     The directory remembers a removal, because the other nodes refuse a removed node. If none of them answers
     here, or none knows that the node was taken back, the start fails as before."""
     disk, own = RealDisk(config.data_dir), config.node_id
-    record, marks = read_record(disk), read_peer_marks(disk)
-    node = record.node(own) if record is not None else None
-    removed = node is not None and node.state == REMOVED
-    refused = marks is not None and WAS_REMOVED in marks.refused
-    if not removed and not refused:
+    if not _knows_removal(disk, own):
         return
     others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
     for admin in filter(None, (config.join, *others)):
@@ -154,11 +166,13 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
             continue
         if known["state"] == REMOVED:
             continue  # It may not have the newest record.
-        if record is not None and node is not None and removed:
+        record, marks = read_record(disk), read_peer_marks(disk)
+        node = record.node(own) if record is not None else None
+        if record is not None and node is not None and node.state == REMOVED:
             back = msgspec.structs.replace(node, state=DEAD)
             nodes = tuple(back if one is node else one for one in record.nodes)
             write_record(disk, msgspec.structs.replace(record, nodes=nodes))
-        if marks is not None and refused:
+        if marks is not None and WAS_REMOVED in marks.refused:
             write_peer_marks(disk, msgspec.structs.replace(marks, refused=""))
         return
 

@@ -22,6 +22,7 @@ import structlog
 from quoit.base.errors import QuoitError
 from quoit.cli.banner import machine_banner
 from quoit.cli.config import WORKER, ServeConfig
+from quoit.cli.join import was_removed
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, say_ready, say_stopping
 from quoit.cli.securing import Protection
@@ -72,9 +73,10 @@ def marked(name: str, line: bytes) -> bytes:
 class _Process:
     """The process of a worker, which may be restarted.
 
-    up      set as soon as the worker has started once
-    begins  whether the process has not started to serve clients so far
-    wait_s  the delay before the restart after the next crash
+    up       set as soon as the worker has started once
+    begins   whether the process has not started to serve clients so far
+    wait_s   the delay before the restart after the next crash
+    removed  whether the cluster had removed the worker when it last ended; the machine does without it then
     """
 
     def __init__(self, worker: Worker, output: Output) -> None:
@@ -86,6 +88,7 @@ class _Process:
         self.up = asyncio.Event()
         self.begins = False
         self.wait_s = BACKOFF_FIRST_S
+        self.removed = was_removed(worker.config.data_dir)
 
     async def run(self, log_format: str) -> int:
         """Start the worker, wait until it ends, and return its exit code, which is negative after a
@@ -209,8 +212,19 @@ class _Supervisor:
             if process.process is not None:
                 process.process.send_signal(number)
 
+    @property
+    def _members(self) -> list[_Process]:
+        """The workers that the cluster has not removed."""
+        return [process for process in self.processes if not process.removed]
+
+    def _are_up(self) -> bool:
+        return all(process.up.is_set() for process in self._members)
+
     async def _keep(self, process: _Process) -> None:
         """Run a worker and restart it after each crash, until the supervisor stops."""
+        # A removed worker asks the running nodes whether `quoit node recommission` has taken it back.
+        while process.removed and not self._are_up() and not self.stop.is_set():
+            await asyncio.sleep(_POLL_S)
         while not self.stop.is_set():
             began = time.monotonic()
             try:
@@ -224,7 +238,8 @@ class _Supervisor:
                     logger.error("worker_not_started", worker=process.name, reason=str(error))
             if self.stop.is_set():
                 break
-            if code == OK:
+            process.removed = was_removed(process.worker.config.data_dir)
+            if code == OK or (process.removed and self._members):
                 logger.warning("worker_stopped", worker=process.name)
                 break
             if code == USAGE or (code > 0 and not process.up.is_set()):
@@ -261,16 +276,19 @@ class _Supervisor:
                 process.kill()
 
     async def _greet(self) -> None:
-        for process in self.processes:
-            await process.up.wait()
-        configs = [_as_known(process.worker.config) for process in self.processes]
+        def awaited() -> list[_Process]:
+            return self._members or self.processes
+
+        while not all(process.up.is_set() for process in awaited()):
+            await asyncio.sleep(_POLL_S)
+        configs = [_as_known(process.worker.config) for process in awaited()]
         view = read_view(RealDisk(configs[0].data_dir))
         if view is not None:
             text = machine_banner(view, configs, self.settings, self.protection)
             Output(sys.stdout).write(text + "\n")
-        while not all(process.ready for process in self.processes):
+        while not all(process.ready for process in awaited()):
             await asyncio.sleep(_POLL_S)
-        logger.info("ready", workers=[process.name for process in self.processes])
+        logger.info("ready", workers=[process.name for process in awaited()])
         say_ready(self.settings.ready_file)
 
 

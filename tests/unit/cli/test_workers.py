@@ -12,7 +12,12 @@ from quoit.cli import workers
 from quoit.cli.config import ServeConfig
 from quoit.cli.shared import FAILED
 from quoit.cli.worker_settings import Worker
+from quoit.cluster.record import WAS_REMOVED
+from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.output import Output
+from quoit.storage.peer_marks import PeerMarks, write_peer_marks
 
 
 def test_the_supervisor_ends_although_a_worker_cannot_be_killed(
@@ -95,3 +100,65 @@ def test_a_worker_that_is_just_starting_is_stopped_at_once(
         return await supervisor.run()
 
     assert asyncio.run(run()) == 0  # The supervisor did not have to kill it.
+
+
+def removed_worker(directory: Path) -> Worker:
+    """Worker n2, whose directory says that the cluster has removed it."""
+    node = NodeConfig(node_id=2, cluster_id="c", nodes=(PeerAddress(2, "n2"),), founders=(1, 2))
+    write_view(RealDisk(str(directory)), view_of(node, node.nodes))
+    write_peer_marks(RealDisk(str(directory)), PeerMarks(refused=f"node 2 {WAS_REMOVED}"))
+    return Worker(config=ServeConfig(name="n2", data_dir=str(directory)), words=[])
+
+
+def test_a_machine_becomes_ready_without_a_worker_that_was_removed(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(workers, "_POLL_S", 0.001)
+    events = []
+
+    async def run() -> int:
+        config = ServeConfig(name="n1", data_dir=str(tmp_path / "1"))
+        machine = [removed_worker(tmp_path / "2"), Worker(config=config, words=[])]
+        supervisor = workers._Supervisor(machine, config, Output(io.StringIO()))
+        failed = asyncio.Event()
+
+        async def runs(process: Any, log_format: str) -> int:
+            events.append(process.name)
+            if process.name == "n2":
+                failed.set()
+                return FAILED
+            process.up.set()
+            await failed.wait()
+            await supervisor.stop.wait()
+            return 0
+
+        def say_ready(file: str) -> None:
+            events.append("ready")
+            supervisor.stop.set()
+
+        monkeypatch.setattr(workers._Process, "run", runs)
+        monkeypatch.setattr(
+            workers._Process, "ready", property(lambda one: one.name == "n1" and failed.is_set())
+        )
+        monkeypatch.setattr(workers, "say_ready", say_ready)
+        return await asyncio.wait_for(supervisor.run(), 120)
+
+    assert asyncio.run(run()) == 0
+    # The removed worker comes last, because it asks the others whether it was taken back.
+    assert events == ["n1", "n2", "ready"]
+
+
+def test_a_machine_whose_workers_were_all_removed_does_not_start(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    async def fails(process: Any, log_format: str) -> int:
+        await asyncio.sleep(0)
+        return FAILED
+
+    monkeypatch.setattr(workers._Process, "run", fails)
+    monkeypatch.setattr(workers, "say_ready", lambda file: ready.append(file))
+    ready: list[str] = []
+    worker = removed_worker(tmp_path)
+    supervisor = workers._Supervisor([worker], worker.config, Output(io.StringIO()))
+    assert asyncio.run(supervisor.run()) == FAILED
+    assert not ready
