@@ -44,7 +44,8 @@ def show(context: typer.Context, admin: Admin = DEFAULT, json: AsJson = False) -
     """Show what expires, or print a certificate. Example: quoit cert client shop > shop.pem"""
     if context.invoked_subcommand:
         # Options in front of the subcommand count as well.
-        context.default_map = {context.invoked_subcommand: {"admin": admin, "json": json}}
+        context.default_map = {context.invoked_subcommand: {"json": json}}
+        context.obj = admin
         return
     status = _status(admin, json)
     tls = status["tls"]
@@ -58,6 +59,12 @@ def show(context: typer.Context, admin: Admin = DEFAULT, json: AsJson = False) -
         print(f"a changed file is not used: {tls['problem']}")
 
 
+def _named(context: typer.Context, admin: str) -> str:
+    """The address for a subcommand. A default map would not do, because QUOIT_ADMIN counts before that."""
+    source = context.get_parameter_source("admin")
+    return admin if source is not None and source.name == "COMMANDLINE" else str(context.obj)
+
+
 def _print(text: str, as_json: bool) -> None:
     if as_json:
         print_json("Certificate", {"pem": text})
@@ -66,13 +73,14 @@ def _print(text: str, as_json: bool) -> None:
 
 
 @app.command()
-def ca(admin: Admin = DEFAULT, json: AsJson = False) -> None:
+def ca(context: typer.Context, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     """Print the certificate of the cluster's authority, which programs need as ca.pem."""
-    _print(ask_cluster(admin, "/v1/ca", as_json=json)["pem"], json)
+    _print(ask_cluster(_named(context, admin), "/v1/ca", as_json=json)["pem"], json)
 
 
 @app.command()
 def client(
+    context: typer.Context,
     name: Annotated[str, typer.Argument(help="The user as whom the program logs in.")],
     secret_file: Annotated[
         str, typer.Option(help="Sign with the cluster's secret in this file, not on the node.")
@@ -81,6 +89,7 @@ def client(
     json: AsJson = False,
 ) -> None:
     """Print a new key and certificate with which a program logs in without a password."""
+    admin = _named(context, admin)
     if not secret_file:
         _print(ask_cluster(admin, "/v1/certificates", {"user": name}, as_json=json)["pem"], json)
         return
