@@ -19,6 +19,7 @@ import fcntl
 import itertools
 import json
 import os
+import re
 import secrets
 import shlex
 import signal
@@ -166,7 +167,8 @@ class LocalCluster:
         if count < 1:
             raise BadRequest("a cluster needs at least one node")
         secret = self.directory / "secret"
-        for path in (self.file, secret):
+        is_left = _is_local_secret(secret)
+        for path in (self.file,) if is_left else (self.file, secret):
             if os.path.lexists(path):
                 raise BadRequest(
                     f"{path} exists, and a new cluster would overwrite it; nothing was changed; choose "
@@ -200,8 +202,9 @@ class LocalCluster:
         }  # fmt: skip
         try:
             self.directory.mkdir(parents=True, exist_ok=True)
-            secret.touch(mode=0o600)
-            secret.write_text(secrets.token_hex(16))
+            if not is_left:
+                secret.touch(mode=0o600)
+                secret.write_text(secrets.token_hex(16))
             self._save()
         except OSError as error:
             raise BadRequest(f"cannot create a cluster in {self.directory}: {error}") from None
@@ -521,6 +524,15 @@ class LocalCluster:
 def _level_will_rise(status: dict[str, Any]) -> bool:
     held_by = (status.get("upgrade") or {}).get("held_by", {})
     return status.get("level", PROTOCOL) < PROTOCOL and HOLDS not in held_by.values()
+
+
+def _is_local_secret(path: Path) -> bool:
+    """Whether an earlier local cluster has left this file. Any other secret must not go to nodes that have no
+    password."""
+    try:
+        return path.is_file() and re.fullmatch(rb"[0-9a-f]{32}", path.read_bytes()) is not None
+    except OSError:
+        return False
 
 
 def _arguments(pid: int) -> list[bytes]:

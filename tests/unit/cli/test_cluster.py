@@ -499,3 +499,11 @@ def test_a_new_cluster_overwrites_no_file(
     assert dispatch(["local", "start", "--dir", str(tmp_path)]) == 2
     assert f"{tmp_path / name} exists" in capsys.readouterr().err
     assert {one.name: one.read_text() for one in tmp_path.iterdir()} == {name: '{"mine": 1}'}
+
+
+def test_a_new_cluster_uses_the_secret_that_an_earlier_one_has_left(tmp_path: Path) -> None:
+    LocalCluster(tmp_path).create(1)
+    secret = (tmp_path / "secret").read_text()
+    (tmp_path / "cluster.json").unlink()
+    LocalCluster(tmp_path).create(1)
+    assert (tmp_path / "secret").read_text() == secret
