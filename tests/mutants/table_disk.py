@@ -289,6 +289,16 @@ DISK_MUTANTS = [
         + "test_a_worker_that_has_not_joined_does_not_found_a_cluster_beside_the_others",
     ),
     Mutant(
+        id="xEops2",
+        what="a repair rewrites the log of a newer release",
+        module="quoit.cli.repair",
+        function="_repair",
+        old="IDENTITY_FILE.read(RealDisk(str(directory)))",
+        new="pass",
+        checks="test",
+        test=_TEST_REPAIR + "test_the_directory_of_a_newer_release_is_left_alone",
+    ),
+    Mutant(
         id="xE6",
         what="a repaired log goes on in the files from before the repair",
         module="quoit.cli.repair",

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quoit.base.errors import BadRequest, DataLost, QuoitError
+from quoit.base.errors import BadRequest, Corruption, DataLost, QuoitError
 from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, fail, new_app, print_json, run_app
 from quoit.runtime.paths import expanded
 
@@ -105,9 +105,13 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
     from quoit.runtime.quarantine import lacks_salvaged_data
     from quoit.shard.bridging import Bridged
     from quoit.storage.engine import RocksEngine
+    from quoit.storage.identity import IDENTITY_FILE
 
     bridged = Bridged()
     with take_over(directory) as lock:
+        with suppress(Corruption):  # The node reports that. The log can be repaired all the same.
+            # This refuses the directory of a newer release, whose records might pass for damage.
+            IDENTITY_FILE.read(RealDisk(str(directory)))
         view = read_view(RealDisk(str(directory)))
         if view is None or len(view.nodes) > 1:
             raise BadRequest(
@@ -119,6 +123,7 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
                 "the node stopped while it was salvaging damaged data; nothing was changed. Start it, so "
                 "that it completes the salvage. It says so if it still needs a repair"
             )
+        has_log = any(directory.glob("log/[0-9]*.log"))
         kept = _keep(directory) if accept_loss else None
         data = directory / "data"
         check_manifest(data)
@@ -137,7 +142,8 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
             "the log is damaged, and other nodes had a part of the data, so it cannot be repaired alone; "
             "restore a copy of the directory"
         )
-    text = f"{recovery.mended or 'the log is sound'}. The node can be started."
+    found = "the log is sound" if has_log else "there was no log, so writes may be missing"
+    text = f"{recovery.mended or found}. The node can be started."
     if kept is not None and recovery.lost:
         text += f" The files as they were are in {kept}. Delete them when you no longer need them."
         return "\n".join([text, *_doubts(bridged, kept / _NAMES)])

@@ -4,6 +4,7 @@ import asyncio
 import errno
 import io
 import os
+import shutil
 import signal
 from pathlib import Path
 from types import SimpleNamespace
@@ -19,8 +20,10 @@ from quoit.quorum.agreement import EMPTY, Entry
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.storage.api import ShardUpdate
+from quoit.storage.identity import Identity, claim, seal
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
+from quoit.wire.handshake import PROTOCOL
 from tests.unit.storage.helpers import write
 
 OWN = PeerAddress(1, "n1")
@@ -193,3 +196,24 @@ def test_a_server_whose_log_is_on_a_full_disk_goes_on() -> None:
         output.finish()
     finally:
         structlog.configure(**before)
+
+
+def test_the_directory_of_a_newer_release_is_left_alone(
+    directory: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """What this release cannot read would pass for damage."""
+    claim(RealDisk(str(directory)), Identity("local", 1, 1, 3), 1)
+    seal(RealDisk(str(directory)), PROTOCOL + 1)
+    damage(directory)
+    before = {one: one.read_bytes() for one in (directory / "log").iterdir()}
+    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 1
+    assert f"has format {PROTOCOL + 1}" in capsys.readouterr().err
+    assert {one: one.read_bytes() for one in (directory / "log").iterdir()} == before
+
+
+def test_a_missing_log_is_not_called_sound(
+    directory: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    shutil.rmtree(directory / "log")
+    assert main.dispatch(["repair", str(directory)]) == 0
+    assert capsys.readouterr().out.startswith("there was no log, so writes may be missing")
