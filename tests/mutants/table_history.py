@@ -108,4 +108,15 @@ HISTORY_MUTANTS = [
         checks="PAST",
         test="tests/real/test_backup_places.py::test_nothing_goes_while_the_store_has_lost_keys",
     ),
+    Mutant(
+        id="xHM10",
+        what="a round of erasure counts although a follower has not heard of some deletions",
+        module="quoit.runtime.erasure",
+        function="Erasure._erase",
+        old=" and self._has_reached(goals)",
+        new="",
+        checks="PAST",
+        test="tests/unit/runtime/test_erasure.py::"
+        "test_a_round_does_not_count_while_a_follower_has_not_heard_of_a_deletion",
+    ),
 ]

@@ -23,6 +23,7 @@ import math
 import random
 from collections.abc import Callable
 from concurrent.futures import Executor
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -32,6 +33,7 @@ from quoit.cluster.member import Member
 from quoit.node.runner import Runner
 from quoit.runtime.opening import DataDirectory
 from quoit.runtime.upkeep import Upkeep
+from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.storage.log_format import segment_number
 from quoit.storage.small_file import read_file, replace_file
 
@@ -148,8 +150,11 @@ class Erasure:
 
     async def _erase(self) -> None:
         disk, replicas = self._member.disk, self._member.shards.replicas
+        goals: dict[int, float] = {}
         # A shard without a leader must not keep the data of all others on the disk.
-        is_current = await self._until(self._is_current, _CATCH_UP_S)
+        is_current = await self._until(
+            lambda: self._is_current() and self._has_reached(goals), _CATCH_UP_S
+        )
         if not disk.has_room:
             raise _Unfinished("the disk is full")
         segments = await asyncio.to_thread(self._segments)
@@ -177,7 +182,8 @@ class Erasure:
             raise _Unfinished("a replica is behind, so it may not know of some deletions")
 
     def _is_current(self) -> bool:
-        """Whether the engine has all deletions that were due when the round began."""
+        """Whether the engine has all deletions that were due when the round began, as far as this node can
+        tell by itself."""
         for replica in self._member.shards.replicas.values():
             core = replica.core
             if not core.leader or core.damaged or core.incomplete:
@@ -191,6 +197,29 @@ class Erasure:
             if core.term_at(replica.state.applied_index) != core.term:
                 return False
         return not self._drop_replies() and not self._has_expired_keys()
+
+    def _has_reached(self, goals: dict[int, float]) -> bool:
+        """Whether the followers here have applied as much as their leaders had in this round. A follower's
+        own log does not show what it has missed.
+
+        `goals` has the leader's index for each shard, or infinity while the question is under way. This asks
+        for those that are missing."""
+        member = self._member
+        if member.commands.level < HISTORY_LEVEL:
+            return True  # Leaders of an older release would not answer.
+
+        def answered(shard: int, index: int | None) -> None:
+            if index is None:
+                del goals[shard]
+            else:
+                goals[shard] = index
+
+        followers = [one for one in member.shards.replicas.values() if not one.core.is_leader]
+        for replica in followers:
+            if replica.id not in goals:
+                goals[replica.id] = math.inf
+                self._runner.run(member.feed.ask_index, replica.id, partial(answered, replica.id))
+        return all(one.state.applied_index >= goals.get(one.id, math.inf) for one in followers)
 
     def _has_expired_keys(self) -> bool:
         """Whether keys have expired long ago, for example while no process served the directory."""

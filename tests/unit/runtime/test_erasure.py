@@ -13,6 +13,7 @@ import pytest
 import quoit
 from quoit.base.errors import BadRequest
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
+from quoit.node.services import snapshots
 from quoit.node.services.history import LOG, Question
 from quoit.runtime import erasure
 from quoit.runtime.directory import DirectoryLock
@@ -313,5 +314,53 @@ def test_the_history_outlasts_a_round_but_not_the_promise(tmp_path, later):
         await until(lambda: not files_with(tmp_path, word))
         assert (await first_entries()).startswith(b"-GONE")
         await driver.stop()
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_round_does_not_count_while_a_follower_has_not_heard_of_a_deletion(
+    tmp_path, later, monkeypatch
+):
+    word = secrets.token_urlsafe(36)
+
+    async def main():
+        ports = free_ports(3)
+        drivers = [
+            Driver(options(tmp_path, n, ports, "rocks", election_timeout_us=1_000_000))
+            for n in (1, 2, 3)
+        ]
+        for driver in drivers:
+            await driver.start()
+
+        async def do(*command):
+            while (await Client(drivers[0]).ask(*command)).startswith(b"-"):
+                pass
+
+        await do("SET", "a", word)
+        await until(lambda: all(one.commands.level >= HISTORY_LEVEL for one in drivers))
+        await until(lambda: len({str(applied(one)) for one in drivers}) == 1)
+        away = min(drivers, key=lambda one: len(one.node.serving))
+        drivers.remove(away)
+        await away.stop()
+        await do("DEL", "a")
+        before_ms = away.clock.wall_ms()
+        later(3.5)
+        for driver in drivers:
+            await erased(driver, before_ms)
+        with monkeypatch.context() as patch:
+            # The leader is busy with snapshots for other nodes.
+            patch.setattr(snapshots, "TRANSFERS_MAX", 0)
+            patch.setattr(erasure, "_CATCH_UP_S", 1.0)
+            back = Driver(away.options)
+            await back.start()
+            await until(lambda: back.erasure.problem or back.erasure.begun_ms > before_ms)
+        assert files_with(back.options.data_dir, word)
+        assert "a replica is behind" in back.erasure.problem
+        later(0.5)
+        await until(lambda: back.erasure.begun_ms > before_ms)
+        assert not files_with(back.options.data_dir, word)
+        for driver in (back, *drivers):
+            await driver.stop(0)
 
     asyncio.run(main())

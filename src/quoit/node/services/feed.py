@@ -40,6 +40,7 @@ from quoit.node.services.feed_reader import (
     Gone,
     Place,
     Stalled,
+    index_of,
     progress,
 )
 from quoit.node.services.history import LOG, Done, Head, History, Question
@@ -426,17 +427,24 @@ class Feed(Service):
             if question.shard not in self.fetching:
                 self.fetching[question.shard] = _Fetching(self.history)
             self.fetching[question.shard].ask(question, done)
-            return
-        if question.kind != HEAD:
+        elif question.kind == HEAD:
+            self._ask_head(question.shard, done)
+        else:
             self.history.ask(question, done)
-            return
-        leader = self.commands.leader_of(question.shard)
+
+    def ask_index(self, shard: int, done: Callable[[int | None], None]) -> None:
+        """Call `done` once with the index that the shard's leader has applied, or with None if it does not
+        answer. Unlike a question for the history, this does not make the nodes keep one."""
+        self._ask_head(shard, lambda reply: done(index_of(reply)))
+
+    def _ask_head(self, shard: int, done: Done) -> None:
+        leader = self.commands.leader_of(shard)
         if leader != self.links.own and leader not in self.links.connected:
             done(_NO_ANSWER)
             return
         self._last_number += 1
         self.looks[self._last_number] = (self.clock.now_us() + _ANSWER_US, done)
-        self.links.send(leader, self.number, Look(self._last_number, question.shard))
+        self.links.send(leader, self.number, Look(self._last_number, shard))
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """See the messages."""

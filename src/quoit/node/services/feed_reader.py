@@ -37,6 +37,7 @@ __all__ = [
     "Gone",
     "Place",
     "Stalled",
+    "index_of",
     "progress",
 ]
 
@@ -84,6 +85,11 @@ class Change(NamedTuple):
 def progress(place: Place) -> Change:
     """An entry that only has a newer ID."""
     return Change(place, None, resp.bulk_array((b"progress", b"1")))
+
+
+def index_of(reply: bytes) -> int | None:
+    """The index in a reply to HEAD, or None if the reply is an error."""
+    return None if reply[:1] == b"-" else _decode(reply, Head).position.index
 
 
 class _Cursor(msgspec.Struct):
