@@ -354,4 +354,15 @@ MESSAGE_MUTANTS = [
         test="tests/unit/gateways/test_waiting_messages.py::"
         "test_a_subscription_ends_after_the_messages_that_were_published_before",
     ),
+    Mutant(
+        id="xW47",
+        what="a node that hears of several changes at once overlooks that all keys have changed",
+        module="quoit.node.services.tracking",
+        function="Tracking._gather",
+        old="self._named = None",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_tracking.py::"
+        "test_the_changes_that_arrive_together_cost_each_client_one_message",
+    ),
 ]

@@ -266,3 +266,25 @@ def test_a_full_table_forgets_many_keys_at_once(cache, monkeypatch):
     assert len(news) <= 100
     forgotten = [key for keys in news for key in keys]
     assert forgotten + list(cache.tracking.readers) == [b"%d" % number for number in range(11_000)]
+
+
+@pytest.mark.parametrize("flushes", [False, True])
+def test_the_changes_that_arrive_together_cost_each_client_one_message(cluster, flushes):
+    """Otherwise a node with many such clients falls further behind its leaders with each read."""
+    leader, follower = cluster.leader(), cluster.follower()
+    cache = Cache(cluster, follower, [])
+    cluster.pass_ms(1500)
+    cache.news()
+    cluster.slow.add((leader, follower))
+    writer = Client(cluster, leader)
+    writer.ask("SET", "a", "1")
+    if flushes:
+        writer.ask("FLUSHDB")
+    for key in "bac":
+        writer.ask("SET", key, "2")
+    cluster.release((leader, follower))
+    cluster.run()
+    assert cache.news() == [None if flushes else [b"a", b"b", b"c"]]
+    writer.ask("SET", "d", "1")
+    cluster.run()
+    assert cache.news() == [[b"d"]]

@@ -101,6 +101,7 @@ class Tracking(Service):
     _led     the shards that this node leads
     _has_moved  whether that has changed since the latest tick. Nobody names what a leader only learns to be
              committed when it is elected
+    _named   the keys that peers have named since the latest turn; None stands for all keys
     _again   (client, keys): what clients have to forget at the next tick
     _check_us  when to look for peers that do not understand
     """
@@ -127,6 +128,7 @@ class Tracking(Service):
         self._led: dict[int, None] = {}
         self._has_moved = False
         self._check_us = 0
+        self._named: dict[bytes, None] | None = {}
         self._again: list[tuple[Cache, list[bytes]]] = []
         commands.changed = self.changed
 
@@ -301,7 +303,11 @@ class Tracking(Service):
         """See the messages."""
         message = _read(payload)
         if isinstance(message, Changed):
-            self._forget(message.keys)
+            if peer == self.links.own:
+                named, self._named = self._named, {}
+                self._forget(None if named is None else list(named))
+            else:
+                self._gather(message.keys)
             return
         if message.wanted:
             self.peers[peer] = None
@@ -314,6 +320,16 @@ class Tracking(Service):
             self._aware[peer] = None
             if self.caches and peer not in self.links.observers:
                 self._forget(None)  # It may have changed something just before.
+
+    def _gather(self, keys: list[bytes] | None) -> None:
+        """Keep these names until the next turn begins, which a message to this node itself reports. Thousands
+        of changes may arrive at once, and each of them may concern hundreds of clients."""
+        if self._named == {}:
+            self.links.send(self.links.own, self.number, Changed([]))
+        if keys is None:
+            self._named = None
+        elif self._named is not None:
+            self._named.update(dict.fromkeys(keys))
 
     def replica_changed(self, shard: int, now_us: int) -> None:
         """A new replica has to collect its changes, too."""
