@@ -1105,3 +1105,21 @@ def test_a_short_wait_for_streams_of_several_shards_gets_what_is_there(here):
     cluster.release()
     cluster.pass_ms(50)
     assert client.replies[ticket].endswith(b"value\r\n")
+
+
+def test_readers_of_a_stream_are_woken_once_for_a_change_that_each_of_them_has_missed(
+    cluster, monkeypatch
+):
+    """The leader answers each of them, and each waking passes over the whole line."""
+    leader, follower = cluster.leader(), cluster.follower()
+    readers = [Client(cluster, follower) for _ in range(20)]
+    tickets = [reader.send("XREAD", "BLOCK", "0", "STREAMS", "s", "0") for reader in readers]
+    cluster.slow.add((leader, follower))
+    cluster.run()
+    Client(cluster, leader).ask("XADD", "s", "1-1", "a", "b")
+    wake, woken = Waiting._wake, []
+    monkeypatch.setattr(Waiting, "_wake", lambda *args: woken.append(wake(*args)))
+    cluster.release()
+    cluster.run()
+    assert all(b"1-1" in one.replies[ticket] for one, ticket in zip(readers, tickets, strict=True))
+    assert len(woken) == 1

@@ -531,6 +531,8 @@ class Waiting(Service):
                 self._ask_again(peer)
             for key in message.keys:
                 for line in list(self.lines.get(key, {}).values()):
+                    if line.kind == _ALL and line.version is None:
+                        continue  # All of them are looking, and will ask again if they find nothing.
                     line.version = None
                     self._wake(line)
             return
