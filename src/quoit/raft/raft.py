@@ -128,7 +128,7 @@ class Raft(Core):
         """Leader: hand the leadership over to `to`. The lease ends at once and for the rest of the term."""
         if transfer.begin(self, to, now_us):
             self.transfer_sent = False
-            replication.hand_over(self)
+            replication.hand_over(self, now_us)
 
     def snapshot_done(self, to: NodeId, index: Index, ok: bool, now_us: int) -> None:
         """Leader: the transfer of the snapshot at `index` has ended."""

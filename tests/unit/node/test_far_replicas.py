@@ -71,3 +71,12 @@ def test_a_voter_that_is_too_far_behind_to_take_over_in_time_does_not_keep_up():
     for _ in range(60):
         shard.step()
         assert not shard.core.keeps_up(shard.far)
+
+
+def test_the_time_for_catching_up_is_not_taken_from_the_election_of_a_far_successor():
+    shard = BusyShard(far=None, one_way_ms=70)
+    shard.pass_ms(500)
+    assert shard.core.keeps_up(shard.far)
+    shard.core.transfer(shard.far, shard.cluster.clock.us)
+    shard.pass_ms(600)
+    assert 0 in shard.cluster.nodes[shard.far].serving
