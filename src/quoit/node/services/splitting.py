@@ -36,6 +36,9 @@ _RECORDS_PER_TICK = 2000
 _BYTES_PER_TICK = 16 << 20
 _LOCK_US = 300_000
 """If the shard cannot be locked in this time, its commands go on, and it is tried again after `_PAUSE_US`."""
+_LOCK_US_MAX = 1_200_000
+"""Each further attempt may take twice as long, up to this. The batches and transactions that began before the
+lock need several round trips, and these are long between far sites."""
 _PAUSE_US = 1_000_000
 
 _OFFER_US = 50_000
@@ -83,6 +86,7 @@ class Running(msgspec.Struct):
     since_us  when the phase began; counting does not end before this time
     unflushed members that still flush their engines
     lock      the request for the shard's lock
+    lock_us   how long the current or next attempt to lock the shard may take
     """
 
     at: int
@@ -95,6 +99,7 @@ class Running(msgspec.Struct):
     phase: int = COUNTING
     unflushed: set[int] = msgspec.field(default_factory=set)
     lock: Id = (0, 0, 0)
+    lock_us: int = _LOCK_US
 
 
 class Splitting(Service):
@@ -326,12 +331,15 @@ class Splitting(Service):
             replica.census = None
             split.phase = PROPOSED
             split.since_us = now_us
-        elif ready or now_us >= split.since_us + _LOCK_US:
+        elif ready or now_us >= split.since_us + split.lock_us:
             # The counts are wrong only if the census missed something.
             replica.census = replica.census if not ready else None
             self._unlock(replica, split)
             split.phase = COUNTING
-            split.since_us = now_us + _PAUSE_US
+            # Commands keep their share of the time. But slots that were given away serve nobody meanwhile.
+            pauses = 1 if split.kind == TAKE else split.lock_us // _LOCK_US
+            split.since_us = now_us + pauses * _PAUSE_US
+            split.lock_us = min(2 * split.lock_us, _LOCK_US_MAX)
             if split.kind == GIVE and self._estate(replica) is None:
                 # It has grown. The next request gets that as its answer.
                 self.splits.pop(replica.id, None)
