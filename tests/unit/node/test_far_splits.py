@@ -2,6 +2,8 @@
 
 from collections import deque
 
+import pytest
+
 from tests.unit.node.harness import Client, Cluster
 
 STEP_MS = 10
@@ -66,4 +68,13 @@ def test_a_busy_shard_takes_the_slots_of_its_neighbour_although_its_lock_takes_l
     sites = Sites(180, f"INCR {FIRST}#", election_timeout_us=1_500_000)
     assert sites.splitting(1).give(1, 0, 0) == ""
     assert sites.pass_ms(8_000, until=lambda: sites.has_shards(2))
+    assert not sites.errors()
+
+
+@pytest.mark.parametrize("one_way_ms", [10, 40])
+def test_a_shard_merges_although_it_is_the_home_of_one_transaction_after_another(one_way_ms):
+    sites = Sites(one_way_ms, f"MSET {MIDDLE}# v {LAST}# v")
+    assert sites.splitting(1).give(1, 0, 0) == ""
+    assert sites.pass_ms(8_000, until=lambda: sites.has_shards(2))
+    sites.pass_ms(1_500)
     assert not sites.errors()

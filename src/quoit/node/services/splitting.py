@@ -86,6 +86,7 @@ class Running(msgspec.Struct):
     since_us  when the phase began; counting does not end before this time
     unflushed members that still flush their engines
     lock      the request for the shard's lock
+    is_locked  whether that request was granted, and everything that ran before it is applied
     lock_us   how long the current or next attempt to lock the shard may take
     """
 
@@ -99,6 +100,7 @@ class Running(msgspec.Struct):
     phase: int = COUNTING
     unflushed: set[int] = msgspec.field(default_factory=set)
     lock: Id = (0, 0, 0)
+    is_locked: bool = False
     lock_us: int = _LOCK_US
 
 
@@ -297,6 +299,7 @@ class Splitting(Service):
         split.phase = LOCKING
         split.since_us = now_us
         split.lock = (replica.id, split.term, self.next_lock)
+        split.is_locked = False
         self.next_lock += 1
         replica.locks.active = True
         step = Lend(split.lock, [], True)
@@ -310,16 +313,20 @@ class Splitting(Service):
             replica.locks.withdraw(lock)
             replica.wake()
         elif lock in replica.locks.grants:
-            replica.splitting = True
+            split.is_locked = True
             self._propose(replica, split, self.clock.now_us())
 
     def _propose(self, replica: Replica, split: Running, now_us: int) -> None:
         state, core = replica.state, replica.core
+        # A shard must delete its decisions before it ends. That takes batches, which the lock alone allows.
+        has_decisions = split.kind == GIVE and bool(replica.locks.decisions)
+        if split.is_locked and split.lock in replica.locks.grants and not has_decisions:
+            replica.splitting = True
         ready = (
             replica.splitting
             and not replica.inflight
             and not replica.locks.intents
-            and not (replica.locks.decisions and split.kind == GIVE)
+            and not has_decisions
             and state.applied_index == core.last_index
             and core.members == state.members
             and core.takes_proposals()
