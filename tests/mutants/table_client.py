@@ -276,4 +276,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_once.py::test_a_task_waits_for_the_future_that_queues_its_writes",
     ),
+    Mutant(
+        id="xA19",
+        what="a consumer skips a change whose commit has failed during the next read",
+        module="quoit.client.changes",
+        function="Changes._take",
+        old="round != self._round",
+        new="False",
+        checks="test",
+        test="tests/users/test_changes.py::"
+        "test_a_change_comes_again_if_its_commit_fails_during_the_next_read",
+    ),
 ]

@@ -302,3 +302,30 @@ def test_each_write_to_a_large_collection_is_a_change(cluster):
     db.zincrby("z", 1, "field7")
     db.lset("l", 300, "other")
     assert [change.type for change in consumer] == ["hash", "zset", "list"]
+
+
+def test_a_change_comes_again_if_its_commit_fails_during_the_next_read(cluster, monkeypatch):
+    """One task reads ahead while another one commits."""
+
+    def fail(tx):
+        raise KeyError
+
+    async def main():
+        db = cluster.async_client()
+        await db.set("orders:1", 1)
+        consumer = quoit.changes(db, "orders:*", name="sum", block=False)
+        first, xread = await anext(consumer), db.xread
+
+        async def read_late(*arguments, **options):
+            monkeypatch.setattr(db, "xread", xread)
+            with pytest.raises(KeyError):
+                await first.commit(fail)
+            await db.set("orders:2", 10)
+            return await xread(*arguments, **options)
+
+        monkeypatch.setattr(db, "xread", read_late)
+        async for change in consumer:
+            assert await add(change)
+        assert await db.get("sum") == b"11"
+
+    asyncio.run(main())

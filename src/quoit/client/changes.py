@@ -90,7 +90,7 @@ class Changes:
                 self._resume(self._db.get(self._key))
             elif not self._entries:
                 try:
-                    if not self._take(self._read()):
+                    if not self._take(self._round, self._read()):
                         raise StopIteration
                 except redis.ResponseError as error:
                     self._failed(error, self._db.get(self._key) if self._key else None)
@@ -105,7 +105,7 @@ class Changes:
                 self._resume(await self._db.get(self._key))
             elif not self._entries:
                 try:
-                    if not self._take(await self._read()):
+                    if not self._take(self._round, await self._read()):
                         raise StopAsyncIteration
                 except redis.ResponseError as error:
                     self._failed(error, await self._db.get(self._key) if self._key else None)
@@ -123,8 +123,11 @@ class Changes:
     def _read(self) -> Any:
         return self._db.xread({self._stream: self._after}, count=_COUNT, block=self._block)
 
-    def _take(self, reply: Any) -> bool:
-        """Keep the entries of a reply to XREAD. Returns whether to go on."""
+    def _take(self, round: int, reply: Any) -> bool:
+        """Keep the entries of a reply to an XREAD that was sent in `round`. Returns whether to go on."""
+        if round != self._round:
+            # A commit of another task has failed meanwhile. These entries would skip its change.
+            return True
         if not reply:
             return self._block is not None
         entries = next(iter(reply.values())) if isinstance(reply, dict) else reply[0][1]
