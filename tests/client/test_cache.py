@@ -766,3 +766,13 @@ def test_no_thread_enters_a_store_in_memory_with_the_lock_of_its_pool(
     monkeypatch.setattr(store, "feed", note)
     db.execute_command(*words)
     assert held and not any(held)
+
+
+@pytest.mark.real
+def test_the_end_of_the_change_feed_does_not_come_from_the_cache(tmp_path: Path) -> None:
+    """No key has the feed's name, so the cache would never hear of a change."""
+    url = f"file:{tmp_path}/data?idle_s=1"
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    for number in range(2):
+        db.set("a", number)
+        assert not list(quoit.changes(db, start="$", block=False))

@@ -37,20 +37,20 @@ class _View:
     another connection, which has the newer value and will get no further news.
 
     is_reading  whether the present command has set an entry. It then sees no entries of other connections
-    has_keys    whether redis-py has named the keys of the present command
+    may_keep    whether the cache would learn that the reply to the present command is out of date
     """
 
     def __init__(self, cache: Any, connection: Any) -> None:
         self.cache = cache
         self.connection = connection
-        self.is_reading = self.has_keys = False
+        self.is_reading = self.may_keep = False
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.cache, name)
 
     def is_cachable(self, key: Any) -> bool:
         # Before 8.2, redis-py raises ValueError for a read whose keys it does not name, such as ZRANK.
-        return self.has_keys and bool(self.cache.is_cachable(key))
+        return self.may_keep and bool(self.cache.is_cachable(key))
 
     def get(self, key: Any) -> Any:
         entry = self.cache.get(key)
@@ -109,7 +109,8 @@ class Caching(CacheProxyConnection):
         if isinstance(keys, (str, bytes)):
             # The cache would take each letter for a key, and miss the changes. This concerns ZREVRANGE.
             options["keys"] = [keys]
-        self._cache.has_keys = keys is not None
+        # XREAD with `$` or `+` depends on when it is sent, and no news come for the change feed.
+        self._cache.may_keep = keys is not None and args[0] != "XREAD"
         if self._conn.is_plain(self._cached_db):
             self._conn.pass_time()
             if self._cache.is_cachable(CacheKey(command=args[0], redis_keys=())):
