@@ -72,3 +72,38 @@ def test_a_task_may_gather_its_reads(tmp_path: Path) -> None:
             assert await db.get("sum") == b"3"
 
     asyncio.run(main())
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("is_caught", [False, True])
+def test_reads_that_outlive_a_task_leave_its_connection_alone(
+    tmp_path: Path, is_caught: bool
+) -> None:
+    """If one part of `gather` fails, the others go on."""
+    calls = 0
+
+    async def read_on(tx: Any) -> None:
+        for _ in range(3):
+            await tx.get("a")
+
+    async def writes(tx: Any) -> None:
+        nonlocal calls
+        calls += 1
+        assert calls == 1
+        try:
+            await asyncio.gather(tx.llen("a"), read_on(tx))
+        except redis.ResponseError:
+            if not is_caught:
+                raise
+
+    async def main() -> None:
+        async with quoit.connect_async(f"file:{tmp_path}/data?idle_s=1") as db:
+            await db.set("a", 1)
+            if is_caught:
+                assert await quoit.once(db, 1, writes, "a")
+            else:
+                with pytest.raises(redis.ResponseError, match="WRONGTYPE"):
+                    await quoit.once(db, 1, writes, "a")
+            assert await db.exists("once:1") == is_caught
+
+    asyncio.run(main())

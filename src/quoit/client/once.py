@@ -3,8 +3,8 @@ the task's id, in one MULTI that watches this key."""
 
 import asyncio
 import inspect
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager
 from typing import Any, overload
 
 import redis
@@ -114,8 +114,9 @@ async def commit_if_async(
                     return False
                 if not watches:
                     _begin(tx)
-                async with _one_by_one(tx.immediate_execute_command) as run:
-                    with _guarded(tx, run) as sent:
+                turns = _Turns(tx.immediate_execute_command)
+                with _guarded(tx, turns.run) as sent:
+                    async with turns:
                         if inspect.isawaitable(result := writes(tx)):
                             await result
                         else:
@@ -131,22 +132,34 @@ async def commit_if_async(
             return True
 
 
-@asynccontextmanager
-async def _one_by_one(run: Callable[..., Any]) -> AsyncIterator[Callable[..., Any]]:
-    """Yield a function like `run` whose calls wait for each other. Reads that overlap, as those of
-    asyncio.gather do, would close the transaction's connection, and it would begin again for ever."""
-    turn = asyncio.Lock()
+class _Turns:
+    """Lets the reads of a task wait for each other. Reads that overlap, as those of asyncio.gather do, would
+    close the transaction's connection, and it would begin again for ever.
 
-    async def run_in_turn(*args: Any, **options: Any) -> Any:
-        async with turn:
-            return await run(*args, **options)
+    If one part of `gather` fails, the others go on. So the end of the context waits for the reads that have
+    begun, and later ones are refused."""
 
-    try:
-        yield run_in_turn
-    except Exception:
-        # If one read of `gather` fails, the others go on. They must end before the pool gets the connection.
-        async with turn:
-            raise
+    def __init__(self, run: Callable[..., Any]) -> None:
+        self._run = run
+        self._turn = asyncio.Lock()
+        self._has_ended = False
+
+    async def run(self, *args: Any, **options: Any) -> Any:
+        async with self._turn:
+            if self._has_ended:
+                raise RuntimeError(f"{args[0]} came after the end of its task, and was not run")
+            return await self._run(*args, **options)
+
+    async def __aenter__(self) -> None:
+        pass
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        try:
+            if isinstance(error, Exception | None):
+                async with self._turn:
+                    pass
+        finally:
+            self._has_ended = True
 
 
 @contextmanager
@@ -169,10 +182,9 @@ def _guarded(tx: Any, run: Callable[..., Any]) -> Iterator[set[str]]:
         raise ValueError("raise an exception instead of tx.discard(); nothing was changed")
 
     tx.immediate_execute_command, tx.execute, tx.discard = read, execute, discard
-    try:
-        yield sent
-    finally:
-        del tx.immediate_execute_command, tx.execute, tx.discard
+    yield sent
+    # After an exception the guards stay, because other parts of a `gather` may still use the pipeline.
+    del tx.immediate_execute_command, tx.execute, tx.discard
 
 
 def _check_finished(result: object) -> None:
