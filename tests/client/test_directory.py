@@ -488,3 +488,17 @@ def test_a_module_of_the_program_does_not_replace_a_standard_one_in_the_server(
         (tmp_path / f"{name}.py").write_text("raise SystemExit('the server has run the program')")
     monkeypatch.syspath_prepend(tmp_path)
     assert _client(directory).ping()
+
+
+def test_a_synchronous_client_does_not_wait_for_a_task_of_its_own_thread(directory: Path) -> None:
+    """That task cannot go on, so it must have started the server if it has the right to do so."""
+
+    async def main() -> None:
+        async with quoit.connect_async(f"file:{directory}") as client:
+            command = asyncio.ensure_future(client.ping())
+            while not (directory / "start").exists():
+                await asyncio.sleep(0)
+            assert (directory / "server.log").exists()
+            assert _client(directory).ping() and await command
+
+    asyncio.run(main())

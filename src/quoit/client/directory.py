@@ -55,10 +55,11 @@ def _reach(
             with contextlib.suppress(FileNotFoundError, ConnectionRefusedError, BlockingIOError):
                 return connected_socket(directory)
             start = start or _Start(directory, idle_s)
-            start.go_on()
+            must_wait = start.go_on()
             if time.monotonic() > end:
                 raise _unusable(directory, f"no server answered within {patience_s:g} seconds")
-            yield
+            if must_wait:
+                yield
     except BaseException as error:
         if start is not None:
             start.leave()
@@ -109,18 +110,22 @@ class _Start:
         self.reason = -1
         self.starts = 0
 
-    def go_on(self) -> None:
-        """Take the next step: get the lock, start the server, or check whether it has failed."""
+    def go_on(self) -> bool:
+        """Take the next step: get the lock, start the server, or check whether it has failed. Returns whether
+        to pause. A task must not pause between the first two steps: a synchronous client in its thread would
+        wait for the lock, and nobody would start the server."""
         if not self.chosen:
             # The caller tries to connect once more before the next step, because another client may already
             # have started the server.
             self.chosen = self.lock.take()
-        elif self.process is None:
+            return not self.chosen
+        if self.process is None:
             if not self._is_under_way():
                 self._launch()
-        else:
-            with contextlib.suppress(BlockingIOError):
-                self._ended(os.read(self.reason, _REASON_BYTES_MAX).decode(errors="replace"))
+            return True
+        with contextlib.suppress(BlockingIOError):
+            self._ended(os.read(self.reason, _REASON_BYTES_MAX).decode(errors="replace"))
+        return True
 
     def leave(self) -> None:
         """Let the next client of this process wait for the server that this one has started. If each command
