@@ -502,3 +502,12 @@ def test_a_synchronous_client_does_not_wait_for_a_task_of_its_own_thread(directo
             assert _client(directory).ping() and await command
 
     asyncio.run(main())
+
+
+def test_a_folder_that_would_pass_for_a_damaged_engine_is_kept(directory: Path) -> None:
+    (directory / "data").mkdir(parents=True)
+    for name in ("2024.log", "7.sst"):
+        (directory / "data" / name).write_text("mine")
+    assert _client(directory).set("a", 1)
+    assert sorted(os.listdir(directory / "data.before-quoit-1")) == ["2024.log", "7.sst"]
+    assert not list(directory.glob("*damage*"))

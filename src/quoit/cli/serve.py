@@ -13,7 +13,6 @@ import typer
 from quoit.base.errors import QuoitError
 from quoit.cli.auto_join import placed
 from quoit.cli.config import ServeConfig, merged, settled
-from quoit.cli.foreign_data import keep_foreign_data
 from quoit.cli.join import joined
 from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, open_ports
@@ -21,6 +20,7 @@ from quoit.cli.securing import protect
 from quoit.cli.shared import FAILED, USAGE, new_app, run_app
 from quoit.cli.shown_settings import shown_settings
 from quoit.cli.worker_settings import check_directory, workers_of
+from quoit.runtime.foreign_data import keep_foreign_data
 
 __all__ = ["main"]
 

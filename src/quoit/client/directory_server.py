@@ -22,6 +22,7 @@ from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.directory import DirectoryLock, connected_socket
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
+from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.nodes_file import config_of, read_view
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
@@ -49,7 +50,9 @@ def main(directory: Path, idle_s: float) -> int:
     try:
         lock = _lock(directory)
         if lock is not None:
-            run_process(_serve(_options(directory), lock, idle_s, output))
+            options = _options(directory)
+            keep_foreign_data(directory, lambda text: output.write(f"{text}\n"))
+            run_process(_serve(options, lock, idle_s, output))
     except (QuoitError, OSError) as error:
         with contextlib.suppress(OSError):
             os.write(_STDOUT, str(error).encode())

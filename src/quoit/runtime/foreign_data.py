@@ -1,7 +1,7 @@
-"""Protects a folder `data` that was in the directory of a new node before, as with `--data-dir .`.
+"""Protects a folder `data` that a new node finds in its directory, as with `--data-dir .` or `file:.`.
 
 A file such as `2024.log` makes that folder look like a damaged engine, which a node with peers deletes as a
-whole (runtime/quarantine.py).
+whole (quarantine.py).
 """
 
 import itertools
