@@ -20,6 +20,7 @@ import quoit
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.client.careful import sync_retry
+from quoit.client.directory import _open_log
 from quoit.client.errors import DirectoryUnusable
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.directory import StartLock
@@ -511,3 +512,15 @@ def test_a_folder_that_would_pass_for_a_damaged_engine_is_kept(directory: Path) 
     assert _client(directory).set("a", 1)
     assert sorted(os.listdir(directory / "data.before-quoit-1")) == ["2024.log", "7.sst"]
     assert not list(directory.glob("*damage*"))
+
+
+def test_only_a_log_that_quoit_has_begun_is_replaced(tmp_path: Path) -> None:
+    """A program that opens `file:.` may have a server.log of its own."""
+    much = b"line\n" * 300_000
+    own, foreign = tmp_path / "own", tmp_path / "foreign"
+    with _open_log(own) as log:
+        log.write(much)
+    foreign.write_bytes(much)
+    for path in (own, foreign):
+        _open_log(path).close()
+    assert own.stat().st_size < 100 and foreign.stat().st_size == len(much)

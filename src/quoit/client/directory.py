@@ -35,6 +35,7 @@ _START_S = 60.0
 _STARTS_MAX = 3
 _REASON_BYTES_MAX = 4096
 _LOG = "server.log"
+_LOG_HEAD = b'{"event": "quoit_server_log", "level": "info"}\n'
 _LOG_BYTES_MAX = 1024 * 1024
 _PAUSE_S = 0.002
 _left: dict[tuple[int, Path], tuple[int, float]] = {}
@@ -228,11 +229,18 @@ def _module_path() -> str:
 
 
 def _open_log(path: Path) -> IO[bytes]:
-    """Open the file to which the server writes its errors. A large one is replaced."""
+    """Open the file to which the server writes its errors. A large one is replaced, unless another program
+    has begun it."""
     with contextlib.suppress(FileNotFoundError):
         if path.stat().st_size > _LOG_BYTES_MAX:
-            path.unlink()
-    return path.open("ab")
+            with path.open("rb") as old:
+                if old.read(len(_LOG_HEAD)) == _LOG_HEAD:
+                    path.unlink()
+    log = path.open("ab", buffering=0)
+    with contextlib.suppress(OSError):  # The disk may be full.
+        if not log.tell():
+            log.write(_LOG_HEAD)
+    return log
 
 
 class _Directory:
