@@ -393,3 +393,18 @@ def test_garbage_does_not_fill_the_memory_of_a_script_that_keeps_long_replies(
     shard = Shard()
     shard.run("SET", "text", bytes(size))
     assert shard.run("EVAL", source, 0) == b":%d\r\n" % count
+
+
+def test_a_switch_of_coroutines_does_not_look_at_the_clock_while_the_memory_stays_the_same() -> (
+    None
+):
+    """Any node with a few hundred scripts has this much memory, and the looks made generators slow."""
+    source = """local kept, sum = ('x'):rep(1e6), 0
+        for number in coroutine.wrap(function() for i = 1, 2000 do coroutine.yield(i) end end) do
+          sum = sum + number
+        end
+        return sum"""
+    shard, calls = Shard(), itertools.count()
+    shard.scripts.now_us = lambda: next(calls) * 0
+    assert shard.run("EVAL", source, 0) == b":2001000\r\n"
+    assert next(calls) < 500

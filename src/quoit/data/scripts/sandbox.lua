@@ -12,7 +12,7 @@ local byte, find, format, gsub, sub = string.byte, string.find, string.format, s
 local concat, abs, floor, modf = table.concat, math.abs, math.floor, math.modf
 local pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring =
   pcall, xpcall, error, type, select, rawget, rawset, setmetatable, setfenv, loadstring
-local collectgarbage, sethook, getinfo = collectgarbage, debug.sethook, debug.getinfo
+local collectgarbage, gethook, sethook, getinfo = collectgarbage, debug.gethook, debug.sethook, debug.getinfo
 
 -- Limits for run time and memory
 
@@ -45,6 +45,7 @@ end
 local watch -- the hook
 local SMALL_KB = 512 -- With less memory than this, no instruction takes long.
 local seen_kb = 0 -- the memory in use when the hook last ran, or when the script started
+local pause = FIRST_LOOK -- the number of instructions that was then allowed until the next look
 
 -- Return the result of a Python function, or stop the script if it is true. The result may be a long string, of which
 -- the trap (see below) does not tell, because the caller keeps it.
@@ -85,7 +86,7 @@ local trap_model = newproxy(true)
 -- The hook. python.look returns the number of instructions until the next call.
 function watch()
   seen_kb = collectgarbage('count')
-  local pause = python.look()
+  pause = python.look()
   if pause == 0 then
     sethook(watch, '', FIRST_LOOK) -- leave room for ending the script
     stop()
@@ -238,6 +239,11 @@ function threads.create(body)
   return thread
 end
 
+-- Whether the hook of a coroutine was set for less memory than the script uses now. Takes the results of gethook.
+local function is_behind(_, _, count)
+  return count > 1.1 * pause
+end
+
 local function resumed(ok, ...)
   if stopped then
     error('stopped', 0)
@@ -247,14 +253,14 @@ local function resumed(ok, ...)
     end
     check()
   end
-  if seen_kb > SMALL_KB then
+  if is_behind(gethook()) then
     sethook(watch, '', 1)
   end
   return ok, ...
 end
 
 -- Each coroutine counts its instructions from the start, so the hook never runs in short ones. Nor does it learn
--- that another one has made long strings. So with much memory, the hook runs after each switch.
+-- that another one has made long strings. So the hook runs after a switch if the memory has grown meanwhile.
 local resumes = 0
 
 function threads.resume(...)
@@ -262,7 +268,7 @@ function threads.resume(...)
   if resumes % 50 == 0 then
     check(1000)
   end
-  if seen_kb > SMALL_KB and type((...)) == 'thread' then
+  if type((...)) == 'thread' and is_behind(gethook((...))) then
     sethook((...), watch, '', 1)
   end
   return resumed(coroutine.resume(...))
@@ -1075,7 +1081,8 @@ local function start(chunk, client_proto)
   reset_json()
   traps[1] = traps[1] or newproxy(trap_model)
   seen_kb = collectgarbage('count')
-  sethook(watch, '', seen_kb > SMALL_KB and EARLY_LOOK or FIRST_LOOK)
+  pause = seen_kb > SMALL_KB and EARLY_LOOK or FIRST_LOOK
+  sethook(watch, '', pause)
   python.begin()
 end
 
