@@ -3,7 +3,7 @@
 import tracemalloc
 
 import pytest
-from tests.unit.data.conftest import Shard
+from tests.unit.data.conftest import NOW_MS, Shard
 
 from quoit.data.record import field_expiry_of
 
@@ -91,3 +91,15 @@ def test_the_commands_of_a_script_do_not_each_remove_expired_fields(shard: Shard
     shard.view.bytes_max = 650_000
     source = "for i = 1, 9 do redis.call('HGET', 'h', i) end return redis.call('HLEN', 'h')"
     assert shard.run("EVAL", source, 0) == b":4000\r\n"
+
+
+def test_expired_fields_do_not_pile_up_in_a_hash_that_each_batch_writes_first(shard: Shard) -> None:
+    for batch in range(20):
+        writes = [
+            [b"HSETEX", b"h", b"PX", b"25", b"FIELDS", b"1", b"%d.%d" % (batch, number), bytes(200)]
+            for number in range(20)
+        ]
+        shard.batch([b"EXPIRE", b"h", b"1000"], *writes)
+        shard.now_ms += 10
+    shard.now_ms = NOW_MS  # Now HLEN also counts the expired fields that are still stored.
+    assert shard.run("HLEN", "h") == b":60\r\n"

@@ -23,8 +23,8 @@ __all__ = ["Hash"]
 _ORDER = 1
 _REMOVED_MAX = 1000
 _REMOVED_BYTES_MAX = 1 << 20
-"""A batch removes at most this many expired fields, and none after it has changed pages with so many bytes.
-So its commands stay short and have room. The others remain invisible until the next batch removes them."""
+"""A command removes at most this many expired fields, and none after it has changed pages with so many bytes.
+So it stays short and has room. The others remain invisible until a later batch removes them."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_order = msgspec.msgpack.Decoder(tuple[int, Leaf | Inner]).decode
@@ -38,14 +38,17 @@ class Hash(Map):
     """See the module's docstring.
 
     _order  the tree of expiry times, loaded on demand; Invariant: None while the hash has no pages
+    _added  how many fields got an expiry time, if opening the hash has left the expired ones, else None.
+            `save` removes as many, or they could pile up in a busy hash
     """
 
-    __slots__ = ("_order",)
+    __slots__ = ("_added", "_order")
 
     def __init__(self, view: View, db: int, key: bytes) -> None:
         """Raises CommandError if the key holds another type."""
         super().__init__(view, db, key, HASH)
         self._order: Tree | None = None
+        self._added: int | None = None
         if self.field_expire_ms and view.now_ms > self.field_expire_ms:
             self._remove_due()
 
@@ -58,35 +61,39 @@ class Hash(Map):
 
     def _remove_due(self) -> None:
         view = self.view
-        order = None if self._large is None else self._open_order()
-        due: Iterable[bytes]
-        if order is None:
-            due = [name for name, value in self._small.items() if self._live(value) is None]
-            self._due = len(due)
+        if self._large is None:
+            self._due = sum(self._live(value) is None for value in self._small.values())
         else:
-            self._due = order.rank(_entry(view.now_ms, b""))
-            due = (entry[8:] for entry in islice(order.walk(), min(self._due, _REMOVED_MAX)))
+            self._due = self._open_order().rank(_entry(view.now_ms, b""))
         view.saw_expired = True
         if not view.is_batch:
             return
-        if order is not None and len(self) and view.has_written(self.db, self.key):
-            # Once is enough. A script may open the hash thousands of times.
+        if self._large is not None and len(self) and view.has_written(self.db, self.key):
+            # A script may open the hash thousands of times, so it only makes up for what it adds.
+            self._added = 0
             return
         self.changed = True
         if len(self):
             # If all fields have expired, `save` deletes the whole key instead.
-            removed = changed_bytes = 0
-            for name in due:
-                super()._erase([name])
-                removed += 1
-                if self._large is not None:
-                    changed_bytes += len(name) + self._large.page_bytes(name)
-                if changed_bytes > _REMOVED_BYTES_MAX:
-                    break
-            self._due -= removed
-            if order is not None:
-                order.splice(0, removed, [])
+            self._remove_first(self._due)
         self.save()
+
+    def _remove_first(self, count: int) -> None:
+        """Remove the `count` fields that expired first, or as many as the limits allow."""
+        order = None if self._large is None else self._open_order()
+        entries = sorted(self._small_entries()) if order is None else order.walk()
+        removed = changed_bytes = 0
+        for entry in islice(entries, count if order is None else min(count, _REMOVED_MAX)):
+            name = entry[8:]
+            super()._erase([name])
+            removed += 1
+            if self._large is not None:
+                changed_bytes += len(name) + self._large.page_bytes(name)
+            if changed_bytes > _REMOVED_BYTES_MAX:
+                break
+        self._due -= removed
+        if order is not None:
+            order.splice(0, removed, [])
 
     def about_bytes(self) -> int:
         """See Collection."""
@@ -127,6 +134,8 @@ class Hash(Map):
         if isinstance(value, Expiring):
             if self._large is not None:
                 self._open_order().add(_entry(value.expire_ms, name))
+            if self._added is not None and not isinstance(old, Expiring):
+                self._added += 1
             # `save` replaces this by the earliest expiry time.
             self.field_expire_ms = self.field_expire_ms or value.expire_ms
         return old
@@ -156,6 +165,9 @@ class Hash(Map):
         """Write all changes. If the hash is empty, delete the key."""
         if not self.changed:
             return
+        if self._added and self._due:
+            self._remove_first(min(self._added, self._due))
+            self._added = 0
         if self.field_expire_ms:
             self.field_expire_ms = self._first_expiry()
         was_small = self._large is None
