@@ -158,6 +158,16 @@ TESTED_MUTANTS = [
         test="tests/unit/runtime/test_salvage.py::test_the_keys_of_a_shard_are_counted_again_after_a_loss",
     ),
     Mutant(
+        id="xZ15b",
+        what="a count that began before a merge misses the keys of the neighbour",
+        module="quoit.shard.state_machine",
+        function="StateMachine.take_slots",
+        old="self.census = None",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_merging.py::test_keys_are_counted_right_after_a_merge_during_a_recount",
+    ),
+    Mutant(
         id="xZ16",
         what="long commands of a pipeline run all at once",
         module="quoit.shard.account",

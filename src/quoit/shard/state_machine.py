@@ -365,6 +365,7 @@ class StateMachine:
         state.slot_high = view.slot_high = slot_high
         self.range = ShardRange(self.id, slot_low, slot_high, self.range.replicas)
         self.ranges = _ranges(self.range)
+        self.census = None  # It has counted other slots.
         self.config_changed = True
         self.wake()
 

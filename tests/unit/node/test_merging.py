@@ -400,3 +400,22 @@ def test_nodes_with_full_disks_do_not_stop_because_of_a_merge(offers, full_first
     cluster.pass_ms(300)
     assert cluster.nodes[cluster.leader(0)].replicas[0].state.taken == (1,)
     assert client.ask("DBSIZE") == b":60\r\n"
+
+
+def test_keys_are_counted_right_after_a_merge_during_a_recount(offers):
+    cluster = Cluster(1, replication_factor=1)
+    write(cluster, "v")
+    split(cluster)
+    give(cluster, 1, 0)
+    offers()
+    taker = cluster.nodes[1].replicas[0]
+    cluster.held.add(1)
+    cluster.pass_ms(200)
+    assert taker.core.last_index > taker.state.applied_index
+    taker.is_counted = False  # The disk has lost keys, and the count has not ended yet.
+    cluster.pass_ms(10)
+    cluster.held.clear()
+    cluster.run()
+    cluster.pass_ms(200)
+    assert taker.is_counted
+    assert Client(cluster, 1).ask("DBSIZE") == b":%d\r\n" % len(keys())
