@@ -358,11 +358,22 @@ MESSAGE_MUTANTS = [
         id="xW47",
         what="a node that hears of several changes at once overlooks that all keys have changed",
         module="quoit.node.services.tracking",
-        function="Tracking._gather",
-        old="self._named = None",
+        function="Tracking._pass_on",
+        old="self._forget(None)",
         new="pass",
         checks="test",
         test="tests/unit/node/test_tracking.py::"
         "test_the_changes_that_arrive_together_cost_each_client_one_message",
+    ),
+    Mutant(
+        id="xW47b",
+        what="the readers of a key do not hear of a peer's change before its next message",
+        module="quoit.node.services.tracking",
+        function="Tracking._pass_on",
+        old="_notify(self._take_readers(keys))",
+        new="self._again += self._take_readers(keys).items()",
+        checks="test",
+        test="tests/unit/node/test_tracking.py::"
+        "test_a_client_hears_of_a_change_before_the_message_that_announces_it",
     ),
 ]

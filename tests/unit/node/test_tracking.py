@@ -284,7 +284,22 @@ def test_the_changes_that_arrive_together_cost_each_client_one_message(cluster, 
         writer.ask("SET", key, "2")
     cluster.release((leader, follower))
     cluster.run()
-    assert cache.news() == [None if flushes else [b"a", b"b", b"c"]]
+    assert cache.news() == ([None, [b"b", b"a", b"c"]] if flushes else [[b"a", b"b", b"c"]])
     writer.ask("SET", "d", "1")
     cluster.run()
     assert cache.news() == [[b"d"]]
+
+
+@pytest.mark.parametrize(("write", "named"), [("'set', 'a', 1", [b"a"]), ("'flushdb'", None)])
+def test_a_client_hears_of_a_change_before_the_message_that_announces_it(
+    cluster, cache, write, named
+):
+    """Otherwise it would look the key up in its cache, and take the old value for the new one."""
+    cache.receive = lambda pattern, name, text: cache.got.append(text)
+    cluster.members[cache.client.number].channels.subscribe(cache, [b"cnews"], lambda: None)
+    writer = Client(cluster, cluster.leader())
+    writer.ask("SET", "a", "0")
+    cache.read("a")
+    script = f"redis.call({write}) return redis.call('publish', 'news', 'look')"
+    assert writer.ask("EVAL", script, "1", "a") == b":1\r\n"
+    assert cache.news() == [named, b"look"]

@@ -101,7 +101,7 @@ class Tracking(Service):
     _led     the shards that this node leads
     _has_moved  whether that has changed since the latest tick. Nobody names what a leader only learns to be
              committed when it is elected
-    _named   the keys that peers have named since the latest turn; None stands for all keys
+    _named   the keys that peers have named since the latest turn, for the clients with prefixes
     _again   (client, keys): what clients have to forget at the next tick
     _check_us  when to look for peers that do not understand
     """
@@ -128,7 +128,7 @@ class Tracking(Service):
         self._led: dict[int, None] = {}
         self._has_moved = False
         self._check_us = 0
-        self._named: dict[bytes, None] | None = {}
+        self._named: dict[bytes, None] = {}
         self._again: list[tuple[Cache, list[bytes]]] = []
         commands.changed = self.changed
 
@@ -175,8 +175,7 @@ class Tracking(Service):
             # Make room first. The client gets these names before the reply, so the keys of the reply must
             # stay.
             oldest = list(islice(readers, excess + _KEYS_MAX // _FORGOTTEN_PART))
-            for one, concerned in self._take_readers(oldest).items():
-                one.forget(concerned)
+            _notify(self._take_readers(oldest))
         alone = self._alone[cache]
         for key in keys:
             found = readers.get(key)
@@ -208,8 +207,7 @@ class Tracking(Service):
         found = self._take_readers(keys)
         if self._listeners:
             found.update(self._match_prefixes(keys))
-        for cache, concerned in found.items():
-            cache.forget(concerned)
+        _notify(found)
 
     def _match_prefixes(self, keys: list[bytes]) -> dict[Cache, list[bytes]]:
         """Which of these changed keys each client with prefixes has to hear of."""
@@ -305,9 +303,9 @@ class Tracking(Service):
         if isinstance(message, Changed):
             if peer == self.links.own:
                 named, self._named = self._named, {}
-                self._forget(None if named is None else list(named))
+                _notify(self._match_prefixes(list(named)))
             else:
-                self._gather(message.keys)
+                self._pass_on(message.keys)
             return
         if message.wanted:
             self.peers[peer] = None
@@ -321,14 +319,20 @@ class Tracking(Service):
             if self.caches and peer not in self.links.observers:
                 self._forget(None)  # It may have changed something just before.
 
-    def _gather(self, keys: list[bytes] | None) -> None:
-        """Keep these names until the next turn begins, which a message to this node itself reports. Thousands
-        of changes may arrive at once, and each of them may concern hundreds of clients."""
-        if self._named == {}:
-            self.links.send(self.links.own, self.number, Changed([]))
+    def _pass_on(self, keys: list[bytes] | None) -> None:
+        """A peer has changed these keys. Their readers hear of it at once, because the peer's next message
+        may announce the change on a channel. That costs at most one name for each read.
+
+        Clients with prefixes hear of it when the next turn begins, which a message to this node itself
+        reports. Thousands of changes may arrive at once, and each may concern hundreds of these clients."""
         if keys is None:
-            self._named = None
-        elif self._named is not None:
+            self._named.clear()
+            self._forget(None)
+            return
+        _notify(self._take_readers(keys))
+        if self._listeners:
+            if not self._named:
+                self.links.send(self.links.own, self.number, Changed([]))
             self._named.update(dict.fromkeys(keys))
 
     def replica_changed(self, shard: int, now_us: int) -> None:
@@ -386,6 +390,12 @@ class Tracking(Service):
         return bool(unaware) or any(
             now_us - max(connected[peer], heard_us.get(peer, 0)) > _SILENT_US for peer in leading
         )
+
+
+def _notify(concerned: dict[Cache, list[bytes]]) -> None:
+    """Let each of these clients forget its keys."""
+    for cache, keys in concerned.items():
+        cache.forget(keys)
 
 
 def _distinct(prefixes: list[bytes] | None) -> Iterable[bytes]:
