@@ -362,3 +362,14 @@ def test_the_names_for_clients_with_the_same_prefixes_are_encoded_once(
     place.client().run("SET", "a", "1")
     assert [client.taken() for client in clients] == [changed(b"a")] * 5
     assert len(encoded) == 1
+
+
+def test_a_client_with_prefixes_hears_of_a_peers_change_before_the_message_that_announces_it(
+    place: Place, reader: Client
+) -> None:
+    reader.run("CLIENT", "TRACKING", "ON", "BCAST")
+    reader.run("SUBSCRIBE", "news")
+    member = place.host.member
+    member.tracking._pass_on([b"a"])
+    member.channels.publish(b"cnews", b"look")
+    assert reader.taken().startswith(changed(b"a") + b">3\r\n$7\r\nmessage")

@@ -120,6 +120,9 @@ class Subscriptions:
         connection = self._connection
         if connection.rights is not None and connection.rights.hides(name[1:], text):
             return
+        if connection.caching is not None and connection.caching.options.prefixes is not None:
+            # The message may announce a change, of which the client's cache has to know first.
+            connection.host.member.tracking.tell_listeners()
         words = [_MESSAGES[name[:1]], name[1:], text]
         if pattern is not None:
             words = [b"pmessage", pattern, name[1:], text]

@@ -302,8 +302,7 @@ class Tracking(Service):
         message = _read(payload)
         if isinstance(message, Changed):
             if peer == self.links.own:
-                named, self._named = self._named, {}
-                _notify(self._match_prefixes(list(named)))
+                self.tell_listeners()
             else:
                 self._pass_on(message.keys)
             return
@@ -318,6 +317,12 @@ class Tracking(Service):
             self._aware[peer] = None
             if self.caches and peer not in self.links.observers:
                 self._forget(None)  # It may have changed something just before.
+
+    def tell_listeners(self) -> None:
+        """Let the clients with prefixes hear now what `_pass_on` has kept for them."""
+        if self._named:
+            named, self._named = self._named, {}
+            _notify(self._match_prefixes(list(named)))
 
     def _pass_on(self, keys: list[bytes] | None) -> None:
         """A peer has changed these keys. Their readers hear of it at once, because the peer's next message
