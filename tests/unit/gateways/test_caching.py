@@ -370,6 +370,7 @@ def test_a_client_with_prefixes_hears_of_a_peers_change_before_the_message_that_
     reader.run("CLIENT", "TRACKING", "ON", "BCAST")
     reader.run("SUBSCRIBE", "news")
     member = place.host.member
+    member.tracking.links.own, member.tracking.links.send = 1, lambda *letter: None
     member.tracking._pass_on([b"a"])
     member.channels.publish(b"cnews", b"look")
     assert reader.taken().startswith(changed(b"a") + b">3\r\n$7\r\nmessage")
