@@ -1,51 +1,82 @@
-"""The console's view of a key, run by Node.js with a mock of the admin port."""
+"""The console's views, run by Node.js with a mock of the admin port."""
 
 import gzip
 import json
 import shutil
 import subprocess
 
+import msgspec
 import pytest
 
 from quoit.gateways.admin.page import compressed_files
+from tests.unit.cluster.large import large_frame
 
 PAGE = """
-const answers = {};
+const answers = {}, asked = [], given = JSON.parse(process.argv[2]);
+async function fetch(path) {
+  asked.push(path);
+  const answer = answers[path.split('?')[0]] ?? { keys: [], t: [] };
+  return { ok: !answer.status, status: answer.status, json: async () => structuredClone(answer) };
+}
 Object.assign(globalThis, {
   document: { addEventListener() {} }, requestAnimationFrame() {}, setInterval() {}, setTimeout() {},
-  EventSource: class { addEventListener() {} close() {} },
-  fetch: async (path) => ({ ok: true, json: async () => answers[path.split('?')[0]] ?? { keys: [] } }),
+  EventSource: class { addEventListener() {} close() {} }, location: { protocol: 'http:' }, fetch,
 });
 globalThis.navigator ??= {};
-const { ui, connect } = await import('./state.js'), { DataView, idOf } = await import('./data.js');
+const { ui, connect, frame, logIn, readAddress, recent } = await import('./state.js');
+const { DataView, idOf } = await import('./data.js'), { prepare } = await import('./model.js');
+const { HistoryView, Others, Overview } = await import('./cluster.js');
 const textOf = (part) => (Array.isArray(part) ? part.map(textOf).join('')
   : part?.children ? textOf(part.children) : part || '');
-for (const [user, key, text] of JSON.parse(process.argv[2])) {
-  answers['/v1/session'] = { user, may: { read: true } };
+const say = (value) => console.log(JSON.stringify(value)), answered = () => new Promise(setImmediate);
+async function visit(hash) {
+  location.hash = hash;
+  readAddress();
+  await answered();
+}
+async function draw(view) {
+  view(frame());
+  await answered();
+  say(textOf(view(frame())));
+}
+answers['/v1/session'] = { user: 'ada', may: { read: true } };
+"""
+VISITS = """
+for (const [user, key, text] of given) {
+  answers['/v1/session'].user = user;
   answers[`/v1/keys/${idOf(key)}`] = { key, text, type: 'string', size: 1, ttl: -1, shard: 1 };
   await connect();
-  ui.id = `0.${idOf(key)}`;
-  DataView();
-  await new Promise(setImmediate);
-  console.log(JSON.stringify(textOf(DataView())));
+  await visit(`#/data/0.${idOf(key)}`);
+  await draw(DataView);
 }
 """
 
 
 @pytest.fixture
-def shown(tmp_path):
-    """Returns the text of one tab after each visit: (the cookie's user, a key, the value that it gets)."""
+def tab(tmp_path):
+    """Runs a script after PAGE, with a value for `given`, and returns what it says."""
     node = shutil.which("node") or pytest.skip("there is no Node.js on the PATH")
     for name, data in compressed_files().items():
         (tmp_path / name).write_bytes(gzip.decompress(data))
     (tmp_path / "package.json").write_text('{"type": "module"}')
-    (tmp_path / "page.js").write_text(PAGE)
 
-    def run(*visits):
-        output = subprocess.check_output([node, tmp_path / "page.js", json.dumps(visits)])
+    def run(script, given=None):
+        (tmp_path / "page.js").write_text(PAGE + script)
+        output = subprocess.check_output([node, tmp_path / "page.js", msgspec.json.encode(given)])
         return [json.loads(line) for line in output.splitlines()]
 
     return run
+
+
+@pytest.fixture
+def shown(tab):
+    """Returns the text of one tab after each visit: (the cookie's user, a key, the value that it gets)."""
+    return lambda *visits: tab(VISITS, visits)
+
+
+def frame_at(t, **changes):
+    """A frame of a small cluster, `t` seconds after a midnight."""
+    return msgspec.structs.replace(large_frame(3, 2), t=t, oldest=0, **changes)
 
 
 def test_a_tab_forgets_its_values_when_another_user_has_logged_in(shown):
@@ -62,3 +93,16 @@ def test_deeply_nested_json_is_shown_as_stored(shown):
     nested = "[" * 500 + "]" * 500
     flat, deep = shown(("ada", "flat", '{"a":[null]}'), ("ada", "deep", nested))
     assert '{\n  "a": [' in flat and nested in deep
+
+
+def test_a_link_to_the_past_shows_the_past_after_a_log_in(tab):
+    script = """
+    answers['/v1/overview'] = { status: 401 };
+    await visit('#/overview?at=1970-01-01T00:01:00Z');
+    answers['/v1/overview'] = given[0];
+    await logIn({});
+    await answered();
+    ui.live = prepare(given[1]);
+    say(frame().t);
+    """
+    assert tab(script, [frame_at(60), frame_at(600)]) == [60]

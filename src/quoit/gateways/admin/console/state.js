@@ -90,6 +90,7 @@ export async function connect() {
   }
   hangUp();
   if (!ui.session.may.read) return;
+  if (!ui.past) loadPast(); // A link to the past may have needed a log-in first.
   stream = new EventSource('/v1/stream');
   // A node that has no stream to spare still answers single requests.
   stream.onerror = () => {
