@@ -25,7 +25,7 @@ Object.assign(globalThis, {
 globalThis.navigator ??= {};
 const { ui, connect, frame, logIn, readAddress, recent } = await import('./state.js');
 const { DataView, idOf } = await import('./data.js'), { prepare } = await import('./model.js');
-const { HistoryView, Others, Overview } = await import('./cluster.js');
+const { HistoryView, Others } = await import('./cluster.js');
 const textOf = (part) => (Array.isArray(part) ? part.map(textOf).join('')
   : part?.children ? textOf(part.children) : part || '');
 const say = (value) => console.log(JSON.stringify(value)), answered = () => new Promise(setImmediate);
@@ -106,3 +106,15 @@ def test_a_link_to_the_past_shows_the_past_after_a_log_in(tab):
     say(frame().t);
     """
     assert tab(script, [frame_at(60), frame_at(600)]) == [60]
+
+
+def test_a_headline_names_the_moment_of_its_frame(tab):
+    """The node was down from the second minute on, so it knows nothing about the fifth."""
+    script = """
+    await connect();
+    answers['/v1/overview'] = given[0];
+    ui.live = prepare(given[1]);
+    await visit('#/history?at=1970-01-01T00:05:00Z');
+    await draw(HistoryView);
+    """
+    assert tab(script, [frame_at(60), frame_at(600)])[0].startswith("At 00:01:00, ")

@@ -6,11 +6,11 @@ import { clock, inThePast, whole } from './model.js';
 export const tense = (text) => (isNow() ? text : inThePast(text));
 export const moment = () => ui.at ?? ui.live.t;
 
-/** In the past the sentence says so, and gives no advice. */
+/** In the past the sentence says so, and gives no advice. Its frame may be much older than the chosen moment. */
 export function Head({ level, say, rest = '', advice, more, timeless }) {
   const past = !timeless && !isNow();
   const start = past && say.replace(/^(All|Both|The|No|Each|Shard|Replicas)\b/, (word) => word.toLowerCase());
-  return html`<header class="head ${level}"><h1 tabindex="-1">${past ? `At ${clock(moment())}, ${inThePast(start)}` : say}</h1>
+  return html`<header class="head ${level}"><h1 tabindex="-1">${past ? `At ${clock(frame().t)}, ${inThePast(start)}` : say}</h1>
     <p>${past ? inThePast(rest) : rest} ${!past && advice && html`<b>${advice}</b>`} ${more}</p></header>`;
 }
 
