@@ -118,3 +118,26 @@ def test_a_headline_names_the_moment_of_its_frame(tab):
     await draw(HistoryView);
     """
     assert tab(script, [frame_at(60), frame_at(600)])[0].startswith("At 00:01:00, ")
+
+
+@pytest.mark.parametrize(
+    ("down", "started", "unknown"),
+    [
+        ([0, None, None, 0, 0, 0], [], True),
+        ([None, None, None, 0, 0, 0], [300], True),
+        ([None, None, None, 0, 0, 0], [], False),  # Samples do not reach as far back as events.
+        ([0, 0, 0, 0, 0, None], [], False),  # The next sample is not due yet.
+    ],
+)
+def test_lanes_claim_nothing_about_the_time_when_the_node_was_down(tab, down, started, unknown):
+    script = """
+    await connect();
+    ui.live = prepare(given.frame);
+    answers['/v1/history'] = given.rows;
+    answers['/v1/events'] = { events: given.events };
+    await draw(HistoryView);
+    """
+    rows = {"t": list(range(0, 600, 100)), "down": down, "lost": down}
+    events = [{"t": t, "kind": "start", "text": "n1 started"} for t in started]
+    (text,) = tab(script, {"frame": frame_at(600), "rows": rows, "events": events})
+    assert ("unknown" in text) == unknown

@@ -76,9 +76,16 @@ export const Events = (items) => (items.length ? html`<ol class="events">${items
 export const place = (time, from, to = from) => ({ left: `${time.x(from)}%`, ...(to > from && { width: `${time.x(to) - time.x(from)}%` }) });
 export const Needle = (time) => html`<b class="needle" style=${place(time, moment())} />`;
 
+/** When the node was down or frozen. Samples also lack before the oldest that is kept, and after the newest. */
+function unseen({ rows: { t, down }, told }) {
+  const started = (p) => told.some((e) => e.kind === 'start' && Math.abs(e.t - p.to) < t[1] - t[0] + 10);
+  return stretches({ rows: { t, gap: down?.map((n) => n === null) } }, 'gap', 'unknown', 'unknown')
+    .filter((p) => p.to <= t.at(-1) + 0.5 && (p.from > t[0] || started(p)));
+}
+
 /** Pieces of time, {from, to, text, look}, on the scale of the time bar. */
 export const Lane = (time, name, pieces) => html`<div class="lane"><span class="lane-name">${name}</span><span class="lane-track">
-  ${pieces.filter((p) => p.to > time.from).map((p) => html`<i class="piece ${p.look}" title="${clock(p.from)} to ${clock(p.to)}: ${p.text}"
+  ${[...pieces, ...unseen(time)].filter((p) => p.to > time.from).map((p) => html`<i class="piece ${p.look}" title="${clock(p.from)} to ${clock(p.to)}: ${p.text}"
     style=${place(time, p.from, p.to)}>${time.x(p.to) - time.x(p.from) > 9 && p.text}</i>`)}${Needle(time)}</span></div>`;
 /** Each change, {t, text, look}, lasts until the next one. */
 export const lasting = (time, changes) => changes.map((c, i) => ({ ...c, from: c.t, to: changes[i + 1]?.t ?? time.to }));
