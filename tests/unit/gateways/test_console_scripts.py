@@ -141,3 +141,14 @@ def test_lanes_claim_nothing_about_the_time_when_the_node_was_down(tab, down, st
     events = [{"t": t, "kind": "start", "text": "n1 started"} for t in started]
     (text,) = tab(script, {"frame": frame_at(600), "rows": rows, "events": events})
     assert ("unknown" in text) == unknown
+
+
+def test_a_user_who_loses_its_right_is_not_told_that_the_node_is_silent(tab):
+    script = """
+    await connect();
+    Object.assign(ui, { live: prepare(given), silent: true }); // The stream has ended.
+    answers['/v1/session'].may.read = false;
+    await connect();
+    say([ui.live, ui.silent, ui.session.may.read]);
+    """
+    assert tab(script, frame_at(60)) == [[None, False, False]]

@@ -82,7 +82,7 @@ export async function connect() {
   if (document.hidden && ui.live) return;
   try {
     const session = await call('/v1/session');
-    if (ui.session && ui.session.user !== session.user) leave(); // All tabs share the cookie.
+    if (!session.may.read || (ui.session && ui.session.user !== session.user)) leave(); // All tabs share the cookie.
     change({ session });
   } catch (error) {
     lost(error);
