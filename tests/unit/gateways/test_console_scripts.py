@@ -152,3 +152,14 @@ def test_a_user_who_loses_its_right_is_not_told_that_the_node_is_silent(tab):
     say([ui.live, ui.silent, ui.session.may.read]);
     """
     assert tab(script, frame_at(60)) == [[None, False, False]]
+
+
+def test_the_button_read_again_reads_again(tab):
+    press = """
+    const tags = (all) => all.flat(Infinity).flatMap((p) => (p?.children ? [p, ...tags(p.children)] : []));
+    answers[`/v1/keys/${idOf('k')}`].text = 'second';
+    tags(DataView()).find((tag) => tag.props.onclick && textOf(tag) === 'Read again').props.onclick();
+    await draw(DataView);
+    """
+    _, again = tab(VISITS + press, [("ada", "k", "first")])
+    assert "second" in again

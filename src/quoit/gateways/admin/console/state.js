@@ -46,7 +46,7 @@ const answers = new Map();
 export function ask(name, path, seconds = Infinity) {
   if (!answers.has(name)) answers.set(name, {});
   const known = answers.get(name), age = (performance.now() - known.when) / 1000;
-  if (!known.busy && (!ui.silent || name === 'demo') && (known.path !== path || age > (known.error ? 2 : seconds))) {
+  if (!known.busy && (!ui.silent || name === 'demo') && (known.path !== path || age >= (known.error ? 2 : seconds))) {
     known.busy = true;
     const failed = ({ message }) => ({ error: message, data: ui.silent ? known.data : null });
     call(path).then((data) => ({ data, error: '' }), failed).then((result) => {
