@@ -163,3 +163,8 @@ def test_the_button_read_again_reads_again(tab):
     """
     _, again = tab(VISITS + press, [("ada", "k", "first")])
     assert "second" in again
+
+
+def test_a_key_that_is_opened_again_is_read_again(shown):
+    _, again = shown(("ada", "k", "first"), ("ada", "k", "second"))
+    assert "second" in again

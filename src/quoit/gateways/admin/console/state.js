@@ -178,6 +178,7 @@ setInterval(() => {
 export function readAddress() {
   const [, view = 'overview', id = '', at] = location.hash.match(/^#\/(\w+)(?:\/([^?]*))?(?:\?at=(.*))?/) ?? [];
   const form = view === ui.view && view === 'data' ? { search: ui.form.search } : {};
+  expire('value');
   change({ view, id: new URLSearchParams(`id=${id}`).get('id'), form, marked: null });
   show(Date.parse(at) / 1000 || null);
 }
