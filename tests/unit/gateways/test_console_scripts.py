@@ -168,3 +168,13 @@ def test_the_button_read_again_reads_again(tab):
 def test_a_key_that_is_opened_again_is_read_again(shown):
     _, again = shown(("ada", "k", "first"), ("ada", "k", "second"))
     assert "second" in again
+
+
+def test_a_backslash_in_the_beginning_of_a_key_stands_for_itself(tab):
+    script = """
+    ui.form.search = { match: given };
+    DataView();
+    say(new URLSearchParams(asked[0].split('?')[1]).get('match'));
+    """
+    assert tab(script, r"App\Models") == [r"App\\Models*"]
+    assert tab(script, r"a\*") == [r"a\*"]

@@ -56,7 +56,7 @@ export function DataView() {
   const [, chosenDb, id] = ui.id.match(/^(\d+)\.(.*)/) ?? [];
   const search = { match: '', db: +chosenDb || '', cursors: [], ...ui.form.search }, { match, db, cursors } = search;
   const look = (changes) => edit({ search: { ...search, cursors: [], ...changes } });
-  const pattern = match && (/[*?[]/.test(match) ? match : `${match}*`);
+  const pattern = match && (/[*?[]/.test(match) ? match : `${match.replaceAll('\\', '\\\\')}*`);
   const { data, error } = ask('keys', `/v1/keys?${query({ match: pattern, db, cursor: cursors.at(-1), count: 50 })}`, 30);
   const move = (e) => {
     const way = { ArrowDown: 'nextSibling', ArrowUp: 'previousSibling' }[e.key];
