@@ -178,3 +178,8 @@ def test_a_backslash_in_the_beginning_of_a_key_stands_for_itself(tab):
     """
     assert tab(script, r"App\Models") == [r"App\\Models*"]
     assert tab(script, r"a\*") == [r"a\*"]
+
+
+def test_a_link_to_another_console_keeps_what_the_view_is_about(tab):
+    script = "await visit('#/shard/1'); say(Others(prepare(given)).flat().at(-1).props.href);"
+    assert tab(script, frame_at(60))[0].endswith("/#/shard/1")

@@ -15,7 +15,7 @@ const mayStop = (n) => (n.may_stop ? 'yes' : html`<strong>no</strong>${n.stops >
 
 /** Links to the consoles of other nodes. */
 export const Others = (f) => f.nodes.filter((n) => n.id !== f.asked && n.admin_port && n.state !== 'dead').sort((a, b) => b.up - a.up).slice(0, 5)
-  .map((n) => html` <a class="id" href="${location.protocol}//${n.host.includes(':') ? `[${n.host}]` : n.host}:${n.admin_port}/#/${ui.view}">${n.name}</a>`);
+  .map((n) => html` <a class="id" href="${location.protocol}//${n.host.includes(':') ? `[${n.host}]` : n.host}:${n.admin_port}/${link(ui.view, ui.id)}">${n.name}</a>`);
 
 function Strip(f, n) {
   if (f.shards.length > SECTORS_MAX) return `leads ${n.leads ?? 0} of ${n.shards.length}`;
