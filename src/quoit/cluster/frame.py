@@ -156,6 +156,7 @@ class Frame(msgspec.Struct, kw_only=True):
     oldest    The earliest moment of which that node keeps a frame.
     digests   Comparisons of replicas since the nodes started.
     differed  Replicas that differed in them.
+    has_lost  Whether damage to that node's disk has taken keys of which no other node had a copy.
     """
 
     t: float
@@ -167,6 +168,7 @@ class Frame(msgspec.Struct, kw_only=True):
     oldest: float
     digests: int
     differed: int
+    has_lost: bool = False
     rates: Totals
     nodes: list[FrameNode]
     shards: list[FrameShard]

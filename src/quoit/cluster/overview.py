@@ -69,6 +69,7 @@ class _Merge:
             oldest=self.now_ms / 1000,
             digests=sum(one.figures.digests[0] for one in self.heard.values()),
             differed=sum(one.figures.digests[1] for one in self.heard.values()),
+            has_lost=bool(status.lost),
             rates=totals if rates else Totals(),
             nodes=nodes,
             shards=shards,

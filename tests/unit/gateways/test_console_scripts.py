@@ -8,8 +8,9 @@ import subprocess
 import msgspec
 import pytest
 
+from quoit.cluster.overview import frame_of
 from quoit.gateways.admin.page import compressed_files
-from tests.unit.cluster.large import large_frame
+from tests.unit.cluster.large import large_frame, large_member
 
 PAGE = """
 const answers = {}, asked = [], given = JSON.parse(process.argv[2]);
@@ -24,7 +25,7 @@ Object.assign(globalThis, {
 });
 globalThis.navigator ??= {};
 const { ui, connect, frame, logIn, readAddress, recent } = await import('./state.js');
-const { DataView, idOf } = await import('./data.js'), { prepare } = await import('./model.js');
+const { DataView, idOf } = await import('./data.js'), { prepare, promises } = await import('./model.js');
 const { HistoryView, Others } = await import('./cluster.js');
 const textOf = (part) => (Array.isArray(part) ? part.map(textOf).join('')
   : part?.children ? textOf(part.children) : part || '');
@@ -183,3 +184,11 @@ def test_a_backslash_in_the_beginning_of_a_key_stands_for_itself(tab):
 def test_a_link_to_another_console_keeps_what_the_view_is_about(tab):
     script = "await visit('#/shard/1'); say(Others(prepare(given)).flat().at(-1).props.href);"
     assert tab(script, frame_at(60))[0].endswith("/#/shard/1")
+
+
+def test_no_promise_about_writes_counts_as_held_while_keys_are_lost(tab):
+    member = large_member(3, 2)
+    member.lost = "some keys in database 0, slot 7"
+    script = "const f = prepare(given); say(promises(f)[0].slice(0, 2)); say(f.truth.say);"
+    promise, headline = tab(script, frame_of(member, member.status()))
+    assert promise == ["No acknowledged write is lost", "bad"] and "has lost keys" in headline

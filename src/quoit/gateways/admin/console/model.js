@@ -105,6 +105,9 @@ function truth(f) {
       rest: `${away}Commands for ${verb(electing.length, 'its', 'their')} keys wait.`, advice: 'This usually takes a second or two.' };
   }
   const say = `${some(f.shards.length, f, 'has', 'have')} a leader.`;
+  if (f.has_lost) {
+    return { level: 'bad', say: `${me} has lost keys to a damaged disk.`, rest: away + say, advice: 'quoit status says more.' };
+  }
   if (f.differed) {
     return { level: 'bad', say: 'Replicas of a shard have differed.', advice: 'Read the logs of the nodes.',
       rest: `${whole(f.differed)} of ${count(f.digests, 'comparison')} found a difference. ${away}${say}` };
@@ -137,13 +140,14 @@ export function promises(f) {
   const stuck = f.shards.filter((s) => s.stuck).length, tight = f.shards.filter((s) => s.tight).length;
   const one = f.shards.every((s) => s.voters.length === 1);
   return [
-    ['No acknowledged write is lost', 'good', stuck ? 'shards stop rather than guess'
+    ['No acknowledged write is lost', f.has_lost ? 'bad' : 'good', f.has_lost ? 'a disk was damaged' : stuck ? 'shards stop rather than guess'
       : `each is on ${one ? 'the one disk' : `the disks of ${f.all ? 'all replicas' : 'a majority'}`} before the reply`],
     ['Reads see the newest write', 'good', 'where that cannot be proved, they are refused, unless the client allows old data'],
     !one && ['Replicas are equal', f.differed ? 'bad' : 'good',
       f.digests ? `${count(f.digests, 'comparison')}, ${f.differed || 'none'} differed` : 'not compared yet'],
-    ['Every key can be read and written', stuck ? 'bad' : tight ? 'warn' : 'good', stuck ? `not those of ${count(stuck, 'shard')}`
-      : tight ? `${count(tight, 'shard')} would stop with the next loss` : 'each shard can lose a replica'],
+    ['Every key can be read and written', stuck || f.has_lost ? 'bad' : tight ? 'warn' : 'good',
+      stuck ? `not those of ${count(stuck, 'shard')}` : f.has_lost ? 'lost keys cannot be read'
+        : tight ? `${count(tight, 'shard')} would stop with the next loss` : 'each shard can lose a replica'],
   ].filter(Boolean);
 }
 
