@@ -153,3 +153,14 @@ def test_a_setting_is_changed_only_to_a_value_that_fits(window, cluster):
     window.says("quoit settings rebalance_moves 4", "dialog")
     window.button("Do it").click()
     window.says("1 setting of the cluster differs")
+
+
+def test_spaces_and_line_breaks_in_keys_and_elements_are_shown(window, cluster):
+    with client_at(port_of(cluster.nodes[0])) as db:
+        sure(lambda: db.set("a  b", "v"))
+        sure(lambda: db.hset("h", "f", "c  d\ne"))
+    window.open(cluster.nodes[0], "data/0.YSAgYg")
+    assert window.says("a", "h2.key") == window.says(r"^a\s+b$", ".keys bdi") == "a  b"
+    assert window.commands() == [["quoit", "kv", "get", "a  b"]]
+    window.open(cluster.nodes[0], "data/0.aA")
+    assert window.says(r"^c\s+d", "td bdi") == "c  d\ne"
