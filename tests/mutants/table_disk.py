@@ -282,11 +282,22 @@ DISK_MUTANTS = [
         what="a worker that has not joined founds a cluster of its own",
         module="quoit.cli.worker_settings",
         function="workers_of",
-        old="configs.remove(config)",
-        new="pass",
+        old="if config in strangers and not base.join:",
+        new="if False:",
         checks="test",
         test="tests/unit/cli/test_worker_settings.py::"
         + "test_a_worker_that_has_not_joined_does_not_found_a_cluster_beside_the_others",
+    ),
+    Mutant(
+        id="xEops3",
+        what="a worker that was not added to a machine of founders founds a cluster of its own",
+        module="quoit.cli.worker_settings",
+        function="_strangers",
+        old="if config.node_id not in view.founders",
+        new="if not config.node_id",
+        checks="test",
+        test="tests/unit/cli/test_worker_settings.py::"
+        + "test_a_worker_that_was_not_added_does_not_found_a_cluster",
     ),
     Mutant(
         id="xEops2",

@@ -24,6 +24,7 @@ __all__ = [
     "Unusable",
     "bind_ports",
     "close_all",
+    "first_known",
     "known_cluster",
     "open_ports",
     "ports_before",
@@ -44,6 +45,15 @@ def known_cluster(data_dir: str | Path) -> ClusterView | None:
     return read_view(RealDisk(str(data_dir)))
 
 
+def first_known(data_dir: str | Path, workers: int) -> tuple[int, ClusterView | None]:
+    """The place, from 0, and the cluster of the first worker that belongs to one. Any of them may have failed
+    to join, or have lost its directory."""
+    for place in range(workers):
+        if view := known_cluster(Path(data_dir, f"worker-{place + 1}")):
+            return place, view
+    return 0, None
+
+
 def open_ports(
     config: ServeConfig, given: Collection[str], workers: int = 1
 ) -> tuple[ServeConfig, Sockets]:
@@ -51,16 +61,19 @@ def open_ports(
     new. Only nodes that join, or have joined, a cluster may get other ports than those in `config`, and only
     for ports that the user did not choose. `given` are the names of the settings that the user gave; a list
     of peers names all ports. Raises Unusable as `bind_ports` does."""
-    first = Path(config.data_dir) / "worker-1" if workers > 1 else config.data_dir
-    view = known_cluster(first)
+    if workers > 1:
+        place, view = first_known(config.data_dir, workers)
+        first = Path(config.data_dir, f"worker-{place + 1}")
+    else:
+        place, view, first = 0, known_cluster(config.data_dir), Path(config.data_dir)
     founds = not config.join if view is None else (config.node_id or view.own or 1) in view.founders
     if view is not None:
-        _check_stopped(Path(first))
+        _check_stopped(first)
     # Workers open their ports themselves if they found a cluster or are listed as peers.
     if workers > 1 and (founds or config.peers):
         return config, {}
     named = [name for name in PORTS if name in given or config.peers or founds]
-    config, sockets = bind_ports(ports_before(config, named, view), named, workers)
+    config, sockets = bind_ports(ports_before(config, named, view, place), named, workers)
     if view is not None:
         # A known node does not register again. While it reads its log, clients should connect to other nodes.
         # But it must not open its log for nothing: each start writes a record, and the peers compare how many
@@ -79,13 +92,14 @@ def _check_stopped(data_dir: Path) -> None:
 
 
 def ports_before(
-    config: ServeConfig, named: Collection[str], view: ClusterView | None
+    config: ServeConfig, named: Collection[str], view: ClusterView | None, place: int = 0
 ) -> ServeConfig:
-    """The settings with the ports that the node had in its last run, except for those that are `named`."""
+    """The settings with the ports that the node had in its last run, except for those that are `named`. If
+    `view` is that of the worker at `place`, they are the ports of the first worker."""
     own = next((node for node in view.nodes if node.id == view.own), None) if view else None
     if own is None:
         return config
-    before = {name: getattr(own, name) for name in PORTS if name not in named}
+    before = {name: getattr(own, name) - STRIDE * place for name in PORTS if name not in named}
     return msgspec.structs.replace(config, **before)
 
 

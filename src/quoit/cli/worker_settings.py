@@ -13,7 +13,7 @@ import msgspec
 
 from quoit.base.errors import BadRequest, Corruption
 from quoit.cli.config import STRIDE, ServeConfig, node_options, parse_peer, peer_entry, settled
-from quoit.cli.listening import PORTS, close_all, open_ports
+from quoit.cli.listening import PORTS, close_all, first_known, open_ports
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.storage.small_file import replace_file
@@ -29,6 +29,8 @@ class Worker(msgspec.Struct, kw_only=True):
     config: ServeConfig
     words: list[str]
     """The arguments with which `quoit serve` gets these settings."""
+    place: int = 0
+    """How many of the machine's workers come before this one, including those that are left out."""
 
     @property
     def name(self) -> str:
@@ -78,25 +80,35 @@ def workers_of(
             own["cluster_port"] = base.cluster_port + STRIDE * place
         configs.append(settled(own))
     _check_ports(configs)
+    strangers = _strangers(base, configs)
     peers: list[str] = []
     # Workers that got their numbers from the cluster have the list of nodes in their directories.
     if not listed and base.node_id and (known or not base.join):
-        peers = [peer_entry(_address(config)) for config in configs]
-        # All workers are on one machine, so more copies would not survive more failures.
-        copies = base.replication_factor if "replication_factor" in values else 1
-        configs = [
-            msgspec.structs.replace(one, peers=peers, replication_factor=copies) for one in configs
-        ]
-    if not base.join:
-        for config in configs:
-            if peers or config.node_id in listed:
-                node_options(config)
-    if not base.join and not base.node_id:
-        # Without a number, a worker would found a cluster of its own, and its clients would not notice.
-        for config in [one for one in configs if not _is_a_node(Path(one.data_dir))]:
+        peers = [peer_entry(_address(config)) for config in configs if config not in strangers]
+    # All workers are on one machine, so more copies would not survive more failures.
+    copies = base.replication_factor if "replication_factor" in values else 1
+    workers = []
+    for place, config in enumerate(configs):
+        if config in strangers and not base.join:
+            # It would found a cluster of its own, and could never join this one.
             warn(f"{config.data_dir} has not joined the cluster, so it is not started; give --join")
-            configs.remove(config)
-    return [Worker(config=one, words=_words(flags, one, bool(peers))) for one in configs]
+            continue
+        alone = bool(peers) and config not in strangers
+        if alone:
+            config = msgspec.structs.replace(config, peers=peers, replication_factor=copies)
+        if not base.join and (alone or config.node_id in listed):
+            node_options(config)
+        workers.append(Worker(config=config, words=_words(flags, config, alone), place=place))
+    return workers
+
+
+def _strangers(base: ServeConfig, configs: list[ServeConfig]) -> list[ServeConfig]:
+    """The workers that can get into the machine's cluster only by joining it."""
+    new = [config for config in configs if not _is_a_node(Path(config.data_dir))]
+    _, view = first_known(base.data_dir, base.workers)
+    if view is None:
+        return [] if base.node_id else new
+    return [config for config in new if config.node_id not in view.founders]
 
 
 def _check_listed(
@@ -188,7 +200,9 @@ def check_directory(config: ServeConfig) -> bool:
         return False
     wanted = _Machine(config.node_id, config.workers)
     if found != wanted:
-        if found.node_id == wanted.node_id and found.workers < wanted.workers and config.join:
+        if found.node_id == wanted.node_id and (
+            config.join if found.workers < wanted.workers else _can_shrink(place, found, wanted)
+        ):
             return True
         raise BadRequest(
             f"{place} holds the data of {found.workers} workers from node {found.node_id} up; start them "
@@ -196,6 +210,18 @@ def check_directory(config: ServeConfig) -> bool:
             "with the address of another machine"
         )
     return True
+
+
+def _can_shrink(place: Path, found: _Machine, wanted: _Machine) -> bool:
+    """Whether the workers that `wanted` lacks are no part of the cluster, as after a failure to add them."""
+    if wanted.workers == 1:
+        return False  # A single node would use the machine's directory itself.
+    if any(_is_a_node(place / name) for name in _directories(found)[wanted.workers :]):
+        return False
+    _, view = first_known(place, wanted.workers)
+    # A new cluster waits for all of its founders.
+    numbers = range(found.node_id + wanted.workers, found.node_id + found.workers)
+    return view is not None and not (found.node_id and any(n in view.founders for n in numbers))
 
 
 def _is_a_node(directory: Path) -> bool:

@@ -54,7 +54,8 @@ def run_workers(
     """Run the workers until a signal, and return the exit code. `settings` are those of the machine."""
     output = configure_logging(settings)
     ignore_hangup()
-    settings = msgspec.structs.replace(settings, node_id=workers[0].config.node_id)
+    number = workers[0].config.node_id
+    settings = msgspec.structs.replace(settings, node_id=number and number - workers[0].place)
     try:
         remember_workers(settings)
     except (QuoitError, OSError) as error:

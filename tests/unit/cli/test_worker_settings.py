@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from quoit.base.errors import BadRequest
+from quoit.cli import workers as supervisor
 from quoit.cli.config import ServeConfig, node_options
 from quoit.cli.listening import Unusable
 from quoit.cli.ports import choose
@@ -92,3 +93,73 @@ def test_a_worker_that_has_not_joined_does_not_found_a_cluster_beside_the_others
     workers_of({}, values, warnings.append)
     assert len(warnings) == 1
     assert "worker-2" in warnings[0]
+
+
+def has_run(machine: Path, worker: int, own: PeerAddress, founders: tuple[int, ...]) -> None:
+    """Give a worker the directory of the node `own`."""
+    directory = machine / f"worker-{worker}"
+    node = NodeConfig(node_id=own.id, cluster_id="c", nodes=(own,), founders=founders)
+    write_view(RealDisk(str(directory)), view_of(node, [own]))
+    (directory / "node.json").touch()
+
+
+@pytest.fixture
+def not_added(tmp_path: Path) -> dict[str, Any]:
+    """The values of a machine with two founders, after a third worker has failed to join."""
+    for number in (1, 2):
+        has_run(tmp_path, number, PeerAddress(number, f"n{number}"), (1, 2))
+    remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=1, workers=3))
+    return {"data_dir": str(tmp_path), "workers": 3}
+
+
+def test_a_worker_that_was_not_added_does_not_found_a_cluster(not_added: dict[str, Any]) -> None:
+    warnings: list[str] = []
+    workers = workers_of({}, not_added, warnings.append)
+    assert [(one.name, len(one.config.peers)) for one in workers] == [("n1", 2), ("n2", 2)]
+    assert "worker-3" in warnings[0]
+
+
+def test_workers_do_not_list_one_that_has_yet_to_join(not_added: dict[str, Any]) -> None:
+    """They would remember it for good, even if it never joins."""
+    workers = workers_of({}, {**not_added, "join": "127.0.0.1:7400"})
+    assert [one.words.count("--peers") for one in workers] == [2, 2, 0]
+
+
+def test_the_old_number_of_workers_starts_after_a_failure_to_add_one(
+    not_added: dict[str, Any], tmp_path: Path
+) -> None:
+    assert len(workers_of({}, {**not_added, "workers": 2})) == 2
+    has_run(tmp_path, 3, PeerAddress(3, "n3"), (1, 2))
+    with pytest.raises(BadRequest, match="3 workers"):
+        workers_of({}, {**not_added, "workers": 2})
+
+
+def test_a_founder_that_has_not_run_yet_cannot_be_left_out(tmp_path: Path) -> None:
+    has_run(tmp_path, 1, PeerAddress(1, "n1"), (1, 2, 3))
+    remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=1, workers=3))
+    assert len(workers_of({}, {"data_dir": str(tmp_path), "workers": 3})) == 3
+    with pytest.raises(BadRequest, match="3 workers"):
+        workers_of({}, {"data_dir": str(tmp_path), "workers": 2})
+
+
+@pytest.mark.parametrize("first", [0, 4])
+def test_a_machine_keeps_its_ports_and_numbers_without_its_first_worker(
+    first: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    resp, admin, peer = choose(20, 0)[0]
+    own = PeerAddress(5, "n5", "127.0.0.1", peer + 10, resp + 10, admin + 10)
+    has_run(tmp_path, 2, own, (1,))
+    settings = ServeConfig(data_dir=str(tmp_path), node_id=first, workers=2)
+    remember_workers(settings)
+    stored = (tmp_path / "workers.json").read_text()
+    (worker,) = workers_of({}, {"data_dir": str(tmp_path), "workers": 2})
+    assert (worker.config.resp_port, worker.config.peer_port) == (own.resp_port, own.peer_port)
+
+    async def run(self: Any) -> int:
+        return 0
+
+    monkeypatch.setattr(supervisor._Supervisor, "run", run)
+    monkeypatch.setattr(supervisor, "configure_logging", lambda settings: None)
+    monkeypatch.setattr(supervisor, "ignore_hangup", lambda: None)
+    assert supervisor.run_workers([worker], settings) == 0
+    assert (tmp_path / "workers.json").read_text() == stored
