@@ -19,7 +19,7 @@ from quoit.cli.listening import Unusable, open_ports
 from quoit.cli.securing import protect
 from quoit.cli.shared import FAILED, USAGE, new_app, run_app
 from quoit.cli.shown_settings import shown_settings
-from quoit.cli.worker_settings import check_directory, workers_of
+from quoit.cli.worker_settings import check_directory, check_free, workers_of
 from quoit.runtime.foreign_data import keep_foreign_data
 
 __all__ = ["main"]
@@ -76,6 +76,7 @@ def serve(
         if settings.workers > 1:
             passed = {**flags, **({"config": config} if config else {})}
             machine = workers_of(passed, values, _warn)
+            check_free(machine)
             protection.save()
         else:
             check_directory(settings)

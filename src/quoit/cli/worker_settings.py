@@ -13,12 +13,12 @@ import msgspec
 
 from quoit.base.errors import BadRequest, Corruption
 from quoit.cli.config import STRIDE, ServeConfig, node_options, parse_peer, peer_entry, settled
-from quoit.cli.listening import PORTS, close_all, first_known, open_ports
+from quoit.cli.listening import PORTS, bind_ports, close_all, first_known, open_ports
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.storage.small_file import replace_file
 
-__all__ = ["Worker", "as_words", "check_directory", "remember_workers", "workers_of"]
+__all__ = ["Worker", "as_words", "check_directory", "check_free", "remember_workers", "workers_of"]
 
 _NAME = "workers.json"
 
@@ -109,6 +109,14 @@ def _strangers(base: ServeConfig, configs: list[ServeConfig]) -> list[ServeConfi
     if view is None:
         return [] if base.node_id else new
     return [config for config in new if config.node_id not in view.founders]
+
+
+def check_free(workers: list[Worker]) -> None:
+    """Raise Unusable if a port of a new worker is in use. The others would found a cluster before that worker
+    stops them, and the directory could then not join the one that has the port."""
+    for worker in workers:
+        if not _is_a_node(Path(worker.config.data_dir)):
+            close_all(bind_ports(worker.config, PORTS)[1])
 
 
 def _check_listed(

@@ -1,5 +1,6 @@
 """The settings of workers that join a cluster: each gets its number from the cluster, and finds it again."""
 
+import socket
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ from quoit.base.errors import BadRequest
 from quoit.cli import workers as supervisor
 from quoit.cli.config import ServeConfig, node_options
 from quoit.cli.listening import Unusable
+from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.cli.worker_settings import remember_workers, workers_of
 from quoit.node.config import NodeConfig, PeerAddress
@@ -163,3 +165,16 @@ def test_a_machine_keeps_its_ports_and_numbers_without_its_first_worker(
     monkeypatch.setattr(supervisor, "ignore_hangup", lambda: None)
     assert supervisor.run_workers([worker], settings) == 0
     assert (tmp_path / "workers.json").read_text() == stored
+
+
+def test_no_worker_founds_a_cluster_if_the_port_of_another_is_in_use(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """The message recommends --join, which a directory with a founder could not follow."""
+    resp, admin, peer = choose(20, 0)[0]
+    ports = ["--resp-port", str(resp), "--admin-port", str(admin), "--peer-port", str(peer)]
+    monkeypatch.setattr(supervisor, "run_workers", lambda *_: pytest.fail("workers were started"))
+    with socket.create_server(("127.0.0.1", resp + 10)):
+        assert dispatch(["serve", "--data-dir", str(tmp_path), "--workers", "2", *ports]) == 1
+    assert f"port {resp + 10} of 127.0.0.1 is in use" in capsys.readouterr().err
+    assert not any(tmp_path.iterdir())
