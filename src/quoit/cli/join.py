@@ -97,11 +97,21 @@ async def find_others(driver: Driver, join: str) -> None:
             logger.debug("join_unanswered", join=without_password(join), reason=str(error))
             await asyncio.sleep(_ASK_AGAIN_S)
             continue
-        if status["cluster_id"] != driver.member.config.cluster_id:
+        own = driver.member.config
+        if status["cluster_id"] != own.cluster_id or await _has_other_founders(join, own.founders):
             logger.warning("join_ignored", join=join, reason="that node belongs to another cluster")
             return
         driver.learn_nodes(msgspec.convert(status["peers"], list[PeerAddress]))
         return
+
+
+async def _has_other_founders(admin: str, founders: tuple[int, ...]) -> bool:
+    """Whether the node at `admin` says so. Most clusters have the default name, so that tells few apart."""
+    try:
+        view = await asyncio.to_thread(ask, admin, "/v1/cluster")
+    except (AdminError, OSError, ValueError):
+        return False
+    return sorted(view["founders"]) != sorted(founders)
 
 
 async def say_if_spare(driver: Driver) -> None:

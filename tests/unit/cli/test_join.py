@@ -1,7 +1,13 @@
-"""What a node that has just joined says about itself."""
+"""What a node that has just joined says about itself, and whose addresses `--join` adopts."""
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any
 
 import msgspec
+import pytest
 
+from quoit.cli import join
 from quoit.cli.join import spare_text
 from quoit.cluster.changes import Join, NodeSeen, PlaceShards, change_cluster
 from quoit.cluster.observed import fingerprint
@@ -23,3 +29,23 @@ def test_a_node_that_gets_no_replica_says_so_when_that_is_decided() -> None:
     assert spare_text(state, 4) is None
     assert "split a shard" in (spare_text(_planned(state, 1, 2, 3), 4) or "")
     assert spare_text(_planned(state, 1, 2, 4), 4) == ""
+
+
+@pytest.mark.parametrize(
+    ("founders", "adopted"), [([1, 2], True), ([1, 2, 3], False), (None, True)]
+)
+def test_a_node_adopts_no_addresses_from_another_cluster_of_the_same_name(
+    founders: list[int] | None, adopted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def ask(admin: str, path: str) -> dict[str, Any]:
+        if founders is None:
+            raise PermissionError("no right")
+        return {"founders": founders}
+
+    monkeypatch.setattr(join, "fetch_status", lambda admin: {"cluster_id": "local", "peers": []})
+    monkeypatch.setattr(join, "ask", ask)
+    learned: list[Any] = []
+    member = SimpleNamespace(config=SimpleNamespace(cluster_id="local", founders=(1, 2)))
+    driver: Any = SimpleNamespace(member=member, learn_nodes=learned.append)
+    asyncio.run(join.find_others(driver, "other:1"))
+    assert bool(learned) == adopted
