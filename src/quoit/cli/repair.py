@@ -124,9 +124,10 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
                 "that it completes the salvage. It says so if it still needs a repair"
             )
         has_log = any(directory.glob("log/[0-9]*.log"))
-        kept = _keep(directory) if accept_loss else None
         data = directory / "data"
         check_manifest(data)
+        kept = _keep(directory) if accept_loss else None
+        RealDisk(str(data))  # RocksDB would create a missing folder without syncing its parent.
         engine = RocksEngine(str(data))
         try:
             log, recovery = open_log(
@@ -194,11 +195,17 @@ def _keep(directory: Path) -> Path:
     while kept.exists():
         number += 1
         kept = directory / f"{_KEPT}-{number}"
-    for name in _PARTS:
-        shutil.copytree(
-            directory / name, kept / name,
-            ignore=shutil.ignore_patterns(SPARE), copy_function=_link,
-        )  # fmt: skip
+    kept.mkdir()
+    try:
+        for name in _PARTS:
+            if (directory / name).exists():
+                shutil.copytree(
+                    directory / name, kept / name,
+                    ignore=shutil.ignore_patterns(SPARE), copy_function=_link,
+                )  # fmt: skip
+    except BaseException:
+        shutil.rmtree(kept, ignore_errors=True)  # A part of the files would pass for all.
+        raise
     return kept
 
 

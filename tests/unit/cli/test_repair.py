@@ -217,3 +217,24 @@ def test_a_missing_log_is_not_called_sound(
     shutil.rmtree(directory / "log")
     assert main.dispatch(["repair", str(directory)]) == 0
     assert capsys.readouterr().out.startswith("there was no log, so writes may be missing")
+
+
+@pytest.mark.parametrize("name", ["data", "log"])
+def test_a_loss_can_be_accepted_without_one_of_the_folders(directory: Path, name: str) -> None:
+    shutil.rmtree(directory / name)
+    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 0
+    assert not (directory / "before-repair").exists()
+
+
+def test_a_repair_that_cannot_begin_leaves_no_copy(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def is_full(*_: Any) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    (directory / "data" / "000001.sst").touch()
+    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 1
+    (directory / "data" / "000001.sst").unlink()
+    monkeypatch.setattr("quoit.cli.repair._link", is_full)
+    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 1
+    assert not any(directory.glob("before-repair*"))
