@@ -84,6 +84,19 @@ def test_command_reports_a_seed(capsys: pytest.CaptureFixture[str]) -> None:
     assert "runs per minute" in shown
 
 
+def test_command_takes_a_range_of_seeds_in_either_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    ran: list[int] = []
+    monkeypatch.setattr("quoit.sim.command._run_seeds", lambda seeds, _: ran.extend(seeds))
+    main(["--seeds", "202..200"])
+    assert ran == [200, 201, 202]
+
+
+def test_command_refuses_a_negative_number_of_nodes(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        main(["--nodes", "-1", "--seed", "1"])
+    assert "--nodes cannot be negative" in capsys.readouterr().err
+
+
 def test_command_refuses_what_it_does_not_know(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["run", "no-such-scenario"]) == 2
     assert "leader-isolated" in capsys.readouterr().err

@@ -58,6 +58,8 @@ def main(argv: list[str]) -> int:
     options = parser.parse_args(argv)
     if options.quorum == "all" and options.consensus != "paxos":
         parser.error("--quorum all needs --consensus paxos")
+    if options.nodes < 0:
+        parser.error("--nodes cannot be negative")
     seeds = options.seeds or ([options.seed] if options.seed is not None else [])
     try:
         if options.what[:1] == ["run"]:
@@ -78,7 +80,8 @@ def _range(text: str) -> list[int]:
     first, dots, last = text.partition("..")
     if not (first.isdigit() and (not dots or last.isdigit())):
         raise argparse.ArgumentTypeError("give A..B, for example 1..100")
-    return list(range(int(first), int(last or first) + 1))
+    low, high = sorted((int(first), int(last or first)))
+    return list(range(low, high + 1))
 
 
 def _tracer(wanted: bool) -> Callable[[str], None] | None:
