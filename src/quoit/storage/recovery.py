@@ -14,7 +14,7 @@ were never written (fsyncgate). Unless something proves that the record was sync
 `Log.open` writes it again at another place.
 
 After damage, a shard's replica must reach the greatest index and term that it may have acknowledged. They
-come from valid records behind the damage and from the mark. Where the mark is older than the damage, the
+come from valid records behind the damage and from the mark. Where the mark may be older than the damage, the
 number of entries that the lost bytes can have held is added.
 
 Every start begins a new segment, whose first record says where the kept records end. Bytes behind that place
@@ -81,7 +81,8 @@ class _Recovery:
     pending   (segment, offset, payload) of that record. It is applied when a later record proves its sync
     suspect   whether something invalid was found. Later records are only examined, not accepted
     spoiled   whether the disk has spoiled a sector of the last record, so that it may have been acknowledged
-    unreadable  whether this was noticed because a block cannot be read
+    hides_end whether the invalid bytes after the last valid record may have been records that are newer than
+              the mark
     gap_bytes number of written bytes after the invalid place that belong to no valid record
     later     number of valid records after the invalid place; `reach`, `promised` and `hard_states` contain
               the greatest indexes, terms and hard states in them
@@ -96,7 +97,7 @@ class _Recovery:
         self.sequence = 0
         self.end = (0, 0)
         self.pending: tuple[int, int, bytes] | None = None
-        self.suspect = self.spoiled = self.unreadable = False
+        self.suspect = self.spoiled = self.hides_end = False
         self.damaged = False
         self.amnesia = False
         self.gap_bytes = 0
@@ -148,7 +149,8 @@ class _Recovery:
             sequence += max(slack, 1)
         return Found(
             self.scans, sequence, *self.end, unproven, self.highest, self.damaged,
-            self.amnesia or self.damaged, torn_bytes, notes, 0 if self.later else slack, last,
+            self.amnesia or self.damaged, torn_bytes, notes,
+            slack if self.hides_end or not self.later else 0, last,
         )  # fmt: skip
 
     def _accept(self, reader: SegmentReader) -> int:
@@ -172,7 +174,6 @@ class _Recovery:
         else:
             self.suspect = reader.written_end(offset) > offset
             self.spoiled = self.suspect and self._shares_pages() and reader.is_spoiled(offset)
-            self.unreadable = reader.unreadable > offset
         if self.suspect:
             self.place = f"{form.segment_name(reader.number)}, byte {offset}"
         return offset
@@ -212,7 +213,8 @@ class _Recovery:
     def _examine(self, reader: SegmentReader, offset: int) -> None:
         """Examine the valid records after an invalid place. They prove that the data there had been synced,
         and contain later promises."""
-        gap = reader.written_end(offset) - offset
+        end = reader.written_end(offset)
+        gap = end - offset
         while (found := reader.next_record(offset)) is not None:
             at, (_, sequence, payload) = found
             offset = at + form.RECORD_HEAD + len(payload)
@@ -222,7 +224,13 @@ class _Recovery:
             self.later += 1
             self.later_sequence = max(self.later_sequence, sequence)
             self._collect_promises(payload)
+            self.hides_end = False
         self.gap_bytes += max(0, gap)
+        if end > offset:
+            is_marked = self.mark.sequence > self.later_sequence
+            self.hides_end |= reader.unreadable > offset or (
+                not reader.is_one_record(offset, end) if is_marked else reader.is_spoiled(offset)
+            )
 
     def _collect_promises(self, payload: bytes) -> None:
         reach, promised = self.reach, self.promised
@@ -237,9 +245,9 @@ class _Recovery:
     def _slack(self) -> int:
         """How many entries the lost bytes can have held, or 0 if the mark says it exactly."""
         newest = max(self.sequence + self.spoiled, self.later_sequence)
-        # If the last block of the log cannot be read, the power probably failed while it was written. Then
-        # the mark may be older than several records in that block.
-        exact = self.mark.sequence >= newest and (self.later > 0 or not self.unreadable)
+        # If the last block of the log is unreadable or garbage, the power probably failed while it was
+        # written. Then the mark may be older than several records in that block.
+        exact = self.mark.sequence >= newest and not self.hides_end
         return 0 if exact else self.gap_bytes // form.ITEM_HEAD
 
     def _mark_damaged(self) -> None:

@@ -144,12 +144,29 @@ class SegmentReader:
         if self.written_end(offset) < (end if head is None else begin + head[1]):
             return False
         # The sector of the first byte may have few bytes of the record, and no hole fits into them.
-        sectors = self._bytes(first, -(-end // _SECTOR_BYTES) * _SECTOR_BYTES - first)
+        end += -end % _SECTOR_BYTES
+        if head is not None:
+            end = min(end, begin + head[1])  # The zeros behind the record are no hole.
+        sectors = self._bytes(first, end - first)
         if form.MAGIC in sectors[1:]:
             return (
                 False  # An older segment had these blocks, and the file system did not clear them.
             )
         return _HOLE not in sectors and any(sectors[: _SECTOR_BYTES - first % _SECTOR_BYTES])
+
+    def is_one_record(self, offset: int, end: int) -> bool:
+        """Whether the bytes up to `end` certainly belong to the invalid record at `offset`. Its head shows
+        that, or else its items."""
+        head = form.parse_head(self.number, offset, self._bytes(offset, form.RECORD_HEAD))
+        begin = offset + form.RECORD_HEAD
+        if head is not None:
+            return end <= begin + head[1]
+        while begin < end:
+            size = form.item_size(self._bytes(begin, form.ITEM_HEAD), 0)
+            if form.parse_item(self.number, begin, self._bytes(begin, size), 0) is None:
+                return False
+            begin += size
+        return True
 
     def written_end(self, offset: int) -> int:
         """The end of the last byte after `offset` that is not zero, or `offset` if all are zeros."""

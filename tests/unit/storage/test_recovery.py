@@ -5,12 +5,13 @@ from contextlib import suppress
 
 import pytest
 
-from quoit.base.errors import DiskFault
+from quoit.base.errors import DataLost, DiskFault
 from quoit.quorum.agreement import HardState
 from quoit.sim.disk import PAGE_BYTES, SimDisk
 from quoit.storage import log_format as form
 from quoit.storage.log import Log, Write
 from quoit.storage.mark import SLOT_BYTES
+from quoit.storage.salvage import Sole
 from tests.unit.storage.helpers import (
     SEGMENT_BYTES,
     entries,
@@ -294,6 +295,73 @@ def test_a_spoiled_sector_does_not_silently_take_the_acknowledged_record_before_
         _, recovery = restart(disk)
         assert recovery.damaged
         assert recovery.shards[0].must_reach >= 2
+
+
+def behind_the_mark(count: int) -> tuple[SimDisk, str, list[Write]]:
+    """A disk after a power cut. Its last segment has a first record, which is the newest that the mark on the
+    disk knows, and `count` acknowledged records with the entries from 4 on."""
+    disk = new_disk()
+    log, _ = open_log(disk)
+    write(log, update(0, entries(1, 4), hard=(1, 1)))
+    log, _ = restart(disk)
+    writes = [write(log, update(0, entries(i, i + 1))) for i in range(4, 4 + count)]
+    disk.crash()
+    return disk, form.segment_name(writes[0].segment), writes
+
+
+@pytest.mark.parametrize(("count", "size"), [(6, PAGE_BYTES), (3, 512), (5, 512)])
+def test_garbage_does_not_hide_records_that_are_newer_than_the_mark(count: int, size: int) -> None:
+    """With five records, the last one ends in a sector that is intact."""
+    disk, name, _ = behind_the_mark(count)
+    disk.open(name).pwrite(0, random.Random(1).randbytes(size))
+    with pytest.raises(DataLost):
+        Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (3, 1)}))
+    assert restart(disk)[1].shards[0].must_reach >= 3 + count
+
+
+def test_a_spoiled_sector_in_the_middle_of_the_last_record_is_no_torn_tail() -> None:
+    for size in range(1500, 2012, 64):
+        disk = new_disk()
+        log, _ = open_log(disk)
+        write(log, update(0, entries(1, 2), hard=(1, 1)))
+        last = write(log, update(0, entries(2, 3, size=size)))
+        disk.crash()
+        disk.open(form.segment_name(last.segment)).pwrite(512, random.Random(size).randbytes(512))
+        assert restart(disk)[1].shards[0].must_reach >= 2
+
+
+def test_earlier_damage_does_not_hide_a_spoiled_end() -> None:
+    disk, name, writes = behind_the_mark(3)
+    disk.flip_at(form.segment_name(1), form.RECORD_HEAD)
+    disk.open(name).pwrite(writes[0].offset, random.Random(1).randbytes(512))
+    with pytest.raises(DataLost):
+        Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (3, 1)}))
+    assert restart(disk)[1].shards[0].must_reach >= 6
+
+
+@pytest.mark.parametrize("at", [5, form.RECORD_HEAD + 5])
+def test_a_changed_bit_in_the_last_record_costs_nothing_if_the_engine_has_it(at: int) -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    last = write(log, update(0, entries(1, 4), hard=(1, 1)))
+    disk.kill()
+    disk.flip_at(form.segment_name(last.segment), last.offset + at)
+    assert "nothing is missing" in Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (3, 1)}))[1].mended
+
+
+@pytest.mark.parametrize("sectors", [(0,), (0, 1), (1, 2, 3), (0, 2), (3,)])
+def test_a_node_without_peers_cuts_off_a_torn_tail_by_itself(sectors: tuple[int, ...]) -> None:
+    disk, name, writes = behind_the_mark(1)
+    end = writes[-1].offset + len(writes[-1].data)
+    parts: list[bytes] = []
+    form.encode_item(parts, 2, end + form.RECORD_HEAD, form.ENTRY, 0, 0, 5, 1, b"x" * 1600)
+    record = form.encode_record(2, end, form.ORDINARY, writes[-1].sequence + 1, b"".join(parts))
+    for sector in sectors:
+        begin = max(end, 512 * sector)
+        disk.open(name).pwrite(begin, record[begin - end : 512 * (sector + 1) - end])
+    _, recovery = Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (3, 1)}))
+    assert recovery.torn_bytes and not recovery.mended
+    assert recovery.shards[0].entries == entries(1, 5)
 
 
 def test_an_unreadable_block_costs_only_the_records_in_it() -> None:
