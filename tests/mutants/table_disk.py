@@ -774,4 +774,15 @@ DISK_MUTANTS = [
         test=_TEST_RECOVERY
         + "test_a_spoiled_sector_in_the_middle_of_the_last_record_is_no_torn_tail",
     ),
+    Mutant(
+        id="xE48",
+        what="a node without peers whose log was deleted starts without its writes, and says nothing",
+        module="quoit.runtime.alone",
+        function="open_log",
+        old="has_run or ",
+        new="",
+        checks="test",
+        test=_TEST_DAMAGE_ALONE
+        + "test_a_node_whose_log_is_gone_says_so_until_the_loss_is_accepted",
+    ),
 ]

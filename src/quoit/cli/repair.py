@@ -103,6 +103,7 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
     from quoit.runtime.manifest import check_manifest
     from quoit.runtime.nodes_file import config_of, read_view
     from quoit.runtime.quarantine import lacks_salvaged_data
+    from quoit.runtime.record_file import RECORD_FILE
     from quoit.shard.bridging import Bridged
     from quoit.storage.engine import RocksEngine
     from quoit.storage.identity import IDENTITY_FILE
@@ -132,6 +133,7 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
         try:
             log, recovery = open_log(
                 RealDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine, str(directory),
+                has_run=(directory / RECORD_FILE.name).exists(),
                 accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
             )  # fmt: skip
             log.close()

@@ -30,16 +30,19 @@ def open_log(
     path: str,
     segment_bytes: int = limits.LOG_SEGMENT_BYTES,
     *,
+    has_run: bool = False,
     accept_loss: bool = False,
     bridged: Bridged | None = None,
 ) -> tuple[Log, Recovery]:
     """Open the log in `disk`, which belongs to the data directory `path`. Open the engine first: its lock
     keeps other processes away from the log. Raises DataLost if acknowledged writes are missing that no other
     node has, unless the loss is accepted. Then the writes behind the missing ones are given up as well,
-    unless `bridged` is given, which gets the names of the collections that are in doubt."""
+    unless `bridged` is given, which gets the names of the collections that are in doubt. `has_run` says
+    that the directory's other files show that its node has run, and so has written a log."""
     sole = _sole(config, engine)
     if sole is None:
         return Log.open(disk, segment_bytes)
+    sole.had_log = has_run or any(index for index, _ in sole.applied.values())
     sole.accept_loss = accept_loss
     if bridged is not None:
         sole.bridge = partial(bridge, engine, _states(config, engine, sole), report=bridged)
@@ -125,6 +128,10 @@ def _loss(sole: Sole, engine: Engine, *, keep_later: bool) -> str:
     )
     # An entry of the log contains all writes that arrived together.
     many = "(a change can have many writes)"
+    if sole.is_gone:
+        if not since_ms:
+            return "nothing is left of it, so perhaps all data are missing"
+        return f"nothing is left of it, so any changes later than {_time(since_ms)} may be missing"
     if not later:
         text = f"up to {sole.lost:,} of the newest changes are missing"
         if not since_ms:

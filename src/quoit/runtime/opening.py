@@ -125,16 +125,19 @@ class DataDirectory:
             str(self.lock.place), node=node.node_id, alone=alone, knows_ends=node.sealed > UNSEALED
         )
 
-        return Found(self._recover(), marks.marks, record)
+        has_run = record is not None and not is_new
+        return Found(self._recover(has_run=has_run), marks.marks, record)
 
-    def _recover(self) -> Recovery:
+    def _recover(self, *, has_run: bool) -> Recovery:
         disk = RealDisk(str(self.lock.place / "log"))
         # The engine has a lock of its own. If somebody has removed that of the directory, it stops a second
         # process before that can open the log, which would void what the first one writes.
         give_room(disk)
         self.quarantine.repair(partial(read_log, disk), self._options.node.shards)
         self.engine = self._open_engine()
-        self.log, recovery = open_log(disk, self._options.node, self.engine, self._options.data_dir)
+        self.log, recovery = open_log(
+            disk, self._options.node, self.engine, self._options.data_dir, has_run=has_run
+        )
         for note in recovery.notes:
             logger.warning("recovered", note=note)
         recovery.mended = "; ".join(filter(None, (self.quarantine.given_up, recovery.mended)))

@@ -1,6 +1,8 @@
 """`record.json` in a data directory: this node's copy of the cluster's record (cluster/state.py). With it, a
 node knows the cluster after a restart, even before the meta shard has a leader. A node that has lost the file
-gets the record from its peers."""
+gets the record from its peers.
+
+Only a node that has opened its log creates the file, so it also proves that there was a log (alone.py)."""
 
 import msgspec
 

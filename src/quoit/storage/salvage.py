@@ -13,7 +13,7 @@ behind the damage.
                           it lacks, so it keeps only what `Sole.bridge` makes of them.
 
 The same happens if the log is sound, but has shed entries that the engine lacks. Copies of a running store
-can be like that.
+can be like that. And if a log that once had records has none, nobody knows how many entries are missing.
 """
 
 from collections.abc import Callable
@@ -67,6 +67,8 @@ class Sole(msgspec.Struct):
     has_peers: bool = False
     """Whether there are other nodes. One of them could have become a member in an entry that is missing, so
     no loss can be accepted."""
+    had_log: bool = False
+    """Whether something outside the log proves that it once had a record."""
     accept_loss: bool = False
     """Whether to go on without the entries that are missing."""
     bridge: Callable[[dict[ShardId, Remains]], dict[ShardId, list[bytes]]] | None = None
@@ -75,20 +77,24 @@ class Sole(msgspec.Struct):
     """Set by `salvage`: how many entries there may be from the first missing one of each shard on."""
     remains: dict[ShardId, Remains] = {}
     """Set by `salvage` if entries are missing."""
+    is_gone: bool = False
+    """Set by `salvage`: whether nothing is left of the log. Then `lost` only says that it is not zero."""
 
 
 def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
     """The result of `recover`, mended if necessary and possible. Raises DataLost if entries are missing."""
-    if not _is_needed(found, sole):
+    sole.is_gone = sole.had_log and not found.sequence and not sole.has_peers
+    if not (sole.is_gone or _is_needed(found, sole)):
         return found
+    slack = found.slack or int(sole.is_gone)
     tails = _Salvage(disk, mark, found, sole).run()
     if any(tail.has_voters(sole.node, shard in sole.shared) for shard, tail in tails.items()):
         return found
-    sole.lost = sum(tail.lost for tail in tails.values()) + found.slack
+    sole.lost = sum(tail.lost for tail in tails.values()) + slack
     if sole.lost:
         if sole.has_peers:
             return found
-        sole.remains = _remains(tails, sole, found.slack)
+        sole.remains = _remains(tails, sole, slack)
         if not sole.accept_loss:
             raise DataLost(f"up to {sole.lost} of the newest changes are missing")
         for shard, effects in (sole.bridge(sole.remains) if sole.bridge else {}).items():

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from quoit.base.errors import Corruption, EngineDamaged
+from quoit.base.errors import Corruption, DataLost, DiskFault, EngineDamaged
+from quoit.cli import main as cli
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.options import NodeOptions
@@ -233,6 +234,54 @@ def test_a_log_that_is_gone_does_not_replace_the_engine(tmp_path: Path) -> None:
         assert not log_has_all(read_log(RealDisk(str(tmp_path / "none"))), 1, own)
         recovery.shards[0].entries.pop()
         assert not log_has_all(recovery, 1, own)
+
+    run(main)
+
+
+@pytest.mark.parametrize("also", ["nothing", "data", "record.json*"])
+def test_a_node_whose_log_is_gone_says_so_until_the_loss_is_accepted(
+    tmp_path: Path, also: str
+) -> None:
+    place = tmp_path / "n1"
+    run(lambda: fill(long(tmp_path)))
+    for path in (place / "log", *place.glob(also)):
+        shutil.rmtree(path) if path.is_dir() else path.unlink()
+    shutil.copytree(place, tmp_path / "copy" / "n1")
+
+    async def refused() -> None:
+        driver = Driver(long(tmp_path / "copy"))
+        with pytest.raises(DataLost, match=r"nothing is left of it.*--accept-loss"):
+            await driver.start()
+        driver.directory.engine.close()
+        driver.directory.lock.release()
+
+    async def served() -> None:
+        client = Client(await serve(long(tmp_path)))
+        assert await client.ask("SET", "new", "x") == OK
+        assert await client.ask("DBSIZE") == b":%d\r\n" % (1 if also == "data" else KEYS + 2)
+        await client.driver.stop()
+
+    run(refused)
+    run(refused)
+    assert cli.dispatch(["repair", str(tmp_path / "copy" / "n1")]) == 5
+    assert cli.dispatch(["repair", str(place), "--accept-loss"]) == 0
+    run(served)
+
+
+def test_a_first_start_that_ended_before_its_first_record_is_no_loss(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*args: object) -> None:
+        raise DiskFault("the power fails")
+
+    async def main() -> None:
+        driver = Driver(long(tmp_path))
+        with monkeypatch.context() as patch, pytest.raises(DiskFault):
+            patch.setattr("quoit.storage.segments.Segments.write", fail)
+            await driver.start()
+        driver.directory.engine.close()
+        driver.directory.lock.release()
+        await fill(long(tmp_path))
 
     run(main)
 
