@@ -785,4 +785,15 @@ DISK_MUTANTS = [
         test=_TEST_DAMAGE_ALONE
         + "test_a_node_whose_log_is_gone_says_so_until_the_loss_is_accepted",
     ),
+    Mutant(
+        id="xE49",
+        what="a start on a full disk empties a damaged log before the mended one is written",
+        module="quoit.storage.tight",
+        function="_cut_unused",
+        old=" or found.mended",
+        new="",
+        checks="test",
+        test="tests/unit/storage/test_tight.py::"
+        "test_a_damaged_log_is_not_cut_before_the_mended_one_is_durable",
+    ),
 ]

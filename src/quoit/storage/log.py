@@ -33,6 +33,7 @@ from quoit.storage.recovery import Found, recover
 from quoit.storage.salvage import Sole, salvage
 from quoit.storage.segments import Segments, size_of
 from quoit.storage.shard_scan import ShardScan
+from quoit.storage.tight import make_room_for_unproven
 from quoit.storage.unheard import end_unheard, known_sequence, note_unheard
 
 __all__ = ["Log", "Write"]
@@ -158,6 +159,7 @@ class Log:
             except DataLost:
                 mark_file.close()
                 raise
+        make_room_for_unproven(disk, found)
         log = cls(disk, found, mark_file, segment_bytes)
         # After a loss, the shards go on with other entries than those that a reader may have seen.
         has_lost = bool(found.mended and sole is not None and sole.lost)

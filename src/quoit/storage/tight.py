@@ -8,9 +8,9 @@ from quoit.base.seams import Disk
 from quoit.storage import log_format as form
 from quoit.storage.history_files import sweep
 from quoit.storage.mark import MarkFile
-from quoit.storage.recovery import recover, segment_numbers
+from quoit.storage.recovery import Found, recover, segment_numbers
 
-__all__ = ["START_BYTES", "give_room"]
+__all__ = ["START_BYTES", "give_room", "make_room_for_unproven"]
 
 START_BYTES = 1024 * 1024
 """A start needs less than this, and the log can do with as little."""
@@ -34,14 +34,24 @@ def give_room(disk: Disk) -> None:
     with suppress(Corruption, DiskFull):
         mark_file, mark = MarkFile.open(disk)
         mark_file.close()
-        found = recover(disk, mark)
-        if found.damaged:
-            return
-        last, end = found.last
-        for number in found.highest:
-            if number >= last:
-                # A crash may have left newer segments, which have their room but no record.
-                size = end if number == last else 0
-                with closing(disk.open(form.segment_name(number))) as file:
-                    if file.size() > size:
-                        file.truncate(size)
+        _cut_unused(disk, recover(disk, mark))
+
+
+def make_room_for_unproven(disk: Disk, found: Found) -> None:
+    """Cut off all that follows the last record, if the disk may lack the room to write that record again."""
+    size = sum(form.ITEM_HEAD + len(item[5]) for item in found.unproven)
+    if size and disk.free_bytes() < START_BYTES + size:
+        _cut_unused(disk, found)
+
+
+def _cut_unused(disk: Disk, found: Found) -> None:
+    if found.damaged or found.mended:
+        return  # The files may have records behind `found.last`.
+    last, end = found.last
+    for number in found.highest:
+        if number >= last:
+            # A crash may have left newer segments, which have their room but no record.
+            size = end if number == last else 0
+            with closing(disk.open(form.segment_name(number))) as file:
+                if file.size() > size:
+                    file.truncate(size)
