@@ -168,6 +168,16 @@ TESTED_MUTANTS = [
         test="tests/unit/node/test_merging.py::test_keys_are_counted_right_after_a_merge_during_a_recount",
     ),
     Mutant(
+        id="xZ15c",
+        what="a shard that has lost keys gives its wrong counts to its neighbour",
+        module="quoit.node.services.splitting",
+        function="Splitting._estate",
+        old="take is None or replica.is_counted",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_merging.py::test_a_shard_that_has_lost_keys_gives_the_right_counts_away",
+    ),
+    Mutant(
         id="xZ16",
         what="long commands of a pipeline run all at once",
         module="quoit.shard.account",

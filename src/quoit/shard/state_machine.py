@@ -159,8 +159,9 @@ class StateMachine:
 
     def recount(self, records: int) -> None:
         """Correct the counts after a part of the data was lost, a few records at a time. Only a shard without
-        other replicas can do that, because the counts are a part of their common state."""
-        if self.is_counted or len(self.core.members.everyone) > 1:
+        other replicas can do that, because the counts are a part of their common state. A shard that has
+        given its slots away would find nothing to count."""
+        if self.is_counted or len(self.core.members.everyone) > 1 or self.state.given is not None:
             return
         if self.census is None:
             self.census = Census(self.slot_records())

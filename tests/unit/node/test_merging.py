@@ -419,3 +419,20 @@ def test_keys_are_counted_right_after_a_merge_during_a_recount(offers):
     cluster.pass_ms(200)
     assert taker.is_counted
     assert Client(cluster, 1).ask("DBSIZE") == b":%d\r\n" % len(keys())
+
+
+@pytest.mark.parametrize("pause_ms", [0, 100])
+def test_a_shard_that_has_lost_keys_gives_the_right_counts_away(offers, pause_ms):
+    """After a loss, each start of the node begins a count, also between the two entries of a merge."""
+    cluster = Cluster(1, replication_factor=1)
+    write(cluster, "v")
+    split(cluster)
+    give(cluster, 1, 0)
+    giver = cluster.nodes[1].replicas[1]
+    giver.state.counts[0] += 5
+    giver.is_counted = False
+    cluster.pass_ms(pause_ms)
+    offers()
+    cluster.members[1].splitting.offer_us = 0
+    cluster.pass_ms(300)
+    assert Client(cluster, 1).ask("DBSIZE") == b":%d\r\n" % len(keys())

@@ -177,7 +177,13 @@ class Splitting(Service):
     def _estate(self, replica: Replica) -> Take | None:
         state = replica.state
         slots = state.given[1:] if state.given is not None else (state.slot_low, state.slot_high)
-        return estate(replica.id, state, slots, self.disk.engine, limits.BATCH_BYTES_MAX // 2)
+        take = estate(replica.id, state, slots, self.disk.engine, limits.BATCH_BYTES_MAX // 2)
+        if take is None or replica.is_counted:
+            return take
+        # The taker adds these counts to its own, and may not count again.
+        census = Census(iter(take.records))
+        census.step(len(take.records))
+        return msgspec.structs.replace(take, counts=census.total())
 
     def _offer(self, now_us: int) -> None:
         """Offer what shards have given away to the takers' leaders."""
