@@ -4,13 +4,15 @@
 from collections.abc import Callable
 from itertools import takewhile
 
+from quoit.data.collections import Hash
 from quoit.data.deletions import ABSENT
 from quoit.data.keys import split_physical
+from quoit.data.record import FIELDS_EXPIRE
 from quoit.data.table import Context, Spec, keys_of
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["FLAGS", "observed", "parse_flags", "shown_flags"]
+__all__ = ["FLAGS", "expire_fields", "observed", "parse_flags", "shown_flags"]
 
 _ALL = "g$lshzxetd"
 """What the flag A stands for."""
@@ -96,6 +98,7 @@ def _observed(
     keys = keys_of(spec, args) if spec.write and spec.group != "scripting" else []
     if spec.name not in _PUSH_FIRST:  # A list that is rotated has both events.
         keys = list(dict.fromkeys(keys))
+    expire_fields(view, spec, args, context)
     before = [view.version(db, key) for key in keys]
     _tell_expired(view, context)
     reply = run(view, args, context)
@@ -115,6 +118,22 @@ def _observed(
         if spec.name == "MOVE":
             _tell(view, context, int(args[2]), key, "move_to", "g")
     return reply
+
+
+def expire_fields(view: View, spec: Spec, args: list[bytes], context: Context) -> None:
+    """Before a command on a hash, remove its expired fields and tell of that. The command would remove them
+    itself, and that would look like its own change."""
+    if spec.group != "hash" or not view.is_batch:
+        return
+    db, key = context.db, args[1]
+    record = view.get(db, key)
+    if record is None or not record.type & FIELDS_EXPIRE:
+        return
+    is_gone = not len(Hash(view, db, key))
+    if view.version(db, key) != record.version:
+        _tell(view, context, db, key, "hexpired", "h")
+        if is_gone:
+            _tell(view, context, db, key, "del", "g")
 
 
 def _target_db(args: list[bytes], db: int) -> int:

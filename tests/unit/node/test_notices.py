@@ -158,3 +158,27 @@ def test_events_say_what_has_happened_to_each_key(cluster, subscriber, before, l
     assert client.ask(*line.split())[:1] != b"-"
     heard = [(name.partition(b"__keyevent@")[2], key) for _, name, key in subscriber.got]
     assert [name + b" " + key for name, key in heard if name] == wanted
+
+
+@pytest.mark.parametrize("value", ["v", "v" * 2000], ids=["small", "with pages"])
+@pytest.mark.parametrize(
+    "command",
+    ["HSETNX h stays w", "HDEL h missing", "HGET h stays", "EVAL redis.call('HLEN',KEYS[1]) 1 h"],
+)
+def test_a_command_that_meets_expired_fields_tells_only_of_them(
+    cluster, subscriber, command, value
+):
+    client = Client(cluster, 3)
+    client.ask("HSET", "h", "stays", value)
+    client.ask("HSETEX", "h", "PX", "50", "FIELDS", "1", "goes", "v")
+    events(subscriber)
+    cluster.clock.us += 60_000
+    client.ask(*command.split())
+    assert events(subscriber) == [(b"hexpired", b"h")]
+
+
+def test_a_hash_that_ends_with_its_last_field_is_deleted(cluster, subscriber):
+    Client(cluster, 3).ask("HSETEX", "h", "PX", "50", "FIELDS", "1", "goes", "v")
+    events(subscriber)
+    cluster.pass_ms(500)
+    assert events(subscriber) == [(b"hexpired", b"h"), (b"del", b"h")]
