@@ -119,4 +119,15 @@ HISTORY_MUTANTS = [
         test="tests/unit/runtime/test_erasure.py::"
         "test_a_round_does_not_count_while_a_follower_has_not_heard_of_a_deletion",
     ),
+    Mutant(
+        id="xHM11",
+        what="a backup continues the base of an interrupted run with the log of another past",
+        module="quoit.backup.create",
+        function="_Run._left_base",
+        old=" and self._moment_at(shard, base.start.index) == base.moment",
+        new="",
+        checks="PAST",
+        test="tests/unit/node/test_history.py::"
+        "test_a_base_is_not_kept_if_the_store_was_set_back_since",
+    ),
 ]

@@ -19,8 +19,9 @@ from quoit.backup.errors import Conflict, Damaged, Unavailable
 from quoit.backup.source import Gone, Source
 from quoit.base.checksum import crc32c
 from quoit.base.limits import SLOTS
+from quoit.data.effects import decode_effects
 from quoit.node.services.history import Head
-from quoit.quorum.agreement import Entry
+from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.shard.merging import Take
 from quoit.shard.replay import Position, steps
 
@@ -342,12 +343,21 @@ class _Run:
             if base is None or base.base is None or base.base.origin != head.origin:
                 return None
             is_used = any(piece.start.shard == shard for piece in self.pieces)
-            if not is_used and base.moment > self.after and base.start.index < head.position.index:
-                self.source.log(shard, base.start.index)
+            fits = base.moment > self.after and base.start.index < head.position.index
+            # A store that was set back to an older copy has other entries at the same indexes.
+            if fits and not is_used and self._moment_at(shard, base.start.index) == base.moment:
                 for stored in base.objects:
                     self.archive.get(stored, msgspec.Raw)
                 return base
         return None
+
+    def _moment_at(self, shard: int, index: int) -> int:
+        """The moment of the shard's last effects up to this index, or 0. Raises Gone."""
+        for after in reversed(range(index)):
+            entries = self.source.log(shard, after).entries
+            if entries and entries[0].kind == EFFECTS:
+                return decode_effects(entries[0].data).moment
+        return 0
 
     def _copy_base(self, shard: int, number: int, count: int) -> Piece:
         """Copy a shard, which is that with this number among `count` that have to be copied."""

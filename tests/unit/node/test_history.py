@@ -259,6 +259,41 @@ def test_an_interrupted_run_keeps_its_bases(archive):
     assert copied == [0, 1, 1]
 
 
+def test_a_base_is_not_kept_if_the_store_was_set_back_since(archive):
+    cluster, older_copy = Cluster(), Cluster()
+    for one in (cluster, older_copy):
+        write(one, "old")
+    assert state(cluster).origin == state(older_copy).origin
+    write(cluster, "undone")
+
+    def before(name, *numbers):
+        if name == "LOG":
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        back_up(cluster, archive, before=before)
+    older_copy.pass_ms(100)
+    write(older_copy, "new")
+    assert Client(older_copy, 1).ask("SET", "other", "v") == b"+OK\r\n"
+    assert values(archive, back_up(older_copy, archive).moment) == {b"new"}
+
+
+def test_a_base_is_kept_although_its_last_entry_has_no_moment(archive):
+    cluster, copied = Cluster(), []
+    write(cluster, "old")
+
+    def before(name, *numbers):
+        if name == "BASE":
+            cluster.move_leader()
+        elif name == "LOG":
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        back_up(cluster, archive, before=before)
+    backup = back_up(cluster, archive, before=lambda name, *numbers: copied.append(name))
+    assert values(archive, backup.moment) == {b"old"} and "BASE" not in copied
+
+
 def test_the_next_run_closes_the_chain_that_an_interrupted_one_has_left_open(archive):
     cluster = Cluster()
     write(cluster, "old")
