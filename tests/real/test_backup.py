@@ -3,6 +3,9 @@
 import json
 import random
 import shutil
+import signal
+import subprocess
+import sys
 import threading
 import time
 from contextlib import closing
@@ -104,6 +107,28 @@ def test_a_directory_is_backed_up_and_restored(tmp_path, backup, capsys):
     assert all(last < moment for _, last in found["restores"])
     assert backup("restore", place, other)[1]["code"] == "DAMAGED"
     assert sorted(path.name for path in tmp_path.iterdir()) == ["backups", "bare", "data", "then"]
+
+
+HANGS_UP = """
+import signal, sys
+from quoit.backup import restore
+from quoit.cli.main import dispatch
+
+signal.signal(signal.SIGHUP, signal.Handlers(int(sys.argv[1])))
+restore._index = lambda engine: signal.raise_signal(signal.SIGHUP) or {}
+sys.exit(dispatch(["backup", "restore", *sys.argv[2:]]))
+"""
+
+
+def test_a_restore_whose_terminal_closes_leaves_nothing_or_goes_on_under_nohup(tmp_path, backup):
+    place, url, target = tmp_path / "backups", f"file:{tmp_path}/data", tmp_path / "target"
+    with closing(quoit.connect(url)) as db:
+        db.set("key", "v")
+        backup("create", place, "--url", url)
+    for handler, code, left in ((signal.SIG_DFL, 130, []), (signal.SIG_IGN, 0, ["then"])):
+        words = [sys.executable, "-c", HANGS_UP, str(handler.value), place, target / "then"]
+        ended = subprocess.run(words, capture_output=True, check=False)
+        assert ([path.name for path in target.iterdir()], ended.returncode) == (left, code)
 
 
 def test_a_store_in_memory_has_no_history():

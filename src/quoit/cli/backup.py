@@ -7,7 +7,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Annotated, Any
@@ -129,7 +129,7 @@ def create(
         with _errors(place, json):
             run()
         return
-    with suppress(KeyboardInterrupt), _interrupted_by_sigterm():
+    with suppress(KeyboardInterrupt), _interrupted_by(signal.SIGTERM):
         while True:
             began_s, pause_s = time.monotonic(), every_s
             try:
@@ -190,10 +190,12 @@ def restore(
     """Create a store with the data, the users and the settings of a backup."""
     moment = _moment(at, json) if at else None
     key = _key(key_file, key_command, json)
+    has_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
     output = log_to(sys.stderr)
     try:
         with (
-            _interrupted_by_sigterm(),
+            _interrupted_by(signal.SIGTERM),
+            nullcontext() if has_nohup else _interrupted_by(signal.SIGHUP),
             _errors(place, json),
             showing("restoring", quiet=json) as progress,
         ):
@@ -235,13 +237,13 @@ def _seconds(option: str, text: str, as_json: bool) -> float:
 
 
 @contextmanager
-def _interrupted_by_sigterm() -> Iterator[None]:
-    """Let SIGTERM raise KeyboardInterrupt, so that unfinished files are removed."""
-    before = signal.signal(signal.SIGTERM, signal.default_int_handler)
+def _interrupted_by(number: signal.Signals) -> Iterator[None]:
+    """Let this signal raise KeyboardInterrupt, so that unfinished files are removed."""
+    before = signal.signal(number, signal.default_int_handler)
     try:
         yield
     finally:
-        signal.signal(signal.SIGTERM, before)
+        signal.signal(number, before)
 
 
 def _connect(url: str, as_json: bool) -> redis.Redis | AnyNode:
