@@ -8,6 +8,8 @@ import pytest
 import redis
 
 import quoit
+from quoit.client.simulated import SimulatedCluster
+from quoit.client.simulated_lines import _Channel
 
 
 def test_a_task_waits_for_the_future_that_queues_its_writes(tmp_path: Path) -> None:
@@ -106,4 +108,37 @@ def test_reads_that_outlive_a_task_leave_its_connection_alone(
                     await quoit.once(db, 1, writes, "a")
             assert await db.exists("once:1") == is_caught
 
+    asyncio.run(main())
+
+
+def test_a_read_that_comes_during_the_commit_does_not_join_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """redis-py would wait for a reply too many, and then send the longer transaction as if it were the same."""
+    db = SimulatedCluster(nodes=1).async_client()
+    is_sent, send = asyncio.Event(), _Channel.sendall
+    parts: list[Any] = []
+
+    def sendall(channel: _Channel, data: bytes) -> None:
+        send(channel, data)
+        if b"EXEC" in data:
+            is_sent.set()
+
+    async def read_late(tx: Any) -> None:
+        await is_sent.wait()
+        await tx.get("a")
+
+    def writes(tx: Any) -> None:
+        parts.append(asyncio.ensure_future(read_late(tx)))
+        tx.multi()
+        tx.incr("count")
+
+    async def main() -> None:
+        await db.set("a", 1)
+        is_done = await quoit.once(db, 1, writes, "a")
+        assert (is_done, await db.get("count")) == (True, b"1")
+        with pytest.raises(RuntimeError, match="GET came after the end"):
+            await parts[0]
+
+    monkeypatch.setattr(_Channel, "sendall", sendall)
     asyncio.run(main())

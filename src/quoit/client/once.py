@@ -5,7 +5,7 @@ import asyncio
 import inspect
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, overload
+from typing import Any, NoReturn, overload
 
 import redis
 import redis.asyncio
@@ -114,7 +114,7 @@ async def commit_if_async(
                     return False
                 if not watches:
                     _begin(tx)
-                turns = _Turns(tx.immediate_execute_command)
+                turns = _Turns(tx)
                 with _guarded(tx, turns.run) as sent:
                     async with turns:
                         if inspect.isawaitable(result := writes(tx)):
@@ -126,7 +126,8 @@ async def commit_if_async(
                     if not _equals(await tx.immediate_execute_command("GET", key), old):
                         return False
                 _begin(tx)
-                await tx.set(key, new, ex=keep_s).execute()
+                expiry = () if keep_s is None else ("EX", keep_s)
+                await tx.pipeline_execute_command("SET", key, new, *expiry).execute()
             except redis.WatchError:
                 continue
             return True
@@ -137,17 +138,19 @@ class _Turns:
     close the transaction's connection, and it would begin again for ever.
 
     If one part of `gather` fails, the others go on. So the end of the context waits for the reads that have
-    begun, and later ones are refused."""
+    begun, and from then on `tx.execute_command` refuses everything. A command that joined a transaction
+    which was sent already would make redis-py wait for its reply, and then send the transaction again."""
 
-    def __init__(self, run: Callable[..., Any]) -> None:
-        self._run = run
+    def __init__(self, tx: Any) -> None:
+        self._tx = tx
+        self._run = tx.immediate_execute_command
         self._turn = asyncio.Lock()
         self._has_ended = False
 
     async def run(self, *args: Any, **options: Any) -> Any:
         async with self._turn:
             if self._has_ended:
-                raise RuntimeError(f"{args[0]} came after the end of its task, and was not run")
+                _refuse_late(*args)
             return await self._run(*args, **options)
 
     async def __aenter__(self) -> None:
@@ -160,6 +163,11 @@ class _Turns:
                     pass
         finally:
             self._has_ended = True
+            self._tx.execute_command = _refuse_late
+
+
+def _refuse_late(*args: Any, **options: Any) -> NoReturn:
+    raise RuntimeError(f"{args[0]} came after the end of its task, and was not run")
 
 
 @contextmanager
