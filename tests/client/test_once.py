@@ -1,6 +1,7 @@
 """`quoit.once` with a function `writes` that has not finished its work when it returns."""
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -141,4 +142,63 @@ def test_a_read_that_comes_during_the_commit_does_not_join_it(
             await parts[0]
 
     monkeypatch.setattr(_Channel, "sendall", sendall)
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_begins_again_if_it_has_missed_the_loss_of_its_connection(is_async: bool) -> None:
+    """redis-py then forgets the watched keys, and the writes that were queued."""
+    cluster = SimulatedCluster(nodes=1)
+    other, calls = cluster.client(), []
+
+    def break_connection() -> None:
+        calls.append(1)
+        if len(calls) == 1:
+            other.client_kill_filter(_type="normal")
+            other.set("count", 10)
+
+    def writes(tx: Any) -> None:
+        count = int(tx.get("count"))
+        break_connection()
+        with suppress(redis.RedisError):
+            tx.get("optional")
+        tx.multi()
+        tx.set("count", count + 1)
+
+    async def writes_async(tx: Any) -> None:
+        count = int(await tx.get("count"))
+        break_connection()
+        with suppress(KeyError):
+            await asyncio.gather(_fail(), tx.get("optional"))
+        tx.multi()
+        tx.set("count", count + 1)
+
+    other.set("count", 0)
+    if is_async:
+        assert asyncio.run(quoit.once(cluster.async_client(), 1, writes_async, "count"))
+    else:
+        assert quoit.once(cluster.client(), 1, writes, "count")
+    assert other.get("count") == b"11"
+
+
+async def _fail() -> None:
+    raise KeyError
+
+
+def test_a_cancelled_task_leaves_no_read_on_its_connection(tmp_path: Path) -> None:
+    db = quoit.connect_async(f"memory:{tmp_path.name}")
+    reads: list[Any] = []
+
+    async def writes(tx: Any) -> None:
+        reads.append(asyncio.ensure_future(tx.xread({"stream": "$"}, block=0)))
+        await asyncio.gather(_fail(), *reads)
+
+    async def main() -> None:
+        task = asyncio.ensure_future(quoit.once(db, 1, writes, "stream"))
+        for _ in range(20):
+            await asyncio.sleep(0)
+        task.cancel()
+        await asyncio.wait([task], timeout=30)
+        assert task.cancelled() and reads[0].cancelled() and not await db.keys()
+
     asyncio.run(main())

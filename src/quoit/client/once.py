@@ -81,10 +81,13 @@ def commit_if(
                     return False
                 if not watches:
                     _begin(tx)
-                with _guarded(tx, tx.immediate_execute_command) as sent:
+                reads = _Reads(tx)
+                with _guarded(tx, reads.run):
                     result = writes(tx)
                 _check_finished(result)
-                if _may_have_unwatched(tx, sent):
+                if reads.has_lost_watch:
+                    continue
+                if reads.may_have_unwatched():
                     tx.immediate_execute_command("WATCH", key)
                     # redis-py's cache refuses a read without `keys`.
                     if not _equals(tx.immediate_execute_command("GET", key, keys=[key]), old):
@@ -115,13 +118,15 @@ async def commit_if_async(
                 if not watches:
                     _begin(tx)
                 turns = _Turns(tx)
-                with _guarded(tx, turns.run) as sent:
+                with _guarded(tx, turns.run_in_turn):
                     async with turns:
                         if inspect.isawaitable(result := writes(tx)):
                             await result
                         else:
                             _check_finished(result)
-                if _may_have_unwatched(tx, sent):
+                if turns.has_lost_watch:
+                    continue
+                if turns.may_have_unwatched():
                     await tx.immediate_execute_command("WATCH", key)
                     if not _equals(await tx.immediate_execute_command("GET", key), old):
                         return False
@@ -133,25 +138,66 @@ async def commit_if_async(
             return True
 
 
-class _Turns:
+class _Reads:
+    """Runs the commands that `writes` sends before `tx.multi()`.
+
+    has_lost_watch  whether the connection broke during one of them. redis-py then forgets the watched keys
+                    and the queued writes. `writes` may have caught the error, or never have awaited it
+    """
+
+    def __init__(self, tx: Any) -> None:
+        self._tx = tx
+        self._run = tx.immediate_execute_command
+        self._has_watched = self.has_lost_watch = False
+
+    def run(self, *args: Any, **options: Any) -> Any:
+        with self._observing(args[0]):
+            return self._run(*args, **options)
+
+    def may_have_unwatched(self) -> bool:
+        """Whether `writes` may have ended the watch of the key, with `tx.unwatch()` or `tx.reset()`. A later
+        WATCH of other keys would hide that."""
+        return not self._tx.watching or self._has_watched
+
+    @contextmanager
+    def _observing(self, name: Any) -> Iterator[None]:
+        self._has_watched |= upper(name) == "WATCH"
+        was_watching = self._tx.watching
+        try:
+            yield
+        except BaseException:
+            self.has_lost_watch |= was_watching and not self._tx.watching
+            raise
+
+
+class _Turns(_Reads):
     """Lets the reads of a task wait for each other. Reads that overlap, as those of asyncio.gather do, would
     close the transaction's connection, and it would begin again for ever.
 
     If one part of `gather` fails, the others go on. So the end of the context waits for the reads that have
     begun, and from then on `tx.execute_command` refuses everything. A command that joined a transaction
-    which was sent already would make redis-py wait for its reply, and then send the transaction again."""
+    which was sent already would make redis-py wait for its reply, and then send the transaction again.
+
+    _reader  the task whose read is under way. If the context is cancelled, it cancels that task as well,
+             because the pool must not get a connection from which somebody still reads
+    """
 
     def __init__(self, tx: Any) -> None:
-        self._tx = tx
-        self._run = tx.immediate_execute_command
+        super().__init__(tx)
         self._turn = asyncio.Lock()
+        self._reader: asyncio.Task[Any] | None = None
         self._has_ended = False
 
-    async def run(self, *args: Any, **options: Any) -> Any:
+    async def run_in_turn(self, *args: Any, **options: Any) -> Any:
         async with self._turn:
             if self._has_ended:
                 _refuse_late(*args)
-            return await self._run(*args, **options)
+            self._reader = asyncio.current_task()
+            try:
+                with self._observing(args[0]):
+                    return await self._run(*args, **options)
+            finally:
+                self._reader = None
 
     async def __aenter__(self) -> None:
         pass
@@ -164,6 +210,10 @@ class _Turns:
         finally:
             self._has_ended = True
             self._tx.execute_command = _refuse_late
+            if self._reader is not None:
+                self._reader.cancel()
+                async with self._turn:
+                    pass
 
 
 def _refuse_late(*args: Any, **options: Any) -> NoReturn:
@@ -171,15 +221,13 @@ def _refuse_late(*args: Any, **options: Any) -> NoReturn:
 
 
 @contextmanager
-def _guarded(tx: Any, run: Callable[..., Any]) -> Iterator[set[str]]:
+def _guarded(tx: Any, run: Callable[..., Any]) -> Iterator[None]:
     """Refuse writes that would take effect without the key. A write to a watched key would even make the
-    transaction begin again for ever. Yields the names of the commands that `run` has run at once."""
-    sent: set[str] = set()
+    transaction begin again for ever."""
 
     def read(*args: Any, **options: Any) -> Any:
         if kind_of(args[0]) not in HARMLESS:
             raise ValueError(f"call tx.multi() before {args[0]}; nothing was changed")
-        sent.add(upper(args[0]))
         return run(*args, **options)
 
     def execute(*args: Any, **options: Any) -> None:
@@ -190,7 +238,7 @@ def _guarded(tx: Any, run: Callable[..., Any]) -> Iterator[set[str]]:
         raise ValueError("raise an exception instead of tx.discard(); nothing was changed")
 
     tx.immediate_execute_command, tx.execute, tx.discard = read, execute, discard
-    yield sent
+    yield
     # After an exception the guards stay, because other parts of a `gather` may still use the pipeline.
     del tx.immediate_execute_command, tx.execute, tx.discard
 
@@ -204,12 +252,6 @@ def _check_finished(result: object) -> None:
         raise TypeError("a coroutine function needs a client for asyncio; nothing was changed")
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise TypeError("queue the writes instead of returning a generator; nothing was changed")
-
-
-def _may_have_unwatched(tx: Any, sent: set[str]) -> bool:
-    """Whether `writes` may have ended the watch of the key, with `tx.unwatch()`, `tx.reset()`, or by catching
-    the error of a lost connection. A later WATCH of other keys would hide that."""
-    return not tx.watching or "WATCH" in sent
 
 
 def _begin(tx: Any) -> None:
