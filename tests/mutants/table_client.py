@@ -281,7 +281,7 @@ CLIENT_MUTANTS = [
         what="a consumer skips a change whose commit has failed during the next read",
         module="quoit.client.changes",
         function="Changes._take",
-        old="round != self._round",
+        old="place != self._place()",
         new="False",
         checks="test",
         test="tests/users/test_changes.py::"

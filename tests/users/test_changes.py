@@ -329,3 +329,41 @@ def test_a_change_comes_again_if_its_commit_fails_during_the_next_read(cluster, 
         assert await db.get("sum") == b"11"
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_commit_does_not_overtake_one_that_has_begun(cluster, fails):
+    async def slow(tx):
+        for _ in range(100):
+            await asyncio.sleep(0)
+        if fails:
+            raise KeyError
+        tx.incr("sum")
+
+    async def main():
+        db = cluster.async_client()
+        await db.set("orders:1", 1)
+        await db.set("orders:2", 10)
+        consumer = quoit.changes(db, "orders:*", name="sum", block=False)
+        first, second = [change async for change in consumer]
+        await asyncio.gather(first.commit(slow), add(second), return_exceptions=True)
+        async for change in consumer:
+            assert await add(change)
+        assert await db.get("sum") == b"11"
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("name", [None, "sum"])
+def test_tasks_that_share_a_consumer_get_each_change_once(cluster, name):
+    async def values(consumer):
+        return [change.value async for change in consumer]
+
+    async def main():
+        db = cluster.async_client()
+        await db.set("orders:1", 1)
+        consumer = quoit.changes(db, "orders:*", name=name, block=False)
+        one, other = await asyncio.gather(values(consumer), values(consumer))
+        assert one + other == [b"1"]
+
+    asyncio.run(main())

@@ -4,6 +4,7 @@ The key `changes:NAME` has the ID of the last change that was committed. A commi
 still the ID that this consumer saw last. So of several consumers with one name, only one commits a change,
 and the others go on behind the stored ID."""
 
+import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass, field
@@ -58,6 +59,7 @@ class Changes:
     _entries  (ID, fields) that were read and not handed out yet
     _handed   the ID of the latest change that was handed out since the offset was read
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
+    _turn     held by the task that commits. A later change must not overtake one whose commit has begun
     """
 
     def __init__(self, db: Any, pattern: bytes, name: str | None, start: str, block: bool) -> None:
@@ -73,6 +75,7 @@ class Changes:
         self._entries: deque[tuple[str, dict[str, Any]]] = deque()
         self._handed: str | None = None
         self._round = 0
+        self._turn = asyncio.Lock()
 
     def __iter__(self) -> Iterator[Change]:
         if self._is_async:
@@ -90,7 +93,7 @@ class Changes:
                 self._resume(self._db.get(self._key))
             elif not self._entries:
                 try:
-                    if not self._take(self._round, self._read()):
+                    if not self._take(self._place(), self._read()):
                         raise StopIteration
                 except redis.ResponseError as error:
                     self._failed(error, self._db.get(self._key) if self._key else None)
@@ -102,10 +105,12 @@ class Changes:
     async def __anext__(self) -> Change:
         while True:
             if self._after is None:
-                self._resume(await self._db.get(self._key))
+                stored = await self._db.get(self._key)
+                if self._after is None:  # Another task may have been faster.
+                    self._resume(stored)
             elif not self._entries:
                 try:
-                    if not self._take(self._round, await self._read()):
+                    if not self._take(self._place(), await self._read()):
                         raise StopAsyncIteration
                 except redis.ResponseError as error:
                     self._failed(error, await self._db.get(self._key) if self._key else None)
@@ -123,10 +128,13 @@ class Changes:
     def _read(self) -> Any:
         return self._db.xread({self._stream: self._after}, count=_COUNT, block=self._block)
 
-    def _take(self, round: int, reply: Any) -> bool:
-        """Keep the entries of a reply to an XREAD that was sent in `round`. Returns whether to go on."""
-        if round != self._round:
-            # A commit of another task has failed meanwhile. These entries would skip its change.
+    def _place(self) -> tuple[int, str | None]:
+        return self._round, self._after
+
+    def _take(self, place: tuple[int, str | None], reply: Any) -> bool:
+        """Keep the entries of a reply to an XREAD that was sent at `place`. Returns whether to go on."""
+        if place != self._place():
+            # Another task has read them meanwhile, or its commit has failed and they would skip its change.
             return True
         if not reply:
             return self._block is not None
@@ -183,13 +191,16 @@ class Changes:
     async def _commit_async(
         self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]
     ) -> bool:
-        if not self._is_open(id, round):
-            return False
-        done = False
         try:
-            done = await commit_if_async(self._db, self._key, self._stored, id, writes, watches)
-        finally:
-            self._committed(id, done)
+            async with self._turn:
+                if not self._is_open(id, round):
+                    return False
+                done = await commit_if_async(self._db, self._key, self._stored, id, writes, watches)
+        except BaseException:
+            # This includes a cancellation during the wait, or the next commit would pass this change.
+            self._start_again()
+            raise
+        self._committed(id, done)
         return done
 
     def _is_open(self, id: str, round: int) -> bool:
