@@ -20,8 +20,8 @@ import quoit
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.client.careful import sync_retry
-from quoit.client.directory import _open_log
 from quoit.client.errors import DirectoryUnusable
+from quoit.client.server_log import open_log
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.directory import StartLock
 from quoit.runtime.disk import RealDisk
@@ -518,9 +518,39 @@ def test_only_a_log_that_quoit_has_begun_is_replaced(tmp_path: Path) -> None:
     """A program that opens `file:.` may have a server.log of its own."""
     much = b"line\n" * 300_000
     own, foreign = tmp_path / "own", tmp_path / "foreign"
-    with _open_log(own) as log:
+    with open_log(own) as log:
         log.write(much)
     foreign.write_bytes(much)
     for path in (own, foreign):
-        _open_log(path).close()
+        open_log(path).close()
     assert own.stat().st_size < 100 and foreign.stat().st_size == len(much)
+
+
+_EVENT = (
+    '{"seconds": 2.5, "event": "%s", "level": "warning", "timestamp": "2026-01-02T03:04:05.678Z"}\n'
+)
+_CRASH = (
+    "Traceback (most recent call last):\n"
+    '  File "<frozen runpy>", line 198, in _run_module_as_main\n'
+    '  File "<frozen runpy>", line 88, in _run_code\n'
+    '  File "/lib/%s/__main__.py", line 24, in <module>\n'
+)
+
+
+@pytest.mark.parametrize(
+    ("start", "is_ours"),
+    [
+        (_EVENT % "was_frozen", True),
+        (_CRASH % "quoit/client", True),
+        ("the server stopped itself: the disk has failed\n", True),
+        (_EVENT % "user_unknown", False),
+        (_CRASH % "shop", False),
+    ],
+)
+def test_the_log_of_an_older_release_is_recognized_by_its_start(
+    tmp_path: Path, start: str, is_ours: bool
+) -> None:
+    path = tmp_path / "server.log"
+    path.write_text(start + _EVENT % "slow_disk" * 20_000)
+    open_log(path).close()
+    assert (path.stat().st_size < 100) == is_ours

@@ -15,7 +15,7 @@ import sysconfig
 import time
 from collections.abc import Generator
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 import redis
 from redis.asyncio.connection import UnixDomainSocketConnection as AsyncUnixConnection
@@ -24,6 +24,7 @@ from redis.connection import UnixDomainSocketConnection
 from quoit.client.careful import AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.deadline import Deadline
 from quoit.client.errors import DirectoryUnusable
+from quoit.client.server_log import open_log
 from quoit.runtime.directory import StartLock, connected_socket, network_file_system
 
 __all__ = ["AsyncDirectoryConnection", "DirectoryConnection"]
@@ -35,8 +36,6 @@ _START_S = 60.0
 _STARTS_MAX = 3
 _REASON_BYTES_MAX = 4096
 _LOG = "server.log"
-_LOG_HEAD = b'{"event": "quoit_server_log", "level": "info"}\n'
-_LOG_BYTES_MAX = 1024 * 1024
 _PAUSE_S = 0.002
 _left: dict[tuple[int, Path], tuple[int, float]] = {}
 """(process, directory) -> the pipe of a server whose client gave up while it started, and until when others
@@ -170,7 +169,7 @@ class _Start:
         self.reason, writing = os.pipe()
         os.set_blocking(self.reason, False)
         try:
-            with _open_log(self.directory / _LOG) as log:
+            with open_log(self.directory / _LOG) as log:
                 self.process = subprocess.Popen(
                     [_interpreter(), "-P", "-m", "quoit.client", self.directory, str(self.idle_s)],
                     stdin=subprocess.DEVNULL,
@@ -226,21 +225,6 @@ def _module_path() -> str:
     standard = (library, os.path.join(library, "lib-dynload"))
     paths = map(os.path.abspath, sys.path)
     return os.pathsep.join(sorted(paths, key=lambda path: path not in standard))
-
-
-def _open_log(path: Path) -> IO[bytes]:
-    """Open the file to which the server writes its errors. A large one is replaced, unless another program
-    has begun it."""
-    with contextlib.suppress(FileNotFoundError):
-        if path.stat().st_size > _LOG_BYTES_MAX:
-            with path.open("rb") as old:
-                if old.read(len(_LOG_HEAD)) == _LOG_HEAD:
-                    path.unlink()
-    log = path.open("ab", buffering=0)
-    with contextlib.suppress(OSError):  # The disk may be full.
-        if not log.tell():
-            log.write(_LOG_HEAD)
-    return log
 
 
 class _Directory:

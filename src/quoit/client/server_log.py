@@ -1,0 +1,48 @@
+"""The file to which the server of a directory writes its errors. A program that opens `file:.` may have a
+file of the same name, so only a log that quoit has begun is ever replaced."""
+
+import contextlib
+import re
+from pathlib import Path
+from typing import IO
+
+__all__ = ["open_log"]
+
+_HEAD = b'{"event": "quoit_server_log", "level": "info"}\n'
+_BYTES_MAX = 1024 * 1024
+_START_BYTES = 64 * 1024
+_OLD_EVENTS = b"""
+audit_not_written chronicle_failed chronicle_not_written command_failed copy_used damage_again
+damage_not_noted damage_note_unreadable data_lost disk_answers disk_full disk_hangs disk_has_room
+engine_damaged engine_files_repaired engine_rebuilt engine_salvage engine_salvaged engine_set_aside
+io_uring_failed log_damaged loss_note_unreadable no_spare_copies node_failed nodes_not_saved not_audited
+not_erased not_saved not_sealed older_data_damaged recovered slow_disk was_busy was_frozen writes_given_up
+"""
+"""What releases have logged that wrote no `_HEAD`, so new events do not belong here. The form of a line would
+not suffice, because many programs use structlog."""
+_OLD_STARTS = (
+    rb'\{(.*, )?"event": "(%b)", "level": "(warning|error)", "timestamp": "[-\dT:.]+Z"'
+    % b"|".join(_OLD_EVENTS.split()),
+    rb"the server stopped itself: ",
+    rb'Traceback \(most recent call last\):\n(  File "<frozen runpy>".*\n)*'
+    rb'  File ".*/quoit/client/__main__\.py"',
+)
+
+
+def open_log(path: Path) -> IO[bytes]:
+    """Open the log for appending. A large one is replaced, unless another program has begun it."""
+    with contextlib.suppress(FileNotFoundError):
+        if path.stat().st_size > _BYTES_MAX and _is_ours(path):
+            path.unlink()
+    log = path.open("ab", buffering=0)
+    with contextlib.suppress(OSError):  # The disk may be full.
+        if not log.tell():
+            log.write(_HEAD)
+    return log
+
+
+def _is_ours(path: Path) -> bool:
+    """Only the start counts, because servers also append to the logs of other programs."""
+    with path.open("rb") as log:
+        start = log.read(_START_BYTES)
+    return start.startswith(_HEAD) or any(re.match(old, start) for old in _OLD_STARTS)
