@@ -115,7 +115,7 @@ def test_reads_that_outlive_a_task_leave_its_connection_alone(
 def test_a_read_that_comes_during_the_commit_does_not_join_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """redis-py would wait for a reply too many, and then send the longer transaction as if it were the same."""
+    """redis-py would wait for a reply too many, and then send the longer transaction again."""
     db = SimulatedCluster(nodes=1).async_client()
     is_sent, send = asyncio.Event(), _Channel.sendall
     parts: list[Any] = []

@@ -287,4 +287,35 @@ CLIENT_MUTANTS = [
         test="tests/users/test_changes.py::"
         "test_a_change_comes_again_if_its_commit_fails_during_the_next_read",
     ),
+    Mutant(
+        id="xA30",
+        what="a late read joins a transaction that was sent, which then runs twice",
+        module="quoit.client.once",
+        function="_Turns.__aexit__",
+        old="self._tx.execute_command = _refuse_late",
+        new="pass",
+        checks="test",
+        test="tests/client/test_once.py::test_a_read_that_comes_during_the_commit_does_not_join_it",
+    ),
+    Mutant(
+        id="xA31",
+        what="a task commits although its watched keys were lost with the connection",
+        module="quoit.client.once",
+        function="commit_if",
+        old="reads.has_lost_watch",
+        new="False",
+        checks="test",
+        test="tests/client/test_once.py::"
+        "test_a_task_begins_again_if_it_has_missed_the_loss_of_its_connection",
+    ),
+    Mutant(
+        id="xA32",
+        what="a commit overtakes that of an earlier change",
+        module="quoit.client.changes",
+        function="Changes._commit_async",
+        old="self._turn",
+        new="asyncio.Lock()",
+        checks="test",
+        test="tests/users/test_changes.py::test_a_commit_does_not_overtake_one_that_has_begun",
+    ),
 ]
