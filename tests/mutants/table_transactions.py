@@ -291,4 +291,14 @@ TRANSACTION_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_order_of_scripts.py::test_a_flush_does_not_overtake_a_script_that_waits_for_a_lock",
     ),
+    Mutant(
+        id="xSP4",
+        what="a MULTI with SCRIPT FLUSH runs beside other commands of its pipeline",
+        module="quoit.node.parking",
+        function="starts_alone",
+        old="flushes_scripts(router, item.args)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_order_of_scripts.py::test_a_later_script_does_not_overtake_a_flush_that_waits_for_a_lock",
+    ),
 ]

@@ -13,22 +13,23 @@ from quoit.base import limits
 from quoit.data.scripts.cache import TURN_US
 from quoit.data.table import COMMANDS, Spec
 from quoit.node.fanout import MOVED, holds_pipeline, waits_for_pipeline
-from quoit.node.rerouting import is_gone, route_again
+from quoit.node.rerouting import flushes_scripts, is_gone, route_again
+from quoit.node.router import Router
 from quoit.node.session import Pipeline, Session
-from quoit.shard.batch import BLOCKED, MOMENT, SPANNING
+from quoit.shard.batch import BLOCKED, EXEC, MOMENT, SPANNING
 from quoit.shard.items import Item, OldRead
 from quoit.shard.receipts import FORGET_MS
 
 if TYPE_CHECKING:
     from quoit.node.dispatcher import Dispatcher
 
-__all__ = ["ALONE", "ASIDE", "FOLLOW", "OldReads", "Parking"]
+__all__ = ["ASIDE", "FOLLOW", "OldReads", "Parking", "starts_alone"]
 
 FOLLOW = msgspec.structs.replace(COMMANDS[b"XREAD"], arity=4)
 """The `spec` of an attempt to read a stream of changes (services/feed.py)."""
 ASIDE = Spec(name="ASIDE", arity=1, first_key=0)
 """The `spec` of a command that the gateway runs with a session of its own (Dispatcher.submit_aside)."""
-ALONE = (SPANNING, MOMENT, BLOCKED, FOLLOW, ASIDE)
+_ALONE = (SPANNING, MOMENT, BLOCKED, FOLLOW, ASIDE)
 """These commands start only when all earlier ones of their pipeline are answered. Consecutive ASIDE
 commands start together."""
 _LISTED_KEYS_MAX = 1000
@@ -39,6 +40,11 @@ _AFTER_DOUBT = (
     b"-CLUSTERDOWN an earlier command of this pipeline failed or may have run; this one did not\r\n"
 )
 _NO_LEADER = b"-CLUSTERDOWN shard %d has no leader; nothing was changed, try again\r\n"
+
+
+def starts_alone(router: Router, item: Item) -> bool:
+    """Whether the item starts only when all earlier commands of its pipeline are answered."""
+    return item.spec in _ALONE or (item.spec is EXEC and flushes_scripts(router, item.args))
 
 
 class OldReads(Protocol):
@@ -171,7 +177,7 @@ class Parking:
                     count += 1
                     is_after_aside = item.spec is ASIDE
                     continue
-                must_start_alone = item.spec in ALONE
+                must_start_alone = starts_alone(router, item)
                 late = until and (
                     until <= now_us or commands.leaders.is_hopeless(shard, until, now_us)
                 )

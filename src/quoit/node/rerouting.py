@@ -8,7 +8,10 @@ from quoit.node.router import Router
 from quoit.shard.batch import EXEC, MOMENT, SPANNING, VERSIONS, Transaction, declared_keys
 from quoit.shard.items import Item
 
-__all__ = ["MAY_SPREAD", "has_other_home", "is_gone", "may_spread", "must_span", "route_again"]
+__all__ = [
+    "MAY_SPREAD", "flushes_scripts", "has_other_home", "is_gone", "may_lose_home", "may_spread",
+    "route_again",
+]  # fmt: skip
 
 MAY_SPREAD = frozenset(("COPY", "EXEC", "MOVE", "SORT", "SORT_RO"))
 """`may_spread` is false for all other commands."""
@@ -78,19 +81,16 @@ def has_other_home(router: Router, shard: int, item: Item) -> bool:
     return not transaction.watched and bool(commands) and item.db == commands[0][0]
 
 
-def must_span(router: Router, transaction: Transaction) -> bool:
-    """Whether a transaction has to run like one over several shards although it uses only one. Those run
-    alone in their pipelines, as SCRIPT FLUSH must, because all shards of a node share the scripts."""
-    return _may_lose_home(router, transaction) or (
-        len(router.all_shards) > 1
-        and any(
-            spec.name == "SCRIPT" and args[1].upper() == b"FLUSH"
-            for _, spec, args in transaction.commands
-        )
+def flushes_scripts(router: Router, transaction: Transaction) -> bool:
+    """Whether a transaction empties a cache of scripts that other shards use, too. Then it has to run alone
+    in its pipeline."""
+    return len(router.all_shards) > 1 and any(
+        spec.name == "SCRIPT" and args[1].upper() == b"FLUSH"
+        for _, spec, args in transaction.commands
     )
 
 
-def _may_lose_home(router: Router, transaction: Transaction) -> bool:
+def may_lose_home(router: Router, transaction: Transaction) -> bool:
     """Whether a split could move the transaction's home although `has_other_home` does not notice it, and
     its watched keys stay. The first shard always remains the first one of database 0."""
     commands = transaction.commands

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.node.services.participant import Vote
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -32,3 +33,30 @@ def test_a_flush_does_not_overtake_a_script_that_waits_for_a_lock(at_leader, is_
     assert client.replies[flush].endswith(b"+OK\r\n")
     assert client.replies[later].startswith(b"-NOSCRIPT")
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("at_leader", [False, True])
+def test_a_flush_does_not_limit_the_size_of_its_transactions_keys(monkeypatch, at_leader):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 1000)
+    cluster = Cluster(shards=2)
+    key = key_in(cluster, 0)
+    client = Client(cluster, cluster.leader() if at_leader else cluster.follower())
+    client.ask("RPUSH", key, "x" * 2000)
+    assert client.transact("SCRIPT FLUSH", f"LLEN {key}") == b"*2\r\n+OK\r\n:1\r\n"
+
+
+def test_a_later_script_does_not_overtake_a_flush_that_waits_for_a_lock():
+    cluster = Cluster(shards=6)
+    key, other = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    client = Client(cluster, cluster.leader())
+    name = client.ask("SCRIPT", "LOAD", SOURCE).split()[1]
+    beside = next(shard for shard in client.node.commands.serving if shard)
+    letters = HeldLetters(cluster, Vote)
+    Client(cluster, cluster.leader()).ask("MSET", key, "v", other, "v")
+    flush = client.send_exec("SCRIPT FLUSH", f"DEL {key}")
+    later = client.send("EVALSHA", name, "1", key_in(cluster, beside))
+    cluster.run()
+    assert flush not in client.replies
+    letters.release()
+    cluster.pass_ms(100)
+    assert client.replies[later].startswith(b"-NOSCRIPT")
