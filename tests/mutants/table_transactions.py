@@ -301,4 +301,14 @@ TRANSACTION_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_order_of_scripts.py::test_a_later_script_does_not_overtake_a_flush_that_waits_for_a_lock",
     ),
+    Mutant(
+        id="xSP5",
+        what="a command without keys overtakes one of its pipeline that waits for a lock",
+        module="quoit.shard.locks",
+        function="Locks.admit",
+        old="blocked = item.origin.owner in claims.owners",
+        new="blocked = False",
+        checks="test",
+        test="tests/unit/node/test_order_of_scripts.py::test_a_transaction_without_keys_stays_behind_a_command_that_waits_for_a_lock",
+    ),
 ]

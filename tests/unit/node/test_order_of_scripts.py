@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base import limits
+from quoit.data.scripts.cache import digest
 from quoit.node.services.participant import Vote
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -60,3 +61,20 @@ def test_a_later_script_does_not_overtake_a_flush_that_waits_for_a_lock():
     letters.release()
     cluster.pass_ms(100)
     assert client.replies[later].startswith(b"-NOSCRIPT")
+
+
+@pytest.mark.parametrize("at_leader", [False, True])
+def test_a_transaction_without_keys_stays_behind_a_command_that_waits_for_a_lock(at_leader):
+    cluster = Cluster(shards=6)
+    key, other = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    client = Client(cluster, cluster.leader() if at_leader else cluster.follower())
+    letters = HeldLetters(cluster, Vote)
+    Client(cluster, cluster.leader()).ask("MSET", key, "v", other, "v")
+    script = client.send("EVAL", SOURCE, "1", key)
+    exists = client.send_exec(f"SCRIPT EXISTS {digest(SOURCE.encode()).decode()}")
+    cluster.run()
+    assert script not in client.replies
+    letters.release()
+    cluster.pass_ms(100)
+    assert client.replies[exists] == b"*1\r\n*1\r\n:1\r\n"
+    assert cluster.idle()
