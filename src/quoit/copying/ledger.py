@@ -4,7 +4,9 @@ A key is ours while it holds what this copy wrote there or found equal to the so
 replaced or deleted without being asked. The file is a SQLite database:
 
     owned(name, before, after)  name is a hash of database and key. A row is stored before the key is written,
-                                with the fingerprints of the old and the new value, so a crash leaves either
+                                with the digests of the old and the new value, so a crash leaves either
+    exact(name, before, after)  the same rows with whole fingerprints. Older releases change only `owned`, so
+                                a row counts only while it has the same digests
     notes(name, text)           the scratch keys' token, the source's IDs and role, and a setting to put back
 
 It has no names of keys, no values and no passwords. If it is lost, keys that differ become conflicts.
@@ -17,7 +19,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from quoit.copying.errors import Unsuitable
-from quoit.copying.value import descends
+from quoit.copying.value import DIGEST_BYTES, descends
 
 __all__ = ["Ledger"]
 
@@ -27,6 +29,7 @@ PRAGMA journal_mode = WAL;
 PRAGMA synchronous = NORMAL;
 BEGIN EXCLUSIVE;
 CREATE TABLE IF NOT EXISTS owned (name BLOB PRIMARY KEY, before BLOB, after BLOB) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS exact (name BLOB PRIMARY KEY, before BLOB, after BLOB) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS notes (name TEXT PRIMARY KEY, text TEXT);
 COMMIT;
 """
@@ -34,6 +37,10 @@ COMMIT;
 
 def _name(db: int, key: bytes) -> bytes:
     return hashlib.blake2b(b"%d %b" % (db, key), digest_size=16).digest()
+
+
+def _digests(fingerprints: Iterable[bytes]) -> tuple[bytes, ...]:
+    return tuple(fingerprint[:DIGEST_BYTES] for fingerprint in fingerprints)
 
 
 class Ledger:
@@ -65,24 +72,31 @@ class Ledger:
 
     def owns(self, db: int, key: bytes, fingerprint: bytes) -> bool:
         """Whether a key of the target that has this fingerprint is ours."""
-        query = "SELECT before, after FROM owned WHERE name = ?"
-        row = self._file.execute(query, (_name(db, key),)).fetchone()
-        return any(descends(fingerprint, known) for known in row or ())
+        name = _name(db, key)
+        digests, exact = self._row("owned", name), self._row("exact", name)
+        row = exact if _digests(exact) == digests else digests
+        return any(descends(fingerprint, known) for known in row)
+
+    def _row(self, table: str, name: bytes) -> tuple[bytes, ...]:
+        query = f"SELECT before, after FROM {table} WHERE name = ?"
+        return self._file.execute(query, (name,)).fetchone() or ()
 
     def claim(self, db: int, rows: Iterable[tuple[bytes, bytes, bytes]]) -> None:
         """Store (key, old fingerprint, new one) for keys that are about to be written, or were."""
         with self._file:
-            for key, before, after in rows:
-                if before or after:
-                    row = (_name(db, key), before, after)
-                    self._file.execute("REPLACE INTO owned VALUES (?, ?, ?)", row)
-                else:
-                    self._file.execute("DELETE FROM owned WHERE name = ?", (_name(db, key),))
+            for key, *exact in rows:
+                name = _name(db, key)
+                for table, row in (("owned", _digests(exact)), ("exact", exact)):
+                    if any(row):
+                        self._file.execute(f"REPLACE INTO {table} VALUES (?, ?, ?)", (name, *row))
+                    else:
+                        self._file.execute(f"DELETE FROM {table} WHERE name = ?", (name,))
 
     def disown(self) -> None:
         """From now on, no key of the target is ours."""
         with self._file:
             self._file.execute("DELETE FROM owned")
+            self._file.execute("DELETE FROM exact")
 
     def note(self, name: str, text: str | None) -> None:
         """Remember a text for later runs, or forget it."""

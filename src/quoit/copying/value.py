@@ -5,9 +5,9 @@ from typing import Any
 
 import msgspec
 
-__all__ = ["Group", "Stream", "Value", "agree", "descends", "digest", "fingerprint"]
+__all__ = ["DIGEST_BYTES", "Group", "Stream", "Value", "agree", "descends", "digest", "fingerprint"]
 
-_DIGEST_BYTES = 16
+DIGEST_BYTES = 16
 _SOON_MS = 1000
 """The clocks of two stores may differ by this much more than we have measured."""
 
@@ -92,17 +92,17 @@ def fingerprint(value: Value | None) -> bytes:
 
 def descends(later: bytes, earlier: bytes) -> bool:
     """Whether the values with these fingerprints differ only in fields that may have expired since."""
-    if len(earlier) == _DIGEST_BYTES:
+    if len(earlier) == DIGEST_BYTES:
         return later.startswith(earlier)  # An older release has stored only the digest.
     return bool(later) and _checksums(later) <= _checksums(earlier)
 
 
 def _checksums(joined: bytes) -> set[bytes]:
-    return {joined[at : at + _DIGEST_BYTES] for at in range(0, len(joined), _DIGEST_BYTES)}
+    return {joined[at : at + DIGEST_BYTES] for at in range(0, len(joined), DIGEST_BYTES)}
 
 
 def _hashed(facts: object) -> bytes:
-    return hashlib.blake2b(msgspec.msgpack.encode(facts), digest_size=_DIGEST_BYTES).digest()
+    return hashlib.blake2b(msgspec.msgpack.encode(facts), digest_size=DIGEST_BYTES).digest()
 
 
 def _expiring_fields(value: Value, horizon_ms: int) -> list[tuple[bytes, bytes, int]]:
