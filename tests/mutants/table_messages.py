@@ -376,4 +376,15 @@ MESSAGE_MUTANTS = [
         test="tests/unit/node/test_tracking.py::"
         "test_a_client_hears_of_a_change_before_the_message_that_announces_it",
     ),
+    Mutant(
+        id="xW47c",
+        what="a message overtakes the names that another client has redirected to its subscriber",
+        module="quoit.gateways.resp.caching",
+        function="Caching.begin",
+        old="target.hears_prefixes = True",
+        new="connection.hears_prefixes = True",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::"
+        "test_redirected_names_come_before_the_message_that_announces_the_change",
+    ),
 ]

@@ -364,13 +364,40 @@ def test_the_names_for_clients_with_the_same_prefixes_are_encoded_once(
     assert len(encoded) == 1
 
 
+def announce(place: Place) -> None:
+    """A peer names the key `a`, and a message follows before the node's next turn."""
+    member = place.host.member
+    member.tracking.links.own, member.tracking.links.send = 1, lambda *letter: None
+    member.tracking._pass_on([b"a"])
+    member.channels.publish(b"cnews", b"look")
+
+
 def test_a_client_with_prefixes_hears_of_a_peers_change_before_the_message_that_announces_it(
     place: Place, reader: Client
 ) -> None:
     reader.run("CLIENT", "TRACKING", "ON", "BCAST")
     reader.run("SUBSCRIBE", "news")
-    member = place.host.member
-    member.tracking.links.own, member.tracking.links.send = 1, lambda *letter: None
-    member.tracking._pass_on([b"a"])
-    member.channels.publish(b"cnews", b"look")
+    announce(place)
     assert reader.taken().startswith(changed(b"a") + b">3\r\n$7\r\nmessage")
+
+
+@pytest.mark.parametrize("proto", [2, 3])
+def test_redirected_names_come_before_the_message_that_announces_the_change(
+    place: Place, reader: Client, proto: int
+) -> None:
+    target = place.client()
+    target.run("HELLO", proto)
+    target.run("SUBSCRIBE", "__redis__:invalidate", "news")
+    reader.run("CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT", target.connection.session.id)
+    announce(place)
+    assert b"*1\r\n$1\r\na\r\n" in target.taken().partition(b"news")[0]
+
+
+def test_a_message_for_another_client_does_not_hurry_the_names(
+    place: Place, reader: Client
+) -> None:
+    """Each message would cost a write to all clients with prefixes."""
+    reader.run("CLIENT", "TRACKING", "ON", "BCAST")
+    place.client().run("SUBSCRIBE", "news")
+    announce(place)
+    assert reader.taken() == b""

@@ -64,6 +64,8 @@ class Caching:
             prefixes = self.options.prefixes
             tracking = connection.host.member.tracking
             tracking.begin(self, None if prefixes is None else list(prefixes))
+            if prefixes is not None and (target := self._target(connection)) is not None:
+                target.hears_prefixes = True
             self.memory = sum(_PREFIX_BYTES + len(prefix) for prefix in prefixes or ())
             connection.holds_more()
             connection.kick()
@@ -122,16 +124,20 @@ class Caching:
         if keys and self._connection is not None:
             self._connection.host.member.tracking.look_again(self, keys)
 
+    def _target(self, source: "RespConnection") -> "RespConnection | None":
+        """The connection that gets the names, or None if it has gone."""
+        redirect = self.options.redirect
+        return source.gateway.clients.get(redirect) if redirect else source
+
     def forget(self, keys: Sequence[bytes] | None) -> None:
         """See tracking.Cache."""
         source = self._connection
         if source is None:
             return
-        redirect = self.options.redirect
-        target = source.gateway.clients.get(redirect) if redirect else source
+        target = self._target(source)
         if target is None:
             if not self.broken and source.session.proto == 3:
-                lost = [resp.bulk(b"tracking-redir-broken"), resp.integer(redirect)]
+                lost = [resp.bulk(b"tracking-redir-broken"), resp.integer(self.options.redirect)]
                 source.push(message(lost, 3))
             self.broken = True
             return

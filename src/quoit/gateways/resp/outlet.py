@@ -72,6 +72,8 @@ class Outlet:
     directly.
 
     session   what the node remembers about the client
+    hears_prefixes  whether a client with tracked prefixes, this one or another, has ever had its names sent
+              here. Such names may wait in the node, and messages must not overtake them
     _phase    how far the life of the connection has got (see the module's docstring)
     _slots    replies in the order of their commands; None for those that are missing
     _base     the ticket of _slots[0]
@@ -88,12 +90,13 @@ class Outlet:
 
     __slots__ = (
         "_after", "_base", "_blocking", "_congested", "_following", "_held", "_phase", "_pushed", "_slots",
-        "_timed", "_transport", "_unread", "_waiting", "gateway", "session",
+        "_timed", "_transport", "_unread", "_waiting", "gateway", "hears_prefixes", "session",
     )  # fmt: skip
 
     def __init__(self, gateway: "RespGateway", session: Session) -> None:
         self.gateway = gateway
         self.session = session
+        self.hears_prefixes = False
         self._transport: Any = None
         self._phase = OPEN
         self._slots: list[bytes | None] = []

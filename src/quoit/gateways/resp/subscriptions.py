@@ -120,7 +120,7 @@ class Subscriptions:
         connection = self._connection
         if connection.rights is not None and connection.rights.hides(name[1:], text):
             return
-        if connection.caching is not None and connection.caching.options.prefixes is not None:
+        if connection.hears_prefixes:
             # The message may announce a change, of which the client's cache has to know first.
             connection.host.member.tracking.tell_listeners()
         words = [_MESSAGES[name[:1]], name[1:], text]
