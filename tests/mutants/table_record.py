@@ -124,6 +124,17 @@ RECORD_MUTANTS = [
         test=_TEST_DRIVER + "test_a_node_whose_record_may_be_old_stops_no_other_node_for_good",
     ),
     Mutant(
+        id="xO8b",
+        what="a node of an older release stays connected to a sealed one",
+        module="quoit.runtime.transport",
+        function="Acceptor._shake",
+        old="if self.protocol < self.events.sealed:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/runtime/test_transport.py::"
+        "test_an_older_peer_is_cut_off_if_its_own_handshake_seals_the_node",
+    ),
+    Mutant(
         id="xO9",
         what="a new replica is credited with what an earlier one was about to acknowledge",
         module="quoit.node.disk",
