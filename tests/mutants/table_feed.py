@@ -108,8 +108,8 @@ FEED_MUTANTS = [
         what="a copy undoes a client's change to the expiry of a key, or to a field that expires",
         module="quoit.copying.value",
         function="descends",
-        old="len(earlier) == _DIGEST_BYTES",
-        new="earlier := earlier[:_DIGEST_BYTES]",
+        old="len(earlier) == DIGEST_BYTES",
+        new="earlier := earlier[:DIGEST_BYTES]",
         checks="test",
         test="tests/real/test_copy_target.py::"
         "test_a_client_that_changes_only_what_expires_makes_the_key_its_own",
