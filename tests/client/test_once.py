@@ -202,3 +202,18 @@ def test_a_cancelled_task_leaves_no_read_on_its_connection(tmp_path: Path) -> No
         assert task.cancelled() and reads[0].cancelled() and not await db.keys()
 
     asyncio.run(main())
+
+
+def test_a_task_takes_effect_once_if_its_pipeline_renames_the_keys(tmp_path: Path) -> None:
+    class Prefixed(redis.asyncio.client.Pipeline):
+        def execute_command(self, *args: Any, **options: Any) -> Any:
+            return super().execute_command(args[0], b"app:" + args[1], *args[2:], **options)
+
+    db: Any = quoit.connect_async(f"memory:{tmp_path.name}")
+    db.pipeline = lambda: Prefixed(db.connection_pool, db.response_callbacks, True, None)
+
+    async def main() -> None:
+        done = [await quoit.once(db, 1, lambda tx: tx.incr(b"count")) for _ in range(2)]
+        assert (done, await db.get("app:count")) == ([True, False], b"1")
+
+    asyncio.run(main())

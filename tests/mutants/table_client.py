@@ -291,7 +291,7 @@ CLIENT_MUTANTS = [
         id="xA30",
         what="a late read joins a transaction that was sent, which then runs twice",
         module="quoit.client.once",
-        function="_Turns.__aexit__",
+        function="_Turns.queue_key",
         old="self._tx.execute_command = _refuse_late",
         new="pass",
         checks="test",

@@ -131,8 +131,8 @@ async def commit_if_async(
                     if not _equals(await tx.immediate_execute_command("GET", key), old):
                         return False
                 _begin(tx)
-                expiry = () if keep_s is None else ("EX", keep_s)
-                await tx.pipeline_execute_command("SET", key, new, *expiry).execute()
+                turns.queue_key(key, new, keep_s)
+                await tx.execute()
             except redis.WatchError:
                 continue
             return True
@@ -184,6 +184,7 @@ class _Turns(_Reads):
 
     def __init__(self, tx: Any) -> None:
         super().__init__(tx)
+        self._execute_command = tx.execute_command
         self._turn = asyncio.Lock()
         self._reader: asyncio.Task[Any] | None = None
         self._has_ended = False
@@ -198,6 +199,13 @@ class _Turns(_Reads):
                     return await self._run(*args, **options)
             finally:
                 self._reader = None
+
+    def queue_key(self, key: bytes, value: str, keep_s: int | None) -> None:
+        """Queue the task's SET after the end of the context. It has to take the same way as the GET, because
+        a subclass of the pipeline may rename keys."""
+        self._tx.execute_command = self._execute_command
+        self._tx.set(key, value, ex=keep_s)
+        self._tx.execute_command = _refuse_late
 
     async def __aenter__(self) -> None:
         pass
