@@ -313,9 +313,20 @@ CLIENT_MUTANTS = [
         what="a commit overtakes that of an earlier change",
         module="quoit.client.changes",
         function="Changes._commit_async",
-        old="self._turn",
+        old="self._commits.turn()",
         new="asyncio.Lock()",
         checks="test",
         test="tests/users/test_changes.py::test_a_commit_does_not_overtake_one_that_has_begun",
+    ),
+    Mutant(
+        id="xA33",
+        what="a commit passes one that a stopped event loop has begun",
+        module="quoit.client.changes",
+        function="Changes._commit_async",
+        old="self._commits.tasks",
+        new="False",
+        checks="test",
+        test="tests/users/test_changes.py::"
+        "test_a_change_comes_again_if_the_event_loop_of_its_commit_has_stopped",
     ),
 ]

@@ -367,3 +367,61 @@ def test_tasks_that_share_a_consumer_get_each_change_once(cluster, name):
         assert one + other == [b"1"]
 
     asyncio.run(main())
+
+
+def test_event_loops_may_use_a_consumer_in_turn(cluster):
+    db = cluster.client()
+    consumer = quoit.changes(cluster.async_client(), "orders:*", name="sum", block=False)
+
+    async def add_late(change):
+        return await change.commit(lambda tx: asyncio.sleep(0, tx.incrby("sum", int(change.value))))
+
+    async def main():
+        assert await asyncio.gather(*[add_late(one) async for one in consumer]) == [True, True]
+
+    for _ in range(2):
+        db.mset({"orders:1": 1, "orders:2": 10})
+        asyncio.run(main())
+    assert db.get("sum") == b"22"
+
+
+def test_a_change_comes_again_if_the_event_loop_of_its_commit_has_stopped(cluster):
+    db, has_begun = cluster.client(), asyncio.Event()
+    db.set("orders:1", 1)
+    db.set("orders:2", 10)
+    consumer = quoit.changes(cluster.async_client(), "orders:*", name="sum", block=False)
+
+    async def stall(tx):
+        has_begun.set()
+        await asyncio.Future()
+
+    async def begin():
+        task = asyncio.ensure_future((await anext(consumer)).commit(stall))
+        await has_begun.wait()
+        return task
+
+    async def go_on():
+        async with asyncio.timeout(30):
+            async for change in consumer:
+                await add(change)
+
+    with asyncio.Runner() as stopped:
+        task = stopped.run(begin())
+        asyncio.run(go_on())
+        assert not task.done()
+    assert db.get("sum") == b"11"
+
+
+def test_a_commit_does_not_wait_for_the_one_whose_writes_call_it(cluster):
+    async def main():
+        db = cluster.async_client()
+        await db.set("orders:1", 1)
+        await db.set("orders:2", 10)
+        consumer = quoit.changes(db, "orders:*", name="sum", block=False)
+        first, second = [change async for change in consumer]
+        async with asyncio.timeout(30):
+            assert not await second.commit(lambda tx: add(first))
+        assert await add(await anext(consumer))
+        assert await db.get("sum") == b"11"
+
+    asyncio.run(main())

@@ -7,6 +7,7 @@ and the others go on behind the stored ID."""
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -50,6 +51,32 @@ class Change:
         return self._consumer.commit(self.id, self._round, writes, watches)
 
 
+class _Commits:
+    """The commits of one consumer in one event loop.
+
+    tasks  those whose commits have begun and not ended
+    """
+
+    def __init__(self) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.tasks: set[asyncio.Task[Any] | None] = set()
+        self._lock = asyncio.Lock()
+
+    @asynccontextmanager
+    async def turn(self) -> AsyncIterator[None]:
+        """Wait for the commits that other tasks have begun."""
+        task = asyncio.current_task()
+        if task in self.tasks:  # The caller is `writes`, so this task has the lock.
+            yield
+            return
+        self.tasks.add(task)
+        try:
+            async with self._lock:
+                yield
+        finally:
+            self.tasks.remove(task)
+
+
 class Changes:
     """What `changes` returns: an iterator, or an asynchronous one for a client for asyncio.
 
@@ -59,7 +86,7 @@ class Changes:
     _entries  (ID, fields) that were read and not handed out yet
     _handed   the ID of the latest change that was handed out since the offset was read
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
-    _turn     held by the task that commits. A later change must not overtake one whose commit has begun
+    _commits  those of the latest event loop. A later change must not overtake one whose commit has begun
     """
 
     def __init__(self, db: Any, pattern: bytes, name: str | None, start: str, block: bool) -> None:
@@ -75,7 +102,7 @@ class Changes:
         self._entries: deque[tuple[str, dict[str, Any]]] = deque()
         self._handed: str | None = None
         self._round = 0
-        self._turn = asyncio.Lock()
+        self._commits: _Commits | None = None
 
     def __iter__(self) -> Iterator[Change]:
         if self._is_async:
@@ -191,8 +218,13 @@ class Changes:
     async def _commit_async(
         self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]
     ) -> bool:
+        if self._commits is None or self._commits.loop is not asyncio.get_running_loop():
+            if self._commits is not None and self._commits.tasks:
+                # Their loop may never run again, so their changes have to come again.
+                self._start_again()
+            self._commits = _Commits()
         try:
-            async with self._turn:
+            async with self._commits.turn():
                 if not self._is_open(id, round):
                     return False
                 done = await commit_if_async(self._db, self._key, self._stored, id, writes, watches)
