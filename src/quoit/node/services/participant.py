@@ -212,7 +212,7 @@ class Participant(Service):
         replica = self.shards.serving.get(message.shard)
         if replica is None or replica.orphans or not replica.core.is_leader:
             if not isinstance(message, End):
-                self.links.send(peer, COORDINATOR, Refused(message.shard, message.id))
+                self._refuse(peer, message.shard, message.id)
         elif isinstance(message, Lock):
             self._lock(replica, peer, message)
         elif isinstance(message, Prepare):
@@ -221,6 +221,10 @@ class Participant(Service):
             self._commit(replica, peer, message.id)
         else:
             self._abort(replica, message.id)
+
+    def _refuse(self, peer: int, shard: int, transaction: Id) -> None:
+        """Tell the coordinator not to wait for this node, because it keeps other keys locked meanwhile."""
+        self.links.send(peer, COORDINATOR, Refused(shard, transaction))
 
     def _lock(self, replica: Replica, peer: int, message: Lock) -> None:
         state, view = replica.state, replica.runner.view
@@ -235,19 +239,20 @@ class Participant(Service):
         commands = self.commands
         has_room = commands.has_room or (message.deletes and commands.can_delete)
         if not right or not has_room:
-            self.links.send(peer, COORDINATOR, Refused(message.shard, message.id))
+            self._refuse(peer, message.shard, message.id)
             return
         replica.locks.active = True
         step = Lend(message.id, message.keys, whole, message.heads)
-        refusal = Refused(message.shard, message.id)
         run_step(
             self.commands, replica, LEND, step, partial(self._lent, replica, peer, message.id),
-            partial(self.links.send, peer, COORDINATOR, refusal),
+            partial(self._refuse, peer, replica.id, message.id),
         )  # fmt: skip
 
     def _lent(self, replica: Replica, peer: int, transaction: Id, reply: bytes) -> None:
         grant = replica.locks.grants.get(transaction)
-        if grant is not None and replica.core.is_leader:
+        if not replica.core.is_leader:
+            self._refuse(peer, replica.id, transaction)
+        elif grant is not None:
             place = (replica.core.term, grant.number)
             granted = Granted(replica.id, transaction, place, reply, _GRANT_US)
             self.links.send(peer, COORDINATOR, granted)
@@ -258,7 +263,10 @@ class Participant(Service):
         if term == replica.core.term and locks.use(message.id, number):
             note_moment(replica, message.moment_us)
             step = Change(replica.id, message.id, message.intent)
-            self._run(replica, PREPARE, step, partial(self._vote, replica, peer, message.id))
+            run_step(
+                self.commands, replica, PREPARE, step, partial(self._vote, replica, peer, message.id),
+                partial(self._refuse, peer, replica.id, message.id),
+            )  # fmt: skip
         elif message.id not in locks.grants and message.id not in locks.intents:
             self._vote(replica, peer, message.id, b"")
 
