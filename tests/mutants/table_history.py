@@ -130,4 +130,15 @@ HISTORY_MUTANTS = [
         test="tests/unit/node/test_history.py::"
         "test_a_base_is_not_kept_if_the_store_was_set_back_since",
     ),
+    Mutant(
+        id="xHM12",
+        what="a store that was set back to earlier moments gets a backup that has nothing of it",
+        module="quoit.backup.create",
+        function="_check_same_store",
+        old=" or marks[at.shard].moment <= at.moment",
+        new="",
+        checks="PAST",
+        test="tests/unit/node/test_history.py::"
+        "test_a_store_that_was_set_back_to_earlier_moments_is_refused",
+    ),
 ]

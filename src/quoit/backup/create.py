@@ -108,9 +108,13 @@ def _origin(heads: list[Head]) -> int:
 
 
 def _check_same_store(last: Backup, heads: list[Head]) -> None:
-    """Raise Conflict unless the store comes from the one in `last`. Its marks must be new entries then."""
-    copied = {tip.position.shard: tip.position.index for tip in last.tips}
-    is_behind = any(head.position.index <= copied.get(head.position.shard, 0) for head in heads)
+    """Raise Conflict unless the store comes from the one in `last`. Its marks must be new entries with later
+    moments then. So each log is read on from its tip, and `_Run._follow` compares the entry there."""
+    marks = {head.position.shard: head.position for head in heads}
+    copied = [tip.position for tip in last.tips if tip.position.shard in marks]
+    is_behind = any(
+        marks[at.shard].index <= at.index or marks[at.shard].moment <= at.moment for at in copied
+    )
     if _origin(heads) != last.origin or is_behind:
         raise Conflict(OTHER_STORE)
 

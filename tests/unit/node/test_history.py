@@ -6,6 +6,7 @@ import redis
 
 from quoit.backup.archive import Archive
 from quoit.backup.create import create
+from quoit.backup.errors import Conflict
 from quoit.backup.place import open_place
 from quoit.backup.restore import replayed
 from quoit.backup.source import Source
@@ -276,6 +277,21 @@ def test_a_base_is_not_kept_if_the_store_was_set_back_since(archive):
     write(older_copy, "new")
     assert Client(older_copy, 1).ask("SET", "other", "v") == b"+OK\r\n"
     assert values(archive, back_up(older_copy, archive).moment) == {b"new"}
+
+
+def test_a_store_that_was_set_back_to_earlier_moments_is_refused(archive):
+    cluster, older_copy = Cluster(), Cluster()
+    for one in (cluster, older_copy):
+        write(one, "old")
+    back_up(cluster, archive)
+    cluster.clock.wall_shift_ms = HOUR_MS
+    write(cluster, "undone")
+    back_up(cluster, archive)
+    older_copy.pass_ms(100)
+    for _ in range(10):
+        write(older_copy, "new")
+    with pytest.raises(Conflict):
+        back_up(older_copy, archive)
 
 
 def test_a_base_is_kept_although_its_last_entry_has_no_moment(archive):
