@@ -124,7 +124,7 @@ HISTORY_MUTANTS = [
         what="a backup continues the base of an interrupted run with the log of another past",
         module="quoit.backup.create",
         function="_Run._left_base",
-        old=" and self._moment_at(shard, base.start.index) == base.moment",
+        old=" and self._has_been_at(base.base)",
         new="",
         checks="PAST",
         test="tests/unit/node/test_history.py::"
@@ -140,5 +140,16 @@ HISTORY_MUTANTS = [
         checks="PAST",
         test="tests/unit/node/test_history.py::"
         "test_a_store_that_was_set_back_to_earlier_moments_is_refused",
+    ),
+    Mutant(
+        id="xHM13",
+        what="a backup keeps the base of another past whose moments are the same",
+        module="quoit.backup.create",
+        function="_Run._has_been_at",
+        old=" and effects.seq == head.seq",
+        new="",
+        checks="PAST",
+        test="tests/unit/node/test_history.py::"
+        "test_a_base_is_not_kept_if_another_past_has_the_same_moments",
     ),
 ]

@@ -348,20 +348,24 @@ class _Run:
                 return None
             is_used = any(piece.start.shard == shard for piece in self.pieces)
             fits = base.moment > self.after and base.start.index < head.position.index
-            # A store that was set back to an older copy has other entries at the same indexes.
-            if fits and not is_used and self._moment_at(shard, base.start.index) == base.moment:
+            if fits and not is_used and self._has_been_at(base.base):
                 for stored in base.objects:
                     self.archive.get(stored, msgspec.Raw)
                 return base
         return None
 
-    def _moment_at(self, shard: int, index: int) -> int:
-        """The moment of the shard's last effects up to this index, or 0. Raises Gone."""
-        for after in reversed(range(index)):
-            entries = self.source.log(shard, after).entries
+    def _has_been_at(self, head: Head) -> bool:
+        """Whether the shard's last effects up to the head's index have led to this head. Raises Gone.
+
+        A store that was set back to an older copy has other entries at the same indexes. After a clock was
+        ahead, they can have the same moments, but each run of a node has other write counters."""
+        at = head.position
+        for after in reversed(range(at.index)):
+            entries = self.source.log(at.shard, after).entries
             if entries and entries[0].kind == EFFECTS:
-                return decode_effects(entries[0].data).moment
-        return 0
+                effects = decode_effects(entries[0].data)
+                return effects.moment == at.moment and effects.seq == head.seq
+        return False
 
     def _copy_base(self, shard: int, number: int, count: int) -> Piece:
         """Copy a shard, which is that with this number among `count` that have to be copied."""

@@ -279,6 +279,29 @@ def test_a_base_is_not_kept_if_the_store_was_set_back_since(archive):
     assert values(archive, back_up(older_copy, archive).moment) == {b"new"}
 
 
+def test_a_base_is_not_kept_if_another_past_has_the_same_moments(archive):
+    cluster, older_copy = Cluster(1, skipped_versions=100), Cluster(1, skipped_versions=200)
+    for one, value in ((cluster, "undone"), (older_copy, "new")):
+        one.clock.wall_shift_ms = HOUR_MS
+        write(one, "old")
+        # From now on, moments only count the entries.
+        one.clock.wall_shift_ms = 0
+        one.stop(1)
+        one.start(1)
+        one.settle()
+        write(one, value)
+
+    def before(name, *numbers):
+        if name == "LOG":
+            raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        back_up(cluster, archive, before=before)
+    for _ in range(5):
+        assert Client(older_copy, 1).ask("SET", "other", "v") == b"+OK\r\n"
+    assert values(archive, back_up(older_copy, archive).moment) == {b"new"}
+
+
 def test_a_store_that_was_set_back_to_earlier_moments_is_refused(archive):
     cluster, older_copy = Cluster(), Cluster()
     for one in (cluster, older_copy):
