@@ -387,4 +387,15 @@ MESSAGE_MUTANTS = [
         test="tests/unit/gateways/test_caching.py::"
         "test_redirected_names_come_before_the_message_that_announces_the_change",
     ),
+    Mutant(
+        id="xW32b",
+        what="the notifications about expired keys make a read fail on a nearly full disk",
+        module="quoit.data.view",
+        function="View._expired",
+        old=" + notices <=",
+        new=" <=",
+        checks="test",
+        test="tests/unit/node/test_notices.py::"
+        "test_a_read_deletes_only_as_many_expired_keys_as_it_has_room_to_tell_of",
+    ),
 ]

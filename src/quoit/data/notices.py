@@ -6,13 +6,12 @@ from itertools import takewhile
 
 from quoit.data.collections import Hash
 from quoit.data.deletions import ABSENT
-from quoit.data.keys import split_physical
 from quoit.data.record import FIELDS_EXPIRE
 from quoit.data.table import Context, Spec, keys_of
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["FLAGS", "expire_fields", "observed", "parse_flags", "shown_flags"]
+__all__ = ["FLAGS", "observed", "parse_flags", "shown_flags", "tell_expiry"]
 
 _ALL = "g$lshzxetd"
 """What the flag A stands for."""
@@ -75,13 +74,10 @@ def observed(
 ) -> bytes:
     """Run a command, and add messages about what it has changed to `context.messages`. If it raises, there
     are none, because its changes are undone. This includes the deletion of expired keys."""
-    _tell_expired(view, context)  # The earlier commands of a script have met these.
     told = len(context.messages)
     try:
         return _observed(run, view, spec, args, context)
     except Exception:
-        # The deletion of expired keys is undone, too. Whoever deletes them again will tell of it.
-        view.expired = []
         del context.messages[told:]
         raise
 
@@ -98,18 +94,17 @@ def _observed(
     keys = keys_of(spec, args) if spec.write and spec.group != "scripting" else []
     if spec.name not in _PUSH_FIRST:  # A list that is rotated has both events.
         keys = list(dict.fromkeys(keys))
-    expire_fields(view, spec, args, context)
+    if spec.write and spec.group == "hash":
+        _remove_expired_fields(view, db, args[1])
     before = [view.version(db, key) for key in keys]
-    _tell_expired(view, context)
     reply = run(view, args, context)
-    _tell_expired(view, context)
     if spec.name == "COPY":
         if reply == resp.ONE:
             _tell(view, context, _target_db(args, db), args[2], "copy_to", "g")
         return reply
     places = list(enumerate(zip(keys, before, strict=True)))
     for place, (key, version) in reversed(places) if spec.name in _PUSH_FIRST else places:
-        now = view.version(db, key)
+        now = view.written_version(db, key) if view.has_written(db, key) else version
         if now == version or version & now & ABSENT:
             continue
         is_gone = bool(now & ABSENT)
@@ -120,20 +115,11 @@ def _observed(
     return reply
 
 
-def expire_fields(view: View, spec: Spec, args: list[bytes], context: Context) -> None:
-    """Before a command on a hash, remove its expired fields and tell of that. The command would remove them
-    itself, and that would look like its own change."""
-    if spec.group != "hash" or not view.is_batch:
-        return
-    db, key = context.db, args[1]
+def _remove_expired_fields(view: View, db: int, key: bytes) -> None:
+    """A command on the hash would remove them itself, and that would look like its own change."""
     record = view.get(db, key)
-    if record is None or not record.type & FIELDS_EXPIRE:
-        return
-    is_gone = not len(Hash(view, db, key))
-    if view.version(db, key) != record.version:
-        _tell(view, context, db, key, "hexpired", "h")
-        if is_gone:
-            _tell(view, context, db, key, "del", "g")
+    if record is not None and record.type & FIELDS_EXPIRE:
+        Hash(view, db, key)
 
 
 def _target_db(args: list[bytes], db: int) -> int:
@@ -180,12 +166,10 @@ def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool) -> list[st
     return events
 
 
-def _tell_expired(view: View, context: Context) -> None:
-    """Tell which expired keys the view has deleted."""
-    expired, view.expired = view.expired, []
-    for physical in expired or ():
-        db, key = split_physical(physical)
-        _tell(view, context, db, key, "expired", "x")
+def tell_expiry(context: Context, view: View, db: int, key: bytes, event: str) -> None:
+    """Add messages about an expired key or field (View.listener). Whoever undoes the deletion must take them
+    back, and whoever deletes it again will tell of it."""
+    _tell(view, context, db, key, event, "h" if event == "hexpired" else "x")
 
 
 def _tell(view: View, context: Context, db: int, key: bytes, event: str, kind: str) -> None:

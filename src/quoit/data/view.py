@@ -76,6 +76,8 @@ _FEW = 16
 _LARGE_BYTES = 64 << 10
 """Every command on a record or page copies it, so no command on a larger one is certain to be short."""
 _WARY_COMMANDS = 1024
+_NOTICE_BYTES = 160
+"""What each of the two notifications about an expired key takes at most, besides the key."""
 _MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]
 
 _Undo = tuple[bytes, bytes | None, int, int]
@@ -97,7 +99,7 @@ class View:
 
     saw_expired  whether this read met an expired key or field, or this batch deleted one or told a contract
                  that it is gone, even if that was undone
-    expired      the expired keys that this batch has deleted, or None if nobody wants to know (notices.py)
+    listener     hears at once what expiry has done, or None if nobody wants to know (notices.py)
     counts       the shard's counts (see tally.py) before this batch, or None if the node did not pass them
     deletions    when keys of this shard were last deleted, without batches in flight
     is_counted   whether the counts are right. After damage (runtime/lost.py), nobody knows for certain which
@@ -148,7 +150,7 @@ class View:
         "_drops", "_engine_get", "_engine_get_many", "_engine_scan", "_expiries", "_expiring", "_first_seq",
         "_firsts", "_generations", "_last", "_last_raw", "_new_pages", "_now_ms", "_order",
         "_overlay", "_ranges", "_ranges_before", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
-        "counts", "deadline", "deletions", "expired", "has_reopened", "held", "is_counted", "is_locked",
+        "counts", "deadline", "deletions", "has_reopened", "held", "is_counted", "is_locked", "listener",
         "may_hold", "saw_expired", "slot_high", "slot_low", "value_bytes_max", "wary",
     )  # fmt: skip
 
@@ -178,7 +180,7 @@ class View:
         self._draws = 0
         self.wary = 0
         self._clock: Callable[[], int] = lambda: 0
-        self.expired: list[bytes] | None = None
+        self.listener: Callable[[View, int, bytes, str], None] | None = None
         self._reset(0, 0, None, batch=False)
 
     def _reset(self, now_ms: int, seq: int, counts: dict[int, int] | None, *, batch: bool) -> None:
@@ -556,15 +558,20 @@ class View:
         return raw
 
     def _expired(self, physical: bytes) -> None:
+        notices = 0 if self.listener is None else 2 * (_NOTICE_BYTES + len(physical))
         if not self._batch:
             self.saw_expired = True
-        elif self._bytes + _item_bytes(physical, None) <= self.bytes_max:
+        elif self._bytes + _item_bytes(physical, None) + notices <= self.bytes_max:
             self.saw_expired = True
             self._remove(physical, physical[1])
-            if self.expired is not None:
-                self.expired.append(physical)
+            self.tell(physical[1], physical[HEAD_BYTES:], "expired")
         # If the batch has no room for the deletion, a later one deletes the key. It stays invisible until
         # then, because time stamps never fall and this batch's is already later than the expiry time.
+
+    def tell(self, db: int, key: bytes, event: str) -> None:
+        """Tell the listener what expiry has done to a key. Raises BatchFull."""
+        if self.listener is not None:
+            self.listener(self, db, key, event)
 
     def get(self, db: int, key: bytes) -> Record | None:
         """The record of a key, or None if the key does not exist or has expired."""
@@ -619,6 +626,11 @@ class View:
     def has_written(self, db: int, key: bytes) -> bool:
         """Whether this batch has written or deleted the key."""
         return physical_key(db, key) in self._overlay
+
+    def written_version(self, db: int, key: bytes) -> int:
+        """The version that this batch has given a key, even if it has expired. ABSENT if it is deleted."""
+        raw = self._overlay[physical_key(db, key)]
+        return ABSENT if raw is None else version_of(raw)
 
     def version(self, db: int, key: bytes) -> int:
         """The version that WATCH compares. Keys that do not exist have one too: see deletions.py."""

@@ -3,11 +3,16 @@
 import pytest
 
 from quoit.data import commands as _commands  # noqa: F401 (fills the table)
+from quoit.data.effects import HEAD_BYTES_MAX, encode_effects
 from quoit.data.errors import BatchFull
 from quoit.data.notices import observed
 from quoit.data.record import STRING
-from quoit.data.table import COMMANDS, Context
+from quoit.data.scripts.contracts import LEVEL
+from quoit.data.table import COMMANDS, Context, ignore
 from quoit.data.view import View
+from quoit.shard.batch import EXEC, VERSIONS, Runner, Transaction
+from quoit.shard.items import Item
+from tests.unit.data.conftest import Shard
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
 from tests.unit.node.test_channels import Subscriber
@@ -95,7 +100,6 @@ def test_a_value_is_not_taken_for_an_option(cluster, subscriber):
 def test_a_command_whose_messages_do_not_fit_tells_nothing():
     view = View({}.get, lambda low, high: iter(()), 0, 16383)
     view.begin_batch(0, 0, {})
-    view.expired = []
     context = Context(notify="KE$")
     keep_room = view.keep_room
     calls = []
@@ -182,3 +186,99 @@ def test_a_hash_that_ends_with_its_last_field_is_deleted(cluster, subscriber):
     events(subscriber)
     cluster.pass_ms(500)
     assert events(subscriber) == [(b"hexpired", b"h"), (b"del", b"h")]
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "DUMP {h}1",
+        "OBJECT ENCODING {h}1",
+        "SORT {h}list BY nosort GET {h}*->goes",
+        "EVAL redis.call('DUMP',KEYS[1]) 1 {h}1",
+    ],
+)
+def test_any_command_that_removes_expired_fields_tells_of_them(cluster, subscriber, command):
+    client = Client(cluster, 3)
+    client.ask("RPUSH", "{h}list", "1")
+    client.ask("HSETEX", "{h}1", "PX", "50", "FIELDS", "1", "goes", "v")
+    events(subscriber)
+    cluster.clock.us += 60_000
+    client.ask(*command.split())
+    cluster.pass_ms(500)
+    assert events(subscriber) == [(b"hexpired", b"{h}1"), (b"del", b"{h}1")]
+
+
+class Told(Shard):
+    """A shard with notifications."""
+
+    def __init__(self):
+        super().__init__()
+        self.runner = Runner(self.view, ignore, self.scripts)
+        self.runner.context.level = LEVEL
+        self.runner.notify("Eg$hx")
+
+    def tell(self, *commands):
+        """Run a batch of lines and items. Returns its last reply and its events."""
+        items = [one if isinstance(one, Item) else item(*one.split()) for one in commands]
+        effects, replies = self.runner.batch(items, self.now_ms, self.seq, self.counts)
+        if effects is not None and effects.items:
+            self.apply(encode_effects(effects))
+        told = [name.split(b":")[1] + b" " + key for name, key in self.runner.published()]
+        return replies[-1], told
+
+
+def item(*words):
+    args = [word.encode() for word in words]
+    return Item(None, 0, VERSIONS if words[0] == "WATCH" else COMMANDS[args[0]], args, 0, 2)
+
+
+@pytest.mark.parametrize(
+    ("commands", "wanted"),
+    [
+        (["WATCH a"], [b"expired a"]),
+        ([Item(None, 0, EXEC, Transaction({(0, b"a"): 1}, []), 0, 2)], [b"expired a"]),
+        (["SET ruled 1"], [b"set ruled", b"expired a"]),
+        (["WATCH a", "SET ruled bad"], [b"expired a"]),
+        (["SET ruled bad"], []),
+    ],
+    ids=["WATCH", "EXEC", "contract", "before a refusal", "refusal"],
+)
+def test_the_batch_that_deletes_an_expired_key_tells_of_it(commands, wanted):
+    """The next batch may never come."""
+    shard = Told()
+    source = """#!lua name=rules
+        redis.register_contract{name='rule', keys='ruled', callback=function(key, old, new)
+          redis.call('GET', 'a')
+          if new == 'bad' then return redis.error_reply('no') end
+        end}"""
+    shard.tell(item("FUNCTION", "LOAD", source), "SET a 1 PX 5")
+    shard.now_ms += 6
+    assert shard.tell(*commands)[1] == wanted
+    assert shard.tell("GET a")[1] == ([] if wanted else [b"expired a"])
+
+
+def test_a_key_that_is_set_with_a_past_time_ends_once():
+    shard = Told()
+    shard.tell("SET a 1")
+    assert shard.tell("SET a 2 PXAT 1", "GET a")[1] == [b"set a", b"expire a", b"expired a"]
+
+
+def test_a_busy_hash_tells_of_its_expired_fields():
+    shard = Told()
+    shard.tell("HSET h stays " + "v" * 2000, "HSETEX h PX 5 FIELDS 1 goes v")
+    shard.now_ms += 6
+    _, told = shard.tell("EXPIRE h 100", "HSETEX h PX 5 FIELDS 1 next v")
+    assert told == [b"expire h", b"hexpired h", b"hset h"]
+
+
+def test_a_read_deletes_only_as_many_expired_keys_as_it_has_room_to_tell_of():
+    shard = Told()
+    shard.tell(*[f"SET {number} 1 PX 5" for number in range(100)])
+    shard.now_ms += 6
+    shard.view.bytes_max = HEAD_BYTES_MAX + 2_000  # The disk is nearly full.
+    told = []
+    for _ in range(15):
+        reply, more = shard.tell("KEYS *")
+        assert reply == b"*0\r\n"
+        told += more
+    assert sorted(told) == sorted([b"expired %d" % number for number in range(100)])

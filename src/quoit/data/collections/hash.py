@@ -74,8 +74,11 @@ class Hash(Map):
             return
         self.changed = True
         if len(self):
-            # If all fields have expired, `save` deletes the whole key instead.
             self._remove_first(self._due)
+        else:
+            # All fields have expired, so `save` deletes the whole key.
+            view.tell(self.db, self.key, "hexpired")
+            view.tell(self.db, self.key, "del")
         self.save()
 
     def _remove_first(self, count: int) -> None:
@@ -94,6 +97,7 @@ class Hash(Map):
         self._due -= removed
         if order is not None:
             order.splice(0, removed, [])
+        self.view.tell(self.db, self.key, "hexpired")
 
     def about_bytes(self) -> int:
         """See Collection."""
