@@ -154,6 +154,8 @@ def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool) -> list[st
         event = "xgroup-" + args[1].decode("latin-1").lower()
     elif name == "GETEX":
         event = "persist" if b"PERSIST" in words else "expire"
+    elif name == "HGETEX" and args[2].upper() == b"PERSIST":
+        event = "hpersist"
     else:
         event = _EVENTS.get(name, name.lower())
     if is_gone and (event == "expire" or event.endswith("store") or name == "BITOP"):

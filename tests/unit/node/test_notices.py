@@ -153,6 +153,7 @@ def test_the_events_of_many_keys_do_not_each_look_at_all_arguments():
         ("ZADD a 1 x", "ZADD a XX incr 1 x", [b"0__:zincr a"]),
         ("ZADD a 1 x", "ZADD a 1 incr", [b"0__:zadd a"]),
         ("SET a 1", "BITOP AND a gone", [b"0__:del a"]),
+        ("HSETEX a EX 9 FIELDS 1 f v", "HGETEX a persist FIELDS 1 f", [b"0__:hpersist a"]),
     ],
 )
 def test_events_say_what_has_happened_to_each_key(cluster, subscriber, before, line, wanted):
