@@ -16,7 +16,8 @@ PAGE = """
 const answers = {}, asked = [], given = JSON.parse(process.argv[2]);
 async function fetch(path) {
   asked.push(path);
-  const answer = answers[path.split('?')[0]] ?? { keys: [], t: [] };
+  const [route, query] = path.split('?'), found = answers[route] ?? { keys: [], t: [] };
+  const answer = found.call ? found(new URLSearchParams(query)) : found;
   return { ok: !answer.status, status: answer.status, json: async () => structuredClone(answer) };
 }
 Object.assign(globalThis, {
@@ -51,6 +52,12 @@ for (const [user, key, text] of given) {
   await draw(DataView);
 }
 """
+CHRONICLE = """
+await connect();
+Object.assign(ui, { live: prepare(given.frame), range: 300 });
+answers['/v1/events'] = (query) => ({ events: given.events.filter(
+  (e) => e.t >= query.get('from') && (query.get('kind') ?? e.kind).includes(e.kind)) });
+"""
 
 
 @pytest.fixture
@@ -78,6 +85,14 @@ def shown(tab):
 def frame_at(t, **changes):
     """A frame of a small cluster, `t` seconds after a midnight."""
     return msgspec.structs.replace(large_frame(3, 2), t=t, oldest=0, **changes)
+
+
+def seen(t, state):
+    return {"t": t, "kind": "seen", "node": 3, "seen": state, "text": "news of n3"}
+
+
+def start(t):
+    return {"t": t, "kind": "start", "node": 1, "text": "n1 started"}
 
 
 def test_a_tab_forgets_its_values_when_another_user_has_logged_in(shown):
@@ -139,9 +154,26 @@ def test_lanes_claim_nothing_about_the_time_when_the_node_was_down(tab, down, st
     await draw(HistoryView);
     """
     rows = {"t": list(range(0, 600, 100)), "down": down, "lost": down}
-    events = [{"t": t, "kind": "start", "text": "n1 started"} for t in started]
+    events = [start(t) for t in started]
     (text,) = tab(script, {"frame": frame_at(600), "rows": rows, "events": events})
     assert ("unknown" in text) == unknown
+
+
+@pytest.mark.parametrize(
+    ("events", "lane"),
+    [
+        ([seen(350, "unreachable"), start(450)], "liveunreachablelive"),
+        ([seen(350, "unreachable"), start(450), seen(455, "dead")], "liveunreachabledead"),
+        ([seen(100, "unreachable"), seen(450, "dead")], "unreachabledead"),
+        ([seen(100, "unreachable"), seen(450, "live")], "unreachablelive"),
+        ([start(450)], "live"),
+    ],
+)
+def test_a_lane_follows_its_node_across_restarts_and_from_before_it_begins(tab, events, lane):
+    """The lanes reach from 300 to 600."""
+    script = CHRONICLE + "await draw(HistoryView);"
+    (text,) = tab(script, {"frame": frame_at(600), "events": events})
+    assert f"n3{lane}no leader" in text
 
 
 def test_a_user_who_loses_its_right_is_not_told_that_the_node_is_silent(tab):

@@ -83,7 +83,11 @@ export function NodesView(f) {
 }
 
 function NodeLane(time, n, name = n.name) {
-  const changes = time.events('seen', '&kind=seen').filter((e) => e.node === n.id && e.seen).map((e) => ({ t: e.t, text: e.seen, look: e.seen }));
+  const changes = [];
+  // After a start, a node tells only of those that are not live.
+  for (const { t, node, seen } of time.seen) {
+    if (seen ? node === n.id : changes.length && changes.at(-1).text !== 'live') changes.push({ t, text: seen ?? 'live', look: seen ?? 'live' });
+  }
   const born = time.told.find((e) => e.kind === 'join' && e.node === n.id)?.t ?? ui.live.oldest;
   const first = changes.length ? changes[0].text !== 'live' && 'live' : ui.live.node(n.id).seen;
   return Lane(time, name, lasting(time, [...first ? [{ t: born ?? time.from, text: first, look: first }] : [], ...changes]));
@@ -182,7 +186,7 @@ export function JobsView(f) {
 }
 
 export function HistoryView(f) {
-  const time = recent(), { live } = ui, filter = ui.form.filter ?? '', troubled = new Set(time.events('seen', '&kind=seen').map((e) => e.node));
+  const time = recent(), { live } = ui, filter = ui.form.filter ?? '', troubled = new Set(time.seen.filter((e) => e.seen && e.t >= time.from).map((e) => e.node));
   const events = time.told.filter((e) => e.text.includes(filter));
   const nodes = live.nodes.length > TRACKS_MAX ? urgent(live.nodes).filter((n) => !n.up || troubled.has(n.id)).slice(0, TRACKS_MAX) : live.nodes;
   const jobs = live.jobs.map((j) => ({ from: j.begun_ms / 1000, to: j.ended_ms / 1000 || time.to, text: j.kind, look: 'led' }));

@@ -133,7 +133,8 @@ export function recent() {
   const rows = ask('history', `/v1/history?${since}&step=${step}`, Math.min(10, Math.max(2, step))).data ?? { t: [] };
   const events = (name, filter = '') => ask(name, `/v1/events?${since}${filter}`, 30).data?.events ?? [];
   const told = events('events').filter((e) => e.text);
-  return { from, to, rows, events, told, x: (t) => 100 * Math.max(0, Math.min(1, (t - from) / (to - from))) };
+  const seen = ask('seen', '/v1/events?kind=seen,start', 30).data?.events ?? []; // An outage may be older than `from`.
+  return { from, to, rows, events, told, seen, x: (t) => 100 * Math.max(0, Math.min(1, (t - from) / (to - from))) };
 }
 
 // The address holds the view and the moment, so a link shows a colleague the same thing.
