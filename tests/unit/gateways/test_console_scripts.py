@@ -27,7 +27,7 @@ Object.assign(globalThis, {
 globalThis.navigator ??= {};
 const { ui, connect, frame, logIn, readAddress, recent } = await import('./state.js');
 const { DataView, idOf } = await import('./data.js'), { prepare, promises } = await import('./model.js');
-const { HistoryView, Others } = await import('./cluster.js');
+const { HistoryView, NodeView, Others, ShardView } = await import('./cluster.js');
 const textOf = (part) => (Array.isArray(part) ? part.map(textOf).join('')
   : part?.children ? textOf(part.children) : part || '');
 const say = (value) => console.log(JSON.stringify(value)), answered = () => new Promise(setImmediate);
@@ -174,6 +174,23 @@ def test_a_lane_follows_its_node_across_restarts_and_from_before_it_begins(tab, 
     script = CHRONICLE + "await draw(HistoryView);"
     (text,) = tab(script, {"frame": frame_at(600), "events": events})
     assert f"n3{lane}no leader" in text
+
+
+def test_views_that_are_opened_while_the_node_is_silent_tell_what_the_page_has_heard(tab):
+    script = """
+    recent();
+    await answered();
+    ui.silent = true;
+    for (const [hash, view] of [['#/node/n3', NodeView], ['#/shard/1', ShardView]]) {
+      await visit(hash);
+      await draw(view);
+    }
+    """
+    elected = {"t": 460, "kind": "leader", "node": 2, "shard": 1, "term": 7, "text": ""}
+    given = {"frame": frame_at(600), "events": [seen(450, "unreachable"), elected]}
+    node, shard = tab(CHRONICLE + script, given)
+    assert "liveunreachable" in node and "news of n3" in node
+    assert "n2, term 7" in shard
 
 
 def test_a_user_who_loses_its_right_is_not_told_that_the_node_is_silent(tab):

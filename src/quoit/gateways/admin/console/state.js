@@ -131,7 +131,8 @@ export function recent() {
   const from = Math.min(to - 60, Math.max(oldest, Math.min(to - ui.range, (ui.at ?? to) - 60)));
   const step = Math.ceil((to - from) / 400), since = `from=${Math.floor((from - 5) / 10) * 10}`;
   const rows = ask('history', `/v1/history?${since}&step=${step}`, Math.min(10, Math.max(2, step))).data ?? { t: [] };
-  const events = (name, filter = '') => ask(name, `/v1/events?${since}${filter}`, 30).data?.events ?? [];
+  // A silent node cannot be asked, so the views pick from all events.
+  const events = (name, filter = '') => ask(ui.silent ? 'events' : name, `/v1/events?${since}${filter}`, 30).data?.events ?? [];
   const told = events('events').filter((e) => e.text);
   const seen = ask('seen', '/v1/events?kind=seen,start', 30).data?.events ?? []; // An outage may be older than `from`.
   return { from, to, rows, events, told, seen, x: (t) => 100 * Math.max(0, Math.min(1, (t - from) / (to - from))) };
