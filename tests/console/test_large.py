@@ -61,3 +61,9 @@ def test_an_observer_is_no_voter(window, node):
     window.says("It has 3 of 3 replicas, and a write needs 2", ".head")
     window.open(node, "node/n4")
     window.says("As an observer, it has no vote", ".head")
+
+
+def test_the_ring_does_not_say_that_each_key_is_in_place_when_some_are_lost(window, node):
+    supply(window, msgspec.structs.replace(large_frame(4, 3), has_lost=True))
+    window.open(node, "ring")
+    assert "has lost keys" in window.says(".")

@@ -92,14 +92,14 @@ export function Ring(f, slot) {
 export function RingView(f) {
   const { key } = ui.form, slot = key ? slotOf(key) : undefined, shard = key && shardOf(f, slot), ring = Ring(f, slot);
   const moving = f.shards.filter((s) => s.copy), thin = f.having('thin').length, copies = new Set(f.shards.map((s) => s.voters.length));
-  const stuck = f.shards.some((s) => s.stuck), observers = sum(f.here, (n) => n.observer), nodes = f.here.length - observers;
-  const say = stuck ? f.truth.say : thin ? `${some(thin, f, 'lacks', 'lack')} a replica.`
+  const grave = f.truth.level === 'bad' || f.shards.some((s) => s.stuck), observers = sum(f.here, (n) => n.observer), nodes = f.here.length - observers;
+  const say = grave ? f.truth.say : thin ? `${some(thin, f, 'lacks', 'lack')} a replica.`
     : moving.length ? `${count(moving.length, 'replica')} ${verb(moving.length, 'is', 'are')} moving.`
       : `Each key is on ${nodes === 1 ? 'one node' : `${list([...copies].sort(), 'or')} of ${nodes} nodes`}${observers ? ` and ${count(observers, 'observer')}` : ''}.`;
   const followers = shard && shard.voters.filter((m) => m.node !== shard.leader).map((m) => f.node(m.node).name);
   const more = `A key's hash gives its place on the ring. Shards are stretches of it, and each track is a ${f.ring.kind}.${
     f.ring.sectors[0]?.one ? '' : ' Each sector has several shards: open it to see them.'}`;
-  return html`<div class="ring-page"><div class="side">${Head({ level: stuck && f.truth.level, say, more })}
+  return html`<div class="ring-page"><div class="side">${Head({ level: grave && f.truth.level, say, more })}
     ${Field('Where is this key?', key, (text) => edit({ key: text }), 'user:1041')}
     <p class="answer" aria-live="polite">${shard ? html`<bdi class="mono">${key}</bdi> is in slot ${slot}, so in ${Shard(shard.id)}: ${
     tense(shard.leader ? `${f.node(shard.leader).name} leads it${followers.length ? `, followed by ${list(followers)}` : ''}.` : 'it has no leader.')}`
