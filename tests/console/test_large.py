@@ -67,3 +67,19 @@ def test_the_ring_does_not_say_that_each_key_is_in_place_when_some_are_lost(wind
     supply(window, msgspec.structs.replace(large_frame(4, 3), has_lost=True))
     window.open(node, "ring")
     assert "has lost keys" in window.says(".")
+
+
+def test_a_move_shows_its_target_even_if_that_has_fallen_silent(window, node):
+    frame = large_frame(5, 1)
+    holders = {place.node for place in frame.shards[0].members}
+    target = next(one for one in frame.nodes if one.id not in holders)
+    supply(window, frame)
+    window.page.route("**/v1/preview", lambda route: route.fulfill(json={"sentences": []}))
+    window.open(node, "shard/0")
+    window.page.get_by_role("button", name="Move shard").first.click()
+    window.says(target.name, "dialog")
+    target.seen = "unreachable"
+    frame.cluster = "later"
+    supply(window, frame)
+    window.says("later", ".whose")
+    assert window.page.locator("dialog select").input_value() == target.name

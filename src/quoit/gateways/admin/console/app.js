@@ -92,7 +92,8 @@ function Action(d, f) {
       change({ note: `The cluster has accepted: ${preview.command}` });
     }, (error) => settle({ error: error.message }));
   };
-  const targets = () => f.nodes.filter((n) => n.word === 'live' && !n.observer && !n.shards.some((s) => s.id === request.shard)).map((n) => [n.name, n.name]);
+  const targets = () => f.nodes.filter((n) => n.name === request.to
+    || (n.word === 'live' && !n.observer && !n.shards.some((s) => s.id === request.shard))).map((n) => [n.name, n.name]);
   return html`<form onsubmit=${send}><h2>${d.title}</h2>
     ${request.action === 'set' && Field('New value', request.value, (value) => set({ value }))}
     ${request.action === 'move' && Choice('To', request.to, targets(), (to) => set({ to }))}
