@@ -241,3 +241,11 @@ def test_no_promise_about_writes_counts_as_held_while_keys_are_lost(tab):
     script = "const f = prepare(given); say(promises(f)[0].slice(0, 2)); say(f.truth.say);"
     promise, headline = tab(script, frame_of(member, member.status()))
     assert promise == ["No acknowledged write is lost", "bad"] and "has lost keys" in headline
+
+
+def test_slots_whose_new_shard_is_not_known_yet_are_no_outage_while_all_nodes_answer(tab):
+    """A node sees this just after a split."""
+    frame = frame_at(60)
+    frame.shards[1] = msgspec.structs.replace(frame.shards[1], id=-1, leader=0, needs=1, members=[])
+    (truth,) = tab("say(prepare(given).truth);", frame)
+    assert "Start" not in truth["advice"] and truth["level"] == "warn"

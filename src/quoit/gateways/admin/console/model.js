@@ -51,7 +51,9 @@ export function prepare(f) {
     s.standing = s.voters.length - s.gone.length;
     // A leader that has fallen silent, or is the asked node and has lost its quorum, serves nobody.
     if (!f.node(s.leader).up || (s.leader === f.asked && s.standing < s.needs && !f.all)) s.leader = 0;
-    s.state = s.standing < s.needs && (f.all || !s.leader) ? 'cut' : !s.leader ? 'electing'
+    // Just after a split, no voter is known.
+    const lacks = s.voters.length ? s.standing < s.needs : f.nodes.some((n) => !n.up);
+    s.state = lacks && (f.all || !s.leader) ? 'cut' : !s.leader ? 'electing'
       : s.gone.length ? 'thin' : s.copy ? 'moving' : 'whole';
     s.stuck = s.state === 'cut' || !s.leader;
     for (const m of s.members) f.node(m.node).shards.push(s);
