@@ -5,6 +5,9 @@ It stores them in its data directory (runtime/nodes_file.py) for later starts. A
 import asyncio
 import secrets
 import time
+from collections.abc import Iterable
+from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -23,12 +26,12 @@ from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.nodes_file import ClusterView, write_view
-from quoit.runtime.record_file import read_record, write_record
+from quoit.runtime.record_file import RECORD_FILE, read_record, write_record
 from quoit.storage.peer_marks import read_peer_marks, write_peer_marks
 from quoit.storage.small_file import read_file, replace_file
 from quoit.wire.handshake import join_proof
 
-__all__ = ["find_others", "joined", "say_if_spare", "spare_text", "was_removed"]
+__all__ = ["find_others", "is_shut_out", "joined", "say_if_spare", "spare_text"]
 
 _PATIENCE_S = 15.0
 _RETRY_S = 0.3
@@ -143,13 +146,27 @@ def spare_text(state: ClusterState, own: int) -> str | None:
     )
 
 
-def was_removed(data_dir: str) -> bool:
-    """Whether this directory says that the cluster has removed its node. False if it cannot be read."""
-    try:
-        view = known_cluster(data_dir)
-        return view is not None and _knows_removal(RealDisk(data_dir), view.own)
-    except (QuoitError, OSError):
-        return False
+def is_shut_out(data_dir: str, machine: Iterable[str]) -> bool:
+    """Whether the cluster has removed this directory's node, or has refused it for good. False if that cannot
+    be read. `machine` are the directories of all workers, because one that cannot start never hears of its
+    removal."""
+    with suppress(QuoitError, OSError):
+        if view := known_cluster(data_dir):
+            node = max(map(_record_in, machine), key=lambda one: one.version).node(view.own)
+            if node is not None and node.state == REMOVED:
+                return True
+            disk = RealDisk(data_dir)
+            marks = read_peer_marks(disk)
+            return bool(marks and marks.refused) or _knows_removal(disk, view.own)
+    return False
+
+
+def _record_in(data_dir: str) -> ClusterState:
+    """The directory's copy of the cluster's record; an empty one if it has none that can be read."""
+    with suppress(QuoitError, OSError):
+        if Path(data_dir, RECORD_FILE.name).exists():
+            return read_record(RealDisk(data_dir)) or ClusterState()
+    return ClusterState()
 
 
 def _knows_removal(disk: RealDisk, own: int) -> bool:

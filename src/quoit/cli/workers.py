@@ -22,7 +22,7 @@ import structlog
 from quoit.base.errors import QuoitError
 from quoit.cli.banner import machine_banner
 from quoit.cli.config import WORKER, ServeConfig
-from quoit.cli.join import was_removed
+from quoit.cli.join import is_shut_out
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, say_ready, say_stopping
 from quoit.cli.securing import Protection
@@ -74,10 +74,11 @@ def marked(name: str, line: bytes) -> bytes:
 class _Process:
     """The process of a worker, which may be restarted.
 
-    up       set as soon as the worker has started once
-    begins   whether the process has not started to serve clients so far
-    wait_s   the delay before the restart after the next crash
-    removed  whether the cluster had removed the worker when it last ended; the machine does without it then
+    up        set as soon as the worker has started once
+    begins    whether the process has not started to serve clients so far
+    wait_s    the delay before the restart after the next crash
+    shut_out  whether the cluster had removed or refused the worker when it last ended; the machine does
+              without it then
     """
 
     def __init__(self, worker: Worker, output: Output) -> None:
@@ -89,7 +90,7 @@ class _Process:
         self.up = asyncio.Event()
         self.begins = False
         self.wait_s = BACKOFF_FIRST_S
-        self.removed = was_removed(worker.config.data_dir)
+        self.shut_out = False
 
     async def run(self, log_format: str) -> int:
         """Start the worker, wait until it ends, and return its exit code, which is negative after a
@@ -172,6 +173,8 @@ class _Supervisor:
         self.protection = protection
         self.settings = settings
         self.processes = [_Process(worker, output) for worker in workers]
+        for process in self.processes:
+            process.shut_out = self._is_shut_out(process)
         self.asked = 0
         self.code = OK
         self.stop = asyncio.Event()
@@ -213,10 +216,14 @@ class _Supervisor:
             if process.process is not None:
                 process.process.send_signal(number)
 
+    def _is_shut_out(self, process: _Process) -> bool:
+        machine = [one.worker.config.data_dir for one in self.processes]
+        return is_shut_out(process.worker.config.data_dir, machine)
+
     @property
     def _members(self) -> list[_Process]:
-        """The workers that the cluster has not removed."""
-        return [process for process in self.processes if not process.removed]
+        """The workers that the cluster has neither removed nor refused."""
+        return [process for process in self.processes if not process.shut_out]
 
     def _are_up(self) -> bool:
         return all(process.up.is_set() for process in self._members)
@@ -224,7 +231,7 @@ class _Supervisor:
     async def _keep(self, process: _Process) -> None:
         """Run a worker and restart it after each crash, until the supervisor stops."""
         # A removed worker asks the running nodes whether `quoit node recommission` has taken it back.
-        while process.removed and not self._are_up() and not self.stop.is_set():
+        while process.shut_out and not self._are_up() and not self.stop.is_set():
             await asyncio.sleep(_POLL_S)
         while not self.stop.is_set():
             began = time.monotonic()
@@ -239,11 +246,11 @@ class _Supervisor:
                     logger.error("worker_not_started", worker=process.name, reason=str(error))
             if self.stop.is_set():
                 break
-            process.removed = was_removed(process.worker.config.data_dir)
-            if code == OK or (process.removed and self._members):
+            process.shut_out = self._is_shut_out(process)
+            if code == OK or (process.shut_out and self._members):
                 logger.warning("worker_stopped", worker=process.name)
                 break
-            if code == USAGE or (code > 0 and not process.up.is_set()):
+            if code == USAGE or (code > 0 and (process.shut_out or not process.up.is_set())):
                 # The worker has printed the reason, and a restart would fail in the same way.
                 self._end(code)
                 break

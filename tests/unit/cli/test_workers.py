@@ -13,10 +13,12 @@ from quoit.cli.config import ServeConfig
 from quoit.cli.shared import FAILED
 from quoit.cli.worker_settings import Worker
 from quoit.cluster.record import WAS_REMOVED
+from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.output import Output
+from quoit.runtime.record_file import write_record
 from quoit.storage.peer_marks import PeerMarks, write_peer_marks
 
 
@@ -102,23 +104,37 @@ def test_a_worker_that_is_just_starting_is_stopped_at_once(
     assert asyncio.run(run()) == 0  # The supervisor did not have to kill it.
 
 
-def removed_worker(directory: Path) -> Worker:
-    """Worker n2, whose directory says that the cluster has removed it."""
+def removed_worker(directory: Path, refused: str = f"node 2 {WAS_REMOVED}") -> Worker:
+    """Worker n2, whose directory says why the cluster has refused it."""
     node = NodeConfig(node_id=2, cluster_id="c", nodes=(PeerAddress(2, "n2"),), founders=(1, 2))
     write_view(RealDisk(str(directory)), view_of(node, node.nodes))
-    write_peer_marks(RealDisk(str(directory)), PeerMarks(refused=f"node 2 {WAS_REMOVED}"))
+    write_peer_marks(RealDisk(str(directory)), PeerMarks(refused=refused))
     return Worker(config=ServeConfig(name="n2", data_dir=str(directory)), words=[])
 
 
-def test_a_machine_becomes_ready_without_a_worker_that_was_removed(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+def note_state_of_n2(directory: Path, version: int, state: str) -> None:
+    record = ClusterState(version=version, nodes=(NodeRecord(id=2, name="n2", state=state),))
+    write_record(RealDisk(str(directory)), record)
+
+
+@pytest.mark.parametrize(
+    ("refused", "state"),
+    [
+        (f"node 2 {WAS_REMOVED}", LIVE),
+        ("node 2's data directory was emptied or replaced", LIVE),
+        ("", REMOVED),  # It is too damaged to start, so only n1 has heard of its removal.
+    ],
+)
+def test_a_machine_becomes_ready_without_a_worker_that_was_removed_or_refused(
+    refused: str, state: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
+    note_state_of_n2(tmp_path / "1", 5, state)
     monkeypatch.setattr(workers, "_POLL_S", 0.001)
     events = []
 
     async def run() -> int:
         config = ServeConfig(name="n1", data_dir=str(tmp_path / "1"))
-        machine = [removed_worker(tmp_path / "2"), Worker(config=config, words=[])]
+        machine = [removed_worker(tmp_path / "2", refused), Worker(config=config, words=[])]
         supervisor = workers._Supervisor(machine, config, Output(io.StringIO()))
         failed = asyncio.Event()
 
@@ -148,10 +164,27 @@ def test_a_machine_becomes_ready_without_a_worker_that_was_removed(
     assert events == ["n1", "n2", "ready"]
 
 
-def test_a_machine_whose_workers_were_all_removed_does_not_start(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+def test_a_worker_that_was_taken_back_counts_although_an_older_record_has_it_as_removed(
+    tmp_path: Path,
 ) -> None:
+    note_state_of_n2(tmp_path / "1", 5, REMOVED)
+    note_state_of_n2(tmp_path / "2", 6, LIVE)
+    config = ServeConfig(name="n1", data_dir=str(tmp_path / "1"))
+    machine = [Worker(config=config, words=[]), removed_worker(tmp_path / "2", "")]
+    assert len(workers._Supervisor(machine, config, Output(io.StringIO()))._members) == 2
+
+
+@pytest.mark.parametrize("was_up", [False, True])
+def test_a_machine_whose_workers_were_all_removed_does_not_start(
+    was_up: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    runs = []
+
     async def fails(process: Any, log_format: str) -> int:
+        runs.append(process.name)
+        assert len(runs) == 1
+        if was_up:
+            process.up.set()
         await asyncio.sleep(0)
         return FAILED
 
