@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from glob import escape, glob
 from typing import Annotated, Any, NoReturn
 from urllib.parse import quote, urlsplit
 
@@ -42,11 +43,14 @@ _REFUSALS = {
 
 
 def _node_in(directory: str) -> str:
-    """The `file:` address of the node with this data directory, or of its first worker, or ""."""
-    for inner in ("", "worker-1", "sealed", "sealed/worker-1"):
-        place = os.path.abspath(os.path.join(directory, inner))
-        if os.path.exists(os.path.join(place, "node.json")):
-            return f"file://{quote(place)}"
+    """The `file:` address of the node with this data directory, or of one of its workers, or "". Workers
+    that are ready come first, because the others may have been removed."""
+    for home in (directory, os.path.join(directory, "sealed")):
+        workers = sorted(glob(os.path.join(escape(home), "worker-*[0-9]")))
+        workers.sort(key=lambda worker: not os.path.exists(f"{worker}.ready"))
+        for place in map(os.path.abspath, (home, *workers)):
+            if os.path.exists(os.path.join(place, "node.json")):
+                return f"file://{quote(place)}"
     return ""
 
 

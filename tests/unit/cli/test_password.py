@@ -166,3 +166,15 @@ def test_bench_does_not_measure_with_a_password_that_no_longer_works(
     monkeypatch.setattr(server.Server, "_own_node", lambda self: "memory:bench")
     monkeypatch.setattr(bench, "_phase", lambda *_: {})
     assert dispatch(["bench", "--json"]) == 7
+
+
+@pytest.mark.parametrize("inner", ["", "sealed"])
+def test_the_directory_of_a_machine_leads_to_a_worker_that_runs(inner: str, tmp_path: Path) -> None:
+    """The first one may have been removed, and `--data-dir` is the way to replace a forgotten password."""
+    machine = tmp_path / inner
+    for name in ("worker-2", "worker-3"):
+        (machine / name).mkdir(parents=True)
+        (machine / name / "node.json").touch()
+    assert server._node_in(str(tmp_path)) == f"file://{machine}/worker-2"
+    (machine / "worker-3.ready").touch()
+    assert server._node_in(str(tmp_path)) == f"file://{machine}/worker-3"
