@@ -31,6 +31,7 @@ from quoit.cli.cluster import LocalCluster
 from quoit.cli.growing import grow as grow_cluster
 from quoit.cli.shared import FAILED, OK, new_app, run_app
 from quoit.cli.writers import Writers, longest_pause, missing
+from quoit.runtime.process import ignore_hangup
 from quoit.shard.receipts import LEVEL
 
 __all__ = ["main"]
@@ -72,7 +73,9 @@ def demo(
 
     On a terminal the cluster keeps running for you to try, and the console opens in a browser. The exit code
     is 0 only if nothing was lost."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
+    signal.signal(signal.SIGTERM, _leave)
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # nohup ignores it.
+        signal.signal(signal.SIGHUP, _leave)
     temporary = directory is None
     place = Path(tempfile.mkdtemp(prefix="quoit-demo-")) if directory is None else directory
     try:
@@ -96,6 +99,12 @@ def demo(
     finally:
         if temporary:
             shutil.rmtree(place, ignore_errors=True)
+
+
+def _leave(number: int, frame: object) -> None:
+    """End the demo after a signal, so that it stops its nodes and deletes its files."""
+    ignore_hangup()  # A closed terminal causes several.
+    sys.exit(128 + number)
 
 
 @contextmanager

@@ -1,6 +1,7 @@
 """What `quoit demo --dir` leaves of a cluster that is in that directory already."""
 
 import signal
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -82,3 +83,26 @@ def test_a_demo_that_ends_early_starts_the_node_that_it_has_killed(
     monkeypatch.setattr(demo._Demo, "_kill_and_check", kill_and_end)
     assert dispatch(["demo", "--dir", str(tmp_path)]) != 0
     assert running == {"n1", "n2"}
+
+
+@pytest.mark.parametrize("has_nohup", [False, True])
+def test_the_demo_stops_its_nodes_when_the_terminal_is_closed(
+    has_nohup: bool, running: set[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The nodes have sessions of their own, so they would run for ever."""
+    handlers: dict[int, Any] = {signal.SIGHUP: signal.SIG_IGN if has_nohup else signal.SIG_DFL}
+
+    def grow(cluster: LocalCluster, seconds: float) -> int:
+        cluster.start()
+        if handlers[signal.SIGHUP] != signal.SIG_IGN:
+            handlers[signal.SIGHUP](signal.SIGHUP, None)
+        return 0
+
+    monkeypatch.setattr(signal, "signal", handlers.__setitem__)
+    monkeypatch.setattr(signal, "getsignal", handlers.get)
+    monkeypatch.setattr(demo, "grow_cluster", grow)
+    with nullcontext() if has_nohup else pytest.raises(SystemExit):
+        demo.demo(tmp_path, grow=True)
+    assert running == {"n1", "n2"}
+    # The shell and the kernel each send one, and the second must not interrupt the cleaning.
+    assert handlers[signal.SIGHUP] == signal.SIG_IGN
