@@ -100,21 +100,24 @@ async def find_others(driver: Driver, join: str) -> None:
             logger.debug("join_unanswered", join=without_password(join), reason=str(error))
             await asyncio.sleep(_ASK_AGAIN_S)
             continue
-        own = driver.member.config
-        if status["cluster_id"] != own.cluster_id or await _has_other_founders(join, own.founders):
+        member = driver.member
+        is_foreign = _are_strangers(status["peers"], member.directories())
+        if is_foreign or status["cluster_id"] != member.config.cluster_id:
             logger.warning("join_ignored", join=join, reason="that node belongs to another cluster")
             return
         driver.learn_nodes(msgspec.convert(status["peers"], list[PeerAddress]))
         return
 
 
-async def _has_other_founders(admin: str, founders: tuple[int, ...]) -> bool:
-    """Whether the node at `admin` says so. Most clusters have the default name, so that tells few apart."""
-    try:
-        view = await asyncio.to_thread(ask, admin, "/v1/cluster")
-    except (AdminError, OSError, ValueError):
-        return False
-    return sorted(view["founders"]) != sorted(founders)
+def _are_strangers(peers: list[dict[str, Any]], directories: dict[int, int]) -> bool:
+    """Whether the nodes in another one's status have other directories than ours with the same numbers. Most
+    clusters have the default name, so that tells few apart. Older releases name no directories."""
+    same = [
+        peer["directory"] == str(directories[peer["id"]])
+        for peer in peers
+        if peer.get("directory") and peer["id"] in directories
+    ]
+    return bool(same) and not any(same)
 
 
 async def say_if_spare(driver: Driver) -> None:

@@ -33,6 +33,8 @@ class PeerStatus(msgspec.Struct):
     """Whether it follows every shard without voting."""
     full: bool = False
     """Whether it refuses writes because its disk is full."""
+    directory: str = ""
+    """The random number of its data directory; empty if this node has not met it."""
 
 
 class ShardStatus(msgspec.Struct):

@@ -32,20 +32,27 @@ def test_a_node_that_gets_no_replica_says_so_when_that_is_decided() -> None:
 
 
 @pytest.mark.parametrize(
-    ("founders", "adopted"), [([1, 2], True), ([1, 2, 3], False), (None, True)]
+    ("theirs", "adopted"),
+    [
+        ({1: "11", 2: "22", 3: "33"}, True),
+        ({1: "71", 2: "72", 3: "73"}, False),
+        ({1: "11", 2: "72"}, True),  # Node 2 was replaced.
+        ({1: "", 2: "", 3: "33"}, True),  # Node 3 has met nobody so far.
+        ({1: None, 2: None}, True),  # An older release.
+    ],
 )
 def test_a_node_adopts_no_addresses_from_another_cluster_of_the_same_name(
-    founders: list[int] | None, adopted: bool, monkeypatch: pytest.MonkeyPatch
+    theirs: dict[int, str | None], adopted: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def ask(admin: str, path: str) -> dict[str, Any]:
-        if founders is None:
-            raise PermissionError("no right")
-        return {"founders": founders}
-
-    monkeypatch.setattr(join, "fetch_status", lambda admin: {"cluster_id": "local", "peers": []})
-    monkeypatch.setattr(join, "ask", ask)
+    peers = [
+        {"id": node, "name": f"n{node}", "host": "127.0.0.1", "resp_port": 1, "peer_port": 2}
+        | ({} if directory is None else {"directory": directory})
+        for node, directory in theirs.items()
+    ]
+    monkeypatch.setattr(join, "fetch_status", lambda admin: {"cluster_id": "local", "peers": peers})
     learned: list[Any] = []
-    member = SimpleNamespace(config=SimpleNamespace(cluster_id="local", founders=(1, 2)))
+    config = SimpleNamespace(cluster_id="local")
+    member = SimpleNamespace(config=config, directories=lambda: {1: 11, 2: 22})
     driver: Any = SimpleNamespace(member=member, learn_nodes=learned.append)
     asyncio.run(join.find_others(driver, "other:1"))
     assert bool(learned) == adopted

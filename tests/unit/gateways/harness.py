@@ -176,8 +176,8 @@ class FakeNode:
                         session.sink.fill(ticket, answer)
         return list(touched.values())
 
-    def directories(self) -> list[int]:
-        return [1]
+    def directories(self) -> dict[int, int]:
+        return {1: 1}
 
     def status(self) -> NodeStatus:
         peers = [

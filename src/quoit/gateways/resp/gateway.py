@@ -164,8 +164,8 @@ class Teller(Protocol):
         """The users of the cluster."""
         ...
 
-    def directories(self) -> list[int]:
-        """The numbers of the cluster's data directories that this node knows."""
+    def directories(self) -> dict[int, int]:
+        """Node -> the number of its data directory, as far as this node knows."""
         ...
 
     def status(self) -> NodeStatus:

@@ -312,7 +312,7 @@ def _answer(
         if name != "keyspace":
             facts = section(gateway, status)
             if name == "server":
-                numbers = connection.host.member.directories()
+                numbers = sorted(connection.host.member.directories().values())
                 facts["quoit_directories"] = ",".join(map(str, numbers))
             if connection.session.led_only:
                 facts |= {key: value for key, value in _AS_CLUSTER.items() if key in facts}
