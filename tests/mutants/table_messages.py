@@ -398,4 +398,26 @@ MESSAGE_MUTANTS = [
         test="tests/unit/node/test_notices.py::"
         "test_a_read_deletes_only_as_many_expired_keys_as_it_has_room_to_tell_of",
     ),
+    Mutant(
+        id="xW32c",
+        what="a write in a full batch replaces an expired key of which nobody has heard",
+        module="quoit.data.view",
+        function="View.put",
+        old="if self.left_expired and",
+        new="if False and",
+        checks="test",
+        test="tests/unit/node/test_notices.py::"
+        "test_a_write_does_not_replace_an_expired_key_untold_in_a_full_batch",
+    ),
+    Mutant(
+        id="xW32d",
+        what="a transaction replaces an expired key that was not deleted, and its pages stay",
+        module="quoit.shard.intents",
+        function="_lend",
+        old="if view.left_expired:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/test_notices.py::"
+        "test_a_transaction_does_not_replace_an_expired_key_that_its_shard_had_no_room_to_delete",
+    ),
 ]

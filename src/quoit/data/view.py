@@ -99,6 +99,7 @@ class View:
 
     saw_expired  whether this read met an expired key or field, or this batch deleted one or told a contract
                  that it is gone, even if that was undone
+    left_expired  whether this batch had no room to delete an expired key
     listener     hears at once what expiry has done, or None if nobody wants to know (notices.py)
     counts       the shard's counts (see tally.py) before this batch, or None if the node did not pass them
     deletions    when keys of this shard were last deleted, without batches in flight
@@ -150,8 +151,8 @@ class View:
         "_drops", "_engine_get", "_engine_get_many", "_engine_scan", "_expiries", "_expiring", "_first_seq",
         "_firsts", "_generations", "_last", "_last_raw", "_new_pages", "_now_ms", "_order",
         "_overlay", "_ranges", "_ranges_before", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
-        "counts", "deadline", "deletions", "has_reopened", "held", "is_counted", "is_locked", "listener",
-        "may_hold", "saw_expired", "slot_high", "slot_low", "value_bytes_max", "wary",
+        "counts", "deadline", "deletions", "has_reopened", "held", "is_counted", "is_locked", "left_expired",
+        "listener", "may_hold", "saw_expired", "slot_high", "slot_low", "value_bytes_max", "wary",
     )  # fmt: skip
 
     def __init__(
@@ -186,7 +187,7 @@ class View:
     def _reset(self, now_ms: int, seq: int, counts: dict[int, int] | None, *, batch: bool) -> None:
         self._now_ms = now_ms
         self.counts = counts
-        self.saw_expired = False
+        self.saw_expired = self.left_expired = False
         self._batch = batch
         self._seq = self._first_seq = seq
         self._drops = False
@@ -565,8 +566,10 @@ class View:
             self.saw_expired = True
             self._remove(physical, physical[1])
             self.tell(physical[1], physical[HEAD_BYTES:], "expired")
-        # If the batch has no room for the deletion, a later one deletes the key. It stays invisible until
-        # then, because time stamps never fall and this batch's is already later than the expiry time.
+        else:
+            # A later batch deletes the key. It stays invisible until then, because time stamps never fall and
+            # this batch's is already later than the expiry time.
+            self.left_expired = True
 
     def tell(self, db: int, key: bytes, event: str) -> None:
         """Tell the listener what expiry has done to a key. Raises BatchFull."""
@@ -702,6 +705,9 @@ class View:
             elif is_lost(old):
                 change = 1
             if old is not None and old[0] & INDEXED:
+                if self.left_expired and 0 < expiry_of(old) < self.now_ms:
+                    # The key must be deleted first, or the listener would never hear that it has expired.
+                    raise BatchFull
                 self._note_expiry(physical, old)
         else:
             size -= len(before)

@@ -26,7 +26,7 @@ import msgspec
 from quoit.base import limits
 from quoit.data.commands.keyspace import flush
 from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX
-from quoit.data.errors import TOO_MUCH, TOO_MUCH_LENT, CommandError
+from quoit.data.errors import TOO_MUCH, TOO_MUCH_LENT, BatchFull, CommandError
 from quoit.data.glob import Glob
 from quoit.data.keys import MAIN, PAGE, generation_prefix
 from quoit.data.record import (
@@ -190,7 +190,11 @@ decode_lent = msgspec.msgpack.Decoder(Lent).decode
 
 def _lend(view: View, args: Any, context: Context) -> bytes:
     args.due = {}
-    return _lent(view, context, args.keys, args.due, whole=args.whole, heads=args.heads)
+    reply = _lent(view, context, args.keys, args.due, whole=args.whole, heads=args.heads)
+    if view.left_expired:
+        # The transaction could replace a key that it does not know. Nobody would delete its pages.
+        raise BatchFull
+    return reply
 
 
 def _show(view: View, args: list[bytes], context: Context) -> bytes:

@@ -283,3 +283,36 @@ def test_a_read_deletes_only_as_many_expired_keys_as_it_has_room_to_tell_of():
         assert reply == b"*0\r\n"
         told += more
     assert sorted(told) == sorted([b"expired %d" % number for number in range(100)])
+
+
+@pytest.mark.parametrize("write", ["SET a 2", "RENAME b a", "COPY b a"])
+def test_a_write_does_not_replace_an_expired_key_untold_in_a_full_batch(write):
+    shard = Told()
+    shard.runner.notify("Ex")
+    shard.tell("SET a 1 PX 5", "SET b 1")
+    shard.now_ms += 6
+    shard.view.bytes_max = HEAD_BYTES_MAX + 380
+    assert shard.tell("SET other " + "v" * 100, write)[1] == []
+    assert shard.tell(write)[1] == [b"expired a"]
+
+
+def test_a_transaction_does_not_replace_an_expired_key_that_its_shard_had_no_room_to_delete(
+    cluster, subscriber
+):
+    """Nobody would tell of the key, or ever delete its pages."""
+    cluster.members[1].notices.choose("Ex")
+    one, other = key_in(cluster, 0), key_in(cluster, 1)
+    client = Client(cluster, 3)
+    client.ask("HSET", one, "field", "secret" * 500)
+    client.ask("PEXPIRE", one, "50")
+    events(subscriber)
+    cluster.clock.us += 60_000
+    with pytest.MonkeyPatch.context() as patch:
+        for node in cluster.nodes.values():
+            patch.setattr(node.commands, "entry_bytes_max", lambda ends: HEAD_BYTES_MAX + 300)
+        client.ask("MSET", one, "1", other, "1")
+    assert client.ask("MSET", one, "1", other, "1") == b"+OK\r\n"
+    cluster.pass_ms(100)
+    pages = [page for _, page in cluster.engines[cluster.leader(0)].scan(b"s", b"t")]
+    assert not any(b"secret" in page for page in pages)
+    assert events(subscriber) == [(b"expired", one.encode())]
