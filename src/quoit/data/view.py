@@ -78,6 +78,8 @@ _LARGE_BYTES = 64 << 10
 _WARY_COMMANDS = 1024
 _NOTICE_BYTES = 160
 """What each of the two notifications about an expired key takes at most, besides the key."""
+_DROP_BYTES = GENERATION_BYTES + ITEM_HEAD_BYTES_MAX
+"""What the deletion of all pages of a key takes."""
 _MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]
 
 _Undo = tuple[bytes, bytes | None, int, int]
@@ -562,7 +564,7 @@ class View:
         notices = 0 if self.listener is None else 2 * (_NOTICE_BYTES + len(physical))
         if not self._batch:
             self.saw_expired = True
-        elif self._bytes + _item_bytes(physical, None) + notices <= self.bytes_max:
+        elif self._bytes + _item_bytes(physical, None) + _DROP_BYTES + notices <= self.bytes_max:
             self.saw_expired = True
             self._remove(physical, physical[1])
             self.tell(physical[1], physical[HEAD_BYTES:], "expired")

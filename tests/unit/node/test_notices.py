@@ -316,3 +316,15 @@ def test_a_transaction_does_not_replace_an_expired_key_that_its_shard_had_no_roo
     pages = [page for _, page in cluster.engines[cluster.leader(0)].scan(b"s", b"t")]
     assert not any(b"secret" in page for page in pages)
     assert events(subscriber) == [(b"expired", one.encode())]
+
+
+@pytest.mark.parametrize("room", (50, 60, 70))
+def test_a_read_deletes_only_as_many_expired_keys_as_it_has_room_for_with_their_pages(room):
+    shard = Told()
+    shard.runner.notify("")
+    for key in "abcde":
+        shard.tell(f"HSET {key} field " + "v" * 2000, f"PEXPIRE {key} 5")
+    shard.now_ms += 6
+    shard.view.bytes_max = HEAD_BYTES_MAX + room
+    assert [shard.tell("EXISTS a b c d e")[0] for _ in range(5)] == [b":0\r\n"] * 5
+    assert not shard.live()
