@@ -19,6 +19,7 @@ from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
 from quoit.cli.listening import known_cluster
 from quoit.cli.password import without_password
+from quoit.cluster.member import Member
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, ClusterState
@@ -100,24 +101,32 @@ async def find_others(driver: Driver, join: str) -> None:
             logger.debug("join_unanswered", join=without_password(join), reason=str(error))
             await asyncio.sleep(_ASK_AGAIN_S)
             continue
-        member = driver.member
-        is_foreign = _are_strangers(status["peers"], member.directories())
-        if is_foreign or status["cluster_id"] != member.config.cluster_id:
+        if await _is_foreign(join, status, driver.member):
             logger.warning("join_ignored", join=join, reason="that node belongs to another cluster")
             return
         driver.learn_nodes(msgspec.convert(status["peers"], list[PeerAddress]))
         return
 
 
-def _are_strangers(peers: list[dict[str, Any]], directories: dict[int, int]) -> bool:
-    """Whether the nodes in another one's status have other directories than ours with the same numbers. Most
-    clusters have the default name, so that tells few apart. Older releases name no directories."""
+async def _is_foreign(admin: str, status: dict[str, Any], member: Member) -> bool:
+    """Whether the node at `admin`, which has this status, is known to belong to another cluster. Most
+    clusters have the default name, so that tells few apart. The nodes' directories do. Where there are none
+    to compare, as with older releases, other founders still reveal some."""
+    if status["cluster_id"] != member.config.cluster_id:
+        return True
+    directories = member.directories()
     same = [
         peer["directory"] == str(directories[peer["id"]])
-        for peer in peers
+        for peer in status["peers"]
         if peer.get("directory") and peer["id"] in directories
     ]
-    return bool(same) and not any(same)
+    if same:
+        return not any(same)
+    try:
+        view = await asyncio.to_thread(ask, admin, "/v1/cluster")
+    except (AdminError, OSError, ValueError):
+        return False
+    return sorted(view["founders"]) != sorted(member.config.founders)
 
 
 async def say_if_spare(driver: Driver) -> None:

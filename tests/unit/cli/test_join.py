@@ -32,18 +32,31 @@ def test_a_node_that_gets_no_replica_says_so_when_that_is_decided() -> None:
 
 
 @pytest.mark.parametrize(
-    ("theirs", "adopted"),
+    ("theirs", "founders", "adopted"),
     [
-        ({1: "11", 2: "22", 3: "33"}, True),
-        ({1: "71", 2: "72", 3: "73"}, False),
-        ({1: "11", 2: "72"}, True),  # Node 2 was replaced.
-        ({1: "", 2: "", 3: "33"}, True),  # Node 3 has met nobody so far.
-        ({1: None, 2: None}, True),  # An older release.
+        ({1: "11", 2: "22", 3: "33"}, [1, 2], True),
+        ({1: "71", 2: "72", 3: "73"}, [1, 2], False),
+        ({1: "11", 2: "72"}, [1, 2], True),  # Node 2 was replaced.
+        ({1: "", 2: "", 3: "33"}, [1, 2], True),  # Node 3 has met nobody so far.
+        ({3: "73", 4: "74"}, [3, 4], False),
+        # Older releases name no directories.
+        ({1: None, 2: None}, [2, 1], True),
+        ({1: None, 2: None}, None, True),
+        ({1: None, 2: None, 3: None}, [1, 2, 3], False),
     ],
 )
 def test_a_node_adopts_no_addresses_from_another_cluster_of_the_same_name(
-    theirs: dict[int, str | None], adopted: bool, monkeypatch: pytest.MonkeyPatch
+    theirs: dict[int, str | None],
+    founders: list[int] | None,
+    adopted: bool,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    def ask(admin: str, path: str) -> dict[str, Any]:
+        if founders is None:
+            raise PermissionError("no right")
+        return {"founders": founders}
+
+    monkeypatch.setattr(join, "ask", ask)
     peers = [
         {"id": node, "name": f"n{node}", "host": "127.0.0.1", "resp_port": 1, "peer_port": 2}
         | ({} if directory is None else {"directory": directory})
@@ -51,7 +64,7 @@ def test_a_node_adopts_no_addresses_from_another_cluster_of_the_same_name(
     ]
     monkeypatch.setattr(join, "fetch_status", lambda admin: {"cluster_id": "local", "peers": peers})
     learned: list[Any] = []
-    config = SimpleNamespace(cluster_id="local")
+    config = SimpleNamespace(cluster_id="local", founders=(1, 2))
     member = SimpleNamespace(config=config, directories=lambda: {1: 11, 2: 22})
     driver: Any = SimpleNamespace(member=member, learn_nodes=learned.append)
     asyncio.run(join.find_others(driver, "other:1"))
