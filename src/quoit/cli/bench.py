@@ -59,6 +59,7 @@ def _phase(
     times: list[float] = []
     counts = {"done": 0, "errors": 0}
     lock = threading.Lock()
+    stop = threading.Event()
     end = time.monotonic() + seconds
     value = b"x" * size
 
@@ -66,7 +67,7 @@ def _phase(
         client = connect_url(url)
         step, done, errors = number * 7919, 0, 0
         mine: list[float] = []
-        while time.monotonic() < end:
+        while time.monotonic() < end and not stop.is_set():
             pipe = client.pipeline(transaction=False)
             for _ in range(depth):
                 step = (step * 1103515245 + 12345) % 2147483648
@@ -91,10 +92,13 @@ def _phase(
 
     threads = [threading.Thread(target=work, args=(number,)) for number in range(clients)]
     began = time.monotonic()
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
+    try:
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
+    finally:
+        stop.set()  # Ctrl-C reaches only this thread.
     took = time.monotonic() - began
     points = statistics.quantiles(times, n=100) if len(times) > 1 else [0.0] * 99
     return {
