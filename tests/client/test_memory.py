@@ -16,6 +16,7 @@ from threading import get_ident
 from types import SimpleNamespace
 from typing import Any
 
+import hiredis
 import pytest
 import redis
 from redis.backoff import NoBackoff
@@ -652,3 +653,22 @@ def test_a_transaction_fails_if_its_client_is_closed_after_watch(
         pipeline.execute()
     unused.reset()
     assert db.get("k") == b"newer"
+
+
+def test_hiredis_gets_no_numbers_of_a_pipeline(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It would crash the process if a signal handler raised while it converts one."""
+    words: list[Any] = []
+    pack = hiredis.pack_command
+
+    def watched(command: Any) -> bytes:
+        words.extend(command)
+        return pack(command)
+
+    class Price(float):
+        pass
+
+    monkeypatch.setattr(hiredis, "pack_command", watched)
+    db = quoit.connect(f"memory:{secrets.token_hex()}")
+    replies = db.pipeline().rpush("k", 1, 1.5, Price(2.5)).lrange("k", 0, -1).execute()
+    assert replies == [3, [b"1", b"1.5", b"2.5"]]
+    assert {type(word) for word in words} == {str, bytes}

@@ -15,6 +15,7 @@ from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnecti
 from redis.backoff import NoBackoff
 from redis.connection import AbstractConnection
 
+from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN
 from quoit.client.signals import uninterrupted
 from quoit.client.store import Pipe, store_named
@@ -244,7 +245,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         self.name = name
         self.host = host
         self.port = port
-        super().__init__(**options)
+        super().__init__(**{"command_packer": Packer(), **options})
 
     def repr_pieces(self) -> list[tuple[str, Any]]:
         return [("name", self.name), ("db", self.db)]
@@ -281,7 +282,6 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         if self._sock is None:
             super().send_command(*words, **options)
         else:
-            # hiredis crashes the process if a signal handler raises while it packs a command.
             uninterrupted(self._send_words, words)
 
     def pack_commands(self, commands: Any) -> Any:

@@ -30,7 +30,7 @@ class Packer:
 
 
 def _plain(word: Any) -> Any:
-    kind = type(word)
-    if kind is int or kind is float:
+    # hiredis accepts subclasses of float, but not those of int, such as bool.
+    if type(word) is int or isinstance(word, float):
         return repr(word).encode()
     return bytes(word) if isinstance(word, (bytearray, memoryview)) else word
