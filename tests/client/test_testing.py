@@ -129,6 +129,18 @@ def test_a_paused_node_is_replaced_and_goes_on_later(quoit_cluster: SimulatedClu
     assert quoit_cluster.client(paused).incr("a") == 2
 
 
+def test_a_node_that_wakes_late_does_not_run_old_commands(quoit_cluster: SimulatedCluster) -> None:
+    near, far = quoit_cluster.client(1), quoit_cluster.client(2)
+    near.set("a", "first")
+    quoit_cluster.pause(1)
+    with pytest.raises(quoit.OutcomeUnknown):
+        near.set("a", "old")
+    far.set("a", "new")
+    quoit_cluster.resume(1)
+    quoit_cluster.run(2)
+    assert far.get("a") == near.get("a") == b"new"
+
+
 def _story(seed: int) -> list[object]:
     cluster = SimulatedCluster(seed=seed)
     db = cluster.client()

@@ -329,4 +329,14 @@ CLIENT_MUTANTS = [
         test="tests/users/test_changes.py::"
         "test_a_change_comes_again_if_the_event_loop_of_its_commit_has_stopped",
     ),
+    Mutant(
+        id="xA34",
+        what="a simulated node runs old commands after a long pause",
+        module="quoit.client.simulated",
+        function="SimulatedCluster.resume",
+        old="frozen=True",
+        new="frozen=False",
+        checks="test",
+        test="tests/client/test_testing.py::test_a_node_that_wakes_late_does_not_run_old_commands",
+    ),
 ]

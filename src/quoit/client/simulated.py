@@ -21,6 +21,7 @@ from quoit.cluster.member import Member
 from quoit.cluster.status import NodeStatus
 from quoit.gateways.resp.connection import RespConnection
 from quoit.gateways.resp.gateway import Commands, RespGateway, RespSettings, Teller
+from quoit.runtime.pulse import FROZEN_US
 from quoit.sim.clock import PPM
 from quoit.sim.machine import Machine
 from quoit.sim.observer import Observer
@@ -207,11 +208,14 @@ class SimulatedCluster:
             machine.pause()
 
     def resume(self, node: int) -> None:
-        """Wake a paused node."""
+        """Wake a paused node. After a long pause it closes its clients' connections unread, as a real node
+        does, because their commands could overwrite newer data."""
         machine = self._running(node)
         if not machine.paused:
             raise RuntimeError(f"node {node} is not paused; pause({node}) pauses it")
         with self._lock:
+            if machine.clock.now_us() - machine.paused_us > FROZEN_US:
+                self.served[node].gateway.drop_old(frozen=True)
             machine.resume()
 
     def partition(self, *sides: int | Iterable[int]) -> None:
