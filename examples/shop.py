@@ -38,8 +38,9 @@ def front_page() -> dict[str, int]:
 
 @app.put("/stock")
 def deliver(pieces: Annotated[int, Query(ge=0)]) -> None:
-    """Fill the shelf."""
-    db.set("stock", pieces)
+    """Fill the shelf. Without the lock, a sale could overwrite the new stock."""
+    with db.lock("shelf", timeout=10):
+        db.set("stock", pieces)
 
 
 @app.post("/buy")

@@ -4,6 +4,7 @@ import os
 import runpy
 import subprocess
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -71,3 +72,19 @@ def test_the_shop_refuses_a_stock_below_zero(shop: TestClient) -> None:
     assert shop.put("/stock", params={"pieces": -1}).status_code == 422
     shop.post("/login", params={"name": "Ada"})
     assert shop.post("/buy").status_code == 409
+
+
+def test_a_sale_does_not_overwrite_a_delivery(
+    shop: TestClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    db = quoit.connect(os.environ["STORE"])
+    db.set("shelf", "the lock of a sale that has read a stock of 3")
+
+    def end_sale(seconds: float = 0) -> None:
+        if db.delete("shelf"):
+            db.set("stock", 2)
+
+    monkeypatch.setattr(time, "sleep", end_sale)
+    shop.put("/stock", params={"pieces": 100})
+    end_sale()
+    assert db.get("stock") == b"100"
