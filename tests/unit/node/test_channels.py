@@ -494,7 +494,7 @@ def test_subscribers_get_all_messages_or_learn_that_too_many_have_waited(
     cluster, source, monkeypatch
 ):
     """A node can slow down only its own publishers."""
-    monkeypatch.setattr("quoit.node.services.channels._QUEUE_BYTES_MAX", 1000)
+    monkeypatch.setattr("quoit.node.deliveries._BYTES_MAX", 1000)
     number = cluster.leader()
     crowd = Crowd(cluster, number, b"cnews")
     cluster.run()

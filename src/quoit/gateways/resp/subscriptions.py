@@ -37,7 +37,7 @@ class Subscriptions:
     names  channels and patterns, each with the letter of its kind (node/services/channels.py)
     memory  about how many bytes they take on this node
     _sharded  how many of them are sharded channels
-    _owed   what `Channels.taken` has to reach before the command that `holds` may run; None without one
+    _owed   what `Deliveries.taken` has to reach before the command that `holds` may run; None without one
     """
 
     __slots__ = ("_connection", "_owed", "_sharded", "memory", "names")
@@ -61,10 +61,10 @@ class Subscriptions:
         would end their subscriptions. The connection is resumed later."""
         if command not in _ENDING:
             return False
-        channels = self._connection.host.member.channels
+        queue = self._connection.host.member.channels.queue
         if self._owed is None:
-            self._owed = channels.after_queue(self._resume)
-        if channels.taken >= self._owed:
+            self._owed = queue.afterwards(self._resume)
+        if queue.taken >= self._owed:
             self._owed = None
         return self._owed is not None
 

@@ -10,14 +10,8 @@ Messages between two nodes are numbered. If some are missing because a connectio
 receiving node disconnects its subscribers, as Redis does with a slow one. They subscribe again and look at
 the data. Without this, a client could wait for ever for a message that was lost without a word. The same
 happens if a node gives up the messages of a write because it cannot learn whether that was committed.
-
-A message may have thousands of subscribers on a node, and thousands of messages may come at once, from a peer
-or from a batch. So a node delivers only for a short time between two ticks, and the rest waits in a queue.
-
-A name begins with a letter for its kind: "c" for a channel, "p" for a pattern, "s" for a sharded channel.
 """
 
-import re
 from collections import deque
 from collections.abc import Callable
 from typing import Protocol
@@ -26,31 +20,21 @@ import msgspec
 
 from quoit.base import limits
 from quoit.base.seams import Clock
-from quoit.data.glob import Glob
+from quoit.node.channel_names import CHANNEL, PATTERN, SHARDED, Names
+from quoit.node.deliveries import Deliveries
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
-from quoit.node.prefixes import Prefixes
 from quoit.node.service import Service, reader
 from quoit.node.shards import Shards
 
 __all__ = ["CHANNEL", "CONFIRM_US", "PATTERN", "SHARDED", "Channels", "Subscriber"]
 
-CHANNEL, PATTERN, SHARDED = b"c", b"p", b"s"
 CONFIRM_US = 1_000_000
 """A subscription is confirmed after this time, even if a peer has not answered."""
 _LATE_BYTES_MAX = 8 * 1024 * 1024
 """How many bytes may wait for a peer whose connection takes nothing more."""
 _TEXT_BYTES_MAX = limits.ENTRY_BYTES_MAX
 """Longer messages do not fit into a frame. Subscribers of other nodes learn that they have missed one."""
-_DELIVER_US = 20_000
-"""How long a node delivers the messages of peers and batches between two ticks."""
-_QUEUE_BYTES_MAX = 64 * 1024 * 1024
-"""How much memory the messages may take that wait for this node's subscribers."""
-_QUEUED_BYTES = 150
-"""About what a message takes in that queue besides its name and text."""
-
-_WILDCARD = re.compile(rb"[*?[\\]")
-"""Ends the part of a pattern that stands for itself."""
 _NAME_BYTES = 20
 """What a name takes in a message besides its text, at most."""
 
@@ -103,55 +87,6 @@ class Published(msgspec.Struct, frozen=True, array_like=True, tag=3):
 _read = reader(Wanted | Heard | Published)
 
 
-class _Names:
-    """How many subscribers a node has for each name.
-
-    _prefixes  the names in `patterns`, each under its text before the first wildcard
-    """
-
-    __slots__ = ("_prefixes", "channels", "patterns")
-
-    def __init__(self) -> None:
-        self.channels: dict[bytes, int] = {}
-        self.patterns: dict[bytes, tuple[Glob, int]] = {}
-        self._prefixes: Prefixes[bytes] = Prefixes()
-
-    def set(self, name: bytes, count: int) -> None:
-        """The node has so many subscribers for `name` now."""
-        if name[:1] != PATTERN:
-            if count:
-                self.channels[name] = count
-            else:
-                self.channels.pop(name, None)
-            return
-        prefix = _WILDCARD.split(name[1:], maxsplit=1)[0]
-        if count:
-            self.patterns[name] = Glob(name[1:]), count
-            self._prefixes.add(prefix, name)
-        else:
-            self.patterns.pop(name, None)
-            self._prefixes.discard(prefix, name)
-
-    def matching(self, name: bytes) -> list[bytes]:
-        """The patterns that include the channel `name`, the oldest first."""
-        if not self.patterns or name[:1] != CHANNEL:
-            return []
-        word = name[1:]
-        candidates = self._prefixes.candidates(word)
-        return [pattern for pattern in candidates if self.patterns[pattern][0].matches(word)]
-
-    def receivers(self, name: bytes) -> int:
-        """How many subscriptions include the channel `name`."""
-        found = self.channels.get(name, 0)
-        for pattern in self.matching(name):
-            found += self.patterns[pattern][1]
-        return found
-
-    def all(self) -> dict[bytes, int]:
-        """Name -> number of subscribers."""
-        return {**self.channels, **{name: count for name, (_, count) in self.patterns.items()}}
-
-
 class _Peer:
     """What this node knows of another one.
 
@@ -166,7 +101,7 @@ class _Peer:
     __slots__ = ("got", "heard", "lacks", "late", "life", "names", "sent")
 
     def __init__(self, sent: int) -> None:
-        self.names: _Names | None = None
+        self.names: Names | None = None
         self.sent = sent
         self.heard = self.late = self.life = 0
         self.got = -1
@@ -177,17 +112,13 @@ class Channels(Service):
     """clients  name -> its subscribers on this node, in the order in which they came -> the number of the
              change with which each has subscribed
     dropped  how many messages this process has given up (see `drop`)
-    taken    how many messages have left the queue
+    queue    the messages that wait for this node's subscribers
     _own     how many subscribers there are
     _peers   peer -> what is known of it. Releases up to f19666d never say anything
     _published  how many messages this process has had. A peer that it meets later has missed them
     _changes  how often this node's subscriptions have changed
     _overdue  the newest change that was confirmed because its deadline had passed
     _waiting  (change, deadline, what to call): subscriptions that are not confirmed, the oldest first
-    _queue   (name, text, `_changes` when it came): messages for this node's subscribers, the oldest first
-    _queue_bytes  about how much memory they take
-    _behind  (what `taken` has to reach, what to call then), in rising order
-    _spent_us  how long this node has delivered from the queue since the latest tick
     """
 
     number = 16
@@ -197,14 +128,12 @@ class Channels(Service):
         self.links = links
         self.shards = shards
         self.clients: dict[bytes, dict[Subscriber, int]] = {}
-        self.dropped = self.taken = 0
-        self._own = _Names()
+        self.dropped = 0
+        self.queue = Deliveries(clock, self._deliver)
+        self._own = Names()
         self._peers: dict[int, _Peer] = {}
         self._published = self._changes = self._overdue = 0
         self._waiting: deque[tuple[int, int, Callable[[], None]]] = deque()
-        self._queue: deque[tuple[bytes, bytes, int]] = deque()
-        self._queue_bytes = self._spent_us = 0
-        self._behind: deque[tuple[int, Callable[[], None]]] = deque()
         commands.publish = self.publish_all
         commands.drop_messages = self.drop
 
@@ -229,24 +158,16 @@ class Channels(Service):
             self.clients.get(name, {}).pop(client, None)
         self._tell(names)
 
-    def after_queue(self, call: Callable[[], None]) -> int:
-        """If messages wait, call `call` at the first tick after their delivery. Returns what `taken` is
-        then."""
-        end = self.taken + len(self._queue)
-        if self._queue:
-            self._behind.append((end, call))
-        return end
-
     def publish(self, name: bytes, text: bytes) -> int:
         """Send a message to a channel. Returns how many subscriptions get it."""
-        if not self._queue:
+        if not self.queue:
             return self._deliver(name, text, self._changes) + self._send(name, text)
         receivers = self._own.receivers(name)
         if receivers:
             # Delivering the oldest message instead keeps the publisher from going faster than this node.
-            self._enqueue(name, text)
-            self._deliver_next()
-            self._deliver_some()
+            self.queue.add(name, text, self._changes)
+            self.queue.deliver_next()
+            self.queue.deliver_some()
         return receivers + self._send(name, text)
 
     def _send(self, name: bytes, text: bytes) -> int:
@@ -276,8 +197,8 @@ class Channels(Service):
                 # A store in memory has no heartbeats to send, and gets no ticks while nobody calls it.
                 self.publish(name, text)
             else:
-                self._enqueue(name, text)
-                self._deliver_some()
+                self.queue.add(name, text, self._changes)
+                self.queue.deliver_some()
                 self._send(name, text)
 
     def drop(self, messages: list[Message]) -> None:
@@ -325,28 +246,9 @@ class Channels(Service):
             if number in self.links.connected and peer.names is not None
         }
 
-    def _everywhere(self) -> list[_Names]:
+    def _everywhere(self) -> list[Names]:
         peers = [peer.names for one, peer in self._peers.items() if one in self.links.connected]
         return [self._own, *(names for names in peers if names is not None)]
-
-    def _enqueue(self, name: bytes, text: bytes) -> None:
-        self._queue.append((name, text, self._changes))
-        self._queue_bytes += _QUEUED_BYTES + len(name) + len(text)
-
-    def _deliver_some(self) -> None:
-        """Deliver from the queue while there is time, or while it is too long."""
-        while self._queue and (
-            self._spent_us < _DELIVER_US or self._queue_bytes > _QUEUE_BYTES_MAX
-        ):
-            began_us = self.clock.now_us()
-            self._deliver_next()
-            self._spent_us += self.clock.now_us() - began_us
-
-    def _deliver_next(self) -> None:
-        name, text, change = self._queue.popleft()
-        self.taken += 1
-        self._queue_bytes -= _QUEUED_BYTES + len(name) + len(text)
-        self._deliver(name, text, change)
 
     def _deliver(self, name: bytes, text: bytes, change: int) -> int:
         """Give a message to the clients of this node that had subscribed up to this change. Returns how often
@@ -432,11 +334,11 @@ class Channels(Service):
             if known.got not in (-1, message.number - 1):
                 self._miss()
             known.got = message.number
-            self._enqueue(message.name, message.text)
-            if self._queue_bytes > _QUEUE_BYTES_MAX:
+            self.queue.add(message.name, message.text, self._changes)
+            if self.queue.is_too_long:
                 # Nothing slows down the publishers of other nodes.
                 self._miss()
-            self._deliver_some()
+            self.queue.deliver_some()
         elif isinstance(message, Heard):
             known.heard = max(known.heard, message.number)
             self._confirm(now_us)
@@ -448,7 +350,7 @@ class Channels(Service):
                 ):
                     self._miss()
                 known.life, known.got = message.life, message.sent
-                known.names = _Names()
+                known.names = Names()
             if known.names is not None:
                 for name, count in message.counts.items():
                     known.names.set(name, count)
@@ -456,9 +358,7 @@ class Channels(Service):
 
     def _miss(self) -> None:
         """Messages were lost. Disconnect all subscribers, so that their programs learn of it."""
-        self.taken += len(self._queue)
-        self._queue.clear()
-        self._queue_bytes = 0
+        self.queue.clear()
         for client in {client: None for found in self.clients.values() for client in found}:
             client.miss()
 
@@ -477,10 +377,7 @@ class Channels(Service):
     def tick(self, now_us: int) -> None:
         """Go on delivering, confirm subscriptions although a peer does not answer, and tell peers that
         messages were left out. Perhaps no later message would show them the gap."""
-        self._spent_us = 0
-        self._deliver_some()
-        while self._behind and self._behind[0][0] <= self.taken:
-            self._behind.popleft()[1]()
+        self.queue.tick()
         if self._waiting:
             self._confirm(now_us)
         for number, peer in self._peers.items():
@@ -492,7 +389,7 @@ class Channels(Service):
     @property
     def in_a_hurry(self) -> bool:
         """See Service."""
-        return bool(self._waiting or self._queue or self._behind)
+        return bool(self._waiting) or self.queue.needs_tick
 
     def replica_changed(self, shard: int, now_us: int) -> None:
         """Let scripts know how many receivers a channel has."""
