@@ -1,6 +1,7 @@
 """`quoit.once` with a function `writes` that has not finished its work when it returns."""
 
 import asyncio
+import uuid
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -13,13 +14,13 @@ from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 
 
-def test_a_task_waits_for_the_future_that_queues_its_writes(tmp_path: Path) -> None:
+def test_a_task_waits_for_the_future_that_queues_its_writes() -> None:
     async def count(tx: Any, key: str) -> None:
         await asyncio.sleep(0)
         tx.incr(key)
 
     async def main() -> None:
-        db = quoit.connect_async(f"memory:{tmp_path.name}")
+        db = quoit.connect_async(f"memory:{uuid.uuid4().hex}")  # Its mutant runs it twice.
         assert await quoit.once(db, 1, lambda tx: asyncio.gather(count(tx, "a"), count(tx, "b")))
         assert await db.mget("a", "b") == [b"1", b"1"]
 
