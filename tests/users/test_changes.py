@@ -412,7 +412,8 @@ def test_a_change_comes_again_if_the_event_loop_of_its_commit_has_stopped(cluste
     assert db.get("sum") == b"11"
 
 
-def test_a_commit_does_not_wait_for_the_one_whose_writes_call_it(cluster):
+@pytest.mark.parametrize("run", [lambda commit: commit, asyncio.create_task], ids=["own", "child"])
+def test_a_commit_does_not_wait_for_the_one_whose_writes_call_it(cluster, run):
     async def main():
         db = cluster.async_client()
         await db.set("orders:1", 1)
@@ -420,7 +421,7 @@ def test_a_commit_does_not_wait_for_the_one_whose_writes_call_it(cluster):
         consumer = quoit.changes(db, "orders:*", name="sum", block=False)
         first, second = [change async for change in consumer]
         async with asyncio.timeout(30):
-            assert not await second.commit(lambda tx: add(first))
+            assert not await second.commit(lambda tx: run(add(first)))
         assert await add(await anext(consumer))
         assert await db.get("sum") == b"11"
 

@@ -8,6 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -51,30 +52,43 @@ class Change:
         return self._consumer.commit(self.id, self._round, writes, watches)
 
 
+_enclosing: ContextVar[tuple[object, ...]] = ContextVar("enclosing_commits", default=())
+"""The commits that the present code runs inside. A task that `writes` starts inherits them."""
+
+
 class _Commits:
     """The commits of one consumer in one event loop.
 
-    tasks  those whose commits have begun and not ended
+    pending  how many commits have begun and not ended
+    _holder  a token of the commit that holds the lock, or None
     """
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
-        self.tasks: set[asyncio.Task[Any] | None] = set()
+        self.pending = 0
+        self._holder: object | None = None
         self._lock = asyncio.Lock()
 
     @asynccontextmanager
     async def turn(self) -> AsyncIterator[None]:
-        """Wait for the commits that other tasks have begun."""
-        task = asyncio.current_task()
-        if task in self.tasks:  # The caller is `writes`, so this task has the lock.
+        """Wait for the earlier commits. A commit that is called by the `writes` of another one does not wait,
+        because that one may be waiting for it."""
+        outer = _enclosing.get()
+        if self._holder in outer:
             yield
             return
-        self.tasks.add(task)
+        self.pending += 1
         try:
             async with self._lock:
-                yield
+                self._holder = object()
+                _enclosing.set((*outer, self._holder))
+                try:
+                    yield
+                finally:
+                    self._holder = None
+                    _enclosing.set(outer)
         finally:
-            self.tasks.remove(task)
+            self.pending -= 1
 
 
 class Changes:
@@ -219,7 +233,7 @@ class Changes:
         self, id: str, round: int, writes: Writes, watches: tuple[str | bytes, ...]
     ) -> bool:
         if self._commits is None or self._commits.loop is not asyncio.get_running_loop():
-            if self._commits is not None and self._commits.tasks:
+            if self._commits is not None and self._commits.pending:
                 # Their loop may never run again, so their changes have to come again.
                 self._start_again()
             self._commits = _Commits()
