@@ -268,7 +268,7 @@ def merged(
     warn: Callable[[str], object] = lambda text: None,
 ) -> dict[str, Any]:
     """The values from all sources, without defaults. Raises BadRequest for unknown settings. Calls `warn` if
-    an empty variable cancels a vital setting of the file: templates make such variables of missing values."""
+    an empty variable cancels a vital setting of the file, as happens when a template lacks a value."""
     values = _from_file(expanded(file)) if file else {}
     in_file = dict(values)
     variables = _from_environment(dict(os.environ if environment is None else environment))

@@ -110,8 +110,8 @@ async def find_others(driver: Driver, join: str) -> None:
 
 async def _is_foreign(admin: str, status: dict[str, Any], member: Member) -> bool:
     """Whether the node at `admin`, which has this status, is known to belong to another cluster. Most
-    clusters have the default name, so that tells few apart. The nodes' directories do. Where there are none
-    to compare, as with older releases, other founders still reveal some."""
+    clusters have the default name, so this also compares the random numbers of the nodes' directories. If
+    there are none to compare, as with older releases, it compares the founders."""
     if status["cluster_id"] != member.config.cluster_id:
         return True
     directories = member.directories()

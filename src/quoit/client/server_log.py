@@ -16,10 +16,10 @@ audit_not_written chronicle_failed chronicle_not_written command_failed copy_use
 damage_not_noted damage_note_unreadable data_lost disk_answers disk_full disk_hangs disk_has_room
 engine_damaged engine_files_repaired engine_rebuilt engine_salvage engine_salvaged engine_set_aside
 io_uring_failed log_damaged loss_note_unreadable no_spare_copies node_failed nodes_not_saved not_audited
-not_erased not_saved not_sealed older_data_damaged recovered slow_disk was_busy was_frozen writes_given_up
+not_erased not_saved not_sealed older_data_damaged recovered slow_disk was_busy was_frozen
 """
-"""What releases have logged that wrote no `_HEAD`, so new events do not belong here. The form of a line would
-not suffice, because many programs use structlog."""
+"""The events of the releases that did not write `_HEAD`. Do not add new ones. The format of a line would not
+identify our logs, because many programs use structlog."""
 _OLD_STARTS = (
     rb'\{(.*, )?"event": "(%b)", "level": "(warning|error)", "timestamp": "[-\dT:.]+Z"'
     % b"|".join(_OLD_EVENTS.split()),

@@ -1,4 +1,4 @@
-"""Finds those of many subscriptions that may concern a name, without looking at all of them."""
+"""An index by prefix. It finds the subscriptions that may match a name without scanning all of them."""
 
 from collections.abc import Hashable
 from typing import Generic, TypeVar
