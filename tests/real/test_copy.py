@@ -617,6 +617,21 @@ def test_a_repair_that_changes_another_key_of_the_target_is_noticed(old, new, fo
     assert tally.conflicts == 1
 
 
+def test_what_a_pass_over_all_keys_writes_is_not_idle_time(old, new, follow, monkeypatch):
+    old.play("SET a 1")
+    rounds = []
+
+    def cuts_over(script, written, backlog):
+        rounds.append(written)
+        if len(rounds) == 1:
+            old.play("FLUSHALL")
+        return new.call("GET", "a") is None
+
+    monkeypatch.setattr(Script, "cuts_over", cuts_over)
+    follow(old.url, new.url)
+    assert rounds[-1] == 1
+
+
 def test_a_conflict_that_arises_during_the_comparison_is_reported(old, new, follow, monkeypatch):
     new.play("SET a theirs")
     everything = Copier.everything

@@ -35,7 +35,7 @@ class Operator(Protocol):
         """A pass begins. The function takes the part that is done, and its bytes."""
 
     def cuts_over(self, written: int, backlog: int) -> bool:
-        """Whether to stop following, after a round that has written so many keys."""
+        """Whether to stop following, after so many keys were written since the last call."""
 
 
 def move(
@@ -219,9 +219,10 @@ class _Work:
     def __init__(self, copier: Copier, operator: Operator) -> None:
         self._copier, self._operator = copier, operator
 
-    def copy(self, changes: Changes | None = None) -> None:
-        """Copy everything, and again for as long as changes are lost meanwhile."""
-        is_complete = False
+    def copy(self, changes: Changes | None = None) -> int:
+        """Copy everything, and again for as long as changes are lost meanwhile. Returns how many keys the
+        passes have written."""
+        is_complete, written = False, 0
         while not is_complete:
             is_complete, tally = True, Tally()
             with self._operator.showing("copying") as progress:
@@ -229,10 +230,12 @@ class _Work:
                     progress(part, tally.size)
                     if changes and changes.backlog() > COPY_CHANGED_KEYS_MAX // 4:
                         is_complete &= self._round(changes, Tally())
+            written += tally.written
         self._operator.say(f"copied: {tally.written:,} written, of {tally.keys:,} in the source")
         # The comparison will not know why a write has failed, and comes when the clients have stopped.
         for example in tally.examples:
             self._operator.say(f"not copied: {example}")
+        return written
 
     def follow(self, changes: Changes) -> Tally:
         """Copy everything and then what changes, until the operator cuts over. Compare at the end."""
@@ -241,12 +244,11 @@ class _Work:
         libraries_s = 0.0
         while True:
             tally = Tally()
-            if not self._round(changes, tally):
+            while not self._round(changes, tally):
                 self._operator.say(
                     "the source was flushed, or changes were missed; passing over all keys"
                 )
-                self.copy(changes)
-                continue
+                tally.written += self.copy(changes)
             if time.monotonic() >= libraries_s:
                 self._copier.libraries(tally)
                 libraries_s = time.monotonic() + _LIBRARIES_S
