@@ -152,4 +152,15 @@ HISTORY_MUTANTS = [
         test="tests/unit/node/test_history.py::"
         "test_a_base_is_not_kept_if_another_past_has_the_same_moments",
     ),
+    Mutant(
+        id="xHM14",
+        what="a copy does not notice that its target has lost data during the last pass",
+        module="quoit.copying.move",
+        function="_Work._last_pass",
+        old="self._copier.target_may_have_lost_data()",
+        new="False",
+        checks="PAST",
+        test="tests/real/test_copy_target.py::"
+        "test_a_target_that_loses_its_data_during_the_last_pass_is_compared_again",
+    ),
 ]

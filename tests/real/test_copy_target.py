@@ -1,11 +1,12 @@
 """`quoit copy` into a target that clients are using."""
 
 import pytest
+import redis
 
 from quoit.copying import copier, guarding
 from quoit.copying.store import Store
 from tests.compare.real import FAR_S
-from tests.real.nodes import sure
+from tests.real.nodes import sure, until
 from tests.real.test_copy import (  # noqa: F401  (fixtures)
     CONTRACT,
     copy,
@@ -17,6 +18,7 @@ from tests.real.test_copy import (  # noqa: F401  (fixtures)
     small_pieces,
     snapshot,
     state,
+    then,
     unusual,
 )
 
@@ -209,3 +211,20 @@ def test_a_full_redis_gets_no_more_collections(new, unusual):
         patch.setattr(Store, "call", fill_after_the_test_of_the_target)
         assert copy(new.url, unusual.url) != 0
     assert unusual.call("DBSIZE") == 0
+
+
+def test_a_target_that_loses_its_data_during_the_last_pass_is_compared_again(
+    old, then, follow, monkeypatch, tmp_path
+):
+    old.play("SET early 1 | SELECT 1 | SET late 1")
+    keys = copier.Copier.keys
+
+    def keys_and_a_loss(self, db, *more):
+        if self.verifies and db == 1 and not (tmp_path / "away").exists():
+            (tmp_path / "then").rename(tmp_path / "away")
+            until(lambda: sure(lambda: then.call("DBSIZE"), (redis.RedisError,)) == 0, "it is new")
+        keys(self, db, *more)
+
+    monkeypatch.setattr(copier.Copier, "keys", keys_and_a_loss)
+    tally, _ = follow(old.url, then.url, lambda: None)
+    assert tally.examples == ["'early' in database 0: the target lacks it"]

@@ -162,6 +162,10 @@ class Copier:
         """Whether a write to the target may have deleted other keys there."""
         return patiently(self._target.has_evicted)
 
+    def target_may_have_lost_data(self) -> bool:
+        """Whether the target has restarted or was replaced since the copy began."""
+        return patiently(self._target.may_have_lost_data)
+
     def _there(self, db: int) -> int:
         return self._only[1] if self._only else db
 

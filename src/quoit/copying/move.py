@@ -286,6 +286,15 @@ class _Work:
         return tally
 
     def _last_pass(self) -> Tally:
+        tally = self._pass()
+        # The target may no longer have the keys that were compared first.
+        if self._copier.target_may_have_lost_data():
+            self._copier.writes = False
+            repaired, tally = tally.written, self._pass()
+            tally.written = repaired
+        return tally
+
+    def _pass(self) -> Tally:
         tally = Tally()
         with self._operator.showing("comparing") as progress:
             for part in self._copier.everything(tally):
