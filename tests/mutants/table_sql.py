@@ -239,4 +239,14 @@ SQL_MUTANTS = [
         checks="test",
         test="tests/sql/test_counters.py::test_setting_the_counter_does_not_revive_a_deleted_database",
     ),
+    Mutant(
+        id="xSQLo1",
+        what="the shell ends before the file of .output has its last rows",
+        module="quoit.cli.sql_shell",
+        function="SqlShell.run",
+        old='self.command_output(["stdout"])',
+        new="pass",
+        checks="test",
+        test="tests/unit/cli/test_sql.py::test_the_shell_has_written_its_output_file_when_it_ends",
+    ),
 ]

@@ -59,10 +59,7 @@ def shell(
         # A script must not go on after an error, and perhaps commit half of a transaction.
         lines.bail = bool(sql) or not lines.interactive
         try:
-            for statements in sql or ():
-                lines.process_complete_line(statements)  # type: ignore[no-untyped-call]
-            if not sql:
-                lines.cmdloop(f"{name}: .help lists the commands\n")  # type: ignore[no-untyped-call]
+            lines.run(sql or [])
         except (sqlite3.Error, redis.RedisError, SqlShell.Error, OSError, ValueError) as error:
             if sql:
                 fail(FAILED, "FAILED", str(error))

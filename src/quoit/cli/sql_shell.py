@@ -40,6 +40,17 @@ class SqlShell(Shell):
         self.history_file = "~/.quoit_sql_history"
         self._ends = False
 
+    def run(self, given: list[str]) -> None:
+        """Run these statements and commands, or else those of standard input."""
+        try:
+            for statements in given:
+                self.process_complete_line(statements)  # type: ignore[no-untyped-call]
+            if not given:
+                self.cmdloop(f"{self.dbfilename}: .help lists the commands\n")  # type: ignore[no-untyped-call]
+        finally:
+            # This closes the file of `.output`, whose buffer would be lost at the end of the process.
+            self.command_output(["stdout"])
+
     def get_line(self, prompt: str = "") -> str | None:
         """The next line, or None at the end. As in `sqlite3`, a script may begin with a byte order mark, and
         its last statement needs no semicolon."""

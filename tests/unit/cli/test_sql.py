@@ -272,3 +272,17 @@ def test_the_tab_key_completes_names_of_the_database(quoit_memory):
         assert SqlShell(connection, "shop").complete_sql("sel", "sel", 0, 3) == [
             "Sellers", "select", "self",
         ]  # fmt: skip
+
+
+def test_the_shell_has_written_its_output_file_when_it_ends(sql, tmp_path, monkeypatch):
+    pytest.importorskip("apsw")
+    from quoit.cli.sql_shell import SqlShell
+
+    # At the end of a process, nothing collects the shell in an order that saves the buffers.
+    shells, begin = [], SqlShell.__init__
+    monkeypatch.setattr(SqlShell, "__init__", lambda *given: shells.append(given) or begin(*given))
+    for end in ([], ["select nothing_"]):
+        sql("shop", f".output {tmp_path}/out", "select 5", *end)
+        assert (tmp_path / "out").read_text() == "5\n"
+    if os.path.exists("/dev/full"):
+        assert sql("shop", ".output /dev/full", "select 5") == 1
