@@ -60,6 +60,9 @@ def shell(
         lines.bail = bool(sql) or not lines.interactive
         try:
             lines.run(sql or [])
+        except SystemExit as end:  # from `.quit` or `.exit`
+            if isinstance(end.code, int) and end.code:
+                raise typer.Exit(end.code) from None
         except (sqlite3.Error, redis.RedisError, SqlShell.Error, OSError, ValueError) as error:
             if sql:
                 fail(FAILED, "FAILED", str(error))

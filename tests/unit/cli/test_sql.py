@@ -281,8 +281,16 @@ def test_the_shell_has_written_its_output_file_when_it_ends(sql, tmp_path, monke
     # At the end of a process, nothing collects the shell in an order that saves the buffers.
     shells, begin = [], SqlShell.__init__
     monkeypatch.setattr(SqlShell, "__init__", lambda *given: shells.append(given) or begin(*given))
-    for end in ([], ["select nothing_"]):
+    for end in ([], [".quit"], ["select nothing_"]):
         sql("shop", f".output {tmp_path}/out", "select 5", *end)
         assert (tmp_path / "out").read_text() == "5\n"
     if os.path.exists("/dev/full"):
         assert sql("shop", ".output /dev/full", "select 5") == 1
+
+
+def test_a_script_that_quits_without_a_commit_has_failed(sql, capsys, monkeypatch):
+    pytest.importorskip("apsw")
+    monkeypatch.setattr("sys.stdin", io.StringIO("begin;\ncreate table t(x);\n.quit\n"))
+    assert sql("shop") == sql("shop", "begin", "create table t(x)", ".exit") == 1
+    assert capsys.readouterr().err.count("rolled back") == 2
+    assert (sql("shop", ".quit", "select nothing_"), sql("shop", ".exit 9")) == (0, 9)
