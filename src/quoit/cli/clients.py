@@ -4,7 +4,9 @@ they give up after a few seconds."""
 import os
 import re
 import socket
+import sys
 from contextlib import suppress
+from functools import cache
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -16,7 +18,7 @@ from quoit.cli.admin_client import is_here, look_here
 from quoit.cli.credentials import HOW_TO_TRUST, known
 from quoit.cli.password import password_from_environment, user_from_environment
 from quoit.client.nodes import TlsNodeConnection
-from quoit.client.place import NODES, parse
+from quoit.client.place import NODES, PORT, parse
 from quoit.client.pool import Pool
 from quoit.runtime.tls import NEEDS_TLS
 
@@ -42,7 +44,7 @@ def connect_url(url: str) -> redis.Redis:
     """A client of the node at `redis://[:PASSWORD@]HOST:PORT/DB`. If the URL has no password, the client
     takes it from the environment. Raises ValueError if the URL is invalid, and PermissionError if the
     password or the authority cannot be read. It uses TLS by the rules of admin_client.py. Of several
-    hosts, it takes the first that accepts a connection."""
+    hosts, it takes the first that accepts a connection. `_usual_port` replaces a missing port."""
     url, verified = _with_tls(_of_one_host(url))
     parts = urlsplit(url)
     given = known.login if parts.scheme == "rediss" else password_from_environment
@@ -90,12 +92,27 @@ def connect_carefully(url: str) -> redis.Redis:
 
 
 def _of_one_host(url: str) -> str:
-    found = re.fullmatch(r"(\w+://(?:[^/?]*@)?)([^/?@]*,[^/?@]*)([/?].*)?", url, re.DOTALL)
+    """The URL with one host and its port."""
+    found = re.fullmatch(r"((?i:rediss?)://(?:[^/?]*@)?)([^/?@]+)([/?].*)?", url, re.DOTALL)
     if found is None:
         return url
-    hosts = parse(url).hosts
-    host, port = next((one for one in hosts if _accepts(*one)), hosts[0])
+    if "," in found[2]:
+        hosts = parse(url).hosts
+        host, port = next((one for one in hosts if _accepts(*one)), hosts[0])
+    elif (parts := urlsplit(url)).hostname and parts.port is None:
+        host, port = parts.hostname, _usual_port(parts.hostname)
+    else:
+        return url
     return f"{found[1]}{f'[{host}]' if ':' in host else host}:{port}{found[3] or ''}"
+
+
+@cache
+def _usual_port(host: str) -> int:
+    """quoit's port, as for `quoit.connect`; but that of Redis, with a warning, if only that one is open."""
+    if _accepts(host, PORT) or not _accepts(host, _REDIS_PORT):
+        return PORT
+    print(f"quoit: nothing answers at port {PORT} of {host}; using {_REDIS_PORT}", file=sys.stderr)
+    return _REDIS_PORT
 
 
 def _accepts(host: str, port: int) -> bool:
