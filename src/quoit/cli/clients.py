@@ -29,6 +29,8 @@ ANSWER_S = 8.0
 CONNECT_S = 2.0
 _REDIS_PORT = 6379
 """Where redis-py connects if a URL has no port."""
+_OF_PROGRAMS = ("max_age", "decode_responses")
+"""Options that the URL of a program may have. Commands ignore them, because they need current bytes."""
 _ESCAPED = re.compile("[\udc80-\udcff]")
 """How Python represents the bytes that it could not decode."""
 
@@ -61,9 +63,8 @@ def connect_url(url: str) -> redis.Redis:
         socket_connect_timeout=CONNECT_S,
         retry=_never(),
     )
-    # The URL may be that of a program, with options that only `quoit.connect` knows or that commands
-    # cannot use.
-    for name in ("wait", "max_age", "decode_responses"):
+    # Only `quoit.connect` knows `wait`.
+    for name in ("wait", *_OF_PROGRAMS):
         found.connection_pool.connection_kwargs.pop(name, None)
     if verified:
         found.connection_pool.connection_class = _Verified
@@ -73,12 +74,14 @@ def connect_url(url: str) -> redis.Redis:
 def connect_carefully(url: str) -> redis.Redis:
     """Like `connect_url`, for any store and for long work: as with `quoit.connect`, the client goes on if a
     node dies, and each write takes effect once."""
+    address, _, query = url.partition("?")
+    query = "&".join(one for one in query.split("&") if one.partition("=")[0] not in _OF_PROGRAMS)
+    url = f"{address}?{query}" if query else address
     place = parse(url)
     if place.kind != NODES:
         return Pool.client(url)
     host, port = next((one for one in place.hosts if _accepts(*one)), place.hosts[0])
     scheme, _, rest = url.partition(":")
-    query = urlsplit(url).query
     probed, verified = _with_tls(
         f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}?{query}"
     )

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from quoit.cli import clients
-from quoit.cli.clients import connect_url
+from quoit.cli.clients import connect_carefully, connect_url
 
 
 @pytest.fixture(autouse=True)
@@ -38,3 +38,10 @@ def test_a_host_without_a_port_means_quoit_before_redis(
     for _ in range(2):
         assert connect_url(url).connection_pool.connection_kwargs["port"] == chosen
     assert capsys.readouterr().err.count("6379") == (url == "redis://other")
+
+
+@pytest.mark.parametrize("store", ["redis://one:1,two:1/3", "file:unused"])
+def test_long_work_ignores_the_options_of_programs(store: str) -> None:
+    pool = connect_carefully(f"{store}?decode_responses=1&db=3&max_age=5").connection_pool
+    options = pool.connection_kwargs
+    assert options["db"] == 3 and not {"decode_responses", "max_age"} & set(options)
