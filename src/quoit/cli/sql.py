@@ -14,6 +14,7 @@ import redis
 import typer
 
 from quoit.backup.place import sync
+from quoit.cli.clients import as_typed
 from quoit.cli.cluster_client import size
 from quoit.cli.progress import showing
 from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
@@ -91,7 +92,7 @@ def import_(
             length = os.fstat(source.fileno()).st_size
             pieces = iter(partial(source.read, PIECE_BYTES), b"")
             version = upload(
-                server.client, name, ANY_VERSION if replace else 0, pieces,
+                server.client, as_typed(name), ANY_VERSION if replace else 0, pieces,
                 lambda done: show(done / length, done),
             )  # fmt: skip
     except (Unsuitable, OSError) as error:
@@ -135,7 +136,7 @@ def export(
                     # If all went to the disk at the end, a node on this machine would have to wait for that.
                     os.fdatasync(target.fileno())
 
-                version = download(server.client, name, target, arrived)
+                version = download(server.client, as_typed(name), target, arrived)
                 target.flush()
                 os.fsync(target.fileno())
             if not version:

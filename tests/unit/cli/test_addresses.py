@@ -1,12 +1,15 @@
 """Commands understand the address of a store as programs do."""
 
 from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
 from quoit.cli import clients
 from quoit.cli.clients import connect_carefully, connect_url
+from quoit.cli.main import dispatch
 
 
 @pytest.fixture(autouse=True)
@@ -45,3 +48,13 @@ def test_long_work_ignores_the_options_of_programs(store: str) -> None:
     pool = connect_carefully(f"{store}?decode_responses=1&db=3&max_age=5").connection_pool
     options = pool.connection_kwargs
     assert options["db"] == 3 and not {"decode_responses", "max_age"} & set(options)
+
+
+def test_the_name_of_a_database_need_not_be_utf8(quoit_memory: Any, tmp_path: Path) -> None:
+    pytest.importorskip("apsw")
+    file, url = str(tmp_path / "file"), ["--url", quoit_memory.url]
+    assert dispatch(["sql", "shop", "create table t(x)", *url]) == 0
+    assert dispatch(["sql", "export", "shop", file, *url]) == 0
+    assert dispatch(["sql", "import", "a\udcff", file, *url]) == 0
+    assert dispatch(["sql", "export", "a\udcff", file, "--replace", "--json", *url]) == 0
+    assert quoit_memory.client().get(b"a\xff") == Path(file).read_bytes()
