@@ -86,8 +86,9 @@ class Server:
             try:
                 return call(self.client, *map(as_typed, words))
             except (TypeError, ValueError) as error:
-                # redis-py looks at the options of a URL only when it connects.
-                self._bad_url(error)
+                self._check_url()
+                fail(FAILED, "MAYBE_APPLIED", f"{words[0]} may have taken effect, but failed: {error!r}",
+                     as_json=self.as_json)  # fmt: skip
             except redis.AuthenticationError:
                 if not (node := self._own_node()):
                     raise
@@ -111,6 +112,15 @@ class Server:
             fail(CONNECT, "CANNOT_CONNECT", f"no answer from {without_password(self.url)}: {error}",
                  "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
                  as_json=self.as_json)  # fmt: skip
+
+    def _check_url(self) -> None:
+        """End the command if redis-py refuses the options of the URL, which it does only when it connects."""
+        try:
+            call(self.client, "PING")
+        except (TypeError, ValueError) as error:
+            self._bad_url(error)
+        except redis.RedisError:
+            return
 
     def _bad_url(self, error: Exception) -> NoReturn:
         shown = without_password(self.url)

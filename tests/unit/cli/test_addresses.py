@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from quoit.cli import clients
+from quoit.cli import clients, server
 from quoit.cli.clients import connect_carefully, connect_url
 from quoit.cli.main import dispatch
 
@@ -58,3 +58,19 @@ def test_the_name_of_a_database_need_not_be_utf8(quoit_memory: Any, tmp_path: Pa
     assert dispatch(["sql", "import", "a\udcff", file, *url]) == 0
     assert dispatch(["sql", "export", "a\udcff", file, "--replace", "--json", *url]) == 0
     assert quoit_memory.client().get(b"a\xff") == Path(file).read_bytes()
+
+
+@pytest.mark.parametrize("error", [ValueError, TypeError])
+def test_a_reply_that_cannot_be_read_is_not_the_fault_of_the_address(
+    error: type[Exception], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Wrong usage would mean that nothing was sent."""
+
+    def answer(name: str, *_: Any) -> None:
+        if name != "PING":
+            raise error("odd reply")
+
+    monkeypatch.setattr(server, "connect_url", lambda url: Mock(execute_command=answer))
+    assert dispatch(["kv", "del", "k", "--url", "unix:///unused"]) == 1
+    said = capsys.readouterr().err
+    assert "odd reply" in said and "may have" in said and "not an address" not in said
