@@ -172,8 +172,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         text += f" At the last start, {status['mended']}. Check the disk."
     if status.get("job"):
         text += f" Under way: {status['job']}."
-    well = not (headless or record_lost or damaged or late or full or status.get("rebuilding"))
-    return well and live == len(peers), text
+    troubles = (record_lost, damaged, late, full, status.get("rebuilding"), status.get("lost"))
+    return writable and not any(troubles) and live == len(peers), text
 
 
 def idle_nodes(status: dict[str, Any]) -> list[str]:

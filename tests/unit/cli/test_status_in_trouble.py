@@ -85,3 +85,19 @@ def test_the_console_advises_to_free_a_disk_that_is_almost_full() -> None:
     said = subprocess.check_output(["node", "--input-type=module"], input=(model + show).encode())
     truth = json.loads(said)
     assert (truth["level"], truth["advice"]) == ("warn", "Free some disk space on n3.")
+
+
+def test_lost_keys_fail_the_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    found = {**_status("live"), "lost": "keys in the slots 5-9"}
+    monkeypatch.setattr(status, "fetch_status", lambda admin: found)
+    monkeypatch.setattr(status, "idle_nodes", lambda found: [])
+    assert status.main(["--json"]) == 0
+    assert status.main(["--json", "--check"]) == 6
+
+
+def test_a_cluster_that_accepts_no_writes_is_not_healthy() -> None:
+    """A removed node is not listed any more, but it is a voter until it has been replaced."""
+    found = {**_status("live", "live"), "consensus": "raft/all"}
+    found["shards"][0]["replicas"].append(3)
+    healthy, text = status.sentence(found)
+    assert "accept no writes" in text and not healthy
