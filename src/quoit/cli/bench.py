@@ -14,7 +14,7 @@ import typer
 from quoit.cli.clients import connect_url
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.server import Server
-from quoit.cli.shared import AUTH, USAGE, fail, new_app, print_json, run_app
+from quoit.cli.shared import AUTH, FAILED, USAGE, fail, new_app, print_json, run_app
 
 __all__ = ["main"]
 
@@ -44,13 +44,17 @@ def bench(
     rows = [_phase(name, url, clients, pipeline, seconds, size) for name in ("SET", "GET")]
     if json:
         print_json("Bench", rows)
-        return
-    print(f"{clients} clients x {pipeline} in flight, {size}-byte values, {seconds:g} s each")
+    else:
+        print(f"{clients} clients x {pipeline} in flight, {size}-byte values, {seconds:g} s each")
+        for row in rows:
+            print(
+                f"{row['command']:<4} {row['per_second']:>10,.0f}/s   batch of {pipeline}: "
+                f"p50 {row['p50_ms']:.2f} ms   p99 {row['p99_ms']:.2f} ms   errors {row['errors']}"
+            )
     for row in rows:
-        print(
-            f"{row['command']:<4} {row['per_second']:>10,.0f}/s   batch of {pipeline}: "
-            f"p50 {row['p50_ms']:.2f} ms   p99 {row['p99_ms']:.2f} ms   errors {row['errors']}"
-        )
+        if not row["per_second"]:
+            fail(FAILED, "FAILED", f"no {row['command']} has succeeded", str(row["last_error"]),
+                 as_json=json)  # fmt: skip
 
 
 def _phase(
@@ -58,12 +62,14 @@ def _phase(
 ) -> dict[str, float | str]:
     times: list[float] = []
     counts = {"done": 0, "errors": 0}
+    last_error = ""
     lock = threading.Lock()
     stop = threading.Event()
     end = time.monotonic() + seconds
     value = b"x" * size
 
     def work(number: int) -> None:
+        nonlocal last_error
         client = connect_url(url)
         step, done, errors = number * 7919, 0, 0
         mine: list[float] = []
@@ -79,11 +85,13 @@ def _phase(
             began = time.perf_counter()
             try:
                 results = pipe.execute(raise_on_error=False)
-                failed = sum(isinstance(one, Exception) for one in results)
-                done += len(results) - failed
-                errors += failed
-            except redis.RedisError:
-                errors += depth
+            except redis.RedisError as error:
+                results = [error] * depth
+            failed = [one for one in results if isinstance(one, Exception)]
+            done += len(results) - len(failed)
+            errors += len(failed)
+            if failed:
+                last_error = str(failed[-1])
             mine.append((time.perf_counter() - began) * 1000)
         with lock:
             times.extend(mine)
@@ -103,7 +111,7 @@ def _phase(
     points = statistics.quantiles(times, n=100) if len(times) > 1 else [0.0] * 99
     return {
         "command": name, "per_second": counts["done"] / took, "p50_ms": points[49],
-        "p99_ms": points[98], "errors": counts["errors"],
+        "p99_ms": points[98], "errors": counts["errors"], "last_error": last_error,
     }  # fmt: skip
 
 

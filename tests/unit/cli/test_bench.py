@@ -1,12 +1,14 @@
 """How `quoit bench` ends."""
 
 import threading
+from itertools import count, repeat
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
+import redis
 
-from quoit.cli import bench
+from quoit.cli import bench, server
 
 
 def test_ctrl_c_ends_the_load(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -39,3 +41,25 @@ def test_ctrl_c_ends_the_load(monkeypatch: pytest.MonkeyPatch) -> None:
         for thread in clients:
             join(thread)
     assert len(clients) == 2 and not client.pipeline.called
+
+
+@pytest.mark.parametrize(
+    ("replies", "code"),
+    [
+        ([redis.ResponseError("no room")], 1),
+        (redis.ConnectionError("no room"), 1),
+        ([redis.ResponseError("no room"), True], 0),
+    ],
+)
+def test_a_run_in_which_no_command_succeeds_has_failed(
+    replies: Any, code: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    client, clock = Mock(), Mock(perf_counter=lambda: 0.0)
+    client.pipeline().execute.side_effect = repeat(replies)
+    clock.monotonic.side_effect = count()
+    monkeypatch.setattr(bench, "time", clock)
+    monkeypatch.setattr(bench, "connect_url", lambda url: client)
+    monkeypatch.setattr(server, "connect_url", lambda url: client)
+    assert bench.main(["--clients", "1", "--seconds", "5", "--url", "unix:///unused"]) == code
+    told = capsys.readouterr()
+    assert "errors" in told.out and ("no room" in told.err) == bool(code)
