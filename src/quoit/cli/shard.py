@@ -22,6 +22,7 @@ from quoit.cli.shared import (
     print_json,
     run_app,
 )
+from quoit.cluster.naming import number_of
 
 __all__ = ["main"]
 
@@ -291,14 +292,13 @@ def _shard(status: dict[str, Any], shard: int, as_json: bool) -> dict[str, Any]:
 
 
 def _node(status: dict[str, Any], text: str, as_json: bool) -> int:
-    peers = status["peers"]
-    fitting = [one for one in peers if text in (one["name"], str(one["id"]))]
-    found = max(fitting, key=lambda one: one["name"] == text, default=None)
-    if found is None:
-        known = ", ".join(peer["name"] for peer in peers)
+    names = _names(status)
+    found = number_of(text, names)
+    if not found:
+        known = ", ".join(names.values())
         fail(NOT_FOUND, "NO_SUCH_NODE", f"there is no node {text!r}; there are: {known}",
              "quoit serve --join ADMIN starts another one", as_json=as_json)  # fmt: skip
-    return int(found["id"])
+    return found
 
 
 def _names(status: dict[str, Any]) -> dict[int, str]:

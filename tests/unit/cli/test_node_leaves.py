@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable, Iterator
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -15,8 +16,9 @@ from quoit.cli.config import load
 from quoit.cli.main import dispatch
 from quoit.cluster.changes import SetState
 from quoit.cluster.member import Member
-from quoit.cluster.state import DRAINING, ClusterState
+from quoit.cluster.state import DRAINING, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.health import find_node
+from quoit.gateways.admin.nodes import find_record
 from tests.unit.cli.served import Served
 
 
@@ -239,3 +241,16 @@ def test_a_node_whose_name_is_the_number_of_another_one_is_not_mistaken(
     assert ask(admin, path.removesuffix("/drain"))["record"]["id"] == 2
     assert shard_module._node(ask(admin, "/v1/status"), "1", False) == 2
     assert find_node(served.cluster.members[4].status(), "1") == 2
+
+
+def test_a_name_does_not_become_a_number_when_its_node_is_removed() -> None:
+    """Otherwise a decommission that is repeated would remove a second node."""
+    place = {"host": "h", "peer_port": 1, "resp_port": 2, "admin_port": 3}
+    nodes = (
+        NodeRecord(id=1, name="0", **place),
+        NodeRecord(id=2, name="1", state=REMOVED, **place),
+        NodeRecord(id=3, name="x", **place),
+        NodeRecord(id=4, name="x", state=REMOVED, **place),
+    )
+    found = [find_record(Mock(), ClusterState(nodes=nodes), word).id for word in "10x4"]
+    assert found == [2, 1, 3, 4]

@@ -4,6 +4,7 @@ All results are the view of one node: a voter counts while it is connected to th
 shard's leader says that it is behind. The node's own replica must not be damaged or incomplete."""
 
 from quoit.base.slots import META_SHARD
+from quoit.cluster.naming import number_of
 from quoit.cluster.status import NodeStatus, ShardStatus
 from quoit.quorum.members import quorums
 
@@ -29,9 +30,7 @@ def shard_name(shard: int) -> str:
 
 def find_node(status: NodeStatus, name: str) -> int:
     """The number of the node with this name or number, or 0 if there is none."""
-    named = [peer.id for peer in status.peers if peer.name == name]
-    numbered = [peer.id for peer in status.peers if str(peer.id) == name]
-    return (named or numbered or [0])[0]
+    return number_of(name, {peer.id: peer.name for peer in status.peers})
 
 
 def readiness(status: NodeStatus, stopping: bool) -> dict[str, bool]:

@@ -20,6 +20,7 @@ from aiohttp import web
 
 from quoit.cluster.changes import AddToken, Join, Plain, SetNode, SetSettings, SetState
 from quoit.cluster.member import Member
+from quoit.cluster.naming import number_of
 from quoit.cluster.state import (
     DEAD,
     DECOMMISSIONING,
@@ -179,13 +180,13 @@ def _view(status: NodeStatus, record: NodeRecord) -> NodeView:
 
 
 def find_record(member: Member, state: ClusterState, name: str) -> NodeRecord:
-    """The node with this name or number, preferably one that was not removed. A founder's name may be the
-    number of another node, and then the name counts. Raises Wrong if there is none."""
+    """The node with this name or number, even a removed one. Of nodes with the same name, it prefers one that
+    was not removed, and then the newest. Raises Wrong if there is none."""
     if not state.nodes:
         raise Wrong(no_record(member))
-    found = [node for node in state.nodes if name in (node.name, str(node.id))]
-    if found:
-        return max(found, key=lambda node: (node.state != REMOVED, node.name == name, node.id))
+    nodes = sorted(state.nodes, key=lambda node: (node.state == REMOVED, -node.id))
+    if found := state.node(number_of(name, {node.id: node.name for node in nodes})):
+        return found
     known = ", ".join(node.name for node in state.nodes if node.state != REMOVED)
     raise Wrong(error(404, "NO_SUCH_NODE", f"there is no node {name!r}; there are: {known}"))
 

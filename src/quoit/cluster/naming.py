@@ -1,0 +1,13 @@
+"""Finds the node that an operator means."""
+
+from collections.abc import Mapping
+
+__all__ = ["number_of"]
+
+
+def number_of(word: str, names: Mapping[int, str]) -> int:
+    """The number of the node with this name or number, or 0 if there is none. A founder's name may be the
+    number of another node, and then the name counts. Of nodes with the same name, the first one counts."""
+    named = [number for number, name in names.items() if name == word]
+    numbered = [number for number in names if str(number) == word]
+    return (named or numbered or [0])[0]
