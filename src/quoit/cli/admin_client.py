@@ -199,9 +199,11 @@ def _error_of(data: bytes) -> dict[str, Any]:
 
 def fetch_status(admin: str, timeout_s: float = 2.0) -> dict[str, Any]:
     """The NodeStatus of the node at `admin` (`host:port`). Raises the same errors as `ask`, but OSError in
-    place of AdminError."""
+    place of AdminError, and PermissionError if the user lacks the right."""
     try:
         found: dict[str, Any] = ask(admin, "/v1/status", timeout_s=timeout_s)
     except AdminError as error:
+        if error.status == HTTPStatus.FORBIDDEN:
+            raise PermissionError(str(error)) from None
         raise OSError(f"{admin} answered {error.status}") from error
     return found

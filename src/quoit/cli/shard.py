@@ -258,13 +258,13 @@ def _show_plan(plan: dict[str, Any], names: dict[int, str], as_json: bool) -> No
 def _status(admin: str, as_json: bool) -> dict[str, Any]:
     try:
         return fetch_status(admin)
-    except PermissionError as error:
-        fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
     except (OSError, ValueError) as error:
         _no_answer(admin, error, as_json)
 
 
 def _no_answer(admin: str, error: Exception, as_json: bool) -> NoReturn:
+    if isinstance(error, PermissionError):
+        fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
     fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(admin)}: {error}",
          HOW_TO_REACH, as_json=as_json)  # fmt: skip
 

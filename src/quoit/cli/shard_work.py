@@ -30,13 +30,15 @@ def describe(step: list[Any], names: dict[int, str]) -> str:
 def ask_leader(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any]:
     """Find the shard's leader, starting at the node `admin`, and POST the operation `body` to it. Returns the
     leader's admin address and its response. Raises Refused, Unreachable, or PermissionError if the password
-    is wrong."""
+    is wrong or the user lacks the right."""
     at, why = admin, ""
     deadline = time.monotonic() + _PATIENCE_S
     while time.monotonic() < deadline:
         try:
             return at, ask(at, f"/v1/shards/{shard}/operations", body, 5.0)
         except AdminError as error:
+            if error.status == 403:
+                raise PermissionError(str(error)) from None
             if error.status not in (421, 503):
                 raise Refused(str(error)) from None
             why = str(error)

@@ -178,3 +178,17 @@ def test_the_directory_of_a_machine_leads_to_a_worker_that_runs(inner: str, tmp_
     assert server._node_in(str(tmp_path)) == f"file://{machine}/worker-2"
     (machine / "worker-3.ready").touch()
     assert server._node_in(str(tmp_path)) == f"file://{machine}/worker-3"
+
+
+@pytest.mark.parametrize("words", ["status", "top --once", "shard ls", "shard leader 0 --to n1"])
+def test_a_missing_right_has_its_exit_code(
+    words: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def answer(admin: str, path: str, *_: Any, **__: Any) -> tuple[int, bytes]:
+        if "leader" in words and path == "/v1/status":
+            return 200, b'{"shards": [{"id": 0}], "peers": [{"id": 1, "name": "n1"}]}'
+        return 403, b'{"error": {"code": "FORBIDDEN", "message": "this needs a rule"}}'
+
+    monkeypatch.setattr("quoit.cli.admin_client._request", answer)
+    assert dispatch([*words.split(), "--admin", "127.0.0.1:1"]) == 7
+    assert capsys.readouterr().err == "quoit: this needs a rule\n"
