@@ -15,7 +15,14 @@ _PATIENCE_S = 15.0
 
 
 class Refused(Exception):
-    """The leader refused the operation. The message says why."""
+    """The leader refused the operation. The message says why.
+
+    may_have_begun  whether an earlier attempt got no answer, so that it may be the cause of the refusal
+    """
+
+    def __init__(self, reason: str, *, may_have_begun: bool = False) -> None:
+        super().__init__(reason)
+        self.may_have_begun = may_have_begun
 
 
 class Unreachable(Exception):
@@ -31,7 +38,7 @@ def ask_leader(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any]:
     """Find the shard's leader, starting at the node `admin`, and POST the operation `body` to it. Returns the
     leader's admin address and its response. Raises Refused, Unreachable, or PermissionError if the password
     is wrong or the user lacks the right."""
-    at, why = admin, ""
+    at, why, unanswered = admin, "", False
     deadline = time.monotonic() + _PATIENCE_S
     while time.monotonic() < deadline:
         try:
@@ -40,7 +47,7 @@ def ask_leader(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any]:
             if error.status == 403:
                 raise PermissionError(str(error)) from None
             if error.status not in (421, 503):
-                raise Refused(str(error)) from None
+                raise Refused(str(error), may_have_begun=unanswered) from None
             why = str(error)
             at = str(error.more.get("admin", "")) or admin
             if error.status == 503 or error.more.get("leader") is None:
@@ -48,6 +55,7 @@ def ask_leader(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any]:
         except PermissionError:
             raise
         except OSError as error:
+            unanswered |= not isinstance(error, ConnectionRefusedError)
             why = f"{at} does not answer: {error}"
             at = admin
             time.sleep(_RETRY_S)
@@ -65,6 +73,7 @@ def carry_out(
         try:
             at, found = ask_leader(admin, shard, body)
         except Refused as error:
+            begun |= error.may_have_begun
             # The operation may have been complete before the leader changed, so that nothing is left to do.
             if begun and _is_reached(admin, shard, body):
                 return {"state": "done"}

@@ -10,6 +10,8 @@ import msgspec
 import pytest
 
 from quoit.base.errors import BadRequest
+from quoit.cli import shard_work
+from quoit.cli.admin_client import ask
 from quoit.cli.config import ServeConfig
 from quoit.cli.join import joined
 from quoit.cli.main import dispatch
@@ -195,3 +197,20 @@ def test_what_cannot_join_is_told_why(
         joined(msgspec.structs.replace(config, **changes))
     assert read_view(RealDisk(str(tmp_path))) is None
     assert len(served.cluster.members[1].cluster.state.nodes) == NODES
+
+
+def test_an_operation_whose_first_answer_is_lost_is_not_called_refused(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lost: list[Any] = []
+
+    def lose_one(*given: Any, **options: Any) -> Any:
+        answer = ask(*given, **options)
+        if not lost:
+            lost.append(answer)
+            raise TimeoutError
+        return answer
+
+    monkeypatch.setattr(shard_work, "ask", lose_one)
+    assert quoit("add-replica", "0", "n4", admin=served.admins[5]) == 0
+    assert served.voters(0) == {1, 2, 3, 4}
