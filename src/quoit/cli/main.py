@@ -127,13 +127,13 @@ def dispatch(argv: list[str]) -> int:
     if as_json and "--json" not in rest:
         # Everything after a `--` is an argument, so the flag goes before it.
         rest.insert(rest.index("--") if "--" in rest else len(rest), "--json")
+    code: int = 0
     try:
-        code: int = import_module(COMMANDS[name][0]).main(rest)
+        code = import_module(COMMANDS[name][0]).main(rest)
         sys.stdout.flush()
     except KeyboardInterrupt:
         return INTERRUPTED
     except BrokenPipeError:
         # The reader of a pipe, such as `head`, is done. Python must not flush anything into it at exit.
         sys.stdout = None
-        return 0
     return code

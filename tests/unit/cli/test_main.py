@@ -161,3 +161,13 @@ except SystemExit:
     said = " ".join(str(one is not None and one.fileno() == at) for at, one in enumerate(streams))
     os.write(int(os.environ["SAY"]), said.encode())
 """
+
+
+def test_a_closed_pipe_does_not_hide_a_failure(
+    seen: list[list[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def flush() -> None:
+        raise BrokenPipeError
+
+    monkeypatch.setattr(sys, "stdout", types.SimpleNamespace(flush=flush))
+    assert main.dispatch(["fake"]) == 5
