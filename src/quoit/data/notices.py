@@ -23,11 +23,9 @@ _CLASSES = {
     "string": "$", "bitmap": "$", "hyperloglog": "$", "list": "l", "set": "s", "hash": "h",
     "sorted-set": "z", "geo": "z", "stream": "t",
 }  # fmt: skip
-_GENERIC = frozenset(
-    (
-        "copy_to", "del", "expire", "move_from", "move_to", "persist", "rename_from", "rename_to", "restore",
-    )
-)  # fmt: skip
+"""Group of a command -> the flag for its events, if it is not `g`."""
+_OTHER_CLASSES = {"del": "g", "expire": "g", "persist": "g", "sortstore": "l"}
+"""Event -> its flag, whatever the group of the command is."""
 _EVENTS = {
     "BITOP": "set", "BITFIELD": "setbit", "DECR": "incrby", "DECRBY": "incrby", "GETSET": "set",
     "INCR": "incrby", "MSET": "set", "MSETNX": "set", "PFMERGE": "pfadd", "PSETEX": "set", "SETEX": "set",
@@ -176,7 +174,7 @@ def tell_expiry(context: Context, view: View, db: int, key: bytes, event: str) -
 
 def _tell(view: View, context: Context, db: int, key: bytes, event: str, kind: str) -> None:
     flags = context.notify
-    if ("g" if event in _GENERIC else kind) not in flags:
+    if _OTHER_CLASSES.get(event, kind) not in flags:
         return
     name = event.encode()
     messages = []

@@ -328,3 +328,11 @@ def test_a_read_deletes_only_as_many_expired_keys_as_it_has_room_for_with_their_
     shard.view.bytes_max = HEAD_BYTES_MAX + room
     assert [shard.tell("EXISTS a b c d e")[0] for _ in range(5)] == [b":0\r\n"] * 5
     assert not shard.live()
+
+
+@pytest.mark.parametrize(("flags", "wanted"), [("El", [b"sortstore b"]), ("Eg", [])])
+def test_sortstore_is_an_event_of_lists(flags, wanted):
+    shard = Told()
+    shard.runner.notify(flags)
+    shard.tell("RPUSH a 2 1")
+    assert shard.tell("SORT a STORE b")[1] == wanted
