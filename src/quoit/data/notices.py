@@ -30,8 +30,7 @@ _EVENTS = {
     "BITOP": "set", "BITFIELD": "setbit", "DECR": "incrby", "DECRBY": "incrby", "GETSET": "set",
     "INCR": "incrby", "MSET": "set", "MSETNX": "set", "PFMERGE": "pfadd", "PSETEX": "set", "SETEX": "set",
     "SETNX": "set", "LPUSHX": "lpush", "RPUSHX": "rpush", "BLPOP": "lpop", "BRPOP": "rpop", "HMSET": "hset",
-    "HSETNX": "hset", "HSETEX": "hset", "HGETDEL": "hdel", "HPEXPIRE": "hexpire", "HEXPIREAT": "hexpire",
-    "HPEXPIREAT": "hexpire", "HGETEX": "hexpire", "ZINCRBY": "zincr", "BZPOPMIN": "zpopmin",
+    "HSETNX": "hset", "HSETEX": "hset", "HGETDEL": "hdel", "ZINCRBY": "zincr", "BZPOPMIN": "zpopmin",
     "BZPOPMAX": "zpopmax", "GEOADD": "zadd", "PEXPIRE": "expire", "EXPIREAT": "expire",
     "PEXPIREAT": "expire", "SORT": "sortstore", "GEORADIUS": "georadiusstore",
     "GEORADIUSBYMEMBER": "georadiusstore",
@@ -47,6 +46,8 @@ _PUSH_FIRST = frozenset(("BLMOVE", "BRPOPLPUSH", "LMOVE", "RPOPLPUSH"))
 """Commands that tell what has happened to their second key first."""
 _ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 _TIMES = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
+_FIELD_TIMES = {"HEXPIRE": b"EX", "HPEXPIRE": b"PX", "HEXPIREAT": b"EXAT", "HPEXPIREAT": b"PXAT"}
+"""Command -> the option that has the same meaning as its time."""
 
 
 def parse_flags(text: str) -> str | None:
@@ -106,7 +107,7 @@ def _observed(
         if now == version or version & now & ABSENT:
             continue
         is_gone = bool(now & ABSENT)
-        for event in _events(spec, args, place, is_gone):
+        for event in _events(spec, args, place, is_gone, view.now_ms):
             _tell(view, context, db, key, event, _CLASSES.get(spec.group, "g"))
         if spec.name == "MOVE":
             _tell(view, context, int(args[2]), key, "move_to", "g")
@@ -126,14 +127,11 @@ def _target_db(args: list[bytes], db: int) -> int:
     return int(numbers[-1]) if numbers else db
 
 
-def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool) -> list[str]:
+def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool, now_ms: int) -> list[str]:
     """What a command has done to its key at this place. The key `is_gone` if it does not exist now."""
     name = spec.name
     if name in _ONLY_DELETE:
         return ["del"]
-    # This runs for each key, so it must not look at all arguments of an MSET.
-    options = args[3:] if name == "SET" else args[2:] if name == "GETEX" else []
-    words = {word.upper() for word in options}
     if name in _PAIRS:
         event = _PAIRS[name][min(place, 1)]
     elif name in ("LMOVE", "BLMOVE"):
@@ -151,19 +149,44 @@ def _events(spec: Spec, args: list[bytes], place: int, is_gone: bool) -> list[st
     elif name == "XGROUP":
         event = "xgroup-" + args[1].decode("latin-1").lower()
     elif name == "GETEX":
-        event = "persist" if b"PERSIST" in words else "expire"
-    elif name == "HGETEX" and args[2].upper() == b"PERSIST":
-        event = "hpersist"
+        event = "expire" if _time(args[2:]) else "persist"
+    elif name == "HGETEX":
+        time = _time(args[2:])
+        event = _field_event(*time, now_ms) if time else "hpersist"
+    elif name in _FIELD_TIMES:
+        event = _field_event(_FIELD_TIMES[name], args[2], now_ms)
     else:
         event = _EVENTS.get(name, name.lower())
     if is_gone and (event == "expire" or event.endswith("store") or name == "BITOP"):
         return ["del"]
     events = [event]
-    if name in ("SETEX", "PSETEX") or (name == "SET" and words & _TIMES):
+    if name in ("SETEX", "PSETEX") or (name == "SET" and _time(args[3:])):
         events.append("expire")
+    elif name == "HSETEX" and (time := _time(args[2:])):
+        events.append(_field_event(*time, now_ms))
     if is_gone and event not in ("rename_from", "move_from"):
         events.append("del")
     return events
+
+
+def _time(options: list[bytes]) -> tuple[bytes, bytes] | None:
+    """(EX, PX, EXAT or PXAT, its number) among the options of a command that has succeeded."""
+    rest = iter(options)
+    for word in rest:
+        option = word.upper()
+        if option in _TIMES:
+            return option, next(rest)
+        if option == b"FIELDS":
+            break
+        if option in (b"IFEQ", b"IFNE"):
+            next(rest)
+    return None
+
+
+def _field_event(option: bytes, number: bytes, now_ms: int) -> str:
+    """The event for fields that have got this expiry time. A time that has passed deletes them."""
+    time_ms = int(number) * (1 if option.startswith(b"P") else 1000)
+    return "hdel" if time_ms <= (now_ms if option.endswith(b"AT") else 0) else "hexpire"
 
 
 def tell_expiry(context: Context, view: View, db: int, key: bytes, event: str) -> None:

@@ -153,6 +153,17 @@ def test_the_events_of_many_keys_do_not_each_look_at_all_arguments():
         ("ZADD a 1 x", "ZADD a XX incr 1 x", [b"0__:zincr a"]),
         ("ZADD a 1 x", "ZADD a 1 incr", [b"0__:zadd a"]),
         ("SET a 1", "BITOP AND a gone", [b"0__:del a"]),
+        ("SET a EX", "SET a 1 IFEQ EX", [b"0__:set a"]),
+        ("SET a 1", "SET a 2 ifne px GET EX 9", [b"0__:set a", b"0__:expire a"]),
+        ("HSET a f v", "HSETEX a FXX ex 9 FIELDS 1 f v", [b"0__:hset a", b"0__:hexpire a"]),
+        ("HSET a f v", "HSETEX a FIELDS 1 EX 0", [b"0__:hset a"]),
+        ("HSET a f v g v", "HSETEX a PXAT 1 FIELDS 1 f v", [b"0__:hset a", b"0__:hdel a"]),
+        ("HSET a f v g v", "HEXPIRE a 0 FIELDS 1 f", [b"0__:hdel a"]),
+        ("HSET a f v", "HPEXPIRE a 9000 FIELDS 1 f", [b"0__:hexpire a"]),
+        ("HSET a f v", "HEXPIREAT a 4000000000 FIELDS 1 f", [b"0__:hexpire a"]),
+        ("HSET a f v", "HPEXPIREAT a 4000000000 FIELDS 1 f", [b"0__:hdel a", b"0__:del a"]),
+        ("HSET a f v", "HGETEX a EX 9 FIELDS 1 f", [b"0__:hexpire a"]),
+        ("HSET a f v g v", "HGETEX a EXAT 9 FIELDS 1 f", [b"0__:hdel a"]),
         ("HSETEX a EX 9 FIELDS 1 f v", "HGETEX a persist FIELDS 1 f", [b"0__:hpersist a"]),
     ],
 )
@@ -269,7 +280,7 @@ def test_a_busy_hash_tells_of_its_expired_fields():
     shard.tell("HSET h stays " + "v" * 2000, "HSETEX h PX 5 FIELDS 1 goes v")
     shard.now_ms += 6
     _, told = shard.tell("EXPIRE h 100", "HSETEX h PX 5 FIELDS 1 next v")
-    assert told == [b"expire h", b"hexpired h", b"hset h"]
+    assert told == [b"expire h", b"hexpired h", b"hset h", b"hexpire h"]
 
 
 def test_a_read_deletes_only_as_many_expired_keys_as_it_has_room_to_tell_of():
