@@ -153,6 +153,7 @@ def test_the_events_of_many_keys_do_not_each_look_at_all_arguments():
         ("ZADD a 1 x", "ZADD a XX incr 1 x", [b"0__:zincr a"]),
         ("ZADD a 1 x", "ZADD a 1 incr", [b"0__:zadd a"]),
         ("SET a 1", "BITOP AND a gone", [b"0__:del a"]),
+        ("XGROUP CREATE a g 0 MKSTREAM", "XGROUP DELCONSUMER a g nobody", []),
         ("SET a EX", "SET a 1 IFEQ EX", [b"0__:set a"]),
         ("SET a 1", "SET a 2 ifne px GET EX 9", [b"0__:set a", b"0__:expire a"]),
         ("HSET a f v", "HSETEX a FXX ex 9 FIELDS 1 f v", [b"0__:hset a", b"0__:hexpire a"]),

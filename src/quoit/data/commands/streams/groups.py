@@ -500,6 +500,8 @@ def xgroup(view: View, args: list[bytes], context: Context) -> bytes:
             return resp.ZERO
         group.join(args[4])
         reply = resp.ONE
+    elif group.consumer(args[4]) is None:
+        return resp.ZERO
     else:
         reply = resp.integer(group.remove_consumer(args[4]))
     group.save()
