@@ -103,3 +103,27 @@ def test_expired_fields_do_not_pile_up_in_a_hash_that_each_batch_writes_first(sh
         shard.now_ms += 10
     shard.now_ms = NOW_MS  # Now HLEN also counts the expired fields that are still stored.
     assert shard.run("HLEN", "h") == b":60\r\n"
+
+
+@pytest.mark.parametrize(("count", "size"), [(2500, 1), (400, 20_000)])
+def test_expired_fields_do_not_pile_up_under_large_commands(
+    shard: Shard, count: int, size: int
+) -> None:
+    shard.run("HSET", "h", "stays", "v")
+    for turn in range(4):
+        pairs = [word for one in range(count) for word in (b"%d.%d" % (turn, one), bytes(size))]
+        shard.run("HSETEX", "h", "PX", 5, "FIELDS", count, *pairs)
+        shard.now_ms += 10
+    shard.now_ms = NOW_MS  # Now HLEN also counts the expired fields that are still stored.
+    assert shard.run("HLEN", "h") == b":%d\r\n" % (count + 1)
+
+
+def test_making_up_for_new_fields_leaves_room_for_the_command(shard: Shard) -> None:
+    """Each removal writes the other fields of its page again."""
+    shard.run("HSET", "h", *[word for number in range(4000) for word in (number, bytes(200))])
+    old = [word for number in range(8000) for word in (b"old%d" % number, b"v")]
+    shard.run("HSETEX", "h", "PX", 5, "FIELDS", 8000, *old)
+    shard.now_ms += 6
+    shard.view.bytes_max = 800_000
+    expire = [b"HEXPIRE", b"h", b"9", b"FIELDS", b"1000", *[b"%d" % one for one in range(1000)]]
+    assert shard.batch([b"EXPIRE", b"h", b"1000"], expire)[1] == b"*1000\r\n" + b":1\r\n" * 1000

@@ -23,8 +23,11 @@ __all__ = ["Hash"]
 _ORDER = 1
 _REMOVED_MAX = 1000
 _REMOVED_BYTES_MAX = 1 << 20
-"""A command removes at most this many expired fields, and none after it has changed pages with so many bytes.
-So it stays short and has room. The others remain invisible until a later batch removes them."""
+"""Opening a hash removes at most this many expired fields, and none after it has changed pages with so many
+bytes. So the command stays short and has room. The others remain invisible until a later batch removes
+them."""
+_MAKE_UP_PART = 8
+"""`save` stops removing expired fields once they have taken this part of the room left in the batch."""
 
 _encode = msgspec.msgpack.Encoder().encode
 _decode_order = msgspec.msgpack.Decoder(tuple[int, Leaf | Inner]).decode
@@ -38,7 +41,7 @@ class Hash(Map):
     """See the module's docstring.
 
     _order  the tree of expiry times, loaded on demand; Invariant: None while the hash has no pages
-    _added  how many fields got an expiry time, if opening the hash has left the expired ones, else None.
+    _added  how many fields got an expiry time, if opening the hash has found expired ones, else None.
             `save` removes as many, or they could pile up in a busy hash
     """
 
@@ -68,31 +71,31 @@ class Hash(Map):
         view.saw_expired = True
         if not view.is_batch:
             return
+        self._added = 0
         if self._large is not None and len(self) and view.has_written(self.db, self.key):
             # A script may open the hash thousands of times, so it only makes up for what it adds.
-            self._added = 0
             return
         self.changed = True
         if len(self):
-            self._remove_first(self._due)
+            self._remove_first(min(self._due, _REMOVED_MAX), _REMOVED_BYTES_MAX)
         else:
             # All fields have expired, so `save` deletes the whole key.
             view.tell(self.db, self.key, "hexpired")
             view.tell(self.db, self.key, "del")
         self.save()
 
-    def _remove_first(self, count: int) -> None:
-        """Remove the `count` fields that expired first, or as many as the limits allow."""
+    def _remove_first(self, count: int, bytes_max: int) -> None:
+        """Remove the `count` fields that expired first, until pages with `bytes_max` have changed."""
         order = None if self._large is None else self._open_order()
         entries = sorted(self._small_entries()) if order is None else order.walk()
         removed = changed_bytes = 0
-        for entry in islice(entries, count if order is None else min(count, _REMOVED_MAX)):
+        for entry in islice(entries, count):
             name = entry[8:]
             super()._erase([name])
             removed += 1
             if self._large is not None:
                 changed_bytes += len(name) + self._large.page_bytes(name)
-            if changed_bytes > _REMOVED_BYTES_MAX:
+            if changed_bytes > bytes_max:
                 break
         self._due -= removed
         if order is not None:
@@ -170,7 +173,8 @@ class Hash(Map):
         if not self.changed:
             return
         if self._added and self._due:
-            self._remove_first(min(self._added, self._due))
+            room = self.view.bytes_max - self.view.size
+            self._remove_first(min(self._added, self._due), room // _MAKE_UP_PART)
             self._added = 0
         if self.field_expire_ms:
             self.field_expire_ms = self._first_expiry()
