@@ -368,3 +368,29 @@ def test_an_error_whose_reply_got_lost_is_raised_although_it_begins_like_a_refus
     losses.left = 1
     with pytest.raises(redis.ResponseError, match="BUSYGROUP"):
         db.xgroup_create("stream", "group")
+
+
+@pytest.mark.quoit(nodes=1)
+@pytest.mark.parametrize("command", ["LMOVE a b LEFT LEFT", "BLMOVE a b LEFT LEFT 0"])
+def test_a_write_is_not_repeated_after_its_machine_has_slept(
+    quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    """The monotonic clock stands still meanwhile, and the cluster forgets the receipt."""
+    db, other = quoit_cluster.client(), quoit_cluster.client()
+    db.rpush("a", 1, 2)
+    wait, wall = _Channel.wait, numbers.time.time
+
+    def sleep(channel: _Channel, seconds: float | None) -> bytes:
+        monkeypatch.setattr(_Channel, "wait", wait)
+        wait(channel, seconds)
+        for _ in range(15):
+            quoit_cluster.run(10)
+            other.incr("others")
+        monkeypatch.setattr(numbers.time, "time", lambda: wall() + 150)
+        channel.pipe.closed = True
+        return b""
+
+    monkeypatch.setattr(_Channel, "wait", sleep)
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.execute_command(*command.split())
+    assert db.lrange("b", 0, -1) == [b"1"]

@@ -339,4 +339,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_testing.py::test_a_node_that_wakes_late_does_not_run_old_commands",
     ),
+    Mutant(
+        id="xIO1",
+        what="a client repeats a write whose receipt was forgotten while its machine slept",
+        module="quoit.client.numbers",
+        function="Numbers.claim",
+        old=" + slept_s",
+        new="",
+        checks="test",
+        test="tests/client/test_numbers.py::"
+        "test_a_write_is_not_repeated_after_its_machine_has_slept",
+    ),
 ]

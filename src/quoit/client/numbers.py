@@ -46,6 +46,7 @@ class Numbers:
     _depth     how many of these the node must recognize; 0 if they cannot be sent again
     _watched   whether they contain an EXEC that depends on a WATCH
     _began_s   when they were sent first; _age_ms: how long ago that was at the latest `claim`
+    _lead_s    how far the wall clock was ahead of the monotonic one then. That grows while the machine sleeps
     waits      whether that is a blocking command; waited_s: how long it had waited when its connection broke
     _left      remainder of a number -> until when it is skipped, the earliest first
     skips      whether the node must be told that numbers were skipped before the command that is being sent
@@ -54,9 +55,9 @@ class Numbers:
     """
 
     __slots__ = (
-        "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_left", "_name", "_next",
-        "_pause_s", "_watched", "busy", "doubt", "known", "owed", "sends", "skips", "wait_ms", "waited_s",
-        "waits",
+        "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_lead_s", "_left", "_name",
+        "_next", "_pause_s", "_watched", "busy", "doubt", "known", "owed", "sends", "skips", "wait_ms",
+        "waited_s", "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -73,7 +74,7 @@ class Numbers:
         self._count = self._depth = 1
         self._left: dict[int, float] = {}
         self._watched = self.waits = self.skips = False
-        self._began_s = self.waited_s = 0.0
+        self._began_s = self._lead_s = self.waited_s = 0.0
         self._age_ms = 0
         self._due_s = math.inf
         self._pause_s = _ASK_AGAIN_S
@@ -95,6 +96,7 @@ class Numbers:
             self._depth = depth
             self._watched = watched
             self._began_s = time.monotonic()
+            self._lead_s = time.time() - self._began_s
 
     def _skip(self) -> None:
         now_s = time.monotonic()
@@ -130,7 +132,10 @@ class Numbers:
         """The command that tells a node where the numbers begin."""
         self.owed = self.doubt is not None
         number = self._first if self.owed else self._next
-        self._age_ms = int((time.monotonic() - self._began_s) * 1000)
+        now_s = time.monotonic()
+        # The monotonic clock stands still while this machine sleeps, but the nodes forget their receipts.
+        slept_s = max(0.0, time.time() - now_s - self._lead_s)
+        self._age_ms = int((now_s - self._began_s + slept_s) * 1000)
         wait = ("WAIT", self.wait_ms) if self.wait_ms else ()
         return ("CLIENT", "ONCE", self._name, number, *wait, *self._again())
 
