@@ -36,3 +36,18 @@ def test_a_thread_that_polls_hears_that_a_key_has_expired() -> None:
         assert listener.get_message()["type"] == "subscribe"
         client.set("session", "1", px=50)
         until(lambda: listener.get_message() is not None, "the message")
+
+
+def test_notifications_may_be_turned_on_while_a_subscriber_waits() -> None:
+    async def main() -> None:
+        async with quoit.connect_async("memory:late") as client, client.pubsub() as listener:
+            await listener.subscribe(EXPIRED)
+            assert (await listener.get_message(timeout=30))["type"] == "subscribe"
+            message = asyncio.ensure_future(anext(listener.listen()))
+            for _ in range(10):
+                await asyncio.sleep(0)
+            await client.config_set("notify-keyspace-events", "Ex")
+            await client.set("session", "1", px=50)
+            assert (await asyncio.wait_for(message, 10))["data"] == b"session"
+
+    asyncio.run(main())

@@ -318,7 +318,8 @@ class Store:
             return _EXPIRY_S
         wait = self.member.waiting.of.get(connection.session)
         if wait is None or not wait.deadline_us:
-            return math.inf
+            # Another client may turn the notifications on while a subscriber sleeps.
+            return _EXPIRY_S if connection.subscriptions else math.inf
         left_us = wait.deadline_us - self.clock.now_us()
         if left_us <= 0:
             uninterrupted(self._end_waits)
