@@ -354,3 +354,17 @@ def test_a_worker_that_outlives_its_test_waits_in_real_time(
     # This runs after the end of the fixture, because it is registered before it.
     request.addfinalizer(after_the_test)
     db = request.getfixturevalue("quoit_cluster").client()
+
+
+@pytest.mark.parametrize("ssl", [False, True])
+def test_a_simulated_cluster_ignores_the_options_for_tls(
+    quoit_cluster: SimulatedCluster, ssl: bool
+) -> None:
+    options: dict[str, Any] = {"ssl": ssl, "ssl_ca_certs": "ca.pem"}
+
+    async def main() -> None:
+        async with quoit_cluster.async_client(**options) as client:
+            assert await client.incr("n") == 2
+
+    assert quoit_cluster.client(**options).incr("n") == 1
+    asyncio.run(main())

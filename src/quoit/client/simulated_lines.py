@@ -249,14 +249,21 @@ def _common(cluster: "SimulatedCluster", nodes: list[int]) -> dict[str, Any]:
     return {**arguments(place), "cluster": cluster}
 
 
+def _without_tls(options: dict[str, Any]) -> dict[str, Any]:
+    """Tests often pass the options that their program has in production."""
+    return {name: value for name, value in options.items() if not name.startswith("ssl")}
+
+
 def pool(cluster: "SimulatedCluster", nodes: list[int], options: dict[str, Any]) -> Pool:
     """A pool of connections to these nodes."""
     mine = {"connection_class": SimulatedConnection, "retry": Retry(_Pause(cluster), _RETRIES)}
-    return Pool(**{**OPTIONS, **_common(cluster, nodes), **mine, **options})
+    return Pool(**{**OPTIONS, **_common(cluster, nodes), **mine, **_without_tls(options)})
 
 
 def async_pool(cluster: "SimulatedCluster", nodes: list[int], options: dict[str, Any]) -> AsyncPool:
     """Like `pool`, for asyncio."""
     retry = AsyncRetry(_Pause(cluster), _RETRIES)
     mine = {"connection_class": AsyncSimulatedConnection, "retry": retry}
-    return AsyncPool(**{**ASYNC_OPTIONS, **_common(cluster, nodes), **mine, **options})
+    return AsyncPool(
+        **{**ASYNC_OPTIONS, **_common(cluster, nodes), **mine, **_without_tls(options)}
+    )
