@@ -350,4 +350,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_numbers.py::"
         "test_a_write_is_not_repeated_after_its_machine_has_slept",
     ),
+    Mutant(
+        id="xIO2",
+        what="a thread's commit overtakes that of an earlier change",
+        module="quoit.client.changes",
+        function="Changes.commit",
+        old="self._threads",
+        new="_ThreadCommits()",
+        checks="test",
+        test="tests/users/test_changes.py::test_a_thread_does_not_overtake_a_commit_that_has_begun",
+    ),
 ]

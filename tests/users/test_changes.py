@@ -2,7 +2,9 @@
 
 import asyncio
 import sys
+import threading
 import uuid
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from operator import methodcaller
 
@@ -426,3 +428,59 @@ def test_a_commit_does_not_wait_for_the_one_whose_writes_call_it(cluster, run):
         assert await db.get("sum") == b"11"
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_thread_does_not_overtake_a_commit_that_has_begun(cluster, fails):
+    db, later = cluster.client(), []
+    for number in (1, 10, 100):
+        db.set(f"orders:{number}", number)
+    consumer = quoit.changes(db, "orders:*", name="sum", block=False)
+    first, second, _ = consumer
+
+    def slow(tx):
+        later.append(threads.submit(add, second))
+        wait(later, timeout=0.3)
+        if fails:
+            raise KeyError
+        tx.incr("sum")
+
+    with ThreadPoolExecutor() as threads, suppress(KeyError):
+        first.commit(slow)
+    assert later[0].result() is not fails
+    assert all(add(change) for change in consumer)
+    assert db.get("sum") == (b"111" if fails else b"11")
+
+
+def test_a_thread_does_not_wait_for_its_own_commit_or_a_later_one(cluster):
+    db = cluster.client()
+    for number in (1, 10, 100):
+        db.set(f"orders:{number}", number)
+    consumer = quoit.changes(db, "orders:*", name="sum", block=False)
+    first, second, _ = consumer
+
+    def in_a_thread(tx):
+        thread = threading.Thread(target=add, args=(first,), daemon=True)
+        thread.start()
+        thread.join(30)
+
+    assert not second.commit(in_a_thread)
+    second, third = consumer
+    assert not second.commit(lambda tx: add(third))
+    assert db.get("sum") == b"101"
+
+
+def test_a_late_offset_does_not_give_a_thread_the_change_of_another(cluster, monkeypatch):
+    db, seen = cluster.client(), []
+    db.set("orders:1", 1)
+    consumer, get = quoit.changes(db, "orders:*", name="sum", block=False), db.get
+
+    def get_late(key):
+        monkeypatch.setattr(db, "get", get)
+        with ThreadPoolExecutor() as threads:
+            seen.extend(threads.submit(list, consumer).result())
+        return get(key)
+
+    monkeypatch.setattr(db, "get", get_late)
+    seen.extend(consumer)
+    assert [change.value for change in seen] == [b"1"]

@@ -5,9 +5,10 @@ still the ID that this consumer saw last. So of several consumers with one name,
 and the others go on behind the stored ID."""
 
 import asyncio
+import threading
 from collections import deque
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
@@ -91,6 +92,39 @@ class _Commits:
             self.pending -= 1
 
 
+class _ThreadCommits:
+    """The commits of one consumer that has a client for threads.
+
+    _pending  (the numbers of its ID, its thread) for each commit that has begun and not ended
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.RLock()
+        self._ended = threading.Condition(self._lock)
+        self._pending: list[tuple[list[int], int]] = []
+
+    @contextmanager
+    def turn(self, id: str, failed: Callable[[], None]) -> Iterator[None]:
+        """Wait for the commits of earlier changes. As in `_Commits`, a commit that is called by the `writes`
+        of another one does not wait. After an exception, even one during the wait, this calls `failed`
+        before the next commit goes on."""
+        mine = numbers, thread = _numbers(id), threading.get_ident()
+        try:
+            with self._lock:
+                is_nested = any(other == thread for _, other in self._pending)
+                self._pending.append(mine)
+                self._ended.wait_for(lambda: is_nested or min(self._pending)[0] == numbers)
+            yield
+        except BaseException:
+            failed()
+            raise
+        finally:
+            with self._lock:
+                if mine in self._pending:
+                    self._pending.remove(mine)
+                self._ended.notify_all()
+
+
 class Changes:
     """What `changes` returns: an iterator, or an asynchronous one for a client for asyncio.
 
@@ -101,6 +135,8 @@ class Changes:
     _handed   the ID of the latest change that was handed out since the offset was read
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
     _commits  those of the latest event loop. A later change must not overtake one whose commit has begun
+    _threads  the same for a client for threads
+    _lock     guards these fields. Nobody holds it while a command or `writes` runs
     """
 
     def __init__(self, db: Any, pattern: bytes, name: str | None, start: str, block: bool) -> None:
@@ -117,6 +153,8 @@ class Changes:
         self._handed: str | None = None
         self._round = 0
         self._commits: _Commits | None = None
+        self._lock = threading.RLock()
+        self._threads = _ThreadCommits()
 
     def __iter__(self) -> Iterator[Change]:
         if self._is_async:
@@ -130,61 +168,65 @@ class Changes:
 
     def __next__(self) -> Change:
         while True:
-            if self._after is None:
+            round, after = self._place()
+            if after is None:
                 self._resume(self._db.get(self._key))
             elif not self._entries:
                 try:
-                    if not self._take(self._place(), self._read()):
+                    if not self._take((round, after), self._read(after)):
                         raise StopIteration
                 except redis.ResponseError as error:
                     self._failed(error, self._db.get(self._key) if self._key else None)
             elif isinstance(found := self._next(), Change):
                 return found
             elif found:
-                self.commit(found, self._round, lambda tx: None, ())
+                self.commit(found, round, lambda tx: None, ())
 
     async def __anext__(self) -> Change:
         while True:
-            if self._after is None:
-                stored = await self._db.get(self._key)
-                if self._after is None:  # Another task may have been faster.
-                    self._resume(stored)
+            round, after = self._place()
+            if after is None:
+                self._resume(await self._db.get(self._key))
             elif not self._entries:
                 try:
-                    if not self._take(self._place(), await self._read()):
+                    if not self._take((round, after), await self._read(after)):
                         raise StopAsyncIteration
                 except redis.ResponseError as error:
                     self._failed(error, await self._db.get(self._key) if self._key else None)
             elif isinstance(found := self._next(), Change):
                 return found
             elif found:
-                await self.commit(found, self._round, lambda tx: None, ())
+                await self.commit(found, round, lambda tx: None, ())
 
     # Reading
 
     def _resume(self, stored: str | bytes | None) -> None:
-        self._stored, self._handed = _text(stored) if stored else None, None
-        self._after = self._start = self._stored or self._start
+        with self._lock:
+            if self._after is None:  # Another thread or task may have been faster.
+                self._stored, self._handed = _text(stored) if stored else None, None
+                self._after = self._start = self._stored or self._start
 
-    def _read(self) -> Any:
-        return self._db.xread({self._stream: self._after}, count=_COUNT, block=self._block)
+    def _read(self, after: str) -> Any:
+        return self._db.xread({self._stream: after}, count=_COUNT, block=self._block)
 
     def _place(self) -> tuple[int, str | None]:
-        return self._round, self._after
+        with self._lock:
+            return self._round, self._after
 
     def _take(self, place: tuple[int, str | None], reply: Any) -> bool:
         """Keep the entries of a reply to an XREAD that was sent at `place`. Returns whether to go on."""
-        if place != self._place():
-            # Another task has read them meanwhile, or its commit has failed and they would skip its change.
+        with self._lock:
+            if place != self._place():
+                # Somebody else has read them meanwhile, or a commit has failed and they would skip it.
+                return True
+            if not reply:
+                return self._block is not None
+            entries = next(iter(reply.values())) if isinstance(reply, dict) else reply[0][1]
+            # Some releases of redis-py wrap the entries in another list for RESP3.
+            for id, fields in entries[0] if isinstance(entries[0][0], tuple | list) else entries:
+                self._after = _text(id)
+                self._entries.append((self._after, {_text(one): fields[one] for one in fields}))
             return True
-        if not reply:
-            return self._block is not None
-        entries = next(iter(reply.values())) if isinstance(reply, dict) else reply[0][1]
-        # Some releases of redis-py wrap the entries in another list for RESP3.
-        for id, fields in entries[0] if isinstance(entries[0][0], tuple | list) else entries:
-            self._after = _text(id)
-            self._entries.append((self._after, {_text(one): fields[one] for one in fields}))
-        return True
 
     def _failed(self, error: redis.ResponseError, stored: str | bytes | None) -> None:
         """Raise the error, unless another consumer has got further meanwhile."""
@@ -196,21 +238,29 @@ class Changes:
 
     def _next(self) -> Change | str | None:
         """Take the next entry. Returns its change, or an ID to commit, or None."""
-        id, fields = self._entries.popleft()
-        if "progress" in fields:
-            # The offset must not pass a change that the program has not committed.
-            return id if self._key and self._handed is None else None
-        if "type" not in fields:
-            raise redis.ResponseError(f"the key {self._stream!r} hides the changes; delete it")
-        if self._key and fields.get("key", "")[: len(_OFFSETS)] in (_OFFSETS, _OFFSETS.decode()):
-            return None  # Each commit would cause another change.
-        self._handed = id
-        slots = None
-        if "slots" in fields:
-            low, high = map(int, _text(fields["slots"]).split("-"))
-            slots = range(low, high + 1)
-        kind = _text(fields["type"])
-        return Change(id, fields.get("key"), kind, fields.get("value"), slots, self, self._round)
+        with self._lock:
+            if not self._entries:
+                return None  # Another thread was faster.
+            id, fields = self._entries.popleft()
+            if "progress" in fields:
+                # The offset must not pass a change that the program has not committed.
+                return id if self._key and self._handed is None else None
+            if "type" not in fields:
+                raise redis.ResponseError(f"the key {self._stream!r} hides the changes; delete it")
+            if self._key and fields.get("key", "")[: len(_OFFSETS)] in (
+                _OFFSETS,
+                _OFFSETS.decode(),
+            ):
+                return None  # Each commit would cause another change.
+            self._handed = id
+            slots = None
+            if "slots" in fields:
+                low, high = map(int, _text(fields["slots"]).split("-"))
+                slots = range(low, high + 1)
+            kind = _text(fields["type"])
+            return Change(
+                id, fields.get("key"), kind, fields.get("value"), slots, self, self._round
+            )
 
     # Committing
 
@@ -220,12 +270,12 @@ class Changes:
             raise ValueError("only a consumer with a name can commit; nothing was changed")
         if self._is_async:
             return self._commit_async(id, round, writes, watches)
-        if not self._is_open(id, round):
-            return False
-        done = False
-        try:
-            done = commit_if(self._db, self._key, self._stored, id, writes, watches)
-        finally:
+        with self._threads.turn(id, self._start_again):
+            with self._lock:
+                if not self._is_open(id, round):
+                    return False
+                stored = self._stored
+            done = commit_if(self._db, self._key, stored, id, writes, watches)
             self._committed(id, done)
         return done
 
@@ -257,14 +307,16 @@ class Changes:
         if not done:
             self._start_again()
             return
-        self._stored = self._start = id
-        if self._handed == id:
-            self._handed = None
+        with self._lock:
+            self._stored = self._start = id
+            if self._handed == id:
+                self._handed = None
 
     def _start_again(self) -> None:
-        self._after = None
-        self._entries.clear()
-        self._round += 1
+        with self._lock:
+            self._after = None
+            self._entries.clear()
+            self._round += 1
 
 
 def changes(
