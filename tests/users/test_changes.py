@@ -484,3 +484,19 @@ def test_a_late_offset_does_not_give_a_thread_the_change_of_another(cluster, mon
     monkeypatch.setattr(db, "get", get_late)
     seen.extend(consumer)
     assert [change.value for change in seen] == [b"1"]
+
+
+def test_the_commits_of_others_do_not_keep_an_offset_from_moving(cluster):
+    """They match the pattern, so the node reports no progress."""
+    db = cluster.client()
+    db.set("cart", 1)
+    consumer = quoit.changes(db, "c*", name="n", block=False)
+    assert [change.commit() for change in consumer] == [True]
+    offsets = [db.get("changes:n")]
+    for _ in range(2):
+        for served in cluster.served.values():
+            served.machine.clock.jump_wall(40_000)
+        db.set("changes:other", "1-1")
+        assert not list(consumer)
+        offsets.append(db.get("changes:n"))
+    assert offsets[0] == offsets[1] < offsets[2]

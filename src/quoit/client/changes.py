@@ -23,6 +23,7 @@ __all__ = ["Change", "Changes", "changes"]
 
 _OFFSETS = b"changes:"
 _COUNT = 200
+_PROGRESS_MS = 60_000
 _BLOCK_MS = 2000
 """A client that does not come from `quoit.connect` gives up after 5 seconds, by default of redis-py 8."""
 
@@ -242,15 +243,14 @@ class Changes:
             if not self._entries:
                 return None  # Another thread was faster.
             id, fields = self._entries.popleft()
-            if "progress" in fields:
+            is_offset = self._is_offset(fields.get("key", ""))
+            # The node reports no progress while offsets match the pattern.
+            if "progress" in fields or (is_offset and self._lag_ms(id) >= _PROGRESS_MS):
                 # The offset must not pass a change that the program has not committed.
                 return id if self._key and self._handed is None else None
             if "type" not in fields:
                 raise redis.ResponseError(f"the key {self._stream!r} hides the changes; delete it")
-            if self._key and fields.get("key", "")[: len(_OFFSETS)] in (
-                _OFFSETS,
-                _OFFSETS.decode(),
-            ):
+            if is_offset:
                 return None  # Each commit would cause another change.
             self._handed = id
             slots = None
@@ -261,6 +261,14 @@ class Changes:
             return Change(
                 id, fields.get("key"), kind, fields.get("value"), slots, self, self._round
             )
+
+    def _is_offset(self, key: str | bytes) -> bool:
+        """Whether this consumer leaves out the changes of `key`, because it is the offset of a consumer."""
+        return bool(self._key) and key[: len(_OFFSETS)] in (_OFFSETS, _OFFSETS.decode())
+
+    def _lag_ms(self, id: str) -> int:
+        """How far the stored offset is behind `id`."""
+        return _numbers(id)[0] - _numbers(self._stored or "0")[0]
 
     # Committing
 
