@@ -360,4 +360,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/users/test_changes.py::test_a_thread_does_not_overtake_a_commit_that_has_begun",
     ),
+    Mutant(
+        id="xIO3",
+        what="a task that selects another database sets its key there",
+        module="quoit.client.once",
+        function="commit_if",
+        old="reads.select_again()",
+        new="pass",
+        checks="test",
+        test="tests/users/test_changes.py::"
+        "test_a_task_that_selects_another_database_takes_effect_once",
+    ),
 ]

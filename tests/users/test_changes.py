@@ -500,3 +500,28 @@ def test_the_commits_of_others_do_not_keep_an_offset_from_moving(cluster):
         assert not list(consumer)
         offsets.append(db.get("changes:n"))
     assert offsets[0] == offsets[1] < offsets[2]
+
+
+@pytest.mark.parametrize("watches", [(), ("other",)], ids=["queued", "at once"])
+def test_a_task_that_selects_another_database_takes_effect_once(cluster, watches):
+    def count(tx):
+        if watches:
+            tx.multi()
+        tx.incr("count")
+
+    def writes(tx):
+        tx.select(1)
+        count(tx)
+
+    async def writes_async(tx):
+        await tx.select(1)
+        count(tx)
+
+    async def deliver():
+        return await quoit.once(cluster.async_client(), 2, writes_async, *watches)
+
+    for is_first in (True, False):
+        db = cluster.client()
+        assert [quoit.once(db, id, writes, *watches) for id in (0, 1)] == [is_first] * 2
+        assert asyncio.run(deliver()) is is_first
+    assert cluster.client(db=1).get("count") == b"3"

@@ -93,6 +93,7 @@ def commit_if(
                     if not _equals(tx.immediate_execute_command("GET", key, keys=[key]), old):
                         return False
                 _begin(tx)
+                reads.select_again()
                 tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError:
                 continue
@@ -131,6 +132,7 @@ async def commit_if_async(
                     if not _equals(await tx.immediate_execute_command("GET", key), old):
                         return False
                 _begin(tx)
+                turns.select_again()
                 turns.queue_key(key, new, keep_s)
                 await tx.execute()
             except redis.WatchError:
@@ -148,7 +150,7 @@ class _Reads:
     def __init__(self, tx: Any) -> None:
         self._tx = tx
         self._run = tx.immediate_execute_command
-        self._has_watched = self.has_lost_watch = False
+        self._has_selected = self._has_watched = self.has_lost_watch = False
 
     def run(self, *args: Any, **options: Any) -> Any:
         with self._observing(args[0]):
@@ -159,8 +161,17 @@ class _Reads:
         WATCH of other keys would hide that."""
         return not self._tx.watching or self._has_watched
 
+    def select_again(self) -> None:
+        """Queue a SELECT of the client's database if `writes` has sent or queued one. The key would otherwise
+        be set in a database where the next delivery does not look."""
+        queued = (upper(args[0]) for args, _ in self._tx.command_stack)
+        if self._has_selected or "SELECT" in queued:
+            db = self._tx.connection_pool.connection_kwargs.get("db") or 0
+            self._tx.pipeline_execute_command("SELECT", db)
+
     @contextmanager
     def _observing(self, name: Any) -> Iterator[None]:
+        self._has_selected |= upper(name) == "SELECT"
         self._has_watched |= upper(name) == "WATCH"
         was_watching = self._tx.watching
         try:
