@@ -300,6 +300,16 @@ DISK_MUTANTS = [
         + "test_a_worker_that_was_not_added_does_not_found_a_cluster",
     ),
     Mutant(
+        id="xEops-lease",
+        what="a node that has joined holds leases although it was started with --no-lease",
+        module="quoit.cli.join",
+        function="_with_timing",
+        old='own.get("lease", config.lease)',
+        new="config.lease",
+        checks="test",
+        test="tests/unit/cli/test_restarts.py::test_leases_can_be_switched_off_and_on",
+    ),
+    Mutant(
         id="xEops2",
         what="a repair rewrites the log of a newer release",
         module="quoit.cli.repair",

@@ -5,7 +5,7 @@ It stores them in its data directory (runtime/nodes_file.py) for later starts. A
 import asyncio
 import secrets
 import time
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -39,15 +39,19 @@ _RETRY_S = 0.3
 _ASK_AGAIN_S = 0.5
 _PLAN_S = 60.0
 _NONCE = "join.nonce"
+_TIMING = ("election_timeout_ms", "heartbeat_ms", "lease")
+"""The settings that a node gets from the cluster only if it has none of its own."""
 
 logger = structlog.get_logger("quoit")
 
 
-def joined(config: ServeConfig) -> ServeConfig:
-    """The settings, completed with those of the cluster if the node joins one, or has joined one. Raises
-    BadRequest if no node of the cluster answers, or if it refuses this node."""
+def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
+    """The settings, completed with those of the cluster if the node joins one, or has joined one. `given` are
+    the names of the settings that the user gave. Raises BadRequest if no node of the cluster answers, or if
+    it refuses this node."""
     view = known_cluster(config.data_dir)
     known = view is not None
+    own = {name: getattr(config, name) for name in _TIMING if name in given}
     if config.observer:
         _check_observer(config, view)
     if view is None:
@@ -65,10 +69,24 @@ def joined(config: ServeConfig) -> ServeConfig:
                 f"{config.data_dir} holds the data of another cluster, and two clusters cannot be merged; to "
                 "join a cluster, give this node an empty --data-dir; to use this data, leave out --join"
             )
-        return _with_own_entry(_with_original_settings(config, view))
+        return _with_timing(_with_own_entry(_with_original_settings(config, view)), view, own)
     if config.cluster_id not in (ServeConfig().cluster_id, view.cluster_id):
         raise BadRequest(f"the cluster is {view.cluster_id!r}, not {config.cluster_id!r}")
-    return _with_cluster_settings(config, view)
+    return _with_timing(_with_cluster_settings(config, view), view, own)
+
+
+def _with_timing(config: ServeConfig, view: ClusterView, own: dict[str, Any]) -> ServeConfig:
+    """The settings with the timing that the user gave to this node (`own`) in place of that of the cluster.
+    An election time-out that is shorter than the leases does not count."""
+    election_ms = own.get("election_timeout_ms", 0)
+    if election_ms * 1000 < view.lease_us:
+        election_ms = config.election_timeout_ms
+    return msgspec.structs.replace(
+        config,
+        election_timeout_ms=election_ms,
+        heartbeat_ms=min(own.get("heartbeat_ms", config.heartbeat_ms), election_ms // 3),
+        lease=own.get("lease", config.lease),
+    )
 
 
 def _check_observer(config: ServeConfig, view: ClusterView | None) -> None:

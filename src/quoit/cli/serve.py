@@ -83,7 +83,7 @@ def serve(
             settings, sockets = open_ports(settings, values)
             keep_foreign_data(Path(settings.data_dir), _warn)
             protection.save()
-            settings = joined(settings)
+            settings = joined(settings, values)
             options = protection.options(settings)
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except (QuoitError, OSError) as error:

@@ -1,0 +1,84 @@
+"""The settings that `quoit serve` gives to a node whose directory already belongs to a cluster."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quoit.cli import process, serve
+from quoit.cli.credentials import known
+from quoit.cli.main import dispatch
+from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import completed, read_view, view_of, write_view
+from quoit.runtime.options import NodeOptions
+
+FOUNDER, JOINED = 1, 2
+Start = Callable[..., NodeConfig]
+
+
+def create(directory: Path, own: int, **settings: Any) -> None:
+    """Give the directory to a node of a cluster that node 1 has founded and node 2 has joined."""
+    nodes = (PeerAddress(FOUNDER, "n1"), PeerAddress(JOINED, "n2"))
+    node = NodeConfig(node_id=own, cluster_id="local", nodes=nodes, founders=(FOUNDER,), **settings)
+    write_view(RealDisk(str(directory)), view_of(completed(node, None), nodes))
+
+
+@pytest.fixture
+def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Start:
+    """Runs `quoit serve` with some flags until the node has stored its view, and returns its settings."""
+    found = []
+
+    def run_node(options: NodeOptions, *_: object) -> int:
+        disk = RealDisk(options.data_dir)
+        found.append(completed(options.node, read_view(disk)))
+        write_view(disk, view_of(found[-1], found[-1].nodes))
+        return 0
+
+    def run(*words: str) -> NodeConfig:
+        assert dispatch(["serve", "--data-dir", str(tmp_path), *words]) == 0
+        return found[-1]
+
+    monkeypatch.setattr(process, "run_node", run_node)
+    monkeypatch.setattr(serve, "open_ports", lambda settings, given: (settings, {}))
+    monkeypatch.setattr(known, "node_key", "")
+    return run
+
+
+@pytest.mark.parametrize("own", [FOUNDER, JOINED])
+def test_leases_can_be_switched_off_and_on(own: int, start: Start, tmp_path: Path) -> None:
+    create(tmp_path, own)
+    assert not start("--no-lease").lease_enabled
+    assert start("--lease").lease_enabled
+
+
+@pytest.mark.parametrize("own", [FOUNDER, JOINED])
+def test_the_time_outs_can_be_raised_and_lowered_again(
+    own: int, start: Start, tmp_path: Path
+) -> None:
+    create(tmp_path, own)
+    for election, heartbeat in ((1000, 200), (300, 60)):
+        node = start("--election-timeout-ms", str(election), "--heartbeat-ms", str(heartbeat))
+        assert (node.election_timeout_us, node.heartbeat_us) == (election * 1000, heartbeat * 1000)
+        assert node.lease_us == 300_000
+
+
+@pytest.mark.parametrize("own", [FOUNDER, JOINED])
+def test_a_node_with_short_time_outs_starts_again_without_flags(
+    own: int, start: Start, tmp_path: Path
+) -> None:
+    create(tmp_path, own, election_timeout_us=100_000, heartbeat_us=20_000)
+    node = start()
+    assert node.election_timeout_us == 100_000
+    assert 3 * node.heartbeat_us <= 100_000
+
+
+def test_a_node_that_joined_has_the_timing_of_the_cluster_unless_it_has_a_safe_one_of_its_own(
+    start: Start, tmp_path: Path
+) -> None:
+    create(tmp_path, JOINED, election_timeout_us=900_000, heartbeat_us=90_000, lease_enabled=False)
+    for words in ((), ("--election-timeout-ms", "300"), ("--election-timeout-ms", "600")):
+        node = start(*words)
+        assert (node.election_timeout_us, node.heartbeat_us) == (900_000, 90_000)
+        assert not node.lease_enabled
