@@ -29,8 +29,8 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.paths import expanded
 
 __all__ = [
-    "STRIDE", "WORKER", "ServeConfig", "is_exposed", "load", "merged", "node_options", "parse_peer",
-    "peer_entry", "secret_of", "settled", "typed",
+    "SECRET_CHARACTERS_MIN", "STRIDE", "WORKER", "ServeConfig", "is_exposed", "load", "merged",
+    "node_options", "parse_peer", "peer_entry", "secret_of", "settled", "typed",
 ]  # fmt: skip
 
 WORKER = "QUOIT_WORKER"

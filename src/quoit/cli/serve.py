@@ -12,10 +12,10 @@ import typer
 
 from quoit.base.errors import QuoitError
 from quoit.cli.auto_join import placed
-from quoit.cli.config import ServeConfig, merged, settled
+from quoit.cli.config import SECRET_CHARACTERS_MIN, ServeConfig, is_exposed, merged, settled
 from quoit.cli.join import joined
 from quoit.cli.key import unsealed
-from quoit.cli.listening import Unusable, open_ports
+from quoit.cli.listening import Unusable, known_cluster, open_ports
 from quoit.cli.securing import protect
 from quoit.cli.shared import FAILED, USAGE, new_app, run_app
 from quoit.cli.shown_settings import shown_settings
@@ -84,6 +84,7 @@ def serve(
             keep_foreign_data(Path(settings.data_dir), _warn)
             protection.save()
             settings = joined(settings, values)
+            _warn_without_secret(settings)
             options = protection.options(settings)
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except (QuoitError, OSError) as error:
@@ -96,6 +97,18 @@ def serve(
     from quoit.cli.process import run_node
 
     return run_node(options, settings, sockets, protection)
+
+
+def _warn_without_secret(settings: ServeConfig) -> None:
+    """The check of the settings misses a node that has its peers from its directory alone."""
+    if is_exposed(settings) and len(settings.secret) < SECRET_CHARACTERS_MIN:
+        view = known_cluster(settings.data_dir)
+        if view is not None and len(view.nodes) > 1:
+            _warn(
+                f"other machines can reach port {settings.peer_port}, and without a cluster secret of at "
+                f"least {SECRET_CHARACTERS_MIN} characters they can pass for a node, which needs no "
+                "password; give all nodes the same --secret-file"
+            )
 
 
 def _warn(text: str) -> None:

@@ -82,3 +82,22 @@ def test_a_node_that_joined_has_the_timing_of_the_cluster_unless_it_has_a_safe_o
         node = start(*words)
         assert (node.election_timeout_us, node.heartbeat_us) == (900_000, 90_000)
         assert not node.lease_enabled
+
+
+@pytest.mark.parametrize("own", [FOUNDER, JOINED])
+def test_a_cluster_without_a_secret_warns_when_it_is_opened_to_other_machines(
+    own: int,
+    start: Start,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Its nodes need neither --peers nor --join any more, with which they would be refused."""
+    create(tmp_path, own)
+    start("--password", "p")
+    assert not capsys.readouterr().err
+    start("--password", "p", "--listen", "0.0.0.0")
+    assert "--secret-file" in capsys.readouterr().err
+    monkeypatch.setenv("QUOIT_SECRET", "s" * 16)
+    start("--password", "p", "--listen", "0.0.0.0")
+    assert not capsys.readouterr().err
