@@ -20,7 +20,7 @@ from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.join import find_others, say_if_spare
 from quoit.cli.logs import configure_logging
-from quoit.cli.ready import say_ready, say_stopping
+from quoit.cli.ready import remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
 from quoit.cli.shared import FAILED, OK
 from quoit.cli.stop_wait import wait_while_needed
@@ -121,8 +121,8 @@ class _Process:
         ready.cancel()
         seeking.cancel()
         doubting.cancel()
-        say_stopping(self.settings.ready_file)
         self._end_if_failed()
+        say_stopping(self.settings.ready_file)
         if self.driver.removed.done():
             self.output.write(f"quoit: {REMOVED_HELP}\n")
         stopping = loop.create_task(self.driver.stop(GRACE_S))
@@ -138,6 +138,7 @@ class _Process:
         """End the process at once if the node has failed. Its state in memory may be wrong, so it must not
         hand over or flush anything."""
         if self.driver.failed.done():
+            remove_ready_file(self.settings.ready_file)
             reason = self.driver.failed.result()
             self._say_last(f"the node stopped itself: {reason}")
             if (self.driver.heals or replaces_lost_disk(self.settings)) and not self.stop.is_set():

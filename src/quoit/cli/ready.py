@@ -7,7 +7,7 @@ from pathlib import Path
 
 import structlog
 
-__all__ = ["NOTIFY", "say_ready", "say_stopping"]
+__all__ = ["NOTIFY", "remove_ready_file", "say_ready", "say_stopping"]
 
 NOTIFY = "NOTIFY_SOCKET"
 
@@ -31,8 +31,14 @@ def say_ready(file: str) -> None:
 
 
 def say_stopping(file: str) -> None:
-    """Announce that the node is stopping, and remove the file."""
+    """Announce that the node is stopping, and remove the file. systemd then kills the process unless it ends
+    in time."""
     _notify("STOPPING=1")
+    remove_ready_file(file)
+
+
+def remove_ready_file(file: str) -> None:
+    """Take back what `say_ready` has written, in this process or in an earlier one."""
     if file:
         with contextlib.suppress(OSError):
             Path(file).unlink()

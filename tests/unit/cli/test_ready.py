@@ -1,10 +1,15 @@
 """A node announces that it is ready."""
 
+import asyncio
 import socket
 from pathlib import Path
+from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 
+from quoit.cli import process
+from quoit.cli.config import ServeConfig
 from quoit.cli.ready import NOTIFY, say_ready
 
 
@@ -27,3 +32,39 @@ def test_a_node_announces_itself_although_the_disk_is_full(
 
 def test_a_node_announces_itself_although_the_file_has_no_directory(tmp_path: Path) -> None:
     say_ready(str(tmp_path / "absent" / "ready"))
+
+
+class Replaced(Exception):
+    """Stands for the moment at which the process would start again."""
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
+    """The process of a node without a runtime, whose last run has left its ready file."""
+    for name in ("Driver", "banner", "view_of", "started", "Output"):
+        monkeypatch.setattr(process, name, MagicMock())
+    monkeypatch.setattr(process, "start_again", MagicMock(side_effect=Replaced))
+    (tmp_path / "ready").write_text("1\n")
+    settings = ServeConfig(data_dir=str(tmp_path / "data"), ready_file=str(tmp_path / "ready"))
+    return process._Process(MagicMock(), settings, {}, MagicMock())
+
+
+def test_a_node_that_starts_again_by_itself_does_not_tell_systemd_that_it_stops(
+    node: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """systemd would wait for the end of the process, and kill it after TimeoutStopSec."""
+
+    async def fail(protection: Any) -> None:
+        node.driver.failed, node.driver.removed = asyncio.Future(), asyncio.Future()
+        node.driver.failed.set_result("its data are damaged")
+
+    node._start, node._serves_data = fail, lambda: False
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+        listener.bind(str(tmp_path / "notify"))
+        listener.setblocking(False)
+        monkeypatch.setenv(NOTIFY, str(tmp_path / "notify"))
+        with pytest.raises(Replaced):
+            asyncio.run(node.run(MagicMock()))
+        with pytest.raises(BlockingIOError):
+            listener.recv(100)
+    assert not (tmp_path / "ready").exists()
