@@ -156,6 +156,7 @@ class _Process:
         gateway.events.later = asyncio.get_running_loop().call_later
         host = settings.listen or settings.host
         with take_over(Path(settings.data_dir)) as lock:
+            remove_ready_file(settings.ready_file)  # A killed node leaves it behind.
             await self.driver.start(lock)
             self.driver.member.meter.follow(gateway.traffic)
             self.driver.chronicler.start(lock.place)

@@ -24,7 +24,7 @@ from quoit.cli.banner import machine_banner
 from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.join import is_shut_out
 from quoit.cli.logs import configure_logging
-from quoit.cli.ready import NOTIFY, say_ready, say_stopping
+from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
 from quoit.cli.shared import FAILED, OK, USAGE
 from quoit.cli.worker_settings import Worker, remember_workers
@@ -189,6 +189,7 @@ class _Supervisor:
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, self._on_signal)
         loop.add_signal_handler(signal.SIGQUIT, self._pass_on, signal.SIGQUIT)
+        remove_ready_file(self.settings.ready_file)  # A killed supervisor leaves it behind.
         keeping = asyncio.gather(*(self._keep(process) for process in self.processes))
         greeting = loop.create_task(self._greet())
         stopping = loop.create_task(self._stop_all())

@@ -1,6 +1,7 @@
 """A node announces that it is ready."""
 
 import asyncio
+import io
 import socket
 from pathlib import Path
 from typing import Any
@@ -8,9 +9,11 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from quoit.cli import process
+from quoit.cli import process, workers
 from quoit.cli.config import ServeConfig
 from quoit.cli.ready import NOTIFY, say_ready
+from quoit.cli.worker_settings import Worker
+from quoit.runtime.output import Output
 
 
 @pytest.mark.parametrize("writable", [True, False])
@@ -68,3 +71,30 @@ def test_a_node_that_starts_again_by_itself_does_not_tell_systemd_that_it_stops(
         with pytest.raises(BlockingIOError):
             listener.recv(100)
     assert not (tmp_path / "ready").exists()
+
+
+def test_the_file_of_a_killed_node_is_gone_before_the_next_run_reads_its_log(
+    node: Any, tmp_path: Path
+) -> None:
+    node.driver.start.side_effect = Replaced
+    with pytest.raises(Replaced):
+        asyncio.run(node.run(MagicMock()))
+    assert not (tmp_path / "ready").exists()
+
+
+def test_the_file_of_a_killed_supervisor_is_gone_before_the_workers_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ready = tmp_path / "ready"
+    ready.write_text("1\n")
+    config = ServeConfig(data_dir=str(tmp_path), ready_file=str(ready))
+    seen = []
+
+    async def run(worker: Any, log_format: str) -> int:
+        seen.append(ready.exists())
+        return 0
+
+    monkeypatch.setattr(workers._Process, "run", run)
+    machine = workers._Supervisor([Worker(config=config, words=[])], config, Output(io.StringIO()))
+    asyncio.run(machine.run())
+    assert seen == [False]
