@@ -317,20 +317,28 @@ class LocalCluster:
     def launch(self, node: dict[str, Any]) -> None:
         """Start the node's process in the background. Raises BadRequest if it runs already."""
         with self._locked():
-            on_disk = {one["id"]: one["pid"] for one in json.loads(self.file.read_text())["nodes"]}
-            for one in self.nodes:
-                one["pid"] = on_disk[one["id"]]
+            self._refresh_nodes()
+            self.node(node["name"])  # This raises NoSuchNode.
             if self.running(node):
                 raise BadRequest(f"{node['name']} runs already (pid {node['pid']})")
             if "cluster" in node and in_use([int(_port(node["cluster"]))]):
                 node["cluster"] = self._free_address()
-            self._is_new = self._is_new or not any(on_disk.values())
+            self._is_new = self._is_new or not any(one["pid"] for one in self.nodes)
             process = self._spawn(node)
             self._children.append(process)
             node["pid"] = process.pid
             self._save()
         # Popen returns a moment before the kernel shows the new command line, by which `running` knows it.
         _until(lambda: self.running(node) or process.poll() is not None, 1.0)
+
+    def _refresh_nodes(self) -> None:
+        """Take the list of nodes and their pids from cluster.json, which other processes may have changed.
+        Unlike `reload`, this updates the nodes that callers hold."""
+        held = {node["id"]: node for node in self.nodes}
+        stored = LocalCluster(self.directory).nodes
+        for node in stored:
+            held.setdefault(node["id"], node)["pid"] = node["pid"]
+        self.data["nodes"] = [held[node["id"]] for node in stored]
 
     def _free_address(self) -> str:
         """Another address for clients of Redis Cluster. They learn of it from any node, so it may change."""

@@ -507,3 +507,23 @@ def test_a_new_cluster_uses_the_secret_that_an_earlier_one_has_left(tmp_path: Pa
     (tmp_path / "cluster.json").unlink()
     LocalCluster(tmp_path).create(1)
     assert (tmp_path / "secret").read_text() == secret
+
+
+def test_a_launch_keeps_what_another_command_has_changed_meanwhile(sleepers: LocalCluster) -> None:
+    """A forgotten node would keep running, and no command could stop it."""
+    other = LocalCluster(sleepers.directory)
+    added = other.add()
+    other.launch(added)
+    try:
+        first = sleepers.node("n1")
+        sleepers.launch(first)
+        found = LocalCluster(sleepers.directory)
+        assert [node["name"] for node in found.nodes if found.running(node)] == ["n1", "n4"]
+    finally:
+        other.kill(added)
+    sleepers.reload()
+    other.withdraw(added)
+    sleepers.launch(sleepers.node("n2"))
+    assert len(LocalCluster(sleepers.directory).nodes) == 3
+    with pytest.raises(NoSuchNode):
+        sleepers.launch(added)
