@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import quoit
+from quoit.base.slots import slot_of
 from quoit.cli.cables import Cables
 from quoit.cli.cluster import LocalCluster
 from quoit.client.breaking import check_node, split
@@ -74,16 +75,17 @@ class ProcessCluster:
 
     def leader(self, key: str | bytes) -> int:
         """The node that leads the key's shard. This waits until there is one."""
-        # `create` makes a single shard, so the key does not matter.
+        slot = slot_of(key.encode() if isinstance(key, str) else key)
         problem = f"no node can lead the shard of {key!r}; is a majority running?"
-        return _wait(self._leader, problem)
+        return _wait(lambda: self._leader(slot), problem)
 
-    def _leader(self) -> int:
+    def _leader(self, slot: int) -> int:
         terms = {0: 0}
         for number, node in self._nodes.items():
             status = self._cluster.status(node)
-            if status is not None and status["shards"][0]["role"] == "leader":
-                terms[number] = status["shards"][0]["term"]
+            for shard in status["shards"] if status is not None else ():
+                if shard["role"] == "leader" and shard["slot_low"] <= slot <= shard["slot_high"]:
+                    terms[number] = shard["term"]
         return max(terms, key=terms.__getitem__)
 
     def kill(self, node: int) -> None:

@@ -1,0 +1,37 @@
+"""The cluster of the pytest plugin, without its processes."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quoit.base.slots import slot_of
+from quoit.cli.cluster import LocalCluster
+from quoit.cli.processes import ProcessCluster
+
+
+@pytest.fixture
+def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ProcessCluster]:
+    monkeypatch.setattr(LocalCluster, "start", lambda *_: None)
+    found = ProcessCluster(tmp_path, 5)
+    yield found
+    found.stop()
+
+
+def test_the_leader_of_a_key_is_found_after_a_split(
+    cluster: ProcessCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A cluster splits shards by itself, for instance if it has more nodes than replicas."""
+
+    def status(self: LocalCluster, node: dict[str, Any]) -> dict[str, Any]:
+        roles = {node["id"]: "leader"}
+        shards = [
+            {"slot_low": low, "slot_high": low + 8191, "role": roles.get(leader, "none"), "term": 1}
+            for low, leader in ((0, 2), (8192, 5))
+        ]
+        return {"shards": shards}
+
+    monkeypatch.setattr(LocalCluster, "status", status)
+    assert slot_of(b"b") < 8192 <= slot_of(b"a")
+    assert (cluster.leader(b"b"), cluster.leader("a")) == (2, 5)
