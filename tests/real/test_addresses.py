@@ -39,9 +39,8 @@ def test_all_nodes_at_other_ports_find_each_other(
 
     def command(node: dict[str, str]) -> list[str]:
         """No list of peers, only where the first node will be: it may answer last."""
-        words = own(node)[:18]
-        assert words[-2] == "--peer-port"
-        return [*words, "--join", first]
+        words = own(node)
+        return [*words[: words.index("--peer-port") + 2], "--join", first]
 
     monkeypatch.setattr(cluster, "command", command)
     for node in reversed(cluster.nodes):

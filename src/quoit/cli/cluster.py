@@ -24,7 +24,6 @@ import secrets
 import shlex
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -33,6 +32,7 @@ from typing import Any
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.config import settled
+from quoit.cli.interpreter import python
 from quoit.cli.ports import choose, cluster_ports, default_ports, in_use
 from quoit.cli.shared import fetch_status
 from quoit.cluster.levels import HOLDS
@@ -372,7 +372,7 @@ class LocalCluster:
     def command(self, node: dict[str, Any]) -> list[str]:
         """The command line of the node's process."""
         words = [
-            sys.executable, "-m", "quoit", "serve",
+            *python(), "-m", "quoit", "serve",
             "--node-id", str(node["id"]), "--name", node["name"],
             "--cluster-id", self.data["cluster_id"], "--data-dir", node["data"],
             "--resp-port", _port(node["resp"]), "--admin-port", _port(node["admin"]),

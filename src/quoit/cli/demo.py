@@ -29,6 +29,7 @@ from quoit.cli.cables import Cables
 from quoit.cli.clients import connect
 from quoit.cli.cluster import LocalCluster
 from quoit.cli.growing import grow as grow_cluster
+from quoit.cli.interpreter import python
 from quoit.cli.shared import FAILED, OK, new_app, run_app
 from quoit.cli.writers import Writers, longest_pause, missing
 from quoit.runtime.process import ignore_hangup
@@ -161,7 +162,7 @@ for _ in range(int(sys.argv[2])): db.incr("visits")
 
 def _show_directory(directory: str) -> None:
     """Let several processes count in one directory at the same time."""
-    words = [sys.executable, "-c", _COUNT, directory, str(COUNTS)]
+    words = [*python(), "-c", _COUNT, directory, str(COUNTS)]
     began = time.monotonic()
     with ExitStack() as running:
         processes = [running.enter_context(subprocess.Popen(words)) for _ in range(PROCESSES)]

@@ -22,6 +22,7 @@ import structlog
 from quoit.base.errors import QuoitError
 from quoit.cli.banner import machine_banner
 from quoit.cli.config import WORKER, ServeConfig
+from quoit.cli.interpreter import python
 from quoit.cli.join import is_shut_out
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
@@ -99,7 +100,7 @@ class _Process:
         self.ready_file.unlink(missing_ok=True)
         environment = {key: value for key, value in os.environ.items() if key != NOTIFY}
         process = await asyncio.create_subprocess_exec(
-            sys.executable, "-m", "quoit", "serve", *self.worker.words, "--log-format", log_format,
+            *python(), "-m", "quoit", "serve", *self.worker.words, "--log-format", log_format,
             stdin=PIPE, stdout=PIPE, stderr=PIPE, env={**environment, WORKER: "1"},
             # Ctrl-C then reaches only the supervisor, which asks the workers to stop.
             start_new_session=True,
