@@ -4,11 +4,13 @@ record and wait while it has none. This module also has the options and formats 
 import sys
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Annotated, Any
 
 import typer
 
-from quoit.cli.admin_client import AdminError, ask
+from quoit.cli.admin_client import AdminError, ask, download
+from quoit.cli.credentials import known
 from quoit.cli.password import without_password
 from quoit.cli.shared import (
     AUTH,
@@ -52,7 +54,7 @@ def ask_cluster(
     """The response to a GET, or to a POST if there is a body. If there is none, the command ends with an
     error. `others` are addresses to which a GET is sent when nobody answers at `admin` any more. Pass
     `by=download` for a response that is not JSON."""
-    at = admin
+    at = first = admin
     left = list(others)
     began = time.monotonic()
     deadline = began + _PATIENCE_S
@@ -72,7 +74,8 @@ def ask_cluster(
                 print(
                     f"still waiting for a leader, for at most {_PATIENCE_S:.0f} s", file=sys.stderr
                 )
-            at = str(error.more.get("admin", "")) or admin
+            leader = str(error.more.get("admin", ""))
+            at = _as_safe_as(first, leader) if leader else admin
             if error.status == 503 or at == admin:
                 time.sleep(_RETRY_S)
         except PermissionError as error:
@@ -83,12 +86,27 @@ def ask_cluster(
                 time.sleep(_RETRY_S)
                 continue
             if left and body is None and isinstance(error, OSError):
-                at = admin = left.pop(0)
+                at = admin = _as_safe_as(first, left.pop(0))
                 continue
             fail(
                 CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(at)}: {error}",
                 HOW_TO_REACH, as_json=as_json,
             )  # fmt: skip
+
+
+def _as_safe_as(first: str, other: str) -> str:
+    """The address `other`, with https:// if the user has written `first` so. Nodes name each other without a
+    scheme, which means TLS only if an authority is known. Behind a proxy they may have no TLS at all."""
+    if not first.startswith("https://") or "://" in other or known.authorities():
+        return other
+    try:
+        # These errors say nothing against TLS. The request itself will meet them, too.
+        with suppress(AdminError, ConnectionRefusedError, TimeoutError):
+            download(f"https://{other}", "/livez")
+    except (OSError, ValueError) as error:
+        print(f"quoit: warning: trying {other} without TLS: {error}", file=sys.stderr)
+        return other
+    return f"https://{other}"
 
 
 def entries(nodes: Sequence[dict[str, Any]]) -> list[str]:

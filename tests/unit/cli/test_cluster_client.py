@@ -1,9 +1,13 @@
 """Commands that wait for the cluster's leader."""
 
+import json
+from typing import Any
+
 import pytest
 
-from quoit.cli import cluster_client
+from quoit.cli import admin_client, cluster_client
 from quoit.cli.admin_client import AdminError
+from quoit.cli.credentials import Credentials
 
 
 @pytest.mark.parametrize("as_json", [False, True])
@@ -22,3 +26,32 @@ def test_a_long_wait_is_announced_once_and_only_to_people(
     found = cluster_client.ask_cluster("127.0.0.1:1", "/v1/jobs", as_json=as_json, by=answer)
     assert found == "found"
     assert capsys.readouterr().err.count("still waiting for a leader") == (not as_json)
+
+
+@pytest.mark.parametrize("has_tls", [True, False])
+@pytest.mark.parametrize("first", ["redirects", "is down"])
+def test_a_request_that_began_with_https_keeps_tls_at_another_node_or_warns(
+    first: str, has_tls: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Nodes with a certificate of a public authority need no --ca, so only the address asks for TLS."""
+    with_tls = []
+
+    def exchange(connection: Any, admin: str, path: str, body: Any, headers: Any) -> Any:
+        if connection.host == "a.test":
+            if first == "is down":
+                raise ConnectionRefusedError
+            return 421, json.dumps({"error": {"admin": "b.test:7400"}}).encode()
+        if connection._tls and not has_tls:
+            raise OSError("wrong version number")
+        if "Authorization" in headers:
+            with_tls.append(connection._tls is not None)
+        return 200, b"1"
+
+    monkeypatch.setattr(admin_client, "_exchange", exchange)
+    for module in (admin_client, cluster_client):
+        monkeypatch.setattr(module, "known", Credentials())
+    monkeypatch.setenv("QUOIT_PASSWORD", "p")
+    monkeypatch.delenv("QUOIT_CA", raising=False)
+    assert cluster_client.ask_cluster("https://a.test:7400", "/v1/jobs", others=["b.test:7400"])
+    assert set(with_tls) == {has_tls}
+    assert ("without TLS" in capsys.readouterr().err) == (not has_tls)
