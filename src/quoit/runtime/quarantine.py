@@ -272,7 +272,7 @@ class Quarantine:
         try:
             data = read_file(self._disk, _NAME)
             return _Note() if data is None else msgspec.json.decode(data, type=_Note)
-        except (DiskFault, msgspec.MsgspecError) as error:
+        except (DiskFault, msgspec.MsgspecError, ValueError) as error:
             # This is no reason to set data aside. If they are damaged, the node finds out when it reads them.
             logger.warning("damage_note_unreadable", reason=str(error))
             return _Note()

@@ -242,3 +242,15 @@ def test_a_note_that_cannot_be_read_throws_nothing_away(tmp_path):
     note.write_bytes(note.read_bytes()[:-9])
     opened(tmp_path).repair(lambda: Recovery({}), 1)
     assert (tmp_path / "data" / "table").exists()
+
+
+def test_no_changed_bit_in_the_note_keeps_the_node_from_starting(tmp_path):
+    fill(tmp_path)
+    opened(tmp_path).found(EngineDamaged("block 7"), 1000)
+    note = tmp_path / "damage.json"
+    whole = note.read_bytes()
+    for bit in range(8 * len(whole)):
+        changed = bytearray(whole)
+        changed[bit // 8] ^= 1 << bit % 8
+        note.write_bytes(changed)
+        Quarantine(str(tmp_path), alone=False)
