@@ -144,6 +144,8 @@ class MemoryEngine:
         keys = self._keys
         start, end = bisect_left(keys, low), bisect_left(keys, high)
         scan = _Scan(self, keys, start, max(start, end), reverse=reverse)
+        # A store that is only read never detaches its scans, so drop the finished ones here.
+        self._scans = [one for one in self._scans if one() is not None]
         self._scans.append(ref(scan))
         return scan
 
