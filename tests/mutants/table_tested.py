@@ -248,4 +248,15 @@ TESTED_MUTANTS = [
         test="tests/unit/runtime/test_manifest.py"
         "::test_records_that_became_zeros_are_found_as_the_engine_would_serve_old_values",
     ),
+    Mutant(
+        id="xZ60",
+        what="a salvaged replica with peers goes on without some receipts and intents",
+        module="quoit.runtime.salvage",
+        function="_drop_copies",
+        old="ranges += [transactions_range(shard), receipts_range(shard)]",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_salvage_with_peers.py"
+        "::test_a_replica_that_has_lost_receipts_or_intents_is_rebuilt_by_its_peers",
+    ),
 ]

@@ -33,6 +33,8 @@ from quoit.runtime.disk import fault
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
 from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
+from quoit.shard.intents import transactions_range
+from quoit.shard.receipts import receipts_range
 from quoit.shard.state import ShardState, decode_state
 from quoit.storage import log_format as form
 from quoit.storage.api import LOSSES, Engine, Recovery
@@ -113,13 +115,13 @@ def salvage(
             _restore_own(data, target, gaps)
             if _overlap(gaps, [INDEX_RANGE]):
                 _index_again(target)
+            rebuilt = _drop_copies(target, gaps, node)
             parts = [
                 (max(low, start), min(high, end))
                 for low, high in gaps
                 for start, end in USER_RANGES
             ]
             gaps = [(low, high) for low, high in parts if low < high]
-            rebuilt = _drop_copies(target, gaps, node)
         states = {marks + key: state for key, state in target.scan(*OWN_RANGES[0])}
         # With a key behind all others, the last table overlaps all earlier ones. So none of these still
         # counts as new after RocksDB has merged the last one.
@@ -465,7 +467,9 @@ def _drop_copies(target: Engine, gaps: list[Gap], node: int) -> bool:
     shards from `gaps`, and returns whether there are any."""
     dropped = False
     for key, state in _states(target.scan(*OWN_RANGES[0])).items():
+        shard = int.from_bytes(key[1:], "big")
         ranges = shard_ranges(state.slot_low, state.slot_high)
+        ranges += [transactions_range(shard), receipts_range(shard)]
         if state.members is None or state.members.voters == (node,) or not _overlap(gaps, ranges):
             continue
         dropped = True
