@@ -259,4 +259,26 @@ TESTED_MUTANTS = [
         test="tests/unit/runtime/test_salvage_with_peers.py"
         "::test_a_replica_that_has_lost_receipts_or_intents_is_rebuilt_by_its_peers",
     ),
+    Mutant(
+        id="xZ61",
+        what="a salvage drops a whole shard because it had other voters at the last flush",
+        module="quoit.runtime.salvage",
+        function="_drop_copies",
+        old="_voters(key, state, recovery)",
+        new="_voters(key, state, None)",
+        checks="test",
+        test="tests/unit/runtime/test_salvage_with_peers.py"
+        "::test_a_shard_whose_other_voters_have_left_since_the_last_flush_keeps_its_readable_keys",
+    ),
+    Mutant(
+        id="xZ62",
+        what="the only copy of a shard is set aside because it had other voters at the last flush",
+        module="quoit.runtime.quarantine",
+        function="Quarantine.repair",
+        old="self._note.waits and self._has_lost_peers(read_log())",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_salvage_with_peers.py"
+        "::test_a_shard_whose_other_voters_have_left_since_the_last_flush_keeps_its_readable_keys",
+    ),
 ]

@@ -164,6 +164,11 @@ class Quarantine:
         """Replace a damaged engine if necessary. Call this before the engine is opened. `read_log`
         returns what the log has of a cluster that began with this number of shards. Raises DiskFault, and
         Corruption if nothing can be read."""
+        if self._note.waits and self._has_lost_peers(read_log()):
+            note = self._note
+            # An earlier rebuild may still be under way.
+            rebuilding = note.reason if (self._path / _ASIDE).exists() else ""
+            self._write(_Note(note.found_ms, rebuilding, salvages=note.reason))
         if self._note.salvages:
             recovery = read_log()
             if self._has_peers(recovery):
@@ -179,6 +184,12 @@ class Quarantine:
         own = read_own(self._path / _DATA)
         was_alone = (self._node,) in voters_of(own)
         return was_alone and (self._node,) not in voters_of(own, recovery)
+
+    def _has_lost_peers(self, recovery: Recovery) -> bool:
+        """Whether this node has become the only voter of a shard since the last flush."""
+        own = read_own(self._path / _DATA)
+        was_alone = (self._node,) in voters_of(own)
+        return not was_alone and (self._node,) in voters_of(own, recovery)
 
     def _salvage(self, recovery: Recovery, shards: int) -> None:
         """Copy what can be read from `data`, and keep `data` itself."""
@@ -212,6 +223,7 @@ class Quarantine:
                         self._node,
                         marks_of(number),
                         knows_ends=self._knows_ends,
+                        recovery=recovery,
                     )
                     if older is not None:
                         shutil.rmtree(older, ignore_errors=True)

@@ -93,10 +93,17 @@ def open_damaged(data: Path) -> RocksEngine:
 
 
 def salvage(
-    data: Path, fresh: Path, node: int, marks: bytes, *, knows_ends: bool = True
+    data: Path,
+    fresh: Path,
+    node: int,
+    marks: bytes,
+    *,
+    knows_ends: bool = True,
+    recovery: Recovery | None = None,
 ) -> tuple[list[Gap], bool]:
     """Copy the engine in `data` into a new one in `fresh`. `marks` is the prefix of the loss (see lost.py).
     `knows_ends` is False if the expiry index may have outdated entries. Then lost keys do not expire.
+    `recovery` is what the log has, which shows how the members have changed since the last flush.
 
     Returns the gaps in data of which `node` has the only copy, and whether it has to get other data from its
     peers. Raises EngineDamaged if nothing can be read, and DiskFault."""
@@ -115,7 +122,7 @@ def salvage(
             _restore_own(data, target, gaps)
             if _overlap(gaps, [INDEX_RANGE]):
                 _index_again(target)
-            rebuilt = _drop_copies(target, gaps, node)
+            rebuilt = _drop_copies(target, gaps, node, recovery)
             parts = [
                 (max(low, start), min(high, end))
                 for low, high in gaps
@@ -450,19 +457,21 @@ def _states(pairs: Iterable[tuple[bytes, bytes]]) -> dict[bytes, ShardState]:
 def voters_of(own: dict[bytes, bytes], recovery: Recovery | None = None) -> list[tuple[int, ...]]:
     """The voters of each shard of which this node has a replica, according to its own records and to later
     entries of the log."""
-    found = []
-    for key, state in _states(own.items()).items():
-        members = state.members
-        log = recovery.shards.get(int.from_bytes(key[1:], "big")) if recovery is not None else None
-        for entry in log.entries if log is not None else ():
-            if entry.kind == CONFIG and entry.index > state.applied_index:
-                members = decode_members(entry.data)
-        if members is not None:
-            found.append(members.voters)
-    return found
+    found = (_voters(key, state, recovery) for key, state in _states(own.items()).items())
+    return [voters for voters in found if voters is not None]
 
 
-def _drop_copies(target: Engine, gaps: list[Gap], node: int) -> bool:
+def _voters(key: bytes, state: ShardState, recovery: Recovery | None) -> tuple[int, ...] | None:
+    """The same for the shard whose state record has this key. None if they are unknown."""
+    members = state.members
+    log = recovery.shards.get(int.from_bytes(key[1:], "big")) if recovery is not None else None
+    for entry in log.entries if log is not None else ():
+        if entry.kind == CONFIG and entry.index > state.applied_index:
+            members = decode_members(entry.data)
+    return None if members is None else members.voters
+
+
+def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery | None) -> bool:
     """Delete the incomplete data of shards that other nodes have as well. They send them again. Removes these
     shards from `gaps`, and returns whether there are any."""
     dropped = False
@@ -470,7 +479,7 @@ def _drop_copies(target: Engine, gaps: list[Gap], node: int) -> bool:
         shard = int.from_bytes(key[1:], "big")
         ranges = shard_ranges(state.slot_low, state.slot_high)
         ranges += [transactions_range(shard), receipts_range(shard)]
-        if state.members is None or state.members.voters == (node,) or not _overlap(gaps, ranges):
+        if _voters(key, state, recovery) in (None, (node,)) or not _overlap(gaps, ranges):
             continue
         dropped = True
         target.write([([*ranges, (key, key + b"\0")], {})])
