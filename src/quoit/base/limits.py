@@ -29,6 +29,7 @@ __all__ = [
     "KEY_BYTES_MAX",
     "LENT_BYTES_MAX",
     "LOG_CACHE_BYTES_MAX",
+    "LOG_FILES_MAX",
     "LOG_FOR_COPY_BYTES_MAX",
     "LOG_SEGMENTS_MAX",
     "LOG_SEGMENT_BYTES",
@@ -174,6 +175,8 @@ LOG_TAIL_ENTRIES = 10_000
 # All shards of a node share the log's segments, so LOG_SEGMENTS_MAX limits what this takes of the disk.
 LOG_FOR_COPY_BYTES_MAX = 2 * 1024 * 1024 * 1024
 LOG_SEGMENTS_MAX = 64
+# Each start ends a segment, however small it is. A node that starts with more of them shortens its log.
+LOG_FILES_MAX = 256
 
 # A node refuses new writes while its disk has less free space than this besides what the engine has to write.
 DISK_RESERVE_BYTES = 16 * 1024 * 1024

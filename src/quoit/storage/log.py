@@ -577,6 +577,11 @@ class Log:
         """Number of segment files."""
         return len(self._highest)
 
+    def is_long(self, bytes_max: int) -> bool:
+        """Whether the segments before the present one have `bytes_max` or more, or are too many."""
+        sizes = [size for number, size in self._sizes.items() if number < self._segment]
+        return sum(sizes) >= bytes_max or self.segments > limits.LOG_FILES_MAX
+
     @property
     def has_room(self) -> bool:
         """Whether the disk had room to reserve a useful next segment. If not, the log fails with DiskFull
