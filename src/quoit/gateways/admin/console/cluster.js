@@ -117,9 +117,9 @@ export function NodeView(f) {
     !n.up && Task('To bring it back', 'Start it with the data directory that it had. It catches up by itself.'),
     n.state === 'dead' && Task('To forget it', 'Do this only if it will not return.', 'remove'),
     n.up && n.state === 'live' && f.here.length > 1 && Task('To take it out of service', 'Draining lets other nodes lead its shards. Decommissioning also moves its data away.', 'drain',
-      Act('Drain', { action: 'drain', node }, 'operate', `Drain ${node}`), Act('Decommission', { action: 'decommission', node }, 'operate', `Decommission ${node}`)),
+      Act('Drain', { action: 'drain', node }, `Drain ${node}`), Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
     ['draining', 'decommissioning'].includes(n.state) && Task('To use it again', 'It then keeps its replicas, and leads shards again.', 'recommission',
-      Act('Recommission', { action: 'undrain', node }, 'operate', `Recommission ${node}`)),
+      Act('Recommission', { action: 'undrain', node }, `Recommission ${node}`)),
   ]}</div></div>`;
 }
 
@@ -160,7 +160,7 @@ export function ShardView(f) {
     const request = { action: 'move', shard: s.id, from: n.name, to: free[0]?.name };
     return { key: m.node, cells: [Node(m.node), n.up ? m.role : State(n),
       html`<i class=${copy ? 'copy' : !n.up ? 'lost' : m.node === s.leader ? 'leads' : null} style=${{ width: `${100 * width}%` }} />`,
-      whole(m.index), whole(lag(m)), ...may('operate') && free.length ? [s.voters.includes(m) && Act('Move', request, 'operate', `Move shard ${s.id} from ${n.name}`)] : []] };
+      whole(m.index), whole(lag(m)), ...may('operate') && free.length ? [s.voters.includes(m) && Act('Move', request, `Move shard ${s.id} from ${n.name}`)] : []] };
   });
   return html`${Head(head)}<div class="two"><div><h2>How far each replica is</h2>
       ${Table('Replicas', ['replica', 'role', 'log|wide bar', 'last index|num', 'behind|num', ...may('operate') && free.length ? ['action|num'] : []], rows)}
@@ -181,7 +181,7 @@ export function JobsView(f) {
       <p><b>${j.done} of ${count(j.steps, 'step')}</b>, ${bytes(j.moved)} sent at ${bytes(j.rate)}/s. <span class="soft">${j.reason}</span></p>
       ${j.limited_by.length > 0 && html`<p class="soft">Held back by: ${j.limited_by.join('; ')}</p>`}${Moves(j.now_moves ?? [])}
       ${j.log.length > 0 && html`<details><summary>Log</summary><ol>${j.log.map(([t, text]) => html`<li><time>${clock(t / 1000)}</time> ${text}</li>`)}</ol></details>`}
-      ${j.state === 'running' && isNow() && html`${Command(`quoit job cancel ${j.id}`)}<p>${Act('Cancel', { action: 'cancel', job: j.id }, 'operate', `Cancel job ${j.id}`)}</p>`}</article>`)}
+      ${j.state === 'running' && isNow() && html`${Command(`quoit job cancel ${j.id}`)}<p>${Act('Cancel', { action: 'cancel', job: j.id }, `Cancel job ${j.id}`)}</p>`}</article>`)}
     ${Command('quoit job ls')}`;
 }
 
@@ -210,7 +210,7 @@ function Settings(label, settings, last, cell) {
 export function SettingsView() {
   const f = ui.live, { data, error } = ask('settings', '/v1/settings/described', 5), me = f.node(f.asked).name;
   const changed = data?.cluster.filter((s) => plain(s.value) !== plain(s.default)).length;
-  const Change = (s) => Act('Change', { action: 'set', name: s.name, value: plain(s.value) }, 'admin', `Change ${s.name}`);
+  const Change = (s) => Act('Change', { action: 'set', name: s.name, value: plain(s.value) }, `Change ${s.name}`, 'admin');
   return html`${Head({ timeless: true, level: !f.record && 'warn',
     say: !data ? 'Settings of the cluster.' : changed ? `${count(changed, 'setting')} of the cluster ${verb(changed, 'differs', 'differ')} from the default.` : 'The cluster has its default settings.',
     rest: ui.at !== null ? 'These are the settings of now.' : f.record ? 'They hold for all nodes.' : "They cannot be changed now, because the cluster's record has no leader." })}

@@ -19,7 +19,7 @@ export function list(items, last = 'and') {
   const words = items.length > 5 ? [...items.slice(0, 3), `${items.length - 3} others`] : items;
   return words.length < 2 ? words.join('') : `${words.slice(0, -1).join(', ')} ${last} ${words.at(-1)}`;
 }
-export const names = (nodes, last) => list(nodes.map((n) => n.name), last);
+const names = (nodes, last) => list(nodes.map((n) => n.name), last);
 export const noAnswer = (nodes) => `${names(nodes)} ${verb(nodes.length, 'does', 'do')} not answer.`;
 /** A word as a shell needs it. */
 export const quoted = (word) => (/^[\w.:@/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);

@@ -39,7 +39,7 @@ export const Field = (label, value, take, hint) => html`<label class="field">${l
 export const Choice = (label, value, options, take) => html`<label class="field">${label}
   <select value=${value} onchange=${(e) => take(e.target.value)}>${options.map(([is, text]) => html`<option key=${is} value=${is}>${text}</option>`)}</select></label>`;
 /** A button that opens the preview of an action, for users who may act. */
-export const Act = (text, request, right = 'operate', title = text) => may(right) && html`<button class="plain" aria-label=${title}
+export const Act = (text, request, title, right = 'operate') => may(right) && html`<button class="plain" aria-label=${title}
   onclick=${() => change({ dialog: { kind: 'act', title, request } })}>${text}…</button>`;
 
 export function Copy(text, label, name = label) {

@@ -1,7 +1,7 @@
 // The ring: the slots lie around it, cut into shards, and each track is a node. In a large cluster a track
 // is a zone or a group of nodes, and a sector is several shards.
 import { html } from './render.js';
-import { edit, frame, go, link, ui } from './state.js';
+import { edit, go, link, ui } from './state.js';
 import { SLOTS, bytes, count, list, shardOf, short, slotOf, some, sum, verb, whole } from './model.js';
 import { Command, Field, Head, Moves, Shard, mark, tense } from './parts.js';
 
