@@ -249,3 +249,13 @@ def test_slots_whose_new_shard_is_not_known_yet_are_no_outage_while_all_nodes_an
     frame.shards[1] = msgspec.structs.replace(frame.shards[1], id=-1, leader=0, needs=1, members=[])
     (truth,) = tab("say(prepare(given).truth);", frame)
     assert "Start" not in truth["advice"] and truth["level"] == "warn"
+
+
+def test_an_answer_that_breaks_off_is_not_taken_for_an_empty_one(tab):
+    """Each drawing would fail, so the page could not even say that its node is silent."""
+    script = """
+    answers['/v1/history'] = { cannotBeRead() {} };
+    await draw(HistoryView);
+    """
+    (text,) = tab(CHRONICLE + script, {"frame": frame_at(600), "events": []})
+    assert text.startswith("What happened since")

@@ -30,11 +30,12 @@ export const may = (right) => isNow() && ui.session.may[right];
 export async function call(path, method = 'GET', body = undefined) {
   const headers = { 'Quoit-Console': '1', 'Content-Type': 'application/json' };
   const signal = AbortSignal.timeout(method === 'GET' ? 10000 : 30000);
-  const response = await fetch(path, { method, headers, signal, body: body && JSON.stringify(body) }).catch(() => {
+  const failed = () => {
     throw new Error(`The node did not answer.${method === 'GET' ? '' : ' It may have acted all the same.'}`);
-  });
+  };
+  const response = await fetch(path, { method, headers, signal, body: body && JSON.stringify(body) }).catch(failed);
+  if (response.ok) return response.json().catch(failed);
   const answer = await response.json().catch(() => ({}));
-  if (response.ok) return answer;
   if (response.status === 401) leave();
   const text = answer.error?.message ?? `the node answered ${response.status}`;
   throw Object.assign(new Error(`${text[0].toUpperCase()}${text.slice(1)}.`), { status: response.status });
