@@ -83,3 +83,25 @@ def test_a_move_shows_its_target_even_if_that_has_fallen_silent(window, node):
     supply(window, frame)
     window.says("later", ".whose")
     assert window.page.locator("dialog select").input_value() == target.name
+
+
+def open_setting(window, node):
+    """Open the dialog of a setting, and return the list of its requests, which get no answer."""
+    sent = []
+    window.page.route("**/v1/settings", lambda route: sent.append(route))
+    window.open(node, "settings")
+    window.button("Change dead_after_s").click()
+    window.page.get_by_label("New value").fill("90")
+    window.says("to 90 on all nodes", "dialog")
+    return sent
+
+
+def test_enter_right_after_a_digit_does_not_send_the_value_without_it(window, node):
+    sent = open_setting(window, node)
+    window.page.get_by_label("New value").evaluate("""(field) => {
+      field.value = '900';
+      field.dispatchEvent(new Event('input'));
+      field.form.requestSubmit();
+    }""")
+    window.says("to 900 on all nodes", "dialog")
+    assert sent == []

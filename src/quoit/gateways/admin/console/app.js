@@ -75,7 +75,7 @@ const Help = () => html`<h2>Keys</h2>${Facts({ '/': 'find a view, node, shard, k
 
 /** What an action would do, beside its command. Only the request that was previewed can be sent. */
 function Action(d, f) {
-  const { request } = d, set = (changes) => { d.request = { ...request, ...changes }; change(); };
+  const { request } = d, set = (changes) => { Object.assign(d, { request: { ...request, ...changes }, ready: false }); change(); };
   const settle = (changes) => { if (d.request === request) Object.assign(d, changes); change(); };
   if (d.asked !== request) {
     Object.assign(d, { asked: request, ready: false, error: '' });
