@@ -105,3 +105,13 @@ def test_enter_right_after_a_digit_does_not_send_the_value_without_it(window, no
     }""")
     window.says("to 900 on all nodes", "dialog")
     assert sent == []
+
+
+def test_an_action_that_fails_after_its_dialog_was_closed_says_so(window, node):
+    sent = open_setting(window, node)
+    with window.page.expect_request("**/v1/settings"):
+        window.button("Do it").click()
+    window.button("Close").click()
+    window.page.locator("dialog").wait_for(state="detached")
+    sent[0].fulfill(status=503, json={"error": {"message": "there is no leader"}})
+    window.says("dead_after_s 90: There is no leader", ".note")

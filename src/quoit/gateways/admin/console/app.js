@@ -90,7 +90,10 @@ function Action(d, f) {
       expire('settings');
       if (ui.dialog === d) close();
       change({ note: `The cluster has accepted: ${preview.command}` });
-    }, (error) => settle({ error: error.message }));
+    }, ({ message }) => {
+      d.error = message;
+      change(ui.dialog !== d && { note: `${preview.command}: ${message}` });
+    });
   };
   const targets = () => f.nodes.filter((n) => n.name === request.to
     || (n.word === 'live' && !n.observer && !n.shards.some((s) => s.id === request.shard))).map((n) => [n.name, n.name]);
