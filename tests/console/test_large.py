@@ -115,3 +115,11 @@ def test_an_action_that_fails_after_its_dialog_was_closed_says_so(window, node):
     window.page.locator("dialog").wait_for(state="detached")
     sent[0].fulfill(status=503, json={"error": {"message": "there is no leader"}})
     window.says("dead_after_s 90: There is no leader", ".note")
+
+
+def test_escape_closes_a_dialog_whose_button_has_lost_the_focus(window, node):
+    open_setting(window, node)
+    window.button("Do it").click()
+    window.page.wait_for_function("() => document.activeElement === document.body")
+    window.press("Escape")
+    assert not window.page.locator("dialog[open]").count()

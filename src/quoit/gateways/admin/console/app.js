@@ -154,7 +154,7 @@ ui.draw = draw;
 const KEYS = { '/': open('find'), '?': open('help'), '[': () => step(-1), ']': () => step(1), p: play, t: switchTheme, Escape: () => show(null) };
 let lastKey;
 addEventListener('keydown', (e) => {
-  if (!ui.live || e.metaKey || (e.ctrlKey && !e.altKey) || e.target.closest('dialog[open], select, input:not([type=range])')) return;
+  if (!ui.live || e.metaKey || (e.ctrlKey && !e.altKey) || document.querySelector('dialog[open]') || e.target.closest('select, input:not([type=range])')) return;
   const view = lastKey === 'g' && menu().find((name) => VIEWS[name][1] === e.key);
   lastKey = e.key;
   if (view) go(view);
