@@ -259,3 +259,9 @@ def test_an_answer_that_breaks_off_is_not_taken_for_an_empty_one(tab):
     """
     (text,) = tab(CHRONICLE + script, {"frame": frame_at(600), "events": []})
     assert text.startswith("What happened since")
+
+
+def test_a_key_does_not_show_the_value_that_it_has_in_another_database(tab):
+    script = "await visit(`#/data/1.${idOf('k')}`); say(textOf(DataView()));"
+    before, loading = tab(VISITS + script, [("ada", "k", "of database 0")])
+    assert "of database 0" in before and "of database 0" not in loading

@@ -39,7 +39,7 @@ const COLUMNS = { hash: ['field', 'value'], zset: ['member', 'score'], list: ['i
 function Value(db, id) {
   const { parts = [], raw } = ui.form, path = `/v1/keys/${encodeURIComponent(id)}?${query({ db, offset: parts.at(-1) })}`;
   const { data: k, error, path: loaded } = ask('value', path);
-  if (!loaded?.startsWith(path.replace(/\?.*/, '?'))) return null;
+  if (loaded?.split('&')[0] !== path.split('&')[0]) return null;
   if (!k) return Problem(error);
   const columns = COLUMNS[k.type] ?? ['name', 'value'], typed = k.type === 'string' && !+db && idOf(k.key) === id.replaceAll('=', '');
   return html`<h2 class="key"><bdi>${k.key}</bdi></h2>${Facts({ type: k.type, size: k.type === 'string' ? bytes(k.size) : count(k.count, 'element'),
