@@ -265,3 +265,10 @@ def test_a_key_does_not_show_the_value_that_it_has_in_another_database(tab):
     script = "await visit(`#/data/1.${idOf('k')}`); say(textOf(DataView()));"
     before, loading = tab(VISITS + script, [("ada", "k", "of database 0")])
     assert "of database 0" in before and "of database 0" not in loading
+
+
+def test_the_advice_is_a_sentence_although_no_voter_of_a_shard_is_known(tab):
+    frame = large_frame(5, 2, down=(1,))
+    frame.shards[1] = msgspec.structs.replace(frame.shards[1], id=-1, leader=0, needs=1, members=[])
+    (advice,) = tab("say(prepare(given).truth.advice);", frame)
+    assert advice == "Start the nodes that do not answer."
