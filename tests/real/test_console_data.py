@@ -245,3 +245,9 @@ def test_large_elements_are_cut_and_end_a_part(db, root):
     assert part["rows"][0][1] == "x" * 1024 + "… (600,000 bytes)"
     assert root.get(path_of(b"hash"))["rows"] == [["f", "… (600,000 bytes)"]]
     assert root.get(path_of(b"text") + "?size=999999999")["next"] == 256 * 1024
+
+
+def test_a_stream_may_end_with_the_greatest_id(db, root):
+    last = f"{2**64 - 1}-{2**64 - 1}"
+    db.xadd("stream", {"a": "b"}, last)
+    assert [one["rows"] for one in parts(root, b"stream")] == [[[last, "a=b"]]]

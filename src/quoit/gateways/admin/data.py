@@ -29,6 +29,8 @@ _ID_BYTES_MAX = 4096
 _READ_BYTES = 1024 * 1024
 _SEARCH_S = 0.5
 _CURSOR_MAX = 2**64 - 1
+_LAST_ID = f"{_CURSOR_MAX}-{_CURSOR_MAX}"
+"""XRANGE refuses to look for entries after this one."""
 _LENGTHS = {
     "string": "STRLEN", "list": "LLEN", "set": "SCARD", "zset": "ZCARD", "hash": "HLEN", "stream": "XLEN",
 }  # fmt: skip
@@ -231,7 +233,7 @@ async def _hash_step(client: DataClient, key: bytes, place: _Place) -> _Step:
 
 
 async def _stream_step(client: DataClient, key: bytes, place: _Place) -> _Step:
-    found = await client.run("XRANGE", key, f"({place}", "+", "COUNT", 1)
+    found = place != _LAST_ID and await client.run("XRANGE", key, f"({place}", "+", "COUNT", 1)
     if not found:
         return [], None
     entry, words = found[0]
