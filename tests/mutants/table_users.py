@@ -111,4 +111,9 @@ USER_MUTANTS = [
         _REVOCATION
         + "test_a_change_waits_for_the_writes_of_a_client_that_came_before_the_first_record",
     ),
+    _mutant(
+        20, "a change at the admin port outlives its right while its line is written",
+        "gateways.admin.audit:_audited", "await request[REFUSAL](request)", "None",
+        "tests/unit/gateways/admin/test_audit.py::test_a_change_that_waits_for_its_line_ends_with_its_right",
+    ),
 ]  # fmt: skip

@@ -8,6 +8,7 @@ import asyncio
 import contextlib
 import functools
 import json
+from collections.abc import Awaitable, Callable
 from typing import Protocol
 
 import msgspec
@@ -18,10 +19,14 @@ from quoit.gateways.admin.answers import as_json, error
 from quoit.gateways.admin.routes import Handler, Route, errors
 from quoit.runtime.audit import Audit, NotAudited
 
-__all__ = ["USER", "audit_routes", "audited"]
+__all__ = ["REFUSAL", "USER", "audit_routes", "audited"]
 
 USER = web.RequestKey("user", str)
 """The key under which a request has the name of the user who has logged in."""
+REFUSAL: web.RequestKey[Callable[[web.Request], Awaitable[web.Response | None]]] = web.RequestKey(
+    "refusal"
+)
+"""The key under which a request has the check that has let it in, so that it can be repeated."""
 
 _SHOWN = frozenset(
     (
@@ -127,7 +132,9 @@ def _audited(handler: Handler, audit: Audit) -> Handler:
             )
         except NotAudited as reason:
             return error(507, "AUDIT", str(reason))
-        response = await handler(request)
+        # The sync can take long, and whoever took the right away meanwhile has not waited for it.
+        refusal = await request[REFUSAL](request)
+        response = await handler(request) if refusal is None else refusal
         with contextlib.suppress(NotAudited):  # The change cannot be taken back.
             await asyncio.to_thread(
                 audit.record, "admin.answered", by, path=path, status=response.status

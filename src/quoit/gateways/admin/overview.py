@@ -6,7 +6,6 @@ They answer at once from what this node knows, also without a quorum. Times are 
 import asyncio
 import math
 from collections import Counter
-from collections.abc import Awaitable, Callable
 from itertools import islice
 from typing import Protocol
 
@@ -19,16 +18,12 @@ from quoit.cluster.frame import Frame
 from quoit.cluster.member import Member
 from quoit.cluster.narrator import Event
 from quoit.gateways.admin.answers import Wrong, as_json, error
-from quoit.gateways.admin.audit import USER
+from quoit.gateways.admin.audit import REFUSAL, USER
 from quoit.gateways.admin.routes import Route
 from quoit.runtime.chronicler import Chronicler
 
-__all__ = ["AT", "NOT_KEPT", "REFUSAL", "overview_routes", "past_status"]
+__all__ = ["AT", "NOT_KEPT", "overview_routes", "past_status"]
 
-REFUSAL: web.RequestKey[Callable[[web.Request], Awaitable[web.Response | None]]] = web.RequestKey(
-    "refusal"
-)
-"""The key under which a request has the check that has let it in, so that a stream can repeat it."""
 AT = {"at": "a Unix time; returns the last state that the node has kept from before it"}
 NOT_KEPT = {400: "a parameter is invalid", 404: "the node keeps no state from before `at`"}
 

@@ -21,7 +21,7 @@ from quoit.cluster.status import NodeStatus
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.answers import as_json
 from quoit.gateways.admin.at_rest import at_rest_routes
-from quoit.gateways.admin.audit import audit_routes, audited
+from quoit.gateways.admin.audit import REFUSAL, audit_routes, audited
 from quoit.gateways.admin.data import data_routes
 from quoit.gateways.admin.data_client import Connect, DataClients
 from quoit.gateways.admin.described import described_routes
@@ -29,7 +29,7 @@ from quoit.gateways.admin.guard import Guard
 from quoit.gateways.admin.health import find_node, leaderless, losses, readiness
 from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.nodes import node_routes
-from quoit.gateways.admin.overview import AT, NOT_KEPT, REFUSAL, overview_routes, past_status
+from quoit.gateways.admin.overview import AT, NOT_KEPT, overview_routes, past_status
 from quoit.gateways.admin.page import add_page
 from quoit.gateways.admin.preview import preview_routes
 from quoit.gateways.admin.queues import queue_routes

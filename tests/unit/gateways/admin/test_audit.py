@@ -12,10 +12,13 @@ from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
+from quoit.data.users import EVERYTHING, User
 from quoit.gateways.admin import server as admin_server
 from quoit.gateways.admin.keys import KEY_HEADER, key_of
 from quoit.gateways.admin.server import serve_admin
 from quoit.gateways.admin.trust import TOKEN_HEADER, Trust
+from quoit.gateways.logins import Logins
+from quoit.gateways.passwords import at_once
 from quoit.runtime.driver import Driver
 from tests.unit.runtime.test_driver import Client, options
 from tests.unit.runtime.test_erasure import until
@@ -98,13 +101,15 @@ def test_changes_are_audited_and_peers_notice_a_log_that_was_cut_short(tmp_path,
 
 
 @asynccontextmanager
-async def one_node(tmp_path, password=""):
+async def one_node(tmp_path, password="", logins=None):
     """Yields the node's audit log, and a function that sends a POST and returns its status."""
     ((_, port, _),) = choose(1, 0)
     driver = Driver(options(tmp_path))
     await driver.start()
     await until(lambda: driver.member.cluster.state.nodes)
-    server = await serve_admin(driver, "127.0.0.1", port, password, audit=driver.audit)
+    server = await serve_admin(
+        driver, "127.0.0.1", port, password, audit=driver.audit, logins=logins
+    )
     try:
         async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
 
@@ -179,3 +184,23 @@ def test_the_log_says_whom_a_certificate_is_for_and_whom_a_join_removes(tmp_path
     asyncio.run(main())
     certificate, _, join, _ = events(tmp_path)
     assert (certificate["user"], join["replaces"], join["observer"]) == ("ada", 2, True)
+
+
+def test_a_change_that_waits_for_its_line_ends_with_its_right(tmp_path):
+    """The disk is slow, and ACL SETUSER at another node does not wait for it."""
+    logins = Logins(b"", at_once)
+    logins.replace({"default": User(True, True, (), (EVERYTHING,))})
+
+    async def main():
+        async with one_node(tmp_path, logins=logins) as (audit, post):
+            record = audit.record
+
+            def slow(*words, **facts):
+                logins.replace({"default": User(True, True)})
+                record(*words, **facts)
+
+            audit.record = slow
+            assert await post("/v1/tokens") == 403
+
+    asyncio.run(main())
+    assert [one.get("status") for one in events(tmp_path)] == [None, 403]
