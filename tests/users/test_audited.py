@@ -32,3 +32,15 @@ def test_a_change_that_is_too_long_for_the_audit_log_is_refused(cluster, admin, 
     cluster.add("shop", "+@all", node=2)
     assert "too long" in admin("ACL", "DELUSER", "x" * limits.USERS_BYTES_MAX, "shop")
     assert b"shop" in admin("ACL USERS") and not audit.files()
+
+
+def test_names_and_rules_beyond_ascii_can_be_found_in_the_audit_log(cluster, admin, audit):
+    name = "jörg".encode()
+    assert admin("ACL", "SETUSER", name, "on", "nopass", "~größe:*".encode(), "+acl") == b"OK"
+    assert admin("AUTH", name, "any") == b"OK"
+    assert admin("ACL", "DELUSER", "bäcker".encode(), b"\xff") == 0
+    assert "NOPERM" in admin("GET", "a")
+    audit.close()
+    added, deleted, denied = map(json.loads, audit.read(audit.files()[0]).splitlines())
+    assert (added["user"], added["rules"]) == ("jörg", "on nopass ~größe:* +acl")
+    assert (deleted["by"], deleted["users"], denied["by"]) == ("jörg", "bäcker ÿ", "jörg")

@@ -26,6 +26,7 @@ __all__ = [
     "flags_of",
     "modifier_error",
     "modifiers_of",
+    "readable",
     "with_all_channels",
 ]
 
@@ -229,6 +230,14 @@ def _check_first_argument(rule: str) -> None:
         raise RuleError("Allowing first-arg of a subcommand is not supported")
     if not argument or " " in argument:
         raise RuleError(_SYNTAX)
+
+
+def readable(text: str) -> str:
+    """A name or a rule as people have typed it. One that is not UTF-8 stays as it is."""
+    try:
+        return text.encode("latin-1").decode()
+    except UnicodeError:
+        return text
 
 
 def flags_of(user: User) -> list[str]:

@@ -30,6 +30,7 @@ import structlog
 
 from quoit.base import limits
 from quoit.base.errors import DiskFault, QuoitError
+from quoit.data.users import readable
 from quoit.runtime.disk import RealDisk
 
 __all__ = ["DROPPED", "START", "WITNESS", "Audit", "Head", "NotAudited", "chained", "parsed"]
@@ -274,7 +275,7 @@ class Audit:
 
 
 def _event(what: str, by: str, facts: dict[str, object], most: int) -> Event:
-    event: Event = {"what": what, "by": str(_plain(by, most))}
+    event: Event = {"what": what, "by": str(_plain(readable(by), most))}
     for name, fact in facts.items():
         if name not in _SECRET_FIELDS:
             event[f"{name}_" if name in _OWN_FIELDS else name] = _plain(fact, most)

@@ -23,6 +23,7 @@ from quoit.data.users import (
     described,
     flags_of,
     modifiers_of,
+    readable,
     with_all_channels,
 )
 from quoit.gateways.passwords import hashed_modifiers
@@ -179,12 +180,14 @@ def _change(
         try:
             change = prepare()
             if isinstance(change, ChangeUser):
-                rules = " ".join(one[:1] if one[:1] in "#!" else one for one in change.modifiers)
-                audit.record("acl.setuser", by, address=address, user=change.name, rules=rules)
+                words = (one[:1] if one[:1] in "#!" else readable(one) for one in change.modifiers)
+                user, rules = readable(change.name), " ".join(words)
+                audit.record("acl.setuser", by, address=address, user=user, rules=rules)
             elif isinstance(change, SetAllChannels):
                 audit.record("acl.default", by, address=address, all_channels=change.on)
             else:
-                audit.record("acl.deluser", by, address=address, users=" ".join(change.names))
+                names = " ".join(map(readable, change.names))
+                audit.record("acl.deluser", by, address=address, users=names)
         except RuleError as error:
             return _error(f"ERR {error}")
         except QuoitError as error:
