@@ -81,6 +81,35 @@ def test_a_write_whose_reply_got_lost_counts_once(db: Any, losses: Losses, lost:
     assert (losses.left, db.incr("n")) == (0, 2)
 
 
+def test_a_write_counts_once_after_a_failed_login_with_health_checks(
+    db: Any, losses: Losses
+) -> None:
+    db.connection_pool.connection_kwargs["health_check_interval"] = 1000
+    db.connection_pool.reset()
+    losses.left = 1
+    assert db.ping()
+    losses.left = 1
+    assert (db.incr("n"), db.get("n")) == (1, b"1")
+
+
+def test_a_write_counts_once_after_its_connection_was_closed_during_the_login(
+    db: Any, losses: Losses, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another thread or a finalizer can close a connection at any time."""
+
+    def close_once(connection: Any) -> tuple[()]:
+        patch.undo()
+        connection._start_anew()
+        return ()
+
+    db.connection_pool.reset()
+    with monkeypatch.context() as patch:
+        patch.setattr("quoit.client.nodes._Node.preferences", close_once)
+        assert db.ping()
+    losses.left = 1
+    assert (db.incr("n"), db.get("n")) == (1, b"1")
+
+
 def test_a_pipeline_whose_replies_got_lost_returns_what_its_reads_saw(
     db: Any, losses: Losses
 ) -> None:

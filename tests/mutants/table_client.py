@@ -99,6 +99,17 @@ CLIENT_MUTANTS = [
         "test_a_child_that_ends_its_parents_pipeline_leaves_the_keys_watched",
     ),
     Mutant(
+        id="xA1v",
+        what="a login begins inside another one, so the node and the client count differently",
+        module=_CAREFUL,
+        function="_Rule._must_connect",
+        old="if self._logs_in:",
+        new="if False:",
+        checks="test",
+        test=_TEST_NUMBERS
+        + "test_a_write_counts_once_after_its_connection_was_closed_during_the_login",
+    ),
+    Mutant(
         id="xA2",
         what="a forked process writes to its copy of a store in memory",
         module=_STORE,

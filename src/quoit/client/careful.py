@@ -199,6 +199,23 @@ class _Rule:
             raise redis.ConnectionError(_CLOSED)
         return False
 
+    def _must_connect(self) -> bool:
+        """Whether the connection has to be opened before a command is sent. Raises ConnectionError if it was
+        closed during its login.
+
+        No login may begin inside another one. The rest of the outer one would be numbered like commands of
+        the program, so the node would count differently, and not recognize a write that comes again."""
+        if self.is_connected:  # type: ignore[attr-defined]
+            return False
+        if self._logs_in:
+            raise redis.ConnectionError(_CLOSED)
+        return True
+
+    def _may_check_health(self) -> bool:
+        """Whether redis-py may send a PING before the next command. It would get the number of a write that
+        is in doubt. If it failed during a login, redis-py would begin another one."""
+        return self.numbers.doubt is None and not self._logs_in
+
     def avoid(self, *, is_lost: bool = True) -> None:
         """Prefer other nodes, if there are several, because this connection's node failed. `is_lost` tells
         whether the connection broke."""
@@ -550,10 +567,10 @@ class Careful(_Rule, ConnectionBase):
         sending, self._next = self._next, Sent.PIPELINE
         replies, self._replies = self._replies, 1
         blocks_s, self._blocks_s = self._blocks_s, 0.0
-        if not self.is_connected:
+        if self._must_connect():
             # The caller tries again after a failure, so connecting must not retry by itself.
             self.connect_check_health(check_health=False, retry_socket_connect=False)
-        if check_health and self.numbers.doubt is None:
+        if check_health and self._may_check_health():
             self.check_health()
         # If a signal handler raises an exception from here on, the connection is not used any more. Otherwise
         # the two sides could count differently.
@@ -809,9 +826,11 @@ class AsyncCareful(_Rule, AsyncConnectionBase):
         sending, self._next = self._next, Sent.PIPELINE
         replies, self._replies = self._replies, 1
         blocks_s, self._blocks_s = self._blocks_s, 0.0
-        if not self.is_connected:
+        if self._opening is not None:
+            await self._await_opening()
+        if self._must_connect():
             await self.connect_check_health(check_health=False, retry_socket_connect=False)
-        if check_health and self.numbers.doubt is None:
+        if check_health and self._may_check_health():
             await self.check_health()
         writer: Any = self._writer
         if writer is None:
