@@ -672,3 +672,13 @@ def test_hiredis_gets_no_numbers_of_a_pipeline(monkeypatch: pytest.MonkeyPatch) 
     replies = db.pipeline().rpush("k", 1, 1.5, Price(2.5)).lrange("k", 0, -1).execute()
     assert replies == [3, [b"1", b"1.5", b"2.5"]]
     assert {type(word) for word in words} == {str, bytes}
+
+
+def test_a_subscriber_with_health_checks_gets_each_message_at_once(connect: Any, name: str) -> None:
+    db = connect(f"memory:{name}", health_check_interval=30)
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+    for text in (b"a", b"b", b"c"):
+        db.publish("news", text)
+        assert subscriber.get_message()["data"] == text

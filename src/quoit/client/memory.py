@@ -185,7 +185,8 @@ class _Common:
     """What synchronous and asyncio connections share.
 
     They ignore retry policies. Nothing that fails in a store in memory gets better by itself, and redis-py
-    would take a TimeoutError of the program for one of a server, and repeat a write.
+    would take a TimeoutError of the program for one of a server, and repeat a write. They ignore
+    `health_check_interval` as well, because a subscriber would get the reply to a PING instead of waiting.
 
     _begins  whether the next thing to be sent is a new command or pipeline of redis-py, which has read all
              earlier replies unless it was interrupted. Libraries may send several commands before they read
@@ -197,7 +198,7 @@ class _Common:
     _was_bound = False
 
     def __init__(self, **options: Any) -> None:
-        super().__init__(**options)
+        super().__init__(**{**options, "health_check_interval": 0})
         self.retry = self._retry  # redis-py has added the errors of `retry_on_timeout` to it.
 
     @property
