@@ -415,3 +415,10 @@ def test_the_commands_that_are_repeated_are_those_that_write_nothing() -> None:
     known = {name.decode() for name in COMMANDS}
     assert sorted(READS & known - harmless) == []
     assert sorted(harmless - READS) == sorted(NOT_REPEATED)
+
+
+def test_a_refusal_says_nothing_about_the_first_attempt_of_a_pipeline(connect: Connect) -> None:
+    first, second = FakeNode(HANG_UP, b":1\r\n"), FakeNode(DOWN)
+    first.once = second.once = b":1\r\n"
+    assert connect(both(first, second)).pipeline(transaction=False).incr("n").execute() == [1]
+    assert first.greetings[-1][4] == b"AGAIN"

@@ -110,6 +110,16 @@ CLIENT_MUTANTS = [
         + "test_a_write_counts_once_after_its_connection_was_closed_during_the_login",
     ),
     Mutant(
+        id="xA1w",
+        what="CLUSTERDOWN is taken as proof that an earlier attempt changed nothing",
+        module=_CAREFUL,
+        function="_Rule._refused",
+        old="is_down or ",
+        new="",
+        checks="test",
+        test=_TEST_CAREFUL + "test_a_refusal_says_nothing_about_the_first_attempt_of_a_pipeline",
+    ),
+    Mutant(
         id="xA2",
         what="a forked process writes to its copy of a store in memory",
         module=_STORE,

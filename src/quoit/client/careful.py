@@ -83,8 +83,9 @@ __all__ = [
     "sync_retry",
 ]
 
-_PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY ", "DISKFULL", "CLUSTERDOWN")
-"""What nodes answer if they did not run a write, or do not know. Earlier attempts may have been applied."""
+_PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY ", "DISKFULL")
+"""What nodes answer if they did not run a write, or do not know. Earlier attempts may have been applied. The
+same holds for CLUSTERDOWN, but redis-py removes that word from the text."""
 _CLOSED = "the connection was closed while a command was being sent"
 _forks = 0
 """How often this process and those before it have forked. Asking for the process's id takes longer."""
@@ -289,16 +290,17 @@ class _Rule:
     def _refused(self, error: redis.ResponseError) -> Exception:
         """The exception to raise for an error reply."""
         text, numbers = str(error), self.numbers
-        if self._age_ms and not isinstance(error, redis.exceptions.ClusterDownError):
+        is_down = isinstance(error, redis.exceptions.ClusterDownError)
+        if self._age_ms and not is_down:
             self.note_answer()
-        if self._is_exec and isinstance(error, redis.exceptions.ClusterDownError):
+        if self._is_exec and is_down:
             # Another node would get the EXEC without the commands that were queued.
             return redis.WatchError(f"nothing of the transaction was run ({text}); begin it again")
         if self._sent not in HARMLESS and numbers.can_repeat():
             if text.startswith("UNKNOWN maybe applied"):
                 numbers.stop_waiting()
                 numbers.doubt = error
-            if numbers.doubt is not None and text.startswith(_PROVE_NOTHING):
+            if numbers.doubt is not None and (is_down or text.startswith(_PROVE_NOTHING)):
                 self.avoid(is_lost=False)
                 return redis.ConnectionError(text)
         return _refused(self._sent, error, self._unread)
