@@ -12,7 +12,7 @@ import pytest
 import redis
 
 import quoit
-from quoit.client.careful import READS
+from quoit.client.careful import READS, async_retry, sync_retry
 from quoit.client.packing import Packer
 from quoit.data import commands as data_commands
 from quoit.data.table import COMMANDS
@@ -422,3 +422,9 @@ def test_a_refusal_says_nothing_about_the_first_attempt_of_a_pipeline(connect: C
     first.once = second.once = b":1\r\n"
     assert connect(both(first, second)).pipeline(transaction=False).incr("n").execute() == [1]
     assert first.greetings[-1][4] == b"AGAIN"
+
+
+def test_the_pauses_between_attempts_have_no_end() -> None:
+    """A command that blocks for days may lose its connection every minute."""
+    for policy in (sync_retry(), async_retry()):
+        assert 0 <= policy._backoff.compute(5000) <= 0.5

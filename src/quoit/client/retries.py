@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 import redis
+from redis.backoff import AbstractBackoff
 
 from quoit.client.deadline import Deadline, Pauses, TooLate
 from quoit.client.errors import DirectoryUnusable, OutcomeUnknown
@@ -34,6 +35,7 @@ _PATIENCE_S = 3.0
 """Longer than a cluster needs to elect a leader, or a directory's server to start."""
 _PAUSE_MIN_S = 0.02
 _PAUSE_MAX_S = 0.5
+_DOUBLINGS_MAX = 32
 
 
 _Result = TypeVar("_Result")
@@ -191,16 +193,27 @@ def _retry_rule(
     return should_retry
 
 
+class _Backoff(AbstractBackoff):
+    """Growing pauses for any number of failures. Those of redis-py raise OverflowError after 1,023."""
+
+    def __init__(self) -> None:
+        self._usual: AbstractBackoff = growing_pause(base=_PAUSE_MIN_S, cap=_PAUSE_MAX_S)
+
+    def compute(self, failures: int) -> float:
+        """The pause after so many failures."""
+        return self._usual.compute(min(failures, _DOUBLINGS_MAX))
+
+
 def sync_retry() -> Retry:
     """The default policy, which tries again for a few seconds."""
-    retry = Retry(growing_pause(base=_PAUSE_MIN_S, cap=_PAUSE_MAX_S), -1)
+    retry = Retry(_Backoff(), -1)
     retry.patience_s = _PATIENCE_S
     return retry
 
 
 def async_retry() -> AsyncRetry:
     """Like `sync_retry`, for asyncio."""
-    retry = AsyncRetry(growing_pause(base=_PAUSE_MIN_S, cap=_PAUSE_MAX_S), -1)
+    retry = AsyncRetry(_Backoff(), -1)
     retry.patience_s = _PATIENCE_S
     return retry
 
