@@ -682,3 +682,18 @@ def test_a_subscriber_with_health_checks_gets_each_message_at_once(connect: Any,
     for text in (b"a", b"b", b"c"):
         db.publish("news", text)
         assert subscriber.get_message()["data"] == text
+
+
+def test_a_transaction_of_single_commands_can_run_while_an_exception_is_handled(
+    connect: Any, name: str
+) -> None:
+    db, other = connect(f"memory:{name}"), connect(f"memory:{name}")
+    try:
+        raise KeyError
+    except KeyError:
+        db.execute_command("WATCH", "k")
+        other.set("k", "v")
+        db.execute_command("MULTI")
+        db.set("k", "w")
+        assert db.execute_command("EXEC") is None
+    assert db.get("k") == b"v"

@@ -39,6 +39,7 @@ class _Channel:
     ready   redis-py has sent its first commands, such as SELECT. An exception can prevent that
     reason  why the store closed the connection, if it said so
     left    an exception of the program has ended a transaction in its middle
+    outer   the exception that the program was handling when the transaction began (its id)
     user    the thread that has sent a command and not put the connection back, or 0
     owes    the number of replies that nobody has read. Without a cache, only the next one counts, because the
             pool notices the others
@@ -55,6 +56,7 @@ class _Channel:
         self.ready = False
         self.reason = ""
         self.left = False
+        self.outer = 0
         self.user = 0
         self.owes = 0
         self.listens = False
@@ -71,6 +73,8 @@ class _Channel:
         if self.served.subscriptions is not None:
             self.listens = True
         self.owes = owed
+        if not self.in_transaction():
+            self.outer = id(sys.exc_info()[1])
         return self.store.feed(self.served, data) or not self.ready or self.in_transaction()
 
     def is_subscriber(self) -> bool:
@@ -159,7 +163,8 @@ class _Channel:
         # Without one, the next commands of a pooled client belong to its transaction (careful.py).
         if self.in_transaction():
             error = sys.exc_info()[1]
-            self.left = error is not None and not isinstance(error, redis.RedisError)
+            is_new = error is not None and id(error) != self.outer
+            self.left = is_new and not isinstance(error, redis.RedisError)
 
     # The methods of sockets and stream writers that redis-py calls
 
