@@ -697,3 +697,20 @@ def test_a_transaction_of_single_commands_can_run_while_an_exception_is_handled(
         db.set("k", "w")
         assert db.execute_command("EXEC") is None
     assert db.get("k") == b"v"
+
+
+def test_an_interrupted_login_does_not_change_the_database(connect: Any, name: str) -> None:
+    db = connect(f"memory:{name}?db=2", single_connection_client=True)
+    db.set("k", "v")
+    client = getattr(db, "_target", db)
+
+    def interrupt(connection: Any) -> None:
+        connection.redis_connect_func = None
+        raise KeyError
+
+    client.connection.redis_connect_func = interrupt
+    pool = db.connection_pool
+    getattr(db, "_plain", lambda result: result)(pool.disconnect())
+    with pytest.raises(KeyError):
+        db.get("k")
+    assert db.get("k") == b"v"

@@ -440,7 +440,12 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
 
     async def connect_check_health(self, *args: Any, **options: Any) -> None:
         self._was_bound = False
-        await super().connect_check_health(*args, **options)
+        try:
+            await super().connect_check_health(*args, **options)
+        except BaseException:
+            # redis-py would use the connection as if it were ready.
+            await self.disconnect(nowait=True)
+            raise
         self._channel.ready = True
 
     async def disconnect(self, *args: Any, **options: Any) -> None:
