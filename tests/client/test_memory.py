@@ -714,3 +714,20 @@ def test_an_interrupted_login_does_not_change_the_database(connect: Any, name: s
     with pytest.raises(KeyError):
         db.get("k")
     assert db.get("k") == b"v"
+
+
+@pytest.mark.skipif(not hasattr(redis.Redis, "get_cache"), reason="needs redis-py 5.1")
+def test_a_subscriber_gets_its_messages_through_its_push_handler(connect: Any, name: str) -> None:
+    db = connect(f"memory:{name}", protocol=3)
+
+    def shout(message: list[Any]) -> list[Any]:
+        return [*message[:2], b"HELLO"]
+
+    async def shout_later(message: list[Any]) -> list[Any]:
+        return shout(message)
+
+    subscriber = db.pubsub(push_handler_func=shout if isinstance(db, redis.Redis) else shout_later)
+    subscriber.subscribe("news")
+    subscriber.get_message(timeout=PATIENCE_S)
+    db.publish("news", "hello")
+    assert subscriber.get_message()["data"] == b"HELLO"

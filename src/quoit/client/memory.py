@@ -33,6 +33,12 @@ def _is_news(reply: Any) -> bool:
     return isinstance(reply, PushNotification) and reply[0] in _NEWS
 
 
+def _push_handler(parser: Any, reply: Any) -> Any:
+    """The function that redis-py's parser would call with this reply, or None. Subscribers can set one."""
+    is_push = type(reply) is PushNotification
+    return getattr(parser, "pubsub_push_handler_func", None) if is_push else None
+
+
 class _Channel:
     """A connection to the store. It takes the place of a socket, and of an asyncio stream.
 
@@ -397,7 +403,8 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
             if isinstance(reply, redis.ConnectionError):
                 raise reply  # redis-py takes errors such as NOAUTH for one.
             if not _is_news(reply):
-                return reply
+                handle = _push_handler(self._parser, reply)
+                return reply if handle is None else handle(reply)
             forget = getattr(self._parser, "invalidation_push_handler_func", None)
             if forget is not None:  # redis-py's cache is on.
                 forget(reply)
@@ -497,7 +504,8 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
             if isinstance(reply, redis.ConnectionError):
                 raise reply  # redis-py takes errors such as NOAUTH for one.
             if not _is_news(reply):
-                return reply
+                handle = _push_handler(self._parser, reply)
+                return reply if handle is None else await handle(reply)
             # redis-py has no cache for asyncio, but the program may have one.
             handle = getattr(self._parser, "invalidation_push_handler_func", None)
             if handle is not None:
