@@ -428,3 +428,7 @@ def test_the_pauses_between_attempts_have_no_end() -> None:
     """A command that blocks for days may lose its connection every minute."""
     for policy in (sync_retry(), async_retry()):
         assert 0 <= policy._backoff.compute(5000) <= 0.5
+
+
+def test_none_is_no_time_limit(connect: Connect) -> None:
+    assert connect(f"redis://{FakeNode().address}", wait=None).set("k", "v")

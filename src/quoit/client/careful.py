@@ -168,12 +168,12 @@ class _Rule:
     db: Any
     socket_timeout: float | None
 
-    def __init__(self, *args: Any, wait: float | str = 0, **options: Any) -> None:
+    def __init__(self, *args: Any, wait: float | str | None = None, **options: Any) -> None:
         """`wait` is the time in seconds after which each command has ended."""
         self._born = _forks
         self.numbers = Numbers()
-        if float(wait):
-            self._deadline = deadline = Deadline(float(wait))
+        if wait_s := float(wait or 0):
+            self._deadline = deadline = Deadline(wait_s)
             options["socket_timeout"] = deadline.reply_s
             options["socket_connect_timeout"] = deadline.login_s
             self.numbers.wait_ms = int(deadline.leader_s * 1000)
