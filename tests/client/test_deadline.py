@@ -9,7 +9,7 @@ import redis
 from redis.backoff import ConstantBackoff
 
 import quoit
-from quoit.client import careful, deadline
+from quoit.client import careful, careful_async, deadline
 from quoit.client.deadline import Deadline, Pauses
 from quoit.client.nodes import Hosts
 from tests.client.fake import HANG_UP, FakeNode
@@ -46,7 +46,7 @@ class Clock:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
     found = Clock()
-    for module in (careful, deadline):
+    for module in (careful, careful_async, deadline):
         monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=found.monotonic))
     monkeypatch.setattr(deadline, "_LOGIN_S_MAX", WAIT_S)
     yield found

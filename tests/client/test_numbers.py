@@ -232,7 +232,8 @@ def test_an_interrupted_command_does_not_make_the_two_sides_count_differently(
     cluster: SimulatedCluster, losses: Losses, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
     # Only the modules that count. The other moments are in test_interruptions.py.
-    monkeypatch.setattr(disturbed, "_INTERRUPTED", ("quoit.client.careful", "quoit.client.numbers"))
+    counting = ("quoit.client.careful", "quoit.client.rule", "quoit.client.numbers")
+    monkeypatch.setattr(disturbed, "_INTERRUPTED", counting)
     # Virtual time would pass in the pauses of the usual policy.
     db = cluster.client(retry=Retry(NoBackoff(), 3))
     db.flushall()

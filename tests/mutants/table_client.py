@@ -9,6 +9,7 @@ __all__ = ["CLIENT_MUTANTS"]
 
 _CAREFUL = "quoit.client.careful"
 _NUMBERS = "quoit.client.numbers"
+_RULE = "quoit.client.rule"
 _STORE = "quoit.client.store"
 _TEST_CAREFUL = "tests/client/test_careful.py::"
 _TEST_NUMBERS = "tests/client/test_numbers.py::"
@@ -18,8 +19,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA1",
         what="the client sends a write again although no node recognizes it",
-        module=_CAREFUL,
-        function="_Rule._unanswered",
+        module=_RULE,
+        function="Rule._unanswered",
         old="if self._sent in HARMLESS or isinstance(error, FINAL):",
         new="if True:",
         checks="test",
@@ -28,8 +29,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA1b",
         what="the client sends a pipeline again of which a part has arrived",
-        module=_CAREFUL,
-        function="_Rule._unsent",
+        module=_RULE,
+        function="Rule._unsent",
         old="if sending is Sent.PIPELINE or complete:",
         new="if complete:",
         checks="test",
@@ -49,8 +50,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA1d",
         what="a transaction of single commands shifts the replies of its connection",
-        module=_CAREFUL,
-        function="_Rule._begin",
+        module=_RULE,
+        function="Rule._begin",
         old="if self._multi or sending is Sent.STATE:",
         new="if sending is Sent.STATE:",
         checks="test",
@@ -80,8 +81,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA1h",
         what="a client stays with a node that cannot learn the outcome of its write",
-        module=_CAREFUL,
-        function="_Rule._refused",
+        module=_RULE,
+        function="Rule._refused",
         old="self.avoid(is_lost=False)",
         new="pass",
         checks="test",
@@ -90,8 +91,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA1u",
         what="a forked child sends UNWATCH on its parent's connection",
-        module=_CAREFUL,
-        function="_Rule._is_for_nobody",
+        module=_RULE,
+        function="Rule._is_for_nobody",
         old="if self._bound and self._is_foreign():",
         new="if False:",
         checks="test",
@@ -101,8 +102,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA1v",
         what="a login begins inside another one, so the node and the client count differently",
-        module=_CAREFUL,
-        function="_Rule._must_connect",
+        module=_RULE,
+        function="Rule._must_connect",
         old="if self._logs_in:",
         new="if False:",
         checks="test",
@@ -112,8 +113,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA1w",
         what="CLUSTERDOWN is taken as proof that an earlier attempt changed nothing",
-        module=_CAREFUL,
-        function="_Rule._refused",
+        module=_RULE,
+        function="Rule._refused",
         old="is_down or ",
         new="",
         checks="test",
@@ -152,8 +153,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA5",
         what="a client with a cache opens the connection of a lost transaction again",
-        module="quoit.client.careful",
-        function="_Rule._check_login",
+        module=_RULE,
+        function="Rule._check_login",
         old="if self._bound:",
         new="if False:",
         checks="test",
@@ -205,8 +206,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA10",
         what="redis-py's cache answers a read after WATCH",
-        module="quoit.client.careful",
-        function="_Rule.is_plain",
+        module=_RULE,
+        function="Rule.is_plain",
         old="not self._bound and ",
         new="",
         checks="test",

@@ -4,6 +4,8 @@ place.py             parses the addresses of stores
 pool.py              connection pools, which frameworks can also use directly
 quick.py             a pool that is faster for stores in memory, and survives forks and exceptions
 careful.py           sends commands again after a broken connection, so that each write takes effect once
+careful_async.py     the same for asyncio
+rule.py              what both remember of their commands, and what they decide by that
 kinds.py             what each command changes: the data, its connection, or nothing
 retries.py           decides when a command is sent again, and when the program gets an error
 interrupts.py        finds exceptions of the program's signal handlers in errors of redis-py

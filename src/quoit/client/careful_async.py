@@ -1,0 +1,273 @@
+"""Connections for asyncio that follow the rule of careful.py: no write counts twice."""
+
+import asyncio
+import contextlib
+import copy
+import math
+import time
+from typing import Any
+
+import redis
+import redis.asyncio.retry
+
+from quoit.client import rule
+from quoit.client.duplex import send_in_parts
+from quoit.client.interrupts import raise_own
+from quoit.client.kinds import OF_CONNECTIONS, Sent, kind_of
+from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
+from quoit.client.rule import CLOSED, Rule
+from quoit.client.versions import AsyncConnectionBase, converted
+
+__all__ = ["AsyncCareful"]
+
+
+class _Opening:
+    """A task's attempts to open a connection.
+
+    ended  is set when they are over
+    error  why they have failed, if they have
+    """
+
+    def __init__(self) -> None:
+        self.task = asyncio.current_task()
+        self.loop = asyncio.get_running_loop()
+        self.ended = asyncio.Event()
+        self.error: redis.RedisError | None = None
+
+    def is_of_another_task(self) -> bool:
+        """Whether the caller has to wait. The tasks of another event loop may never run again."""
+        return self.loop is asyncio.get_running_loop() and self.task is not asyncio.current_task()
+
+
+class AsyncCareful(Rule, AsyncConnectionBase):
+    """Like Careful, for connections of redis.asyncio.Redis.
+
+    _opening  who is opening the connection. One task of a subscriber listens while others subscribe, and
+              each of them connects if it finds the connection closed
+    """
+
+    _opening: _Opening | None = None
+
+    @property
+    def retry(self) -> AsyncRetry:
+        if self._is_interrupted() or self._is_foreign() or (self._age_ms and self._is_behind()):
+            self._start_anew()
+        return self._retry
+
+    @retry.setter
+    def retry(self, policy: redis.asyncio.retry.Retry) -> None:
+        own = copy.copy(policy) if isinstance(policy, AsyncRetry) else None
+        self._retry = own or converted(policy, AsyncRetry)
+        attach(self._retry, self.numbers, self._deadline)
+
+    def _is_foreign(self) -> bool:
+        """Whether the connection belongs to the parent process or to another event loop. Each asyncio.run has
+        a loop of its own. A command would still be sent, but its reply could not be read."""
+        reader: Any = getattr(self, "_reader", None)  # redis-py sets it last.
+        return self._born != rule.forks or (
+            reader is not None and reader._loop is not asyncio._get_running_loop()
+        )
+
+    def _start_anew(self) -> None:
+        reader: Any = self._reader
+        writer: Any = self._writer
+        if self._born != rule.forks:
+            # Closing the stream here would stop the parent process from reading it.
+            _INHERITED.append(writer)
+        elif writer is not None and not self._is_foreign():
+            writer.transport.abort()
+        elif writer is not None:
+            # If the loop was closed, the socket is closed when nobody refers to it any more.
+            with contextlib.suppress(RuntimeError):
+                reader._loop.call_soon_threadsafe(lambda: writer.transport.abort())
+        self._reader = self._writer = None
+        self._forget_command()
+
+    def __del__(self, *args: Any) -> None:
+        if self._born != rule.forks:
+            self._start_anew()
+        super().__del__(*args)
+
+    def _close(self) -> None:
+        """The finalizer of a client with a single connection calls this."""
+        if self._born != rule.forks:
+            self._start_anew()
+        super()._close()
+
+    async def disconnect(self, *args: Any, **options: Any) -> None:
+        if self._is_foreign():
+            self._start_anew()
+        writer: Any = self._writer
+        if writer is not None and writer.can_write_eof() and not writer.is_closing():
+            # Closing tells the node nothing while a forked child has the socket as well. A blocking command
+            # would go on waiting, and take an element for nobody. TLS sends a message when it closes.
+            with contextlib.suppress(OSError):
+                writer.write_eof()
+        try:
+            await super().disconnect(*args, **options)
+        except AttributeError:
+            # The finalizer of another client has closed this connection in the meantime.
+            if self._writer is not None:
+                raise
+
+    async def _await_opening(self) -> None:
+        """Wait while another task opens the connection, and raise its error if it fails."""
+        while (other := self._opening) is not None and other.is_of_another_task():
+            await other.ended.wait()
+            if other.error is not None:
+                raise other.error
+
+    async def connect(self) -> None:
+        await self._await_opening()
+        if self._is_interrupted() or self._is_foreign() or self._must_renew():
+            self._start_anew()
+            self._bound = self._multi = False
+        if not self.is_connected:
+            since_s = time.monotonic()
+            self._opening = opening = _Opening()
+            try:
+                await super().connect()
+            except redis.RedisError as error:
+                opening.error = error
+                raise
+            finally:
+                if self._opening is opening:
+                    self._opening = None
+                # The garbage collector ends the tasks of a closed loop, which can wake nobody.
+                with contextlib.suppress(RuntimeError):
+                    opening.ended.set()
+            self._opened(since_s)
+
+    async def connect_check_health(self, *args: Any, **options: Any) -> None:
+        if self.is_open():
+            return
+        self._check_login()
+        self._unread = 0
+        self._logs_in = True
+        try:
+            await super().connect_check_health(*args, **options)
+            await self._introduce()
+        except BaseException as error:
+            await self.disconnect(nowait=True)
+            raise_own(error)
+            raise
+        finally:
+            self._logs_in = False
+
+    async def _introduce(self) -> None:
+        if self._unread < 0:
+            # redis-py has already subscribed to the channels of a PubSub again.
+            self.numbers.known = False
+            return
+        if words := self.preferences():
+            await self.send_command(*words, check_health=False)
+            with contextlib.suppress(redis.ResponseError):
+                await self.read_response()
+        await self.send_command(*self.numbers.claim(), check_health=False)
+        try:
+            self.numbers.heard(await self.read_response())
+        except redis.ResponseError as error:
+            self.numbers.heard(error)
+        if self.numbers.doubt is not None and not self.numbers.known:
+            raise unknown(self.numbers.doubt)
+
+    async def send_command(self, *args: Any, **kwargs: Any) -> None:
+        name = args[0]
+        if name not in OF_CONNECTIONS:
+            self._next = kind_of(name)
+            await super().send_command(*args, **kwargs)
+            self._wait_longer(args)
+        elif not self._is_for_nobody(name):
+            self._next = kind_of(name)
+            await super().send_command(*args, **kwargs)
+            self._note(name, args)
+
+    async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        sending, self._next = self._next, Sent.PIPELINE
+        replies, self._replies = self._replies, 1
+        blocks_s, self._blocks_s = self._blocks_s, 0.0
+        if self._opening is not None:
+            await self._await_opening()
+        if self._must_connect():
+            await self.connect_check_health(check_health=False, retry_socket_connect=False)
+        if check_health and self._may_check_health():
+            await self.check_health()
+        writer: Any = self._writer
+        if writer is None:
+            # Another task has closed the connection after the last reply of the login had arrived.
+            raise redis.ConnectionError(CLOSED)
+        self._unread += replies
+        self._begin(sending, replies)
+        if sending is Sent.PIPELINE or self.numbers.skips:
+            command = self._with_batch(command)
+        self._is_sending = True
+        try:
+            if blocks_s:
+                self._extend(blocks_s)
+            if self.is_open():
+                await send_in_parts(self, command)
+        except BaseException as error:
+            # The stream is closed, but a closed stream still sends what is in its buffer. If the
+            # event loop was busy, it may have sent the rest between the time-out and this moment.
+            # A transport of uvloop goes on sending even after `abort`, until the next pass of the loop.
+            transport = writer.transport
+            complete = isinstance(error, redis.TimeoutError) and (
+                transport.get_write_buffer_size() == 0
+                or not isinstance(transport, asyncio.BaseTransport)
+            )
+            transport.abort()
+            if not isinstance(error, BROKEN):
+                raise
+            raise_own(error)
+            self.avoid()
+            raise self._unsent(sending, error, complete=complete) from None
+        finally:
+            self._is_sending = False
+            if self._usual_s and not self.is_connected:
+                self._wait_as_usual()
+        self._sent = sending
+
+    async def read_response(self, *args: Any, **kwargs: Any) -> Any:
+        if self._opening is not None and self._opening.is_of_another_task():
+            # A listener takes the connection for open during the login, and would read the replies to that.
+            timeout_s = kwargs.get("timeout")
+            try:
+                async with asyncio.timeout(None if timeout_s == math.inf else timeout_s) as limit:
+                    await self._await_opening()
+            except TimeoutError:
+                if limit.expired():
+                    return None
+                raise
+        if self._answered:
+            self._answered = False
+            self._unread -= 1
+            return self.encoder.decode(b"OK")
+        try:
+            reply = await super().read_response(*args, **kwargs)
+            self._unread -= 1
+            if self._age_ms:
+                self.note_answer()
+            return reply
+        except redis.ResponseError as error:
+            self._unread -= 1
+            self._failed()
+            other = self._refused(error)
+            if isinstance(error, redis.exceptions.ClusterDownError):
+                self.avoid(is_lost=False)
+                self.mark_for_reconnect()
+            if other is error:
+                raise
+            await self.disconnect(nowait=True)
+            raise other from None
+        except BROKEN as error:
+            self._failed()
+            raise_own(error)
+            self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
+            raise self._unanswered(error) from None
+        finally:
+            if self._usual_s and not (self._unread > 0 and self.is_connected):
+                self._wait_as_usual()
+
+
+_INHERITED: list[Any] = []
+"""Streams of the parent process, which must not be finalized here."""

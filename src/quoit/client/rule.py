@@ -1,0 +1,369 @@
+"""What a connection remembers of its commands, and what it decides by that. careful.py explains the rule.
+
+Nothing here sends or receives, so synchronous and asyncio connections share it.
+"""
+
+import math
+import os
+import sys
+from types import NoneType
+from typing import Any
+
+import redis
+
+from quoit.client.deadline import Deadline
+from quoit.client.errors import OutcomeUnknown
+from quoit.client.kinds import HARMLESS, LISTENING, Sent, depth_of, kind_of_pipeline, upper
+from quoit.client.numbers import Numbers
+from quoit.client.patience import seconds, seconds_of_pipeline
+from quoit.client.retries import FINAL, unknown
+
+__all__ = ["CLOSED", "Rule", "forks"]
+
+_PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY ", "DISKFULL")
+"""What nodes answer if they did not run a write, or do not know. Earlier attempts may have been applied. The
+same holds for CLUSTERDOWN, but redis-py removes that word from the text."""
+CLOSED = "the connection was closed while a command was being sent"
+forks = 0
+"""How often this process and those before it have forked. Asking for the process's id takes longer."""
+
+
+def _count_fork() -> None:
+    global forks
+    forks += 1
+
+
+os.register_at_fork(after_in_child=_count_fork)
+
+
+def _refused(sent: Sent, error: redis.ResponseError, unread: float) -> Exception:
+    """The exception to raise for an error reply, after which `unread` replies are missing."""
+    text = str(error)
+    if unread > 0 and text.startswith("Protocol error"):
+        # The node closes the connection, for example because a value is too large. redis-py would go on
+        # reading, and then tell the program only that the connection was closed.
+        return (
+            OutcomeUnknown(f"maybe applied: {text}")
+            if sent is Sent.PIPELINE
+            else redis.DataError(text)
+        )
+    if text.startswith("UNKNOWN "):
+        return OutcomeUnknown(text.removeprefix("UNKNOWN").strip())
+    if isinstance(error, redis.exceptions.ClusterDownError) and sent is not Sent.PIPELINE:
+        return redis.ConnectionError(text)
+    return error
+
+
+class Rule:
+    """What synchronous and asyncio connections share.
+
+    _next      the kind of what `send_packed_command` will send next
+    _replies   the number of replies to it
+    _names     the names of its commands, if it is a pipeline
+    _blocks_s  how long the commands of that pipeline may block
+    numbers    what makes its commands recognizable
+    _logs_in   whether the connection is being opened
+    _is_sending  whether a command is being sent, so that the connection must not be opened
+    _sent      the kind of what was sent last
+    _unread    the number of replies that have yet to be read. It grows before sending and shrinks after
+               reading, so an interrupted command never leaves it too small. It is -inf while the server sends
+               messages that nobody has asked for
+    _usual_s   the time-out that a blocking command has replaced, or 0
+    _bound     whether WATCH or MULTI was sent. The connection cannot be opened again while this is true.
+    _multi     whether MULTI was sent as a single command
+    _is_exec   whether what was sent last is EXEC as a single command
+    _before    `_bound`, `_multi` and `db` before the last command that changed them
+    _pooled    whether that was a command of a pooled client, whose next commands belong to the transaction
+    _stopped   whether an exception of the program has come since then
+    _outer     the exception that the program was handling then (its id)
+    _answered  whether the next reply is OK, although nothing was sent
+    _deadline  the clock of its commands, if their time is limited
+    _born      the value of `forks` when the connection was last opened or created
+    _age_ms    how old the data of its reads may be (max_age.py)
+    """
+
+    _next = Sent.PIPELINE
+    _replies = 1
+    _names: list[Any] = []
+    _blocks_s = 0.0
+    _logs_in = False
+    _is_sending = False
+    _sent = Sent.READS
+    _unread: float = 0
+    _usual_s = 0.0
+    _bound = False
+    _multi = False
+    _is_exec = False
+    _before: tuple[bool, bool, Any] = (False, False, 0)
+    _pooled = False
+    _stopped = False
+    _outer = 0
+    _answered = False
+    _deadline: Deadline | None = None
+    _born = 0
+    _age_ms = 0
+    db: Any
+    socket_timeout: float | None
+
+    def __init__(self, *args: Any, wait: float | str | None = None, **options: Any) -> None:
+        """`wait` is the time in seconds after which each command has ended."""
+        self._born = forks
+        self.numbers = Numbers()
+        if wait_s := float(wait or 0):
+            self._deadline = deadline = Deadline(wait_s)
+            options["socket_timeout"] = deadline.reply_s
+            options["socket_connect_timeout"] = deadline.login_s
+            self.numbers.wait_ms = int(deadline.leader_s * 1000)
+        super().__init__(*args, **options)
+
+    @property
+    def may_have_written(self) -> bool:
+        """Whether the last commands included a write."""
+        return self._sent not in HARMLESS
+
+    def is_plain(self, db: Any) -> bool:
+        """Whether the next command goes to the database `db`, and belongs to no transaction."""
+        return not self._bound and str(self.db) == str(db)
+
+    def is_open(self) -> bool:
+        """Whether there is no need to connect.
+
+        Another thread or a finalizer can close the connection while a command is being sent. redis-py would
+        go on with a new one, where the command does not have its number. So this raises ConnectionError, and
+        the command is sent again in the usual way."""
+        if self.is_connected:  # type: ignore[attr-defined]
+            return True
+        if self._is_sending:
+            raise redis.ConnectionError(CLOSED)
+        return False
+
+    def _must_connect(self) -> bool:
+        """Whether the connection has to be opened before a command is sent. Raises ConnectionError if it was
+        closed during its login.
+
+        No login may begin inside another one. The rest of the outer one would be numbered like commands of
+        the program, so the node would count differently, and not recognize a write that comes again."""
+        if self.is_connected:  # type: ignore[attr-defined]
+            return False
+        if self._logs_in:
+            raise redis.ConnectionError(CLOSED)
+        return True
+
+    def _may_check_health(self) -> bool:
+        """Whether redis-py may send a PING before the next command. It would get the number of a write that
+        is in doubt. If it failed during a login, redis-py would begin another one."""
+        return self.numbers.doubt is None and not self._logs_in
+
+    def avoid(self, *, is_lost: bool = True) -> None:
+        """Prefer other nodes, if there are several, because this connection's node failed. `is_lost` tells
+        whether the connection broke."""
+
+    def preferences(self) -> tuple[Any, ...]:
+        """A command to send after each login, or (). The connection is of use even if it is refused."""
+        return ()
+
+    def note_answer(self) -> None:
+        """The node has answered a connection that accepts old data."""
+
+    def _is_behind(self) -> bool:
+        """Whether the next command needs another connection, because this one accepts old data and its node
+        may not know what the client has seen."""
+        return False
+
+    def pack_commands(self, commands: Any) -> Any:
+        """redis-py calls this just before it sends a pipeline, and only then."""
+        commands = list(commands)
+        packed = super().pack_commands(commands)  # type: ignore[misc]
+        self._names = [next(iter(command)) for command in commands]
+        self._next = kind_of_pipeline(self._names)
+        self._replies = len(commands)
+        self._blocks_s = seconds_of_pipeline(self._names, commands)
+        return packed
+
+    def _begin(self, sending: Sent, replies: int) -> None:
+        """Number the commands that will be sent next. Those of a login are not counted."""
+        self._is_exec = False
+        if self._logs_in:
+            return
+        depth, watched = 1, False
+        if self._multi or sending is Sent.STATE:
+            # The server only queues the commands, also the one that announces a pipeline.
+            depth = 0
+        elif replies > 1:
+            watched = self._bound
+            depth = depth_of(self._names) if sending is Sent.PIPELINE else 1
+        elif self._bound or self._unread < 0:
+            # A node also refuses a subscriber's CLIENT ONCE.
+            depth = 0
+        if replies > 1:
+            # A pipeline after a WATCH ends with EXEC.
+            self._bound = self._multi = self._multi and self._names[-1] != "EXEC"
+        self.numbers.begin(replies, depth, watched=watched)
+
+    def _with_batch(self, command: Any) -> Any:
+        """The packed `command` or pipeline, and before it what lets the node recognize its commands."""
+        batch = None if self._logs_in else self.numbers.batch()
+        return command if batch is None else [*self.pack_command(*batch), *command]  # type: ignore[attr-defined]
+
+    def _unanswered(self, error: Exception) -> Exception:
+        """The exception to raise when no reply arrived to what was sent last. If it is `error` itself, the
+        retry policy sends the commands again."""
+        if not isinstance(error, redis.TimeoutError):
+            self.numbers.stop_waiting()
+        if self._sent in HARMLESS or isinstance(error, FINAL):
+            return error
+        if self.numbers.can_repeat():
+            self.numbers.doubt = error
+            return error
+        return unknown(error)
+
+    def _unsent(self, sending: Sent, error: Exception, *, complete: bool = False) -> Exception:
+        """The exception to raise when not everything was sent, as far as redis-py knows."""
+        if sending is Sent.PIPELINE or complete:
+            self._sent = sending
+            return self._unanswered(error)
+        return error
+
+    def _refused(self, error: redis.ResponseError) -> Exception:
+        """The exception to raise for an error reply."""
+        text, numbers = str(error), self.numbers
+        is_down = isinstance(error, redis.exceptions.ClusterDownError)
+        if self._age_ms and not is_down:
+            self.note_answer()
+        if self._is_exec and is_down:
+            # Another node would get the EXEC without the commands that were queued.
+            return redis.WatchError(f"nothing of the transaction was run ({text}); begin it again")
+        if self._sent not in HARMLESS and numbers.can_repeat():
+            if text.startswith("UNKNOWN maybe applied"):
+                numbers.stop_waiting()
+                numbers.doubt = error
+            if numbers.doubt is not None and (is_down or text.startswith(_PROVE_NOTHING)):
+                self.avoid(is_lost=False)
+                return redis.ConnectionError(text)
+        return _refused(self._sent, error, self._unread)
+
+    def _is_for_nobody(self, name: Any) -> bool:
+        """Whether `name` needs no server, because it ends what ended with its connection. Raises WatchError
+        if the command belongs to a transaction that was lost in this way."""
+        # A pipeline that ends sends UNWATCH without taking the retry policy, which would check this.
+        if self._bound and self._is_foreign():  # type: ignore[attr-defined]
+            self._start_anew()  # type: ignore[attr-defined]
+        if self.is_connected:  # type: ignore[attr-defined]
+            return False
+        name, bound = upper(name), self._bound
+        if name in ("WATCH", "UNWATCH", "EXEC", "DISCARD"):
+            self._bound = self._multi = False
+        if name == "UNWATCH" or (bound and name == "DISCARD"):
+            self._answered = True
+            self._unread += 1
+            return True
+        if bound:
+            raise _lost_transaction()
+        return False
+
+    def _note(self, name: Any, words: tuple[Any, ...]) -> None:
+        """Remember what a command of OF_CONNECTIONS changes."""
+        self._before = self._bound, self._multi, self.db
+        if not self._bound:
+            self._pooled = self._stopped = False
+            self._outer = id(sys.exc_info()[1])
+        match upper(name):
+            case "WATCH":
+                self._bound = True
+            case "MULTI":
+                self._bound = self._multi = True
+            case "EXEC" | "DISCARD":
+                self._bound = self._multi = False
+                self._is_exec = upper(name) == "EXEC"
+            case "UNWATCH":
+                self._bound = self._multi
+            case "SELECT" if not self._multi:
+                # redis-py selects this database when it connects again.
+                self.db = words[1]
+            case listening if listening in LISTENING:
+                self._unread = -math.inf
+                if self._deadline is not None:
+                    self._deadline.listens = True
+
+    def should_reconnect(self) -> bool:
+        """redis-py asks this when a pool gets the connection back."""
+        if self._bound:
+            error = sys.exc_info()[1]
+            if id(error) != self._outer and not isinstance(error, (redis.RedisError, NoneType)):
+                self._stopped = True
+        return bool(super().should_reconnect())  # type: ignore[misc]
+
+    def _is_left_open(self) -> bool:
+        """Whether the previous user has left a transaction open, and nobody goes on with it.
+
+        redis-py's pool gives the same connection to the next command. So programs with one thread can use
+        WATCH and MULTI as commands of a pooled client, and the next commands belong to the transaction."""
+        if self._bound:
+            self._pooled = self._pooled or self._sent is Sent.STATE
+            return self._stopped or not (self._pooled and self.is_connected)  # type: ignore[attr-defined]
+        return False
+
+    def _is_interrupted(self) -> bool:
+        """Whether an exception of the program has ended a command, and the next one would get its reply or
+        its number."""
+        return self._unread > 0 or self.numbers.owed
+
+    def _forget_command(self) -> None:
+        """Forget what was sent on a connection that is being closed."""
+        self._unread = 0
+        self._answered = self.numbers.owed = False
+        self.numbers.leave()
+        if self._usual_s:
+            self._wait_as_usual()
+        if self._born != forks:
+            self.numbers.rename()
+        self._born = forks
+
+    def _wait_longer(self, words: tuple[Any, ...]) -> bool:
+        """Change the time-out for a blocking command. Returns whether that is necessary."""
+        more_s = seconds(words)
+        self.numbers.waits = more_s > 0
+        return more_s > 0 and self._extend(more_s)
+
+    def _extend(self, more_s: float) -> bool:
+        """Add to the time-out until all replies are read. Returns whether that changes it."""
+        if self._deadline is not None:
+            self._deadline.blocks(more_s)
+        if self.socket_timeout is None:
+            return False
+        self._usual_s = self._usual_s or self.socket_timeout
+        self.socket_timeout = None if more_s == math.inf else self._usual_s + more_s
+        return True
+
+    def _wait_as_usual(self) -> None:
+        self.socket_timeout, self._usual_s = self._usual_s, 0.0
+
+    def _check_login(self) -> None:
+        """Raise an exception if the connection must not be opened now."""
+        if self._bound:
+            raise _lost_transaction()
+        if self._deadline is not None:
+            self._deadline.listens = False
+            self._deadline.check_login()
+
+    def _opened(self, since_s: float) -> None:
+        """Count the time since `since_s` for the next command, which has waited for the connection."""
+        if self._deadline is not None:
+            self._deadline.opened(since_s)
+
+    def _must_renew(self) -> bool:
+        """Whether the next user of the pool needs another connection."""
+        if self._bound:
+            return self._is_left_open()
+        return self._unread == 0 and self.numbers.is_due()
+
+    def _failed(self) -> None:
+        """Forget what the last command would have changed."""
+        if self._sent is Sent.STATE:
+            self._bound, self._multi, self.db = self._before
+
+
+def _lost_transaction() -> redis.WatchError:
+    return redis.WatchError(
+        "the connection broke after WATCH or MULTI, so nothing of the transaction was run; begin it again"
+    )
