@@ -285,7 +285,7 @@ TRANSACTION_MUTANTS = [
         id="xSP3",
         what="SCRIPT FLUSH overtakes a script of its own pipeline",
         module="quoit.node.fanout",
-        function="waits_for_pipeline",
+        function="begins_script",
         old='origin.spec.name == "SCRIPT"',
         new="False",
         checks="test",

@@ -24,7 +24,7 @@ from quoit.shard.replica import Replica
 from quoit.wire import resp
 
 __all__ = [
-    "MOVED", "MOVING", "Dispatcher", "fan_out", "holds_pipeline", "led_here", "waits_for_pipeline",
+    "MOVED", "MOVING", "Dispatcher", "begins_script", "fan_out", "holds_pipeline", "led_here",
 ]  # fmt: skip
 
 
@@ -215,8 +215,6 @@ class _Gather(_FanOut):
         self.missing = len(self.shards)
         if not self.shards:
             self._finish()
-        if session.under_way and spec.name == "SCRIPT":
-            session.hold()  # See `waits_for_pipeline`.
         guard = within(spec)
         for number, shard in enumerate(self.shards):
             low, high = slots[shard]
@@ -304,11 +302,11 @@ def holds_pipeline(item: Item) -> bool:
     return type(origin) is _Gather and origin.spec.name in _REPEATED
 
 
-def waits_for_pipeline(item: Item) -> bool:
-    """Whether the item is a part of a command that starts when the earlier ones have their replies. All
-    shards of a node share one cache of scripts, so SCRIPT could overtake a script in another shard."""
+def begins_script(item: Item) -> bool:
+    """Whether the item is the first part of a SCRIPT, which the other parts follow. All shards of a node
+    share one cache of scripts, so SCRIPT could overtake a script in another shard."""
     origin = item.origin
-    return type(origin) is _Gather and origin.spec.name == "SCRIPT"
+    return type(origin) is _Gather and origin.spec.name == "SCRIPT" and item.ticket == 0
 
 
 class _Any(_FanOut):

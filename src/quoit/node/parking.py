@@ -12,7 +12,7 @@ import msgspec
 from quoit.base import limits
 from quoit.data.scripts.cache import TURN_US
 from quoit.data.table import COMMANDS, Spec
-from quoit.node.fanout import MOVED, holds_pipeline, waits_for_pipeline
+from quoit.node.fanout import MOVED, begins_script, holds_pipeline
 from quoit.node.rerouting import flushes_scripts, is_gone, route_again
 from quoit.node.router import Router
 from quoit.node.session import Pipeline, Session
@@ -44,7 +44,9 @@ _NO_LEADER = b"-CLUSTERDOWN shard %d has no leader; nothing was changed, try aga
 
 def starts_alone(router: Router, item: Item) -> bool:
     """Whether the item starts only when all earlier commands of its pipeline are answered."""
-    return item.spec in _ALONE or (item.spec is EXEC and flushes_scripts(router, item.args))
+    if item.spec is EXEC:
+        return flushes_scripts(router, item.args)
+    return item.spec in _ALONE or begins_script(item)
 
 
 class OldReads(Protocol):
@@ -137,8 +139,6 @@ class Parking:
                 commands.start_aside(owner, item)
                 continue
             if not owner.may_run or (holds and owner.under_way):
-                break
-            if owner.under_way and waits_for_pipeline(item) and waiting[place - 1][0] != ticket:
                 break
             # All parts of a command leave together.
             holds = holds_pipeline(item) and (
