@@ -420,4 +420,15 @@ MESSAGE_MUTANTS = [
         test="tests/unit/node/test_notices.py::"
         "test_a_transaction_does_not_replace_an_expired_key_that_its_shard_had_no_room_to_delete",
     ),
+    Mutant(
+        id="xW33r",
+        what="redirected names are not repeated after a reply that has waited for an earlier one",
+        module="quoit.gateways.resp.caching",
+        function="Caching.sent",
+        old=" and self._unsent[0][0] < end",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::"
+        "test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earlier_one",
+    ),
 ]

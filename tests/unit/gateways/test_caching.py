@@ -8,6 +8,8 @@ from quoit.gateways.resp.caching import Options
 from quoit.wire import resp
 from tests.unit.gateways.harness import Client, Place, encode
 from tests.unit.gateways.test_gone_while_blocked import Host
+from tests.unit.node.harness import Cluster
+from tests.unit.node.held_letters import key_in
 
 
 def changed(*keys: bytes) -> bytes:
@@ -162,6 +164,32 @@ def test_the_other_client_hears_of_it_again_if_the_reply_came_later(
     assert (listener.taken(), reader.taken()) == (changed(b"a"), b"$1\r\n1\r\n")
     place.host.commands.tracking.tick(0)
     assert listener.taken() == changed(b"a")
+
+
+@pytest.mark.parametrize("changes", [False, True])
+def test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earlier_one(
+    changes: bool,
+) -> None:
+    cluster = Cluster(shards=3)
+    host = Host(cluster)
+    near = next(iter(host.commands.serving))
+    far = next(shard for shard in range(3) if shard not in host.commands.serving)
+    key = key_in(cluster, near)
+    listener, reader, writer = host.client(), host.client(), host.client()
+    listener.run("HELLO", "3")
+    reader.run("CLIENT", "TRACKING", "ON", "REDIRECT", listener.connection.session.id)
+    writer.run("SET", key, "old")
+    listener.taken()
+    cluster.slow = {(1, cluster.leader(far))}
+    assert reader.raw(encode("SET", key_in(cluster, far), "1") + encode("GET", key)) == b""
+    if changes:
+        writer.run("SET", key, "new")
+        assert listener.taken() == changed(key.encode())
+    cluster.pass_ms(20)
+    cluster.release()
+    assert reader.raw(b"") == b"+OK\r\n$3\r\nold\r\n"
+    cluster.pass_ms(20)
+    assert listener.taken() == changed(key.encode()) * changes
 
 
 def test_a_client_learns_that_the_other_one_has_gone(

@@ -15,8 +15,8 @@ from tests.unit.node.harness import Cluster
 class Host:
     """A real node with a gateway. Its turns and timers run when the test says so."""
 
-    def __init__(self) -> None:
-        self.cluster = Cluster(size=1, pending_commands_min=10)
+    def __init__(self, cluster: Cluster | None = None) -> None:
+        self.cluster = cluster or Cluster(size=1, pending_commands_min=10)
         self.member = self.cluster.members[1]
         self.commands = self.member.commands
         self.timers: list[Callable[[], None]] = []

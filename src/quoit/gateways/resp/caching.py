@@ -1,6 +1,7 @@
 """CLIENT TRACKING on one connection: which keys the client's cache may contain, and how the client learns
 that they have changed."""
 
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
@@ -45,9 +46,10 @@ class Caching:
     broken whether the client that should get the names has gone
     memory about how many bytes the prefixes take
     _blocked  the keys of the latest read that may block -> whether the client was told to forget them since
+    _unsent   (ticket, keys) of the reads whose replies are not sent yet, the oldest first
     """
 
-    __slots__ = ("_blocked", "_connection", "broken", "memory", "next", "options")
+    __slots__ = ("_blocked", "_connection", "_unsent", "broken", "memory", "next", "options")
 
     def __init__(self, connection: "RespConnection", options: Options) -> None:
         self._connection: RespConnection | None = connection
@@ -56,6 +58,7 @@ class Caching:
         self.broken = False
         self.memory = 0
         self._blocked: dict[bytes, bool] = {}
+        self._unsent: deque[tuple[int, list[bytes]]] = deque()
 
     def begin(self) -> None:
         """Hear of changes from now on."""
@@ -97,12 +100,17 @@ class Caching:
             self._connection.host.member.tracking.note(self, keys)
         return keys
 
-    def answered(self, keys: list[bytes], reply: bytes) -> bytes:
-        """The client gets this reply to a command that read these keys. If another connection gets their
-        names, it may have got them before."""
-        if self.options.redirect and self._connection is not None:
-            self._connection.host.member.tracking.look_again(self, keys)
-        return reply
+    def expect(self, ticket: int, keys: list[bytes]) -> None:
+        """The command with this ticket reads these keys, and its reply cannot be sent at once."""
+        self._unsent.append((ticket, keys))
+
+    def sent(self, end: int) -> None:
+        """The replies before the ticket `end` were sent. If another connection gets the names of their keys,
+        it may have got them before."""
+        while self._unsent and self._unsent[0][0] < end:
+            _, keys = self._unsent.popleft()
+            if self.options.redirect and self._connection is not None:
+                self._connection.host.member.tracking.look_again(self, keys)
 
     def blocks(self, spec: Spec, args: list[bytes]) -> Callable[[bytes], bytes]:
         """Names do not wait for the reply to this read, because it may block for ever. Returns a function

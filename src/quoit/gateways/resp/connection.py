@@ -611,6 +611,8 @@ class RespConnection(Outlet):
                 while self._later and not self._running:
                     self._later.pop(0)()
             self._send()
+            if self.caching is not None:
+                self.caching.sent(self._base)
             if self._reading_paused:
                 self._continue()
             elif self._phase >= DRAINING or self._eof:

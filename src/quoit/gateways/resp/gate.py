@@ -93,8 +93,8 @@ def _run_cached(
         connection.multi.commands() if is_exec and connection.multi else [(spec, args)]
     )
     reply = _run_now(connection, spec, args, ticket)
-    if keys and reply is None:
-        connection.change_reply(ticket, lambda reply: caching.answered(keys, reply))
+    if keys and (reply is None or connection.is_waiting):
+        caching.expect(ticket, keys)
     if spec.waits is not None and not spec.write and reply is None:
         connection.change_reply(ticket, caching.blocks(spec, args))
     return reply
