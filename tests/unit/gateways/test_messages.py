@@ -250,3 +250,17 @@ def test_many_publishers_of_one_message_each_take_turns(
     assert writes[:20].count(PUSHED % b"a") == 10, "the pipeline does not keep them waiting"
     assert len(writes) == 40
     assert all(one.taken().endswith(b":1\r\n") and one.transport.reading for one in clients)
+
+
+@pytest.mark.parametrize("mode", ["OFF", "SKIP"])
+@pytest.mark.parametrize("verb", ["subscribe", "psubscribe", "unsubscribe"])
+def test_client_reply_does_not_suppress_the_confirmation_of_a_subscription(
+    place: Place, mode: str, verb: str
+) -> None:
+    client = place.client()
+    client.run("HELLO", "3")
+    client.run("CLIENT", "REPLY", mode)
+    assert verb.encode() in client.run(verb, "news")
+    assert client.run("PING") == (b"" if mode == "OFF" else b"+PONG\r\n")
+    client.run("CLIENT", "REPLY", mode)
+    assert client.run("SUBSCRIBE") == b""

@@ -434,7 +434,7 @@ class RespConnection(Outlet):
                             stops = self._phase == REFUSING
                             multi = self.multi
                             reply = run_checked(self, spec, args, ticket, stops=stops)
-                            reply = self._muted(reply, ticket)
+                            reply = self._muted(reply, ticket, spec.name)
                             special = self._special
                             if self.completing or (
                                 spec.group == "pubsub" and commands and self._give_way()
@@ -560,13 +560,16 @@ class RespConnection(Outlet):
         )
         self.abort()
 
-    def _muted(self, reply: bytes | None, ticket: int) -> bytes | None:
-        """The reply, or b"" if CLIENT REPLY suppresses it."""
+    def _muted(self, reply: bytes | None, ticket: int, command: str = "") -> bytes | None:
+        """The reply, or b"" if CLIENT REPLY suppresses it. As in Redis, the confirmations of subscriptions
+        count as messages."""
         if not self.skip:
             return reply
         self.skip -= 1
         if not self.skip:
             self.refresh()
+        if command.endswith("SUBSCRIBE") and (reply is None or reply[:1] != b"-"):
+            return reply
         if reply is None:
             change = self._after.pop(ticket, bytes)
             self._after[ticket] = lambda reply: change(reply)[:0]
