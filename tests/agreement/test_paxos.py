@@ -14,9 +14,9 @@ from quoit.base.errors import BadRequest, InvariantViolated, NotLeader
 from quoit.paxos.ballots import ballot
 from quoit.paxos.messages import Accept, Accepted, Ask, AskReply, Beat, Prepare, Promise
 from quoit.paxos.paxos import FOLLOWER, LEADER, Paxos
-from quoit.quorum.agreement import EFFECTS, EMPTY, Entry, HardState
+from quoit.quorum.agreement import CONFIG, EFFECTS, EMPTY, Entry, HardState
 from quoit.quorum.config import CoreConfig
-from quoit.quorum.members import MODES, Members, quorums
+from quoit.quorum.members import MODES, Members, encode_members, quorums
 from tests.mutants.patch import Mutant, applied
 
 from .cluster import Cluster, Message, T
@@ -526,3 +526,35 @@ def test_a_write_behind_entries_that_are_only_on_the_disk_stops_reads():
         now_us=0,
     )
     assert not core.readable()
+
+
+@pytest.mark.parametrize("loaded_from", [0, 3])
+def test_a_candidate_sees_a_change_behind_entries_that_are_only_on_the_disk(loaded_from):
+    """After a start, large entries stay on the disk even if they are not known to be chosen."""
+    entries = [
+        value(1, ballot(1, 1), b"a"),
+        value(2, ballot(1, 1), b"large"),
+        Entry(3, ballot(1, 1), CONFIG, encode_members(Members((1, 2)))),
+    ]
+
+    class Reader:
+        def entries(self, low, high, bytes_max):
+            return entries[low - 1 : high - 1]
+
+    core = Paxos(
+        CoreConfig(node_id=1),
+        members=Members((1,), (2,)),
+        hard_state=HardState(ballot(1, 1), 0),
+        entries=list(entries),
+        first=(0, 0),
+        applied=1,
+        loaded_from=loaded_from,
+        rng=random.Random(1),
+        reader=Reader(),
+        trace=lambda event, **facts: None,
+        now_us=0,
+    )
+    core.tick(core.next_deadline_us())
+    if hard_state := core.ready().hard_state:
+        core.promised(hard_state)
+    assert not core.is_leader, "node 2 may be a voter, and has promised nothing"

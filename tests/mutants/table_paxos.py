@@ -239,4 +239,15 @@ PAXOS_MUTANTS = [
         checks="LIN, TTL",
         options={**_BUSY, "quorum": "all", "faults": ["kill", "pair", "chase"]},
     ),
+    Mutant(
+        id="xP17",
+        what="a candidate overlooks a change of members behind entries that are only on the disk",
+        module=_ELECTION,
+        function="_open_entries",
+        old="while low + len(found) < high:",
+        new="if low < high:",
+        checks="test",
+        test="tests/agreement/test_paxos.py"
+        "::test_a_candidate_sees_a_change_behind_entries_that_are_only_on_the_disk",
+    ),
 ]
