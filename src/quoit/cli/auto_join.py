@@ -106,7 +106,7 @@ async def removed_by(config: ServeConfig, has_record: Callable[[], bool]) -> int
             if has_record():
                 return 0
             with suppress(AdminError, OSError, ValueError):
-                path = f"/v1/nodes/{config.node_id}"
+                path = f"/v1/nodes/{config.node_id}?number"
                 found = await asyncio.to_thread(ask, _admin_of(other), path)
                 if found["record"]["state"] == REMOVED and not has_record():
                     return other.id

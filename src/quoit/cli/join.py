@@ -217,7 +217,7 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
     others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
     for admin in filter(None, (config.join, *others)):
         try:
-            known = ask(admin, f"/v1/nodes/{own}")["record"]
+            known = ask(admin, f"/v1/nodes/{own}?number")["record"]
         except (AdminError, OSError, ValueError) as error:
             logger.debug("removal_unconfirmed", asked=without_password(admin), reason=str(error))
             continue
@@ -313,7 +313,7 @@ def _predecessor(config: ServeConfig, view: ClusterView) -> int:
     that is still joining may be this one, after a start that has failed."""
     for node in view.nodes if config.auto_join else ():
         if (node.host, node.peer_port) == (config.host, config.peer_port):
-            if ask(config.join, f"/v1/nodes/{node.id}")["record"]["state"] != JOINING:
+            if ask(config.join, f"/v1/nodes/{node.id}?number")["record"]["state"] != JOINING:
                 return node.id
     return 0
 

@@ -239,6 +239,7 @@ def test_a_node_whose_name_is_the_number_of_another_one_is_not_mistaken(
     assert changes == [SetState(1, DRAINING)]
     path = ask(admin, "/v1/preview", {"action": "drain", "node": "1"})["request"]["path"]
     assert ask(admin, path.removesuffix("/drain"))["record"]["id"] == 2
+    assert ask(admin, "/v1/nodes/1?number")["record"]["id"] == 1
     assert shard_module._node(ask(admin, "/v1/status"), "1", False) == 2
     assert find_node(served.cluster.members[4].status(), "1") == 2
 

@@ -43,7 +43,7 @@ def test_a_removed_node_may_start_once_the_cluster_has_taken_it_back(
 
     monkeypatch.setattr(module, "ask", answer)
     module.joined(ServeConfig(data_dir=str(tmp_path)))
-    assert asked == [("127.0.0.1:7401", "/v1/nodes/2"), ("127.0.0.1:7403", "/v1/nodes/2")]
+    assert asked == [(f"127.0.0.1:{port}", "/v1/nodes/2?number") for port in (7401, 7403)]
     record, marks = read_record(disk), read_peer_marks(disk)
     assert record is not None and marks is not None
     node = record.node(2)

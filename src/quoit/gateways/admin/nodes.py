@@ -155,6 +155,7 @@ def node_routes(host: Host, trust: Trust | None = None) -> list[Route]:
               {"all": "include removed nodes"}, answer=list[NodeView],
               errors={503: "there is no record yet"}),
         Route("GET", "/v1/nodes/{node}", routes.one, "One node, by its name or number",
+              {"number": "take it as a number, even if another node has it as its name"},
               answer=NodeView, errors={**errors(404), 503: "there is no record yet"}),
         Route("POST", "/v1/nodes", routes.join, "Give a new node its number and name",
               body=Joins, answer=Joined, status=201, errors=_CHANGES),
@@ -179,13 +180,16 @@ def _view(status: NodeStatus, record: NodeRecord) -> NodeView:
     )  # fmt: skip
 
 
-def find_record(member: Member, state: ClusterState, name: str) -> NodeRecord:
+def find_record(
+    member: Member, state: ClusterState, name: str, *, by_number: bool = False
+) -> NodeRecord:
     """The node with this name or number, even a removed one. Of nodes with the same name, it prefers one that
     was not removed, and then the newest. Raises Wrong if there is none."""
     if not state.nodes:
         raise Wrong(no_record(member))
     nodes = sorted(state.nodes, key=lambda node: (node.state == REMOVED, -node.id))
-    if found := state.node(number_of(name, {node.id: node.name for node in nodes})):
+    names = {node.id: str(node.id) if by_number else node.name for node in nodes}
+    if found := state.node(number_of(name, names)):
         return found
     known = ", ".join(node.name for node in state.nodes if node.state != REMOVED)
     raise Wrong(error(404, "NO_SUCH_NODE", f"there is no node {name!r}; there are: {known}"))
@@ -233,8 +237,9 @@ class NodeRoutes:
 
     async def one(self, request: web.Request) -> web.Response:
         member = self.host.member
+        word, by_number = request.match_info["node"], "number" in request.query
         try:
-            record = find_record(member, member.cluster.state, request.match_info["node"])
+            record = find_record(member, member.cluster.state, word, by_number=by_number)
         except Wrong as wrong:
             return wrong.answer
         return as_json(_view(member.status(), record))
