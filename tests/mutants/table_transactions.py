@@ -311,4 +311,14 @@ TRANSACTION_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_order_of_scripts.py::test_a_transaction_without_keys_stays_behind_a_command_that_waits_for_a_lock",
     ),
+    Mutant(
+        id="xSP6",
+        what="a forwarded script gets the whole time for its locks again after a search",
+        module=_COORDINATOR,
+        function="Coordinator.begin",
+        old="isinstance(item.origin, RemoteOrigin)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_spanning_far.py::test_a_forwarded_script_that_locks_twice_is_not_committed_long_after_its_reply",
+    ),
 ]

@@ -1,31 +1,58 @@
 """Transactions over several shards whose leaders are far from each other."""
 
+from itertools import pairwise
+
 import pytest
 
+from quoit.node.numbering import Claim, Counted
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import another_leaders_shard
 from tests.unit.node.test_spanning import NIL, OK, key_in, settled
 
 
-def ask_slowly(cluster, client, delay_ms, *words):
-    """The reply to a command, if every frame between nodes takes `delay_ms`."""
+def far_cluster(shards):
+    """A cluster, and a key of each shard."""
+    cluster = Cluster(shards=shards, election_timeout_us=1_500_000)
+    return cluster, [key_in(cluster, shard) for shard in range(shards)]
+
+
+def forwarding_client(cluster):
+    """A client whose node forwards its transactions. It counts its commands, because otherwise the node would
+    choose one of its own shards as their home."""
+    client = Client(cluster, cluster.follower())
+    client.session.numbering = Counted(Claim(b"far away", 1), 1)
+    return client
+
+
+def pass_slowly(cluster, delay_ms, most_ms, is_done=lambda: False):
+    """Let time pass in which every frame between nodes takes `delay_ms`."""
     cluster.slow = {(one, other) for one in cluster.nodes for other in cluster.nodes}
-    ticket = client.send(*words)
-    for _ in range(0, 10_000, delay_ms):
+    for _ in range(0, most_ms, delay_ms):
         cluster.pass_ms(delay_ms)
         arriving, cluster.waiting = cluster.waiting, []
         for source, target, payload in arriving:
             cluster.nodes[target].on_frame(source, payload)
-        if ticket in client.replies:
-            break
+        if is_done():
+            return
+
+
+def ask_slowly(cluster, client, delay_ms, *words):
+    """The reply to a command, if every frame between nodes takes `delay_ms`."""
+    ticket = client.send(*words)
+    pass_slowly(cluster, delay_ms, 10_000, lambda: ticket in client.replies)
     cluster.release()
     return client.replies.get(ticket)
 
 
+def commits(cluster):
+    """How many transactions over several shards were committed."""
+    return sum(node.commands.counters["transactions"] for node in cluster.nodes.values())
+
+
 def write_everywhere(shards, delay_ms, is_forwarded):
     """The reply to an MSET of a key in each shard, and what the keys have afterwards."""
-    cluster = Cluster(shards=shards, election_timeout_us=1_500_000)
-    keys = [key_in(cluster, shard) for shard in range(shards)]
-    client = Client(cluster, cluster.follower() if is_forwarded else cluster.leader())
+    cluster, keys = far_cluster(shards)
+    client = forwarding_client(cluster) if is_forwarded else Client(cluster, cluster.leader())
     words = [word for key in keys for word in (key, "1")]
     reply = ask_slowly(cluster, client, delay_ms, "MSET", *words)
     assert settled(cluster)
@@ -43,3 +70,20 @@ def test_a_transaction_that_cannot_get_its_locks_in_time_changes_nothing(is_forw
     reply, values = write_everywhere(24, 150, is_forwarded)
     assert b"nothing was changed" in reply
     assert values == {NIL}
+
+
+def test_a_forwarded_script_that_locks_twice_is_not_committed_long_after_its_reply():
+    """The client waits a second after UNKNOWN, finds that nothing has changed, and sends it again."""
+    cluster, keys = far_cluster(11)
+    far = another_leaders_shard(cluster)
+    chain = [keys[0], *(key_in(cluster, far, name) for name in "abcd")]
+    for key, value in pairwise(chain):
+        Client(cluster, 1).ask("SET", key, value)
+    source = "local k = KEYS[1] for i = 1, 4 do k = redis.call('GET', k) end redis.call('INCR', k)"
+    client = forwarding_client(cluster)
+    ticket = client.send("EVAL", source, str(len(keys)), *keys)
+    pass_slowly(cluster, 150, 10_000, lambda: ticket in client.replies)
+    pass_slowly(cluster, 150, 1_000)
+    seen = commits(cluster)
+    pass_slowly(cluster, 150, 2_000)
+    assert commits(cluster) == seen
