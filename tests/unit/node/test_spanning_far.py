@@ -87,3 +87,20 @@ def test_a_forwarded_script_that_locks_twice_is_not_committed_long_after_its_rep
     seen = commits(cluster)
     pass_slowly(cluster, 150, 2_000)
     assert commits(cluster) == seen
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_repetition_is_answered_from_the_receipt_without_locking_all_shards(is_committed):
+    """The client's node would not wait for so many locks once more."""
+    cluster, keys = far_cluster(10)
+    client = forwarding_client(cluster)
+    home = cluster.nodes[cluster.leader()].replicas[0]
+    ticket = client.send("MSET", *(word for key in keys for word in (key, "1")))
+    pass_slowly(cluster, 150, 4_000, lambda: commits(cluster) if is_committed else home.inflight)
+    # The reply is lost with the connection.
+    client.node.commands.forwarder.lost(cluster.leader())
+    pass_slowly(cluster, 150, 4_000, lambda: ticket in client.replies)
+    assert client.replies[ticket] == OK
+    assert commits(cluster) == 1
+    cluster.release()
+    assert settled(cluster)
