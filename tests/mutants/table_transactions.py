@@ -321,4 +321,14 @@ TRANSACTION_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_spanning_far.py::test_a_forwarded_script_that_locks_twice_is_not_committed_long_after_its_reply",
     ),
+    Mutant(
+        id="xSP7",
+        what="the end of its time lets a blocking pop go on that was unblocked",
+        module="quoit.node.services.waiting",
+        function="Waiting.end",
+        old="is_due and not wait.owner.given_up",
+        new="is_due",
+        checks="test",
+        test="tests/unit/node/test_spanning_far.py::test_a_blocking_pop_that_is_unblocked_while_it_locks_takes_nothing",
+    ),
 ]

@@ -66,13 +66,14 @@ class Pipeline(Account):
     closed     the client has disconnected, and its replies are dropped
     given_up   the client may have sent its commands again elsewhere, so those that have not begun are refused
     gives_back  those that may have run are sent again nevertheless, because what they have taken goes back
+    may_finish  a transaction that has begun goes on nevertheless, because the client waits for its reply
     wait_us    a command waits for a leader for at most this time
     numbering  gives its commands numbers, if they have any
     """
 
     __slots__ = (
-        "answered", "blocked", "burst", "closed", "given_up", "gives_back", "id", "numbering", "pause_us",
-        "sent_to", "throttled", "wait_us", "waiting", "window",
+        "answered", "blocked", "burst", "closed", "given_up", "gives_back", "id", "may_finish", "numbering",
+        "pause_us", "sent_to", "throttled", "wait_us", "waiting", "window",
     )  # fmt: skip
 
     def __init__(self, pipeline_id: int = 0) -> None:
@@ -87,7 +88,7 @@ class Pipeline(Account):
         self.pause_us = 0
         self.blocked = False
         self.closed = False
-        self.given_up = self.gives_back = False
+        self.given_up = self.gives_back = self.may_finish = False
         self.wait_us = 1 << 62
         self.numbering: Numbering | None = None
 

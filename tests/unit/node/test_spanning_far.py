@@ -104,3 +104,27 @@ def test_a_repetition_is_answered_from_the_receipt_without_locking_all_shards(is
     assert commits(cluster) == 1
     cluster.release()
     assert settled(cluster)
+
+
+@pytest.mark.parametrize(("delay_ms", "seconds"), [(150, "1"), (40, "0.1")])
+def test_a_blocking_pop_gets_what_is_there_although_the_locks_outlast_its_time(delay_ms, seconds):
+    cluster, keys = far_cluster(4)
+    client = Client(cluster, cluster.leader())
+    client.ask("RPUSH", keys[-1], "job")
+    assert ask_slowly(cluster, client, delay_ms, "BRPOP", *keys, seconds).endswith(b"job\r\n")
+    assert settled(cluster)
+
+
+@pytest.mark.parametrize("unblock_ms", [100, 400], ids=["before its time ends", "afterwards"])
+def test_a_blocking_pop_that_is_unblocked_while_it_locks_takes_nothing(unblock_ms):
+    cluster, keys = far_cluster(4)
+    client = Client(cluster, cluster.leader())
+    client.ask("RPUSH", keys[-1], "job")
+    ticket = client.send("BRPOP", *keys, "0.1")
+    pass_slowly(cluster, 100, unblock_ms)
+    cluster.members[client.number].waiting.end(client.session)
+    pass_slowly(cluster, 100, 3_000, lambda: ticket in client.replies)
+    cluster.release()
+    assert client.replies[ticket] == b"*-1\r\n"
+    assert settled(cluster)
+    assert client.ask("LLEN", keys[-1]) == b":1\r\n"

@@ -66,8 +66,8 @@ several shards."""
 _STUCK_US = 1_000_000
 """A command is stuck if no leader has run it for so long. An ordinary election takes less time."""
 _GRACE_US = 200_000
-"""How long an attempt may go on undisturbed although the command's time is over. Ending the wait aborts a
-transaction over several shards, and keeps any attempt from going to another leader."""
+"""How long an attempt may go on undisturbed although the command's time is over. Afterwards it is not sent
+to another leader, and a transaction over several shards does not begin again."""
 _OVERTIME_US = 1_000_000
 """How long a command may stay in a moving line after its time is over."""
 _FORGET_US = 3 * _REPEAT_US
@@ -360,7 +360,7 @@ class Waiting(Service):
             self.due = [one for one in self.due if self.of.get(one[2].item.origin) is one[2]]
             heapq.heapify(self.due)
         self._leave_lines(wait)
-        wait.owner.given_up = wait.owner.gives_back = False
+        wait.owner.given_up = wait.owner.gives_back = wait.owner.may_finish = False
         can_return = wait.spec.name in RETURNABLE
         # A script may send its commands, end its input, and read the replies. Clients that count never do.
         if session.ended and (wait.has_waited or wait.item.once is not None):
@@ -412,8 +412,8 @@ class Waiting(Service):
             session.given_up = True
         self._note_gone(session)
 
-    def end(self, session: Session, reply: bytes = b"") -> None:
-        """End the session's wait, if there is one, with this reply or null."""
+    def end(self, session: Session, reply: bytes = b"", *, is_due: bool = False) -> None:
+        """End the session's wait, if there is one, with this reply or null. `is_due`: its time is over."""
         if session.closed:
             self._gone.pop(session, None)
         wait = self.of.get(session)
@@ -421,6 +421,8 @@ class Waiting(Service):
             return
         if wait.trying:
             wait.over = reply or wait.null
+            # On far shards, every attempt may take longer than the command's time.
+            wait.owner.may_finish = is_due and not wait.owner.given_up
             # It must not take anything later, when there is a leader again.
             wait.owner.given_up = True
             wait.owner.gives_back = session.closed and wait.spec.name in RETURNABLE
@@ -435,7 +437,7 @@ class Waiting(Service):
             return False
         if wait.trying:
             wait.close = close
-            wait.owner.given_up = True
+            wait.owner.given_up, wait.owner.may_finish = True, False
         else:
             self._disconnect(wait, close)
         return True
@@ -614,7 +616,7 @@ class Waiting(Service):
         ):
             self._end_at(now_us + 1, wait)
         else:
-            self.end(wait.item.origin)
+            self.end(wait.item.origin, is_due=True)
 
     def _look_at_lines(self, now_us: int) -> None:
         """Ask again about the keys whose leaders have changed, or were asked long ago."""
