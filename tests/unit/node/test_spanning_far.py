@@ -128,3 +128,20 @@ def test_a_blocking_pop_that_is_unblocked_while_it_locks_takes_nothing(unblock_m
     assert client.replies[ticket] == b"*-1\r\n"
     assert settled(cluster)
     assert client.ask("LLEN", keys[-1]) == b":1\r\n"
+
+
+def test_an_intent_that_is_stored_after_the_abort_ends_at_once():
+    """The abort arrives while the intent is on its way into the log. The shard would ask how the transaction
+    ended only after an election time-out, and not even reads could use the key until then."""
+    cluster = Cluster(shards=3, disk_hang_us=5_000_000)
+    keys = [key_in(cluster, shard) for shard in range(3)]
+    far = another_leaders_shard(cluster)
+    client = Client(cluster, cluster.leader())
+    cluster.held = set(cluster.followers(far))
+    ticket = client.send("MSET", keys[0], "1", keys[far], "1")
+    cluster.pass_ms(1_010)
+    assert client.node.commands.counters["transactions_retried"] == 1
+    cluster.held = set()
+    cluster.pass_ms(100)
+    assert client.replies.get(ticket) == OK
+    assert settled(cluster)
