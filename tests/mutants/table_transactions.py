@@ -313,13 +313,13 @@ TRANSACTION_MUTANTS = [
     ),
     Mutant(
         id="xSP6",
-        what="a forwarded script gets the whole time for its locks again after a search",
+        what="a transaction may lock for so long that a repetition is committed well after UNKNOWN",
         module=_COORDINATOR,
-        function="Coordinator.begin",
-        old="isinstance(item.origin, RemoteOrigin)",
-        new="False",
+        function="Coordinator.tick",
+        old="running.since_us + _GIVE_UP_US",
+        new="running.since_us + 3 * _GIVE_UP_US",
         checks="test",
-        test="tests/unit/node/test_spanning_far.py::test_a_forwarded_script_that_locks_twice_is_not_committed_long_after_its_reply",
+        test="tests/unit/node/test_spanning_far.py::test_a_repetition_is_not_committed_long_after_its_reply",
     ),
     Mutant(
         id="xSP7",

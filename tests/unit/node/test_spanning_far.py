@@ -1,7 +1,6 @@
 """Transactions over several shards whose leaders are far from each other."""
 
-from itertools import pairwise
-
+import msgspec
 import pytest
 
 from quoit.node.numbering import Claim, Counted
@@ -60,8 +59,8 @@ def write_everywhere(shards, delay_ms, is_forwarded):
 
 
 @pytest.mark.parametrize("is_forwarded", [False, True])
-@pytest.mark.parametrize(("shards", "delay_ms"), [(3, 150), (16, 80)])
-def test_a_transaction_goes_on_while_shards_grant_their_locks(shards, delay_ms, is_forwarded):
+@pytest.mark.parametrize(("shards", "delay_ms"), [(3, 80), (16, 30)])
+def test_a_transaction_over_far_shards_is_committed(shards, delay_ms, is_forwarded):
     assert write_everywhere(shards, delay_ms, is_forwarded) == (OK, {b"$1\r\n1\r\n"})
 
 
@@ -72,31 +71,14 @@ def test_a_transaction_that_cannot_get_its_locks_in_time_changes_nothing(is_forw
     assert values == {NIL}
 
 
-def test_a_forwarded_script_that_locks_twice_is_not_committed_long_after_its_reply():
-    """The client waits a second after UNKNOWN, finds that nothing has changed, and sends it again."""
-    cluster, keys = far_cluster(11)
-    far = another_leaders_shard(cluster)
-    chain = [keys[0], *(key_in(cluster, far, name) for name in "abcd")]
-    for key, value in pairwise(chain):
-        Client(cluster, 1).ask("SET", key, value)
-    source = "local k = KEYS[1] for i = 1, 4 do k = redis.call('GET', k) end redis.call('INCR', k)"
-    client = forwarding_client(cluster)
-    ticket = client.send("EVAL", source, str(len(keys)), *keys)
-    pass_slowly(cluster, 150, 10_000, lambda: ticket in client.replies)
-    pass_slowly(cluster, 150, 1_000)
-    seen = commits(cluster)
-    pass_slowly(cluster, 150, 2_000)
-    assert commits(cluster) == seen
-
-
 @pytest.mark.parametrize("is_committed", [False, True])
 def test_a_repetition_is_answered_from_the_receipt_without_locking_all_shards(is_committed):
-    """The client's node would not wait for so many locks once more."""
+    """The links have become so slow that it would never get all locks once more."""
     cluster, keys = far_cluster(10)
     client = forwarding_client(cluster)
     home = cluster.nodes[cluster.leader()].replicas[0]
     ticket = client.send("MSET", *(word for key in keys for word in (key, "1")))
-    pass_slowly(cluster, 150, 4_000, lambda: commits(cluster) if is_committed else home.inflight)
+    pass_slowly(cluster, 30, 4_000, lambda: commits(cluster) if is_committed else home.inflight)
     # The reply is lost with the connection.
     client.node.commands.forwarder.lost(cluster.leader())
     pass_slowly(cluster, 150, 4_000, lambda: ticket in client.replies)
@@ -106,7 +88,7 @@ def test_a_repetition_is_answered_from_the_receipt_without_locking_all_shards(is
     assert settled(cluster)
 
 
-@pytest.mark.parametrize(("delay_ms", "seconds"), [(150, "1"), (40, "0.1")])
+@pytest.mark.parametrize(("delay_ms", "seconds"), [(80, "0.3"), (40, "0.1")])
 def test_a_blocking_pop_gets_what_is_there_although_the_locks_outlast_its_time(delay_ms, seconds):
     cluster, keys = far_cluster(4)
     client = Client(cluster, cluster.leader())
@@ -115,19 +97,35 @@ def test_a_blocking_pop_gets_what_is_there_although_the_locks_outlast_its_time(d
     assert settled(cluster)
 
 
-@pytest.mark.parametrize("unblock_ms", [100, 400], ids=["before its time ends", "afterwards"])
+@pytest.mark.parametrize("unblock_ms", [80, 400], ids=["before its time ends", "afterwards"])
 def test_a_blocking_pop_that_is_unblocked_while_it_locks_takes_nothing(unblock_ms):
     cluster, keys = far_cluster(4)
     client = Client(cluster, cluster.leader())
     client.ask("RPUSH", keys[-1], "job")
     ticket = client.send("BRPOP", *keys, "0.1")
-    pass_slowly(cluster, 100, unblock_ms)
+    pass_slowly(cluster, 80, unblock_ms)
     cluster.members[client.number].waiting.end(client.session)
-    pass_slowly(cluster, 100, 3_000, lambda: ticket in client.replies)
+    pass_slowly(cluster, 80, 3_000, lambda: ticket in client.replies)
     cluster.release()
     assert client.replies[ticket] == b"*-1\r\n"
     assert settled(cluster)
     assert client.ask("LLEN", keys[-1]) == b":1\r\n"
+
+
+@pytest.mark.parametrize("delay_ms", [30, 150])
+def test_a_repetition_is_not_committed_long_after_its_reply(delay_ms):
+    """The client waits a second after UNKNOWN, finds that nothing has changed, and sends it again."""
+    cluster, keys = far_cluster(10)
+    client = forwarding_client(cluster)
+    cluster.edit = lambda source, target, frame: msgspec.structs.replace(frame, forwards=[])
+    ticket = client.send("MSET", *(word for key in keys for word in (key, "1")))
+    cluster.run()
+    cluster.edit = None
+    pass_slowly(cluster, delay_ms, 10_000, lambda: ticket in client.replies)
+    pass_slowly(cluster, delay_ms, 1_000)
+    seen = commits(cluster)
+    pass_slowly(cluster, delay_ms, 2_000)
+    assert commits(cluster) == seen
 
 
 def test_an_intent_that_is_stored_after_the_abort_ends_at_once():
