@@ -281,4 +281,26 @@ TESTED_MUTANTS = [
         test="tests/unit/runtime/test_salvage_with_peers.py"
         "::test_a_shard_whose_other_voters_have_left_since_the_last_flush_keeps_its_readable_keys",
     ),
+    Mutant(
+        id="xJS1",
+        what="a log is not mended because its shard had other voters at the last flush",
+        module="quoit.runtime.alone",
+        function="_sole",
+        old="if state.incomplete:",
+        new="if state.incomplete or (tuple(voters) != own and sole.has_peers):",
+        checks="test",
+        test="tests/unit/node/test_alone.py"
+        "::test_a_node_that_has_become_the_only_voter_since_its_last_flush_mends_its_log",
+    ),
+    Mutant(
+        id="xJS2",
+        what="a mended log keeps entries that another leader has replaced in a lost record",
+        module="quoit.storage.salvage",
+        function="_Salvage._forget_replaceable",
+        old="self.tails[shard].entries.clear()",
+        new="pass",
+        checks="test",
+        test="tests/unit/storage/test_recovery.py"
+        "::test_entries_that_another_leader_may_have_replaced_in_a_lost_record_do_not_count",
+    ),
 ]

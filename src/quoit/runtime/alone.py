@@ -71,8 +71,8 @@ def open_log(
 
 
 def _sole(config: NodeConfig, engine: Engine) -> Sole | None:
-    """What the engine has, or None if a shard here has other voters, or waits for a snapshot. If there are no
-    other nodes any more, the shard may have lost those voters since; only the log can say that."""
+    """What the engine has, or None if it has nothing of a shard that needs peers, or a shard waits for a
+    snapshot. A shard may have lost its other voters since the last flush; only the log can say that."""
     own = (config.node_id,)
     places = {place.id: place.replicas for place in first_places(config)}
     sole = Sole(config.node_id, {}, has_peers=len(config.nodes) > 1)
@@ -84,7 +84,7 @@ def _sole(config: NodeConfig, engine: Engine) -> Sole | None:
             removed.append(shard)
             continue
         voters = state.members.voters if state.members is not None else replicas
-        if state.incomplete or (tuple(voters) != own and sole.has_peers):
+        if state.incomplete:
             return None
         if tuple(voters) != own:
             sole.shared.add(shard)

@@ -142,6 +142,8 @@ def _remains(tails: dict[ShardId, "_Tail"], sole: Sole, slack: int) -> dict[Shar
 def _is_needed(found: Found, sole: Sole) -> bool:
     if found.damaged:
         return True
+    if sole.has_peers and sole.shared:
+        return False  # Replicas that wait for a leader are common here.
     return any(
         scan.damaged or scan.compacted[0] < scan.base or scan.compacted[0] > sole.applied[shard][0]
         for shard, scan in found.scans.items()
@@ -245,8 +247,17 @@ class _Salvage:
             if limits.get(number) != VOID:
                 with SegmentReader(self.disk, number, limits.get(number)) as reader:
                     self._read(reader)
+        if self.mark.sequence > self.sequence:
+            self._forget_replaceable()
         self._add_mark()
         return self.tails
+
+    def _forget_replaceable(self) -> None:
+        """Records are missing here. In them, another leader may have replaced the entries so far of a shard
+        that had other voters. Without these entries, the shard is left to the peers."""
+        if self.sole.has_peers:
+            for shard in sorted(self.sole.shared):
+                self.tails[shard].entries.clear()
 
     def _read(self, reader: SegmentReader) -> None:
         offset = 0
@@ -260,6 +271,7 @@ class _Salvage:
                 self.gap = sequence - 1
                 for tail in self.tails.values():
                     tail.proven = False
+                self._forget_replaceable()
             self.sequence = sequence
             self.end = (reader.number, offset)
             for item in form.items(payload, 0):

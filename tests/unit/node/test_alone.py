@@ -159,6 +159,33 @@ def test_a_node_whose_peers_have_left_waits_for_none_of_them(lost):
     assert Client(cluster, 1).ask("DBSIZE") == b":9\r\n"
 
 
+@pytest.mark.parametrize("damage", ["before the flush", "after the flush"])
+def test_a_node_that_has_become_the_only_voter_since_its_last_flush_mends_its_log(damage):
+    """The other node is still in the cluster, but has nothing of the shard."""
+    cluster = Cluster(2, founders=(1, 2))
+    if cluster.leader() != 1:
+        cluster.move_leader()
+    for number in range(20):
+        assert Client(cluster, 1).ask("SET", f"k{number}", "v" * 1_000) == b"+OK\r\n"
+    cluster.engines[1].flush()
+    begin(cluster, "remove-replica", 2)
+    cluster.pass_ms(1_000)
+    for number in range(20, 40):
+        assert Client(cluster, 1).ask("SET", f"k{number}", "v" * 1_000) == b"+OK\r\n"
+    cluster.stop(1)
+    disk = cluster.disks[1]
+    disk.kill()
+    cluster.engines[1] = cluster.engines[1].crash(0)
+    disk.lose(*disk.written_pages("log")[2 if damage == "before the flush" else -2])
+    cluster.start(1)
+    if damage == "after the flush":
+        assert cluster.nodes[1].replicas[0].core.damaged
+        return
+    assert not cluster.nodes[1].replicas[0].core.damaged
+    cluster.settle()
+    assert Client(cluster, 1).ask("DBSIZE") == b":40\r\n"
+
+
 @pytest.mark.long
 def test_many_bad_blocks():
     for seed in range(1000, 1500):

@@ -6,7 +6,8 @@ from contextlib import suppress
 import pytest
 
 from quoit.base.errors import DataLost, DiskFault
-from quoit.quorum.agreement import HardState
+from quoit.quorum.agreement import CONFIG, Entry, HardState
+from quoit.quorum.members import Members, encode_members
 from quoit.sim.disk import PAGE_BYTES, SimDisk
 from quoit.storage import log_format as form
 from quoit.storage.log import Log, Write
@@ -347,6 +348,23 @@ def test_a_changed_bit_in_the_last_record_costs_nothing_if_the_engine_has_it(at:
     disk.kill()
     disk.flip_at(form.segment_name(last.segment), last.offset + at)
     assert "nothing is missing" in Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (3, 1)}))[1].mended
+
+
+@pytest.mark.parametrize("is_last", [False, True])
+def test_entries_that_another_leader_may_have_replaced_in_a_lost_record_do_not_count(
+    is_last: bool,
+) -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    alone = encode_members(Members((1,)))
+    write(log, update(0, [*entries(1, 2), Entry(2, 1, CONFIG, alone)], hard=(1, 2)))
+    lost = write(log, update(0, entries(2, 3, term=2), hard=(2, 3)))
+    if not is_last:
+        write(log, update(0, [Entry(3, 2, CONFIG, alone)]))
+    disk.kill()
+    disk.flip_at(form.segment_name(lost.segment), lost.offset + form.RECORD_HEAD + 5)
+    sole = Sole(1, {0: (1, 1)}, shared={0}, has_peers=True)
+    assert Log.open(disk, SEGMENT_BYTES, sole)[1].shards[0].damaged
 
 
 @pytest.mark.parametrize("sectors", [(0,), (0, 1), (1, 2, 3), (0, 2), (3,)])
