@@ -30,7 +30,7 @@ from quoit.runtime.record_file import RECORD_FILE, read_record
 from quoit.runtime.salvage import read_log
 from quoit.runtime.upgraded_file import read_upgraded, write_upgraded
 from quoit.storage.api import Engine, Recovery
-from quoit.storage.identity import IDENTITY_FILE, Identity, claim, sealed_at
+from quoit.storage.identity import IDENTITY_FILE, Identity, claim, restore, sealed_at
 from quoit.storage.log import Log
 from quoit.storage.peer_marks import PeerMark, PeerMarks, read_peer_marks
 from quoit.storage.tight import give_room
@@ -90,20 +90,20 @@ class DataDirectory:
             if reason := file.replaced(self.files):
                 logger.warning("copy_used", file=file.name, reason=reason)
         node = completed(self._options.node, read_view(self.files))
-        fresh = random.SystemRandom().randrange(1, 1 << 48)
-        number = claim(
-            self.files,
-            Identity(
-                node.cluster_id,
-                node.node_id,
-                node.shards,
-                node.replication_factor,
-                node.agreement,
-                node.lease_us,
-                node.drift_ppm,
-            ),
-            fresh,
+        identity = Identity(
+            node.cluster_id,
+            node.node_id,
+            node.shards,
+            node.replication_factor,
+            node.agreement,
+            node.lease_us,
+            node.drift_ppm,
         )
+        # The peers would take a directory with a new number for an emptied one, and refuse the node for good.
+        if any(self.lock.place.glob("log/*.log")) and restore(self.files, identity):
+            logger.warning("copy_used", file=IDENTITY_FILE.name, reason="the file is missing")
+        fresh = random.SystemRandom().randrange(1, 1 << 48)
+        number = claim(self.files, identity, fresh)
         is_new = number == fresh
         self._options.node = node = msgspec.structs.replace(
             node,

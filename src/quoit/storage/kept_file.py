@@ -1,7 +1,7 @@
 """The small files without which a data directory cannot be used, or which say what it may delete.
 
 Each exists twice, as NAME and as NAME.copy, so that one bad block does not stop a store that has no peers.
-Whoever removes NAME removes both.
+Whoever removes NAME removes both, unless the caller knows better and asks for `left_behind`.
 
 The last line of each is the checksum of the others, written as 32 spaces and tabs. The others are JSON, and
 JSON may end with such a line, so older releases read these files, too. What they write has no checksum, and
@@ -38,6 +38,15 @@ class KeptFile(Generic[_T]):
         be read."""
         found = self._find(disk)
         return None if found is None else self._decode(found)
+
+    def left_behind(self, disk: Disk) -> bytes | None:
+        """The bytes of the copy, if it is whole and the file itself is missing."""
+        name, copy = self._names()
+        with contextlib.suppress(Corruption, DiskFault):
+            if name not in disk.list() and (data := read_file(disk, copy)) is not None:
+                self._check(data)
+                return data
+        return None
 
     def write(self, disk: Disk, text: bytes) -> None:
         """Replace the content. Atomic, and durable on return. Raises DiskFault."""
