@@ -123,6 +123,7 @@ def salvage(
             if _overlap(gaps, [INDEX_RANGE]):
                 _index_again(target)
             rebuilt = _drop_copies(target, gaps, node, recovery)
+            _report_outcomes(target, gaps)
             parts = [
                 (max(low, start), min(high, end))
                 for low, high in gaps
@@ -486,6 +487,17 @@ def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery 
         for low, high in ranges:
             gaps[:] = [part for gap in gaps for part in without(gap, low, high)]
     return dropped
+
+
+def _report_outcomes(target: Engine, gaps: list[Gap]) -> None:
+    """Name the shards that may have lost receipts, intents or decisions. No read will notice that."""
+    shards = [int.from_bytes(key[1:], "big") for key in _states(target.scan(*OWN_RANGES[0]))]
+    hit = [one for one in shards if _overlap(gaps, [transactions_range(one), receipts_range(one)])]
+    if hit:
+        logger.error(
+            "outcomes_lost", shards=hit,
+            meaning="a write that was under way may run twice, or in only some of its shards",
+        )  # fmt: skip
 
 
 def without(gap: Gap, low: bytes, high: bytes) -> list[Gap]:

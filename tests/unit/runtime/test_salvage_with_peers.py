@@ -5,6 +5,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from structlog.testing import CapturingLogger
 
 from quoit.base.errors import EngineDamaged
 from quoit.data.keys import physical_key
@@ -50,6 +51,20 @@ def test_a_replica_that_has_lost_receipts_or_intents_is_rebuilt_by_its_peers(
         assert fresh.get(state_key(0)) is not None
         assert fresh.get(state_key(1)) is None
         assert not list(fresh.scan(*own))
+
+
+@pytest.mark.parametrize("prefix", [receipts_range(0)[0], transactions_range(0)[0], b"m"])
+def test_the_only_voter_says_that_it_may_have_lost_receipts_or_intents(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, prefix: bytes
+) -> None:
+    """No read reports them as lost."""
+    sole = ShardState(members=Members((1,)), slot_high=16383)
+    store_and_spoil(tmp_path, [prefix + b"%04d" % n for n in range(500)], {0: sole})
+    logger = CapturingLogger()
+    monkeypatch.setattr("quoit.runtime.salvage.logger", logger)
+    salvage(tmp_path / "data", tmp_path / "data.new", 1, marks_of(1))
+    said = [call.kwargs["shards"] for call in logger.calls if call.args == ("outcomes_lost",)]
+    assert said == ([] if prefix == b"m" else [[0]])
 
 
 @pytest.mark.parametrize("alone", [True, None])
