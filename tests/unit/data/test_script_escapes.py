@@ -12,6 +12,7 @@ from tests.unit.data.conftest import Shard
 from quoit.base import limits
 from quoit.data.commands import functions
 from quoit.data.commands.dump import LIBRARIES, seal
+from quoit.data.scripts.cache import ScriptCache
 
 
 def with_holes(doublings: int) -> str:
@@ -408,3 +409,11 @@ def test_a_switch_of_coroutines_does_not_look_at_the_clock_while_the_memory_stay
     shard.scripts.now_us = lambda: next(calls) * 0
     assert shard.run("EVAL", source, 0) == b":2001000\r\n"
     assert next(calls) < 500
+
+
+@pytest.mark.parametrize("ending", ["while true do end", "redis.call('GET', 'elsewhere')"])
+def test_the_arguments_of_a_stopped_script_take_no_memory_from_the_next(ending: str) -> None:
+    shard = Shard(0, 0)
+    shard.scripts = ScriptCache(run_us_max=1000)
+    assert shard.run("EVAL", ending, 0, b"a" * 30_000_000).startswith(b"-")
+    assert shard.run("EVAL", "return #(ARGV[1] .. 'x')", 0, b"b" * 18_000_000) == b":18000001\r\n"
