@@ -417,3 +417,12 @@ def test_the_arguments_of_a_stopped_script_take_no_memory_from_the_next(ending: 
     shard.scripts = ScriptCache(run_us_max=1000)
     assert shard.run("EVAL", ending, 0, b"a" * 30_000_000).startswith(b"-")
     assert shard.run("EVAL", "return #(ARGV[1] .. 'x')", 0, b"b" * 18_000_000) == b":18000001\r\n"
+
+
+def test_the_long_arguments_of_a_script_leave_the_variables_of_libraries_alone() -> None:
+    code = "local n = 0 redis.register_function('next', function() n = n + 1 return n end)"
+    shard = Shard()
+    shard.run("FUNCTION", "LOAD", "#!lua name=lib\n" + code)
+    assert shard.run("FCALL", "next", 0) == b":1\r\n"
+    assert shard.run("EVAL", "return #ARGV", 0, b"a" * 20_000_000) == b":1\r\n"
+    assert shard.run("FCALL", "next", 0) == b":2\r\n"
