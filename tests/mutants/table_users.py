@@ -116,4 +116,10 @@ USER_MUTANTS = [
         "gateways.admin.audit:_audited", "await request[REFUSAL](request)", "None",
         "tests/unit/gateways/admin/test_audit.py::test_a_change_that_waits_for_its_line_ends_with_its_right",
     ),
+    _mutant(
+        21, "a command sends the password to other nodes without the TLS of its address",
+        "cli.every_node:admin_of", "with_scheme(admin, ", 'with_scheme("", ',
+        "tests/unit/cli/test_every_node.py::"
+        "test_the_password_goes_to_other_nodes_with_tls_if_the_address_has_https",
+    ),
 ]  # fmt: skip

@@ -1,13 +1,13 @@
 """Asks each node of a cluster at its own admin port, for what only the node itself knows."""
 
 from collections.abc import Callable
-from typing import NamedTuple, TypeVar
+from functools import cache
+from typing import Any, NamedTuple, TypeVar
 
 from quoit.cli.admin_client import AdminError
-from quoit.cli.banner import url_host
-from quoit.cli.cluster_client import ask_cluster
+from quoit.cli.cluster_client import _as_safe_as, ask_cluster
 
-__all__ = ["Place", "ask_each", "places"]
+__all__ = ["Place", "admin_of", "ask_each", "places", "with_scheme"]
 
 T = TypeVar("T")
 
@@ -20,6 +20,19 @@ class Place(NamedTuple):
     admin: str
 
 
+@cache
+def with_scheme(admin: str, other: str) -> str:
+    """The address `other` that a node has named, with https:// if the user has written `admin` so. If that
+    node has no TLS, a warning says so once."""
+    return _as_safe_as(admin, other)
+
+
+def admin_of(peer: dict[str, Any], admin: str) -> str:
+    """The admin address of a peer in the status of the node at `admin`."""
+    host = f"[{peer['host']}]" if ":" in peer["host"] else peer["host"]
+    return with_scheme(admin, f"{host}:{peer['admin_port']}")
+
+
 def places(admin: str, *, as_json: bool) -> list[Place]:
     """All nodes that the node at `admin` knows. Ends the command if that one does not answer."""
     status = ask_cluster(admin, "/v1/status", as_json=as_json)
@@ -27,9 +40,7 @@ def places(admin: str, *, as_json: bool) -> list[Place]:
         Place(
             peer["id"],
             peer["name"],
-            admin
-            if peer["id"] == status["node_id"]
-            else f"{url_host(peer['host'])}:{peer['admin_port']}",
+            admin if peer["id"] == status["node_id"] else admin_of(peer, admin),
         )
         for peer in status["peers"]
     ]

@@ -7,6 +7,7 @@ from typing import Annotated, Any, NoReturn
 import typer
 
 from quoit.cli.cluster_client import ask_cluster
+from quoit.cli.every_node import admin_of
 from quoit.cli.password import without_password
 from quoit.cli.shard_work import Refused, Unreachable, ask_leader, carry_out, describe
 from quoit.cli.shared import (
@@ -65,7 +66,7 @@ def info(shard: Shard, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     rows = []
     for node in found["replicas"] + found["learners"]:
         peer = next((one for one in status["peers"] if one["id"] == node), None)
-        replica = _ask_member(peer, shard) if peer else None
+        replica = _ask_member(admin, peer, shard) if peer else None
         rows.append(
             {
                 "node": node,
@@ -269,10 +270,9 @@ def _no_answer(admin: str, error: Exception, as_json: bool) -> NoReturn:
          HOW_TO_REACH, as_json=as_json)  # fmt: skip
 
 
-def _ask_member(peer: dict[str, Any], shard: int) -> dict[str, Any] | None:
-    host = f"[{peer['host']}]" if ":" in peer["host"] else peer["host"]
+def _ask_member(admin: str, peer: dict[str, Any], shard: int) -> dict[str, Any] | None:
     try:
-        status = fetch_status(f"{host}:{peer['admin_port']}", 1.0)
+        status = fetch_status(admin_of(peer, admin), 1.0)
     except (OSError, ValueError):
         return None
     return next((one for one in status["shards"] if one["id"] == shard), None)

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quoit.cli.admin_client import AdminError, ask, fetch_status
+from quoit.cli.every_node import with_scheme
 from quoit.cluster.membership import STEP_WORDS
 
 __all__ = ["Refused", "Unreachable", "ask_leader", "carry_out", "describe"]
@@ -49,7 +50,8 @@ def ask_leader(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any]:
             if error.status not in (421, 503):
                 raise Refused(str(error), may_have_begun=unanswered) from None
             why = str(error)
-            at = str(error.more.get("admin", "")) or admin
+            leader = str(error.more.get("admin", ""))
+            at = with_scheme(admin, leader) if leader else admin
             if error.status == 503 or error.more.get("leader") is None:
                 time.sleep(_RETRY_S)
         except PermissionError:

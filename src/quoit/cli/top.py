@@ -12,6 +12,7 @@ import typer
 from quoit.base.histogram import percentile_ms
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, size
 from quoit.cli.columns import aligned
+from quoit.cli.every_node import admin_of
 from quoit.cli.password import without_password
 from quoit.cli.shared import (
     AUTH,
@@ -92,9 +93,8 @@ def _fetch_all(admin: str, as_json: bool) -> dict[int, Sample]:
     for peer in first["peers"]:
         if peer["id"] == first["node_id"] or not peer["connected"]:
             continue
-        host = f"[{peer['host']}]" if ":" in peer["host"] else peer["host"]
         try:
-            status = fetch_status(f"{host}:{peer['admin_port']}", _TIMEOUT_S)
+            status = fetch_status(admin_of(peer, admin), _TIMEOUT_S)
         except (OSError, ValueError):
             continue
         found[peer["id"]] = (time.monotonic(), status)
