@@ -37,7 +37,8 @@ def show(
     if json:
         print_json("Audit", {"lines": events, "silent": silent})
     else:
-        print("\n".join(map(_text, events)) or "the audit log is empty")
+        if events or not silent:
+            print("\n".join(map(_text, events)) or "the audit log is empty")
         for name, reason in silent.items():
             print(f"quoit: the lines of {name} are missing; {reason}", file=sys.stderr)
     return UNHEALTHY if silent else OK
@@ -60,7 +61,9 @@ def verify(admin: Admin = DEFAULT, json: AsJson = False) -> int:
             print(problem)
         for name, reason in silent.items():
             print(f"{name}: not checked; {reason}")
-        verdict = count(len(problems), "problem") if problems else "intact"
+        verdict = "intact" if read else "not checked"
+        if problems:
+            verdict = count(len(problems), "problem")
         print(
             f"{verdict}: {count(check.lines, 'line')} of {count(len(read), 'node')}, compared with "
             f"{count(check.witnessed, 'note')} of their peers"

@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from quoit.cli import admin_client, audit, cluster_client, shard, shard_work, top
+from quoit.cli import admin_client, audit, cluster_client, every_node, shard, shard_work, top
+from quoit.cli.admin_client import AdminError
 from quoit.cli.credentials import Credentials
 
 FIRST = "https://a.test:7400"
@@ -47,3 +48,17 @@ def test_the_password_goes_to_other_nodes_with_tls_if_the_address_has_https(
     monkeypatch.delenv("QUOIT_CA", raising=False)
     COMMANDS[command]()
     assert set(with_tls) == {True}
+
+
+@pytest.mark.parametrize(("command", "claim"), [("verify", "intact"), ("show", "empty")])
+def test_audit_claims_nothing_about_logs_that_it_could_not_read(
+    command: str, claim: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def refuse(*_: object) -> None:
+        raise AdminError(403, {"message": "this user lacks the right"})
+
+    monkeypatch.setattr(every_node, "ask_cluster", lambda *_, **__: STATUS)
+    monkeypatch.setattr(audit, "ask", refuse)
+    assert audit.main([command, "--admin", "a.test:7400"]) == 6
+    said = "".join(capsys.readouterr())
+    assert "lacks the right" in said and claim not in said
