@@ -8,7 +8,7 @@ import sys
 from contextlib import suppress
 from functools import cache
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import quote, urlsplit
 
 import redis
 from redis.backoff import NoBackoff
@@ -31,6 +31,9 @@ _REDIS_PORT = 6379
 """Where redis-py connects if a URL has no port."""
 _OF_PROGRAMS = ("max_age", "decode_responses")
 """Options that the URL of a program may have. Commands ignore them, because they need current bytes."""
+_LOGIN = re.compile(r"^\w+://[^/?#]*@")
+_REFUSED_BY_URLLIB = re.compile(r"[\[\]]|[^\x00-\x7f]")
+"""Characters that `quoit.connect` accepts in a password, although urllib may refuse them."""
 _ESCAPED = re.compile("[\udc80-\udcff]")
 """How Python represents the bytes that it could not decode."""
 
@@ -47,6 +50,7 @@ def connect_url(url: str) -> redis.Redis:
     takes it from the environment. Raises ValueError if the URL is invalid, and PermissionError if the
     password or the authority cannot be read. It uses TLS by the rules of admin_client.py. Of several
     hosts, it takes the first that accepts a connection. `_usual_port` replaces a missing port."""
+    url = _LOGIN.sub(lambda login: _REFUSED_BY_URLLIB.sub(lambda one: quote(one[0]), login[0]), url)
     url, verified = _with_tls(_of_one_host(url))
     parts = urlsplit(url)
     given = known.login if parts.scheme == "rediss" else password_from_environment

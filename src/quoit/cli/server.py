@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from glob import escape, glob
 from typing import Annotated, Any, NoReturn
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
 
 import redis
 import typer
@@ -131,8 +131,9 @@ class Server:
 
     def _own_node(self) -> str:
         """The address of the directory whose authority has verified the node, if nobody has named a user."""
-        parts = urlsplit(self.url)
-        if parts.scheme == "file" or "@" in parts.netloc or parts.query:
+        # urlsplit refuses some passwords and lists of hosts.
+        address, _, query = self.url.partition("?")
+        if address.startswith("file:") or "@" in address or query:
             return ""
         pool = self.client.connection_pool
         node = _node_in(known.directory) if is_verified(pool) and known.is_owner else ""

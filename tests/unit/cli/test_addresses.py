@@ -6,10 +6,12 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+import redis
 
 from quoit.cli import clients, server
 from quoit.cli.clients import connect_carefully, connect_url
 from quoit.cli.main import dispatch
+from quoit.client.place import parse
 
 
 @pytest.fixture(autouse=True)
@@ -74,3 +76,19 @@ def test_a_reply_that_cannot_be_read_is_not_the_fault_of_the_address(
     assert dispatch(["kv", "del", "k", "--url", "unix:///unused"]) == 1
     said = capsys.readouterr().err
     assert "odd reply" in said and "may have" in said and "not an address" not in said
+
+
+@pytest.mark.parametrize("hosts", ["one", "one:1", "one:1,[::2]:1"])
+@pytest.mark.parametrize("password", ["a[b", "]", "[x]", "a@[b", "\N{ACCOUNT OF}", "é%5B"])
+def test_commands_read_a_password_as_programs_do(password: str, hosts: str) -> None:
+    url = f"redis://shop:{password}@{hosts}/2"
+    options = connect_url(url).connection_pool.connection_kwargs
+    assert {name: options[name] for name in ("username", "password", "db")} == parse(url).options
+
+
+@pytest.mark.parametrize("url", ["redis://:a[b@one:1", "redis://one:1,[::2]:1"])
+def test_a_wrong_password_is_reported_for_every_form_of_address(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(server, "call", Mock(side_effect=redis.AuthenticationError))
+    assert dispatch(["kv", "get", "k", "--url", url]) == 7
