@@ -24,7 +24,7 @@ from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli.admin_client import AdminError, ask, fetch_authorities
 from quoit.cli.config import WORKER, ServeConfig, is_exposed, node_options, settled, typed
 from quoit.cli.credentials import known
-from quoit.cli.listening import known_cluster
+from quoit.cli.listening import first_known, known_cluster
 from quoit.cli.password import without_password
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.keys import key_of
@@ -109,7 +109,9 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     # A pipe can be read only once.
     values = {key: value for key, value in values.items() if not _is_pipe(key, config)}
     values.update({name: getattr(config, name) for name in _NAMES if getattr(config, name)})
-    first = Path(config.data_dir, "worker-1") if config.workers > 1 else config.data_dir
+    first = Path(config.data_dir)
+    if config.workers > 1:
+        first /= f"worker-{first_known(first, config.workers)[0] + 1}"
     view = known_cluster(first)
     missing = [name for name in _NAMES if not getattr(config, name)]
     provided = {name: _stored(home / name) for name in missing if (home / name).is_file()}

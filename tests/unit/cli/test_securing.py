@@ -6,13 +6,17 @@ import socket
 import pytest
 
 from quoit.base.errors import BadRequest
+from quoit.cli import securing
 from quoit.cli.banner import banner
 from quoit.cli.config import settled
 from quoit.cli.credentials import Credentials
 from quoit.cli.securing import protect
 from quoit.cli.security_status import Report, lines_of
+from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.authority import Authority
-from quoit.runtime.nodes_file import view_of
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import view_of, write_view
+from tests.unit.cli.test_worker_settings import has_run
 
 PEERS = ["1=10.0.0.1:7401", "2=10.0.0.2:7401"]
 
@@ -119,3 +123,30 @@ def test_the_status_sums_up_what_all_nodes_report():
     ]
     well = {"n1": report("n1", plain=False), "n2": report("n2", version=4, plain=False)}
     assert lines_of(well, 0) == ["data at rest: n1 and n2 not encrypted by quoit"]
+
+
+@pytest.mark.parametrize("worker", [1, 2])
+def test_a_machine_needs_no_token_while_any_of_its_workers_is_a_member(
+    worker, tmp_path, monkeypatch
+):
+    """Its command line still has the token, which has expired."""
+
+    def refuse(join):
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(securing, "fetch_authorities", refuse)
+    monkeypatch.setattr(securing, "known", Credentials())
+    has_run(tmp_path, worker, PeerAddress(5, "n5"), (1,))
+    for name in ("secret", "password"):
+        (tmp_path / name).write_text(name * 8)
+    values = {"data_dir": str(tmp_path), "workers": 2, "join": "a.test:7400", "join_token": "a.b"}
+    assert protect(values, {}).values["secret"] == "secret" * 8
+
+
+@pytest.mark.parametrize("worker", [1, 2])
+def test_a_machine_makes_no_secret_of_its_own_while_any_of_its_workers_has_peers(worker, tmp_path):
+    nodes = tuple(PeerAddress(number, f"n{number}") for number in (1, 2, 3))
+    node = NodeConfig(node_id=worker, cluster_id="c", nodes=nodes)
+    write_view(RealDisk(str(tmp_path / f"worker-{worker}")), view_of(node, nodes))
+    values = {"data_dir": str(tmp_path), "workers": 2, "host": "10.0.0.1", "password": "x"}
+    assert not protect(values, {}).new
