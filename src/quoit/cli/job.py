@@ -133,9 +133,10 @@ def _job(admin: str, number: int, as_json: bool) -> dict[str, Any]:
     return found
 
 
-def follow_about(admin: str, node: int, as_json: bool, others: list[str]) -> None:
+def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlier: int = 0) -> None:
     """Follow the jobs that move replicas off a node, until the node is removed. Exit with code 1 if it stays.
-    `others` are the addresses to ask when nobody answers at `admin` any more."""
+    `others` are the addresses to ask when nobody answers at `admin` any more. The failure of a job up to the
+    number `earlier` does not count, because the cluster has changed since."""
     followed = 0
     deadline = time.monotonic() + _BEGIN_S
     waiting = Waiting(as_json)
@@ -150,7 +151,8 @@ def follow_about(admin: str, node: int, as_json: bool, others: list[str]) -> Non
             return
         jobs = ask_cluster(admin, "/v1/jobs", as_json=as_json, others=others)
         newer = [job for job in jobs if job["id"] > followed and job["state"] == "running"]
-        failed = jobs and jobs[-1]["state"] == "failed" and jobs[-1]["node"] == record["name"]
+        later = [job for job in jobs if job["id"] > earlier]
+        failed = later and later[-1]["state"] == "failed" and later[-1]["node"] == record["name"]
         if newer:
             # A new plan supersedes the job, and the next job continues its work.
             followed = newer[-1]["id"]

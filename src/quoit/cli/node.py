@@ -114,9 +114,10 @@ def decommission(
     """Move a node's replicas to other nodes, then remove it. Its process then stops by itself."""
     # Learn the other addresses first, because the node at `admin` may be the one that is removed.
     others = entries(ask_cluster(admin, "/v1/nodes", as_json=json))
+    earlier = max((job["id"] for job in ask_cluster(admin, "/v1/jobs", as_json=json)), default=0)
     record = _change(admin, node, "decommission", {}, json)
     if wait:
-        follow_about(admin, record["id"], json, others)
+        follow_about(admin, record["id"], json, others, earlier)
     else:
         _done(record, "is being decommissioned; follow it with: quoit job ls", json)
 

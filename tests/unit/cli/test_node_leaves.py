@@ -16,7 +16,7 @@ from quoit.cli.config import load
 from quoit.cli.main import dispatch
 from quoit.cluster.changes import SetState
 from quoit.cluster.member import Member
-from quoit.cluster.state import DRAINING, REMOVED, ClusterState, NodeRecord
+from quoit.cluster.state import DEAD, DRAINING, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.health import find_node
 from quoit.gateways.admin.nodes import find_record
 from tests.unit.cli.served import Served
@@ -255,3 +255,20 @@ def test_a_name_does_not_become_a_number_when_its_node_is_removed() -> None:
     )
     found = [find_record(Mock(), ClusterState(nodes=nodes), word).id for word in "10x4"]
     assert found == [2, 1, 3, 4]
+
+
+@pytest.mark.slow
+def test_a_decommission_does_not_report_the_failure_of_an_earlier_job(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A node was dead while no other could take its replicas. The next plan takes a moment."""
+    assert quoit(served, "settings", "replication_factor", "5") == 0
+    assert quoit(served, "ring", "apply") == 0
+    with served.lock:
+        served.cluster.stop(5)
+        served.cluster.members[1].cluster.propose(SetState(5, DEAD), lambda outcome: None)
+    served.sleep(5)
+    assert quoit(served, "ring", "apply") == 1
+    monkeypatch.setattr("quoit.cluster.rebalancer._DECIDE_US", 1_000_000)
+    assert quoit(served, "settings", "replication_factor", "4") == 0
+    assert quoit(served, "node", "decommission", "n5") == 0
