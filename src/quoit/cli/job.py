@@ -6,6 +6,7 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, entries, since, size
 from quoit.cli.columns import aligned
 from quoit.cli.shared import FAILED, NOT_FOUND, fail, new_app, print_json, run_app
@@ -19,6 +20,8 @@ Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Show progress unti
 
 _POLL_S = 0.3
 _BEGIN_S = 60.0
+_SPREAD_S = 3.0
+"""How long a new job may take to reach the node that is asked."""
 _STILL_S = 3.0
 """After this time without progress, a command says what the cluster waits for."""
 
@@ -129,8 +132,27 @@ def _job(admin: str, number: int, as_json: bool) -> dict[str, Any]:
         if not jobs:
             fail(NOT_FOUND, "NO_SUCH_JOB", "there has been no job yet", as_json=as_json)
         number = jobs[-1]["id"]
-    found: dict[str, Any] = ask_cluster(admin, f"/v1/jobs/{number}?live", as_json=as_json)
-    return found
+    return _live(admin, number, as_json, [])
+
+
+def _live(admin: str, number: int, as_json: bool, others: list[str]) -> dict[str, Any]:
+    """The job as the leader sees it."""
+    path = f"/v1/jobs/{number}?live"
+    job: dict[str, Any] = ask_cluster(admin, path, as_json=as_json, others=others, by=_until_found)
+    return job
+
+
+def _until_found(admin: str, path: str, body: Any, timeout_s: float) -> Any:
+    """Like `ask`, but wait for a job that has just begun. Until a node's copy of the cluster's record has the
+    job, the node denies that it exists."""
+    deadline = time.monotonic() + _SPREAD_S
+    while True:
+        try:
+            return ask(admin, path, body, timeout_s)
+        except AdminError as error:
+            if error.code != "NO_SUCH_JOB" or time.monotonic() > deadline:
+                raise
+        time.sleep(_POLL_S)
 
 
 def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlier: int = 0) -> None:
@@ -244,8 +266,7 @@ def _watch(admin: str, number: int, as_json: bool, others: list[str]) -> dict[st
     waiting = Waiting(as_json)
     try:
         while True:
-            path = f"/v1/jobs/{number}?live"
-            job: dict[str, Any] = ask_cluster(admin, path, as_json=as_json, others=others)
+            job = _live(admin, number, as_json, others)
             if job["done"] != done:
                 done = job["done"]
                 waiting.progress()

@@ -272,3 +272,18 @@ def test_a_decommission_does_not_report_the_failure_of_an_earlier_job(
     monkeypatch.setattr("quoit.cluster.rebalancer._DECIDE_US", 1_000_000)
     assert quoit(served, "settings", "replication_factor", "4") == 0
     assert quoit(served, "node", "decommission", "n5") == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["ring apply", "job wait"])
+def test_a_job_is_followed_before_the_asked_node_has_heard_of_it(
+    command: str, served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A large record reaches the nodes without a replica of it only once a second."""
+    monkeypatch.setattr("quoit.cluster.record._LARGE_BYTES", 0)
+    served.sleep(2)
+    assert quoit(served, "settings", "dead_after_s", "123") == 0
+    if command == "job wait":
+        assert quoit(served, "ring", "apply", "--no-wait") == 0
+    assert quoit(served, *command.split()) == 0
+    assert quoit(served, "job", "wait", "99") == 4
