@@ -1,7 +1,9 @@
 """What contracts see, refuse and change, in a store in memory."""
 
 import json
+import sqlite3
 import time
+from contextlib import closing
 from uuid import uuid4
 
 import pytest
@@ -201,3 +203,17 @@ def test_the_command_tries_a_library_on_a_copy(db, url, tmp_path, capsys):
     assert (db.dbsize(), db.function_list()) == (3, [])
     assert dispatch(["contract", "test", str(file), url, "--keys", "limit"]) == 0
     assert dispatch(["contract", "test", str(tmp_path / "missing.lua"), url]) == 4
+
+
+@pytest.mark.parametrize(("name", "code"), [("shop", 0), ("stock:shop", 6)])
+def test_the_command_names_and_skips_a_database_that_is_too_large_to_copy(
+    name, code, db, url, tmp_path, capsys
+):
+    with closing(sqlite3.connect(tmp_path / "db", isolation_level=None)) as source:
+        source.execute("create table t as select zeroblob(17 << 20)")
+    assert dispatch(["sql", "import", name, str(tmp_path / "db"), "--url", url]) == 0
+    db.set("stock:1", 3)
+    (tmp_path / "shop.lua").write_text(STOCK)
+    assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == code
+    said = capsys.readouterr()
+    assert "0 of 1 keys" in said.out and f"{name!r} is too large" in said.err

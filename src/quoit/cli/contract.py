@@ -1,5 +1,6 @@
 """`quoit contract` lists the contracts of a store, and tries new ones on a copy of its keys."""
 
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from secrets import token_hex
@@ -12,7 +13,9 @@ import quoit
 from quoit.cli.clients import call
 from quoit.cli.columns import aligned
 from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
-from quoit.cli.shared import FAILED, NOT_FOUND, USAGE, fail, new_app, print_json, run_app
+from quoit.cli.shared import FAILED, NOT_FOUND, UNHEALTHY, USAGE, fail, new_app, print_json, run_app
+from quoit.data.errors import TOO_LONG_TO_READ
+from quoit.data.glob import Glob
 
 __all__ = ["main"]
 
@@ -67,12 +70,24 @@ def _keys(server: Server, pattern: str) -> Iterator[bytes]:
             return
 
 
-def _copy(server: Server, copy: redis.Redis, pattern: str) -> None:
+def _copy(server: Server, copy: redis.Redis, pattern: str) -> set[bytes]:
+    """Copy the keys that match `pattern`. Returns those that are too large for that."""
+    skipped = set()
     for key in _keys(server, pattern):
-        payload, left_ms = server.call("DUMP", key), server.call("PTTL", key)
+        with server.failing():
+            try:
+                payload = call(server.client, "DUMP", key)
+            except redis.ResponseError as error:
+                if not TOO_LONG_TO_READ.endswith(str(error)):
+                    error.args = (f"{error} (key {_text(key)!r})",)
+                    raise
+                skipped.add(key)
+                continue
+        left_ms = server.call("PTTL", key)
         # The key may have been deleted since the scan.
         if payload is not None and left_ms != -2:
             call(copy, "RESTORE", key, 0 if left_ms < 0 else left_ms + 1, payload, "REPLACE")
+    return skipped
 
 
 def _refusal(copy: redis.Redis, key: bytes) -> str:
@@ -117,10 +132,12 @@ def test(
     _load(copy, file, json)
     call(copy, "FUNCTION", "FLUSH")
     try:
-        _copy(Server(url, json), copy, keys)
+        skipped = _copy(Server(url, json), copy, keys)
     except redis.ResponseError as error:
         fail(FAILED, "REFUSED", f"cannot copy the keys: {error}",
              "the store must be one of quoit", as_json=json)  # fmt: skip
+    for name in map(_text, sorted(skipped)):
+        print(f"quoit: {name!r} is too large to copy, and is not checked", file=sys.stderr)
     patterns = _load(copy, file, json)
     checked = sorted({key for pattern in patterns for key in call(copy, "KEYS", pattern)})
     refused = [(_text(key), why) for key in checked if (why := _refusal(copy, key))]
@@ -133,6 +150,8 @@ def test(
         print(f"{len(refused):,} of {len(checked):,} keys with a contract would be refused")
     if refused:
         raise typer.Exit(FAILED)
+    if any(Glob(pattern).matches(key) for pattern in patterns for key in skipped):
+        raise typer.Exit(UNHEALTHY)
 
 
 def main(argv: list[str]) -> int:
