@@ -44,6 +44,7 @@ def _summed(rows: list[list[Any]]) -> list[dict[str, Any]]:
 def ls(url: Url = DEFAULT_URL, json: AsJson = False) -> None:
     """List the contracts, with the calls, refusals and time that today's leaders have counted."""
     server = Server(url, json)
+    server.warn_if_new()
     # Only database 0 is in all shards.
     server.call("SELECT", 0)
     contracts = _summed(server.call("CONTRACTS"))
@@ -131,8 +132,10 @@ def test(
     # A mistake in the file should show before the copy begins, but the contracts must not see the copying.
     _load(copy, file, json)
     call(copy, "FUNCTION", "FLUSH")
+    server = Server(url, json)
+    server.warn_if_new()
     try:
-        skipped = _copy(Server(url, json), copy, keys)
+        skipped = _copy(server, copy, keys)
     except redis.ResponseError as error:
         fail(FAILED, "REFUSED", f"cannot copy the keys: {error}",
              "the store must be one of quoit", as_json=json)  # fmt: skip

@@ -93,6 +93,7 @@ def scan(
 ) -> None:
     """List keys, one per line."""
     server = Server(url, json)
+    server.warn_if_new()
     cursor: Any = 0
     shown: list[str] = []
     count = 0

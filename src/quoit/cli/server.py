@@ -1,6 +1,7 @@
 """The connection of a command such as `quoit kv` to the client port of a node."""
 
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from glob import escape, glob
@@ -23,6 +24,7 @@ from quoit.cli.shared import (
     USAGE,
     fail,
 )
+from quoit.client.place import parse
 from quoit.runtime.paths import expanded
 
 __all__ = ["DEFAULT_URL", "AsJson", "Server", "Url"]
@@ -79,6 +81,15 @@ class Server:
             self._bad_url(error)
         except PermissionError as error:
             fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
+
+    def warn_if_new(self) -> None:
+        """Warn if the first command will create a store. After a typing error, it would pass for the real
+        one."""
+        if self.url.startswith("file:"):
+            directory = parse(self.url).name
+            if not os.path.isdir(os.path.join(directory, "log")):
+                text = f"there is no store in {directory}; creating an empty one"
+                print(f"quoit: warning: {text}", file=sys.stderr)
 
     def call(self, *words: Any) -> Any:
         """The reply to one command."""

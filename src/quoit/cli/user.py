@@ -60,7 +60,9 @@ def _users(server: Server) -> dict[str, str]:
 @app.command(name="ls")
 def list_(url: Url = DEFAULT_URL, data_dir: DataDir = "", json: AsJson = False) -> None:
     """List the users with their rules."""
-    users = _users(Server(url, json, data_dir))
+    server = Server(url, json, data_dir)
+    server.warn_if_new()
+    users = _users(server)
     if json:
         print_json("Users", [{"name": name, "rules": rules} for name, rules in users.items()])
         return

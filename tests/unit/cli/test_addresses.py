@@ -12,6 +12,7 @@ from quoit.cli import clients, server
 from quoit.cli.clients import connect_carefully, connect_url
 from quoit.cli.main import dispatch
 from quoit.client.place import parse
+from tests.contracts.shop import STOCK
 
 
 @pytest.fixture(autouse=True)
@@ -92,3 +93,18 @@ def test_a_wrong_password_is_reported_for_every_form_of_address(
 ) -> None:
     monkeypatch.setattr(server, "call", Mock(side_effect=redis.AuthenticationError))
     assert dispatch(["kv", "get", "k", "--url", url]) == 7
+
+
+@pytest.mark.parametrize("command", ["contract test x.lua", "contract ls --url", "kv scan --url"])
+def test_a_command_that_only_reads_warns_if_a_directory_has_no_store(
+    command: str, quoit_memory: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:  # fmt: skip
+    """The empty store that a mistyped address creates would pass for the real one."""
+    monkeypatch.setattr(server, "connect_carefully", lambda url: quoit_memory.client())
+    monkeypatch.chdir(tmp_path)
+    Path("x.lua").write_text(STOCK)
+    Path("data/log").mkdir(parents=True)
+    for name in ("data", "dtaa"):
+        assert dispatch([*command.split(), f"file:{name}"]) == 0
+        assert ("no store" in capsys.readouterr().err) == (name == "dtaa")
