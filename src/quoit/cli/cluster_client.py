@@ -24,7 +24,17 @@ from quoit.cli.shared import (
     fail,
 )
 
-__all__ = ["DEFAULT", "Admin", "AsJson", "ask_cluster", "count", "entries", "since", "size"]
+__all__ = [
+    "DEFAULT",
+    "Admin",
+    "AsJson",
+    "as_safe_as",
+    "ask_cluster",
+    "count",
+    "entries",
+    "since",
+    "size",
+]
 
 DEFAULT = "127.0.0.1:7400"
 Admin = Annotated[
@@ -75,7 +85,7 @@ def ask_cluster(
                     f"still waiting for a leader, for at most {_PATIENCE_S:.0f} s", file=sys.stderr
                 )
             leader = str(error.more.get("admin", ""))
-            at = _as_safe_as(first, leader) if leader else admin
+            at = as_safe_as(first, leader) if leader else admin
             if error.status == 503 or at == admin:
                 time.sleep(_RETRY_S)
         except PermissionError as error:
@@ -86,7 +96,7 @@ def ask_cluster(
                 time.sleep(_RETRY_S)
                 continue
             if left and body is None and isinstance(error, OSError):
-                at = admin = _as_safe_as(first, left.pop(0))
+                at = admin = as_safe_as(first, left.pop(0))
                 continue
             fail(
                 CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(at)}: {error}",
@@ -94,7 +104,7 @@ def ask_cluster(
             )  # fmt: skip
 
 
-def _as_safe_as(first: str, other: str) -> str:
+def as_safe_as(first: str, other: str) -> str:
     """The address `other`, with https:// if the user has written `first` so. Nodes name each other without a
     scheme, which means TLS only if an authority is known. Behind a proxy they may have no TLS at all."""
     if not first.startswith("https://") or "://" in other or known.authorities():

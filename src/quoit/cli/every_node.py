@@ -5,7 +5,7 @@ from functools import cache
 from typing import Any, NamedTuple, TypeVar
 
 from quoit.cli.admin_client import AdminError
-from quoit.cli.cluster_client import _as_safe_as, ask_cluster
+from quoit.cli.cluster_client import as_safe_as, ask_cluster
 
 __all__ = ["Place", "admin_of", "ask_each", "places", "with_scheme"]
 
@@ -24,7 +24,7 @@ class Place(NamedTuple):
 def with_scheme(admin: str, other: str) -> str:
     """The address `other` that a node has named, with https:// if the user has written `admin` so. If that
     node has no TLS, a warning says so once."""
-    return _as_safe_as(admin, other)
+    return as_safe_as(admin, other)
 
 
 def admin_of(peer: dict[str, Any], admin: str) -> str:
