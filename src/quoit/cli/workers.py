@@ -27,7 +27,7 @@ from quoit.cli.join import is_shut_out
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
-from quoit.cli.shared import FAILED, OK, USAGE
+from quoit.cli.shared import FAILED, OK
 from quoit.cli.worker_settings import Worker, remember_workers
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view
@@ -252,7 +252,7 @@ class _Supervisor:
             if code == OK or (process.shut_out and self._members):
                 logger.warning("worker_stopped", worker=process.name)
                 break
-            if code == USAGE or (code > 0 and (process.shut_out or not process.up.is_set())):
+            if code > 0 and (process.shut_out or not process.up.is_set()):
                 # The worker has printed the reason, and a restart would fail in the same way.
                 self._end(code)
                 break

@@ -10,7 +10,7 @@ import pytest
 
 from quoit.cli import workers
 from quoit.cli.config import ServeConfig
-from quoit.cli.shared import FAILED
+from quoit.cli.shared import FAILED, USAGE
 from quoit.cli.worker_settings import Worker
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
@@ -49,10 +49,12 @@ def test_the_supervisor_ends_although_a_worker_cannot_be_killed(
     assert killed == ["n1"]
 
 
+@pytest.mark.parametrize("cause", ["memory", "settings"])
 def test_the_other_workers_go_on_if_one_cannot_be_started_again(
-    monkeypatch: pytest.MonkeyPatch,
+    cause: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The machine may have too little memory for a moment, which may also be why the worker crashed."""
+    """The machine may have too little memory for a moment, which may also be why the worker crashed. Or
+    a file with its settings may be wrong or missing for a while."""
     monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
     monkeypatch.setattr(workers, "_POLL_S", 0.001)
     began = []
@@ -70,6 +72,8 @@ def test_the_other_workers_go_on_if_one_cannot_be_started_again(
                 if len(began) == 1:
                     return FAILED
                 if len(began) == 2:
+                    if cause == "settings":
+                        return USAGE
                     raise BlockingIOError("Resource temporarily unavailable")
                 supervisor.stop.set()
             await supervisor.stop.wait()
