@@ -85,8 +85,7 @@ def workers_of(
     # Workers that got their numbers from the cluster have the list of nodes in their directories.
     if not listed and base.node_id and (known or not base.join):
         peers = [peer_entry(_address(config)) for config in configs if config not in strangers]
-    # All workers are on one machine, so more copies would not survive more failures.
-    copies = base.replication_factor if "replication_factor" in values else 1
+    copies = base.replication_factor if "replication_factor" in values else _usual_copies(base)
     workers = []
     for place, config in enumerate(configs):
         if config in strangers and not base.join:
@@ -100,6 +99,13 @@ def workers_of(
             node_options(config)
         workers.append(Worker(config=config, words=_words(flags, config, alone), place=place))
     return workers
+
+
+def _usual_copies(base: ServeConfig) -> int:
+    """The replication factor with which the machine's cluster was created. That of a new one is 1, because
+    all workers are on one machine, so more copies would not survive more failures."""
+    _, view = first_known(base.data_dir, base.workers)
+    return 1 if view is None else view.replication_factor
 
 
 def _strangers(base: ServeConfig, configs: list[ServeConfig]) -> list[ServeConfig]:

@@ -178,3 +178,18 @@ def test_no_worker_founds_a_cluster_if_the_port_of_another_is_in_use(
         assert dispatch(["serve", "--data-dir", str(tmp_path), "--workers", "2", *ports]) == 1
     assert f"port {resp + 10} of 127.0.0.1 is in use" in capsys.readouterr().err
     assert not any(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("copies", [1, 2, 3])
+def test_workers_start_again_without_the_replication_factor_of_their_creation(
+    copies: int, tmp_path: Path
+) -> None:
+    resp, admin, peer = choose(20, 0)[0]
+    values: dict[str, Any] = {
+        "data_dir": str(tmp_path), "workers": 2, "resp_port": resp, "admin_port": admin, "peer_port": peer,
+    }  # fmt: skip
+    for worker in workers_of({}, {**values, "replication_factor": copies}):
+        node = msgspec.structs.replace(node_options(worker.config).node, founders=(1, 2))
+        write_view(RealDisk(worker.config.data_dir), view_of(node, node.nodes))
+    for worker in workers_of({}, values):
+        assert f"--replication-factor {copies}" in " ".join(worker.words)
