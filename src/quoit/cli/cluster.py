@@ -32,11 +32,13 @@ from typing import Any
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.config import settled
+from quoit.cli.credentials import known
 from quoit.cli.interpreter import python
 from quoit.cli.ports import choose, cluster_ports, default_ports, in_use
 from quoit.cli.shared import fetch_status
 from quoit.cluster.levels import HOLDS
 from quoit.cluster.state import REMOVED, ClusterState
+from quoit.gateways.admin.keys import key_of
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.paths import expanded
 from quoit.runtime.record_file import read_record
@@ -456,12 +458,24 @@ class LocalCluster:
         if not self.running(node) or self.paused(node):
             return None
         try:
-            found = fetch_status(node["admin"], 1.0)
+            with self._as_node():
+                found = fetch_status(node["admin"], 1.0)
         except OSError:
             return None
         if (found["cluster_id"], found["node_id"]) != (self.data["cluster_id"], node["id"]):
             return None
         return found
+
+    @contextlib.contextmanager
+    def _as_node(self) -> Iterator[None]:
+        """Make requests with the nodes' key. It reads a status even after `default` has got a password."""
+        before = known.node_key
+        with contextlib.suppress(OSError):
+            known.node_key = key_of((self.directory / "secret").read_bytes().strip(), "node")
+        try:
+            yield
+        finally:
+            known.node_key = before
 
     def wait_ready(self, names: Iterable[str] | None = None, timeout_s: float = START_S) -> None:
         """Wait until each of the nodes (by default every member) knows a leader for every shard and can reach

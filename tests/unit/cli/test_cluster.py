@@ -17,9 +17,11 @@ import pytest
 from quoit.base.errors import BadRequest
 from quoit.cli import cluster as module
 from quoit.cli.cluster import LocalCluster, NoSuchNode
+from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose, cluster_ports, default_ports
 from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
+from quoit.gateways.admin.keys import key_fits
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import write_record
 
@@ -527,3 +529,19 @@ def test_a_launch_keeps_what_another_command_has_changed_meanwhile(sleepers: Loc
     assert len(LocalCluster(sleepers.directory).nodes) == 3
     with pytest.raises(NoSuchNode):
         sleepers.launch(added)
+
+
+def test_nodes_are_found_ready_although_their_admin_ports_need_a_password(
+    answering: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fetch, secret = module.fetch_status, (answering.directory / "secret").read_bytes()
+
+    def guarded(admin: str, timeout_s: float) -> dict[str, Any]:
+        if not key_fits(known.key(tls=False), secret, "node"):
+            raise PermissionError("wrong or missing password")
+        return fetch(admin, timeout_s)
+
+    monkeypatch.setattr(module, "fetch_status", guarded)
+    monkeypatch.setattr(known, "node_key", "")
+    answering.start(timeout_s=0)
+    assert known.node_key == ""
