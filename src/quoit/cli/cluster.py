@@ -24,6 +24,7 @@ import secrets
 import shlex
 import signal
 import subprocess
+import sysconfig
 import time
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -358,9 +359,9 @@ class LocalCluster:
         }
         environment["QUOIT_SECRET_FILE"] = str(self.directory / "secret")
         source = str(Path(__file__).resolve().parents[2])
-        environment["PYTHONPATH"] = os.pathsep.join(
-            part for part in (source, environment.get("PYTHONPATH", "")) if part
-        )
+        # `source` may be site-packages, where old backports have the names of standard modules.
+        paths = (sysconfig.get_path("stdlib"), source, environment.get("PYTHONPATH", ""))
+        environment["PYTHONPATH"] = os.pathsep.join(filter(None, paths))
         with open(data / "log.txt", "ab") as log:
             return subprocess.Popen(
                 self.command(node), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
