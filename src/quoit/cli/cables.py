@@ -21,7 +21,7 @@ class Cables:
     """Forwards the connections between nodes.
 
     ports  node -> the port of this process that leads to it
-    side   node -> the number of the side of the partition on which it is
+    side   node -> the number of the side of the partition on which it is; 0 for nodes that joined later
     """
 
     def __init__(self, targets: Mapping[int, int]) -> None:
@@ -87,7 +87,7 @@ class Cables:
         return carry
 
     async def _passes(self, sender: int, receiver: int) -> None:
-        while self.side[sender] != self.side[receiver]:
+        while self.side.get(sender, 0) != self.side[receiver]:
             await asyncio.sleep(_LOOK_S)
 
     async def _copy(

@@ -1,0 +1,25 @@
+"""The network between real nodes that the demo and the pytest plugin can cut."""
+
+import select
+import socket
+
+import msgspec
+
+from quoit.cli.cables import Cables
+from quoit.wire.handshake import Hello
+
+PATIENCE_S = 60
+
+
+def test_a_node_that_was_added_later_reaches_the_others() -> None:
+    body = msgspec.msgpack.encode(Hello(1, "c", 4, 1, b"", "raft", "", (0, 0, 0), 1))
+    frame = len(body).to_bytes(4, "little") + body
+    with socket.create_server(("127.0.0.1", 0)) as node:
+        cables = Cables({1: node.getsockname()[1]})
+        try:
+            with socket.create_connection(("127.0.0.1", cables.ports[1])) as added:
+                added.sendall(frame)
+                # If the cables drop the connection, only `added` becomes readable.
+                assert select.select([node, added], [], [], PATIENCE_S)[0] == [node]
+        finally:
+            cables.close()
