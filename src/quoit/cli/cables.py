@@ -28,6 +28,7 @@ class Cables:
         """`targets`: node -> the port on which it listens."""
         self.side = dict.fromkeys(targets, 0)
         self.ports: dict[int, int] = {}
+        self._servers: list[asyncio.Server] = []
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, daemon=True, name="cables")
         self._thread.start()
@@ -46,9 +47,12 @@ class Cables:
 
     async def _listen(self, node: int, port: int) -> int:
         server = await asyncio.start_server(self._accept(node, port), "127.0.0.1", 0)
+        self._servers.append(server)
         return int(server.sockets[0].getsockname()[1])
 
     async def _end(self) -> None:
+        for server in self._servers:
+            server.close()
         tasks = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
         for task in tasks:
             task.cancel()

@@ -445,7 +445,12 @@ class LocalCluster:
 
     def _wait_gone(self, nodes: list[dict[str, Any]], timeout_s: float) -> None:
         _until(lambda: not any(self.running(node) for node in nodes), timeout_s)
-        # Polling reaps our own children, which would stay as zombies otherwise.
+        # Our own children would stay as zombies. A process looks like one before all its threads have ended.
+        gone = [node["pid"] for node in nodes if not self.running(node)]
+        for child in self._children:
+            if child.pid in gone:
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    child.wait(timeout_s)
         self._children = [child for child in self._children if child.poll() is None]
 
     # Waiting

@@ -1,7 +1,9 @@
 """The network between real nodes that the demo and the pytest plugin can cut."""
 
+import gc
 import select
 import socket
+import warnings
 
 import msgspec
 
@@ -23,3 +25,12 @@ def test_a_node_that_was_added_later_reaches_the_others() -> None:
                 assert select.select([node, added], [], [], PATIENCE_S)[0] == [node]
         finally:
             cables.close()
+
+
+def test_closed_cables_leave_no_socket_open() -> None:
+    gc.collect()
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        Cables({1: 1}).close()
+        gc.collect()
+    assert [str(one.message) for one in caught] == []

@@ -545,3 +545,14 @@ def test_nodes_are_found_ready_although_their_admin_ports_need_a_password(
     monkeypatch.setattr(known, "node_key", "")
     answering.start(timeout_s=0)
     assert known.node_key == ""
+
+
+def test_a_killed_node_leaves_no_process_behind(
+    sleepers: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first thread of a process is a zombie while the others are still ending."""
+    node = sleepers.nodes[0]
+    sleepers.launch(node)
+    monkeypatch.setattr(subprocess.Popen, "poll", lambda self: self.returncode)
+    sleepers.kill(node)
+    assert not Path(f"/proc/{node['pid']}").exists()
