@@ -96,3 +96,23 @@ def test_the_next_test_gets_all_nodes_again(quoit_processes: ProcessCluster) -> 
     quoit_processes.pause(2)
     quoit_processes.reset()
     assert [quoit_processes.client(node).dbsize() for node in (1, 2, 3)] == [0, 0, 0]
+
+
+def test_the_next_test_gets_no_libraries_and_no_users(quoit_server: ProcessCluster) -> None:
+    with quoit_server.client() as db:
+        users = db.acl_list()
+        db.function_load("#!lua name=a\nredis.register_function('f', function() return 1 end)")
+        db.execute_command("ACL", "SETUSER", "shop", "on", ">secret")
+    quoit_server.reset()
+    with quoit_server.client() as db:
+        assert (db.function_list(), db.acl_list()) == ([], users)
+
+
+@pytest.mark.parametrize("rules", [">secret", "-@all", "off"])
+def test_the_next_test_needs_no_password(quoit_server: ProcessCluster, rules: str) -> None:
+    with quoit_server.client() as db:
+        db.set("a", 1)
+        db.execute_command("ACL", "SETUSER", "default", rules)
+    quoit_server.reset()
+    with quoit_server.client() as db:
+        assert db.incr("a") == 1

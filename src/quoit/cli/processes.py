@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 import quoit
 from quoit.base.slots import slot_of
@@ -20,6 +21,8 @@ __all__ = ["ProcessCluster"]
 
 _PATIENCE_S = 60.0
 """How long to wait for nodes and leaders. An idle machine needs about two seconds."""
+_ALL_RIGHTS = "on nopass sanitize-payload ~* &* +@all"
+"""The rules of the user `default` in a new cluster."""
 
 
 class ProcessCluster:
@@ -127,7 +130,7 @@ class ProcessCluster:
     # Cleaning up
 
     def reset(self) -> None:
-        """Undo all faults and delete all data."""
+        """Undo all faults, and delete all keys, function libraries and users."""
         self.heal()
         for node in self._nodes.values():
             if self._cluster.paused(node):
@@ -135,8 +138,15 @@ class ProcessCluster:
             elif not self._cluster.running(node):
                 self._cluster.launch(node)
         self._cluster.wait_ready(timeout_s=_PATIENCE_S)
-        with self.client() as db:
+        # The socket in a node's directory needs no password, whatever a test has done to the users.
+        with quoit.connect(f"file:{quote(self._nodes[1]['data'])}") as db:
             db.flushall()
+            db.function_flush()
+            if db.acl_list() != [f"user default {_ALL_RIGHTS}"]:
+                db.execute_command("ACL", "SETUSER", "default", "reset", *_ALL_RIGHTS.split())
+                for name in db.execute_command("ACL", "USERS"):
+                    if name != b"default":
+                        db.acl_deluser(name)
 
     def stop(self) -> None:
         """End all processes."""
