@@ -393,4 +393,15 @@ CLIENT_MUTANTS = [
         test="tests/users/test_changes.py::"
         "test_a_task_that_selects_another_database_takes_effect_once",
     ),
+    Mutant(
+        id="xJO1",
+        what="a task begins again in the database that its writes have selected",
+        module="quoit.client.once",
+        function="commit_if",
+        old=", reads.selecting()",
+        new="",
+        checks="test",
+        test="tests/client/test_once_select.py::"
+        "test_a_task_that_is_overtaken_looks_for_its_key_in_the_right_database",
+    ),
 ]

@@ -525,3 +525,28 @@ def test_a_task_that_selects_another_database_takes_effect_once(cluster, watches
         assert [quoit.once(db, id, writes, *watches) for id in (0, 1)] == [is_first] * 2
         assert asyncio.run(deliver()) is is_first
     assert cluster.client(db=1).get("count") == b"3"
+
+
+def test_a_commit_may_watch_keys_of_another_database(cluster):
+    def writes(tx):
+        tx.select(1)
+        tx.watch("count")
+        tx.multi()
+        tx.incr("count")
+
+    db = cluster.client()
+    db.mset({"orders:1": 1, "orders:2": 2})
+    first, second = quoit.changes(db, "orders:*", name="n", block=False)
+    assert first.commit(writes, "other") and second.commit(writes, "other")
+    assert cluster.client(db=1).get("count") == b"2"
+
+
+def test_a_task_may_go_on_if_its_user_must_not_select(cluster):
+    def writes(tx):
+        with pytest.raises(redis.exceptions.NoPermissionError):
+            tx.select(1)
+        tx.multi()
+        tx.incr("count")
+
+    cluster.add("shop", "~* +@all -select")
+    assert quoit.once(cluster.client(username="shop", password="shop"), 1, writes, "other")

@@ -3,8 +3,8 @@ the task's id, in one MULTI that watches this key."""
 
 import asyncio
 import inspect
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any, NoReturn, overload
 
 import redis
@@ -82,7 +82,7 @@ def commit_if(
                 if not watches:
                     _begin(tx)
                 reads = _Reads(tx)
-                with _guarded(tx, reads.run):
+                with _guarded(tx, reads.run), reads.selecting():
                     result = writes(tx)
                 _check_finished(result)
                 if reads.has_lost_watch:
@@ -120,7 +120,7 @@ async def commit_if_async(
                     _begin(tx)
                 turns = _Turns(tx)
                 with _guarded(tx, turns.run_in_turn):
-                    async with turns:
+                    async with turns.selecting_async(), turns:
                         if inspect.isawaitable(result := writes(tx)):
                             await result
                         else:
@@ -145,15 +145,21 @@ class _Reads:
 
     has_lost_watch  whether the connection broke during one of them. redis-py then forgets the watched keys
                     and the queued writes. `writes` may have caught the error, or never have awaited it
+    _db             the database of the task's key. Outside of `writes`, the connection is in no other one
+    _selected       the database that the latest of these commands has selected, or None
     """
 
     def __init__(self, tx: Any) -> None:
         self._tx = tx
         self._run = tx.immediate_execute_command
-        self._has_selected = self._has_watched = self.has_lost_watch = False
+        # A cache wraps each connection in a proxy.
+        self._connection = getattr(tx.connection, "_conn", tx.connection)
+        self._db = self._connection.db or 0
+        self._selected: Any = None
+        self._has_watched = self.has_lost_watch = False
 
     def run(self, *args: Any, **options: Any) -> Any:
-        with self._observing(args[0]):
+        with self._observing(args):
             return self._run(*args, **options)
 
     def may_have_unwatched(self) -> bool:
@@ -161,24 +167,47 @@ class _Reads:
         WATCH of other keys would hide that."""
         return not self._tx.watching or self._has_watched
 
+    @contextmanager
+    def selecting(self) -> Iterator[None]:
+        """Undo a SELECT that `writes` sends. EXEC may never run, and the next attempt or the next user of the
+        connection would then look for the key in the wrong database."""
+        try:
+            yield
+            if self._selected is not None:
+                self._run("SELECT", self._db)
+        except BaseException:
+            if self._selected is not None:
+                # A command could fail, and hide the exception.
+                if self._tx.connection is not None:
+                    self._tx.connection.disconnect()
+                self._connection.db = self._db
+            raise
+
     def select_again(self) -> None:
-        """Queue a SELECT of the client's database if `writes` has sent or queued one. The key would otherwise
-        be set in a database where the next delivery does not look."""
-        queued = (upper(args[0]) for args, _ in self._tx.command_stack)
-        if self._has_selected or "SELECT" in queued:
-            db = self._tx.connection_pool.connection_kwargs.get("db") or 0
-            self._tx.pipeline_execute_command("SELECT", db)
+        """Let the queued writes run in the database that `writes` has selected, and what follows them in that
+        of the key. The key would otherwise be set where the next delivery does not look."""
+        queued = self._tx.command_stack
+        if self._selected is not None:
+            queued.insert(0, (("SELECT", self._selected), {}))
+        if any(_words(args)[0] == "SELECT" for args, _ in queued):
+            self._tx.pipeline_execute_command("SELECT", self._db)
 
     @contextmanager
-    def _observing(self, name: Any) -> Iterator[None]:
-        self._has_selected |= upper(name) == "SELECT"
-        self._has_watched |= upper(name) == "WATCH"
+    def _observing(self, args: tuple[Any, ...]) -> Iterator[None]:
+        name, *rest = _words(args)
+        self._has_watched |= name == "WATCH"
         was_watching = self._tx.watching
         try:
             yield
+            if name == "SELECT":
+                self._selected = rest[0]
         except BaseException:
             self.has_lost_watch |= was_watching and not self._tx.watching
             raise
+        finally:
+            if name == "SELECT":
+                # If the connection breaks, the pool gets it back at once, and opens it in this database.
+                self._connection.db = self._db
 
 
 class _Turns(_Reads):
@@ -206,10 +235,24 @@ class _Turns(_Reads):
                 _refuse_late(*args)
             self._reader = asyncio.current_task()
             try:
-                with self._observing(args[0]):
+                with self._observing(args):
                     return await self._run(*args, **options)
             finally:
                 self._reader = None
+
+    @asynccontextmanager
+    async def selecting_async(self) -> AsyncIterator[None]:
+        """Like `selecting`."""
+        try:
+            yield
+            if self._selected is not None:
+                await self._run("SELECT", self._db)
+        except BaseException:
+            if self._selected is not None:
+                if self._tx.connection is not None:
+                    await self._tx.connection.disconnect(nowait=True)
+                self._connection.db = self._db
+            raise
 
     def queue_key(self, key: bytes, value: str, keep_s: int | None) -> None:
         """Queue the task's SET after the end of the context. It has to take the same way as the GET, because
@@ -233,6 +276,11 @@ class _Turns(_Reads):
                 self._reader.cancel()
                 async with self._turn:
                     pass
+
+
+def _words(args: tuple[Any, ...]) -> list[Any]:
+    """The words of a command, with its name in capitals. redis-py accepts "SELECT 1" as a name."""
+    return [*upper(args[0]).split(" "), *args[1:]]
 
 
 def _refuse_late(*args: Any, **options: Any) -> NoReturn:

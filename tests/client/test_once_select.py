@@ -1,0 +1,138 @@
+"""`quoit.once` with a function `writes` that selects another database."""
+
+import asyncio
+import uuid
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+from quoit.client.simulated import SimulatedCluster
+from quoit.client.testing import MemoryStore
+
+
+class Worker:
+    """Delivers tasks to one client, for threads or for asyncio.
+
+    store  gives further clients
+    """
+
+    def __init__(self, store: Any, runner: asyncio.Runner | None) -> None:
+        self.store, self._runner = store, runner
+        self.db = store.async_client() if runner else store.client()
+
+    def result(self, value: Any) -> Any:
+        async def wait() -> Any:
+            return await value
+
+        return self._runner.run(wait()) if self._runner else value
+
+    def deliver(self, id: int, *steps: Callable[[Any], Any]) -> bool:
+        """Run a task that takes the steps before `tx.multi()`, and then counts."""
+
+        def writes(tx: Any) -> None:
+            for step in steps:
+                with suppress(redis.ResponseError):
+                    step(tx)
+            tx.multi()
+            tx.incr("count")
+
+        async def writes_async(tx: Any) -> None:
+            for step in steps:
+                with suppress(redis.ResponseError):
+                    await (step(tx) or tx)
+            tx.multi()
+            tx.incr("count")
+
+        return self.result(quoit.once(self.db, id, writes_async if self._runner else writes, "x"))
+
+    def count(self, db: int = 1) -> int:
+        return int(self.store.client(db=db).get("count") or 0)
+
+
+@pytest.fixture(params=["memory", "cluster"])
+def store(request: pytest.FixtureRequest) -> Any:
+    if request.param == "memory":
+        return MemoryStore(f"memory:{uuid.uuid4().hex}")
+    return SimulatedCluster(nodes=1)
+
+
+@pytest.fixture(params=["threads", "asyncio"])
+def worker(request: pytest.FixtureRequest, store: Any) -> Iterator[Worker]:
+    with asyncio.Runner() as runner:
+        yield Worker(store, runner if request.param == "asyncio" else None)
+
+
+def select(tx: Any) -> Any:
+    return tx.select(1)
+
+
+@pytest.mark.parametrize("unwatches", [False, True])
+def test_a_task_that_is_overtaken_looks_for_its_key_in_the_right_database(
+    worker: Worker, unwatches: bool
+) -> None:
+    def overtake(tx: Any) -> None:
+        Worker(worker.store, None).deliver(1, select)
+
+    unwatch = [lambda tx: tx.unwatch()] * unwatches
+    assert not worker.deliver(1, select, *unwatch, overtake)
+    assert worker.count() == 1
+
+
+def test_a_task_that_fails_leaves_no_connection_in_another_database(worker: Worker) -> None:
+    def fail(tx: Any) -> None:
+        raise KeyError
+
+    assert worker.deliver(1)
+    with pytest.raises(KeyError):
+        worker.deliver(2, select, fail)
+    assert not worker.deliver(1)
+
+
+def test_a_connection_opens_again_in_the_clients_database(worker: Worker) -> None:
+    assert worker.deliver(1, select)
+    worker.result(worker.db.connection_pool.disconnect())
+    assert not worker.deliver(1, select)
+    assert worker.count() == 1
+
+
+def test_a_task_begins_again_in_the_clients_database_if_its_connection_breaks(
+    worker: Worker,
+) -> None:
+    kills = [partial(worker.store.client().client_kill_filter, _type="normal")]
+
+    def kill(tx: Any) -> None:
+        while kills:
+            kills.pop()()
+
+    assert worker.deliver(1, select, kill, lambda tx: tx.get("x"))
+    assert not worker.deliver(1)
+    assert worker.count() == 1
+
+
+def test_a_select_that_was_refused_changes_nothing(worker: Worker) -> None:
+    assert worker.deliver(1, lambda tx: tx.select(99))
+    assert worker.count(0) == 1
+
+
+def test_a_select_may_be_one_string(worker: Worker) -> None:
+    def one_string(tx: Any) -> Any:
+        return tx.execute_command("SELECT 1")
+
+    for is_first in (True, False):
+        assert Worker(worker.store, None).deliver(1, one_string) is is_first
+        assert quoit.once(worker.store.client(), 2, one_string) is is_first
+        assert worker.deliver(3, one_string) is is_first
+    assert worker.count() == 2
+
+
+def test_the_key_belongs_to_the_database_that_the_client_has_selected() -> None:
+    cluster = SimulatedCluster(nodes=1)
+    for is_first in (True, False):
+        db = cluster.client()
+        db.select(1)
+        assert quoit.once(db, 1, lambda tx: tx.select(2).incr("count").select(1)) is is_first
