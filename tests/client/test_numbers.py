@@ -408,7 +408,7 @@ def test_a_write_is_not_repeated_after_its_machine_has_slept(
     """The monotonic clock stands still meanwhile, and the cluster forgets the receipt."""
     db, other = quoit_cluster.client(), quoit_cluster.client()
     db.rpush("a", 1, 2)
-    wait, wall = _Channel.wait, numbers.time.time
+    wait, wall = _Channel.wait, numbers.time.time_ns
 
     def sleep(channel: _Channel, seconds: float | None) -> bytes:
         monkeypatch.setattr(_Channel, "wait", wait)
@@ -416,7 +416,7 @@ def test_a_write_is_not_repeated_after_its_machine_has_slept(
         for _ in range(15):
             quoit_cluster.run(10)
             other.incr("others")
-        monkeypatch.setattr(numbers.time, "time", lambda: wall() + 150)
+        monkeypatch.setattr(numbers.time, "time_ns", lambda: wall() + 150 * 10**9)
         channel.pipe.closed = True
         return b""
 
@@ -424,3 +424,10 @@ def test_a_write_is_not_repeated_after_its_machine_has_slept(
     with pytest.raises(quoit.OutcomeUnknown):
         db.execute_command(*command.split())
     assert db.lrange("b", 0, -1) == [b"1"]
+
+
+def test_a_program_may_mock_the_time(db, monkeypatch):
+    """A mock often has as many values as the program itself needs."""
+    with monkeypatch.context() as patch:
+        patch.setattr(numbers.time, "time", iter([1, 2]).__next__)
+        assert (numbers.time.time(), db.incr("count"), numbers.time.time()) == (1, 1, 2)

@@ -29,6 +29,11 @@ _RETURN_S = 70.0
 """A node tries for 30 seconds to learn what a command has taken, and as long to put it back."""
 
 
+def _wall_s() -> float:
+    """The wall clock. The tests of programs often replace `time.time` by a mock that must not be called."""
+    return time.time_ns() / 1e9
+
+
 class Numbers:
     """What one connection has sent.
 
@@ -96,7 +101,7 @@ class Numbers:
             self._depth = depth
             self._watched = watched
             self._began_s = time.monotonic()
-            self._lead_s = time.time() - self._began_s
+            self._lead_s = _wall_s() - self._began_s
 
     def _skip(self) -> None:
         now_s = time.monotonic()
@@ -134,7 +139,7 @@ class Numbers:
         number = self._first if self.owed else self._next
         now_s = time.monotonic()
         # The monotonic clock stands still while this machine sleeps, but the nodes forget their receipts.
-        slept_s = max(0.0, time.time() - now_s - self._lead_s)
+        slept_s = max(0.0, _wall_s() - now_s - self._lead_s)
         self._age_ms = int((now_s - self._began_s + slept_s) * 1000)
         wait = ("WAIT", self.wait_ms) if self.wait_ms else ()
         return ("CLIENT", "ONCE", self._name, number, *wait, *self._again())
