@@ -1,6 +1,7 @@
 """The change feed as clients see it, `quoit.changes` and `quoit.once`."""
 
 import asyncio
+import os
 import sys
 import threading
 import uuid
@@ -550,3 +551,32 @@ def test_a_task_may_go_on_if_its_user_must_not_select(cluster):
 
     cluster.add("shop", "~* +@all -select")
     assert quoit.once(cluster.client(username="shop", password="shop"), 1, writes, "other")
+
+
+def test_a_forked_child_does_not_wait_for_a_commit_of_its_parent(cluster, monkeypatch):
+    """Its thread does not exist in the child. The change comes again there, because the commit may fail."""
+    db, has_begun, may_end = cluster.client(), threading.Event(), threading.Event()
+    db.set("orders:1", 1)
+    db.set("orders:2", 10)
+    consumer = quoit.changes(db, "orders:*", name="sum", block=False)
+    first, second = consumer
+
+    def stall(*arguments):
+        has_begun.set()
+        may_end.wait()
+        return False
+
+    with ThreadPoolExecutor() as threads:
+        try:
+            with monkeypatch.context() as patch:
+                patch.setattr(sys.modules[type(consumer).__module__], "commit_if", stall)
+                threads.submit(add, first)
+                has_begun.wait()
+            # A simulated cluster does not survive a real fork.
+            monkeypatch.setattr(os, "getpid", lambda: -1)
+            assert not threads.submit(add, second).result(10)
+            monkeypatch.undo()
+            assert [add(change) for change in consumer] == [True, True]
+        finally:
+            may_end.set()
+    assert db.get("sum") == b"11"

@@ -5,6 +5,7 @@ still the ID that this consumer saw last. So of several consumers with one name,
 and the others go on behind the stored ID."""
 
 import asyncio
+import os
 import threading
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -97,9 +98,11 @@ class _ThreadCommits:
     """The commits of one consumer that has a client for threads.
 
     _pending  (the numbers of its ID, its thread) for each commit that has begun and not ended
+    _process  the process that has these threads
     """
 
     def __init__(self) -> None:
+        self._process = os.getpid()
         self._lock = threading.RLock()
         self._ended = threading.Condition(self._lock)
         self._pending: list[tuple[list[int], int]] = []
@@ -112,6 +115,11 @@ class _ThreadCommits:
         mine = numbers, thread = _numbers(id), threading.get_ident()
         try:
             with self._lock:
+                if self._process != os.getpid():
+                    if self._pending:
+                        # They will never end in a forked child, so their changes have to come again.
+                        failed()
+                    self._process, self._pending = os.getpid(), []
                 is_nested = any(other == thread for _, other in self._pending)
                 self._pending.append(mine)
                 self._ended.wait_for(lambda: is_nested or min(self._pending)[0] == numbers)
