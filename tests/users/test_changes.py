@@ -137,6 +137,9 @@ def test_progress_is_committed_only_behind_committed_changes(cluster):
     assert seen == [b"a", b"b", b"sum", b"b"]
     with pytest.raises(quoit.ChangesGone):
         next(quoit.changes(db, start="5-0"))
+    db.set("changes:old", "5-0")
+    with pytest.raises(quoit.ChangesGone, match="deleted the key changes:NAME"):
+        next(quoit.changes(db, name="old", start="$"))
 
 
 def test_consumers_and_tasks_work_with_asyncio(cluster):

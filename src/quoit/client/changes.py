@@ -242,7 +242,12 @@ class Changes:
         if not str(error).startswith("GONE"):
             raise error
         if (_text(stored) if stored else None) == self._stored:
-            raise ChangesGone(str(error)) from None
+            advice = (
+                "; `start` counts only after you have deleted the key changes:NAME"
+                if stored
+                else ""
+            )
+            raise ChangesGone(f"{error}{advice}") from None
         self._start_again()
 
     def _next(self) -> Change | str | None:
