@@ -135,6 +135,9 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     if away := [peer["name"] for peer in peers if peer["id"] in stuck and not _answers(peer)]:
         runs = "it runs" if len(away) == 1 else "they run"
         text += f" Bring back {', '.join(away)} with the same data; if {runs}, check the network."
+        up = {peer["id"] for peer in peers if _answers(peer)}
+        if any(2 * len(up.intersection(one["replicas"])) <= len(one["replicas"]) for one in shards):
+            text += " If those data are lost for good, restore a backup into a new cluster."
     if observers := [peer for peer in status["peers"] if peer.get("observer")]:
         states = ", ".join(f"{peer['name']} ({state_of(peer)[2:]})" for peer in observers)
         text += f" Observer{'s' * (len(observers) > 1)}: {states}."

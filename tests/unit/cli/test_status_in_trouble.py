@@ -43,6 +43,16 @@ def test_without_a_quorum_the_nodes_to_bring_back_are_named() -> None:
     assert "Bring back n2, n3 with the same data; if they run, check the network." in text
 
 
+def test_a_backup_is_named_only_if_the_nodes_that_answer_are_no_majority() -> None:
+    assert "restore a backup" in status.sentence(_status("live", "down", "down", leader=0))[1]
+    found = _status("live", "live", "down")
+    found["shards"][0]["behind"] = [2]
+    for consensus in ("raft", "raft/all"):
+        text = status.sentence({**found, "consensus": consensus})[1]
+        assert "Bring back n3" in text
+        assert "backup" not in text
+
+
 @pytest.mark.parametrize("command", [status, top])
 def test_if_the_asked_node_is_down_the_first_advice_is_to_ask_another(
     command: Any, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
