@@ -38,7 +38,7 @@ USER_MUTANTS = [
     ),
     _mutant(
         5, "a node confirms new rules before running commands have ended", "cluster.users:Users.received",
-        "elif self.is_drained():", "else:",
+        "self.is_drained() and ", "",
         _REVOCATION + "test_no_write_takes_effect_after_its_right_is_gone",
     ),
     _mutant(
@@ -121,5 +121,10 @@ USER_MUTANTS = [
         "cli.every_node:admin_of", "with_scheme(admin, ", 'with_scheme("", ',
         "tests/unit/cli/test_every_node.py::"
         "test_the_password_goes_to_other_nodes_with_tls_if_the_address_has_https",
+    ),
+    _mutant(
+        23, "a change of users does not wait for another one that it forbids", "cluster.users:Users.received",
+        " and not self._proposes_from_before(message.version)", "",
+        _REVOCATION + "test_a_change_waits_for_a_change_of_users_that_is_tried_again",
     ),
 ]  # fmt: skip

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from quoit.cluster.record import RecordMessage
+from quoit.cluster.record import Proposal, RecordMessage
 from quoit.cluster.state import encode_cluster
 from quoit.gateways.resp import access
 from quoit.node.links import _encode
@@ -313,3 +313,22 @@ def test_a_change_waits_for_the_writes_of_a_client_that_came_before_the_first_re
     cluster.run(0.01)
     assert admin("ACL SETUSER default -set") == b"OK" and early.pipe.closed
     assert not early.connection.session.under_way
+
+
+@pytest.mark.parametrize("revocation", ["ACL DELUSER ops", "ACL SETUSER ops -acl"])
+@pytest.mark.parametrize("node", [1, 2])
+def test_a_change_waits_for_a_change_of_users_that_is_tried_again(
+    cluster, monkeypatch, node, revocation
+):
+    cluster.add("ops", "+@all ~* &*")
+    admin, record = cluster.line(node), cluster.member(2).cluster
+    with monkeypatch.context() as patch:
+        patch.setattr(record, "propose", lambda change, done: Proposal(record, done))
+        cluster.line(2, "ops").send("ACL SETUSER late on nopass +@all")
+        cluster.run(0.1)
+    (late,) = cluster.member(2).users.changes
+    admin.send(revocation)
+    assert admin.take(1) is ...
+    late.proposal.end("there is no leader")
+    assert admin.take(1) in (1, b"OK")
+    assert b"late" in admin("ACL USERS")

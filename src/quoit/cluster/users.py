@@ -47,14 +47,18 @@ _read = reader(Confirm | Confirmed)
 class UserChange:
     """A change that this node makes.
 
-    done      is called once, with "" or with the outcome of the `Proposal` that failed
-    proposal  the latest attempt; None while the next one waits
-    missing   the nodes that have not confirmed the change; None until it is in the record
+    done        is called once, with "" or with the outcome of the `Proposal` that failed
+    allowed_at  the version of the record whose rules have allowed the change
+    proposal    the latest attempt; None while the next one waits
+    missing     the nodes that have not confirmed the change; None until it is in the record
     """
 
-    def __init__(self, change: AclChange, done: Callable[[str], None], until_us: int) -> None:
+    def __init__(
+        self, change: AclChange, done: Callable[[str], None], allowed_at: int, until_us: int
+    ) -> None:
         self.change = change
         self.done = done
+        self.allowed_at = allowed_at
         self.until_us = until_us
         self.proposal: Proposal | None = None
         self.missing: list[int] | None = None
@@ -105,7 +109,8 @@ class Users(Service):
 
     def change(self, change: AclChange, done: Callable[[str], None]) -> None:
         """Make the change. `done` is called in a later turn."""
-        self.changes.append(UserChange(change, done, self.clock.now_us() + _PATIENCE_US))
+        until_us = self.clock.now_us() + _PATIENCE_US
+        self.changes.append(UserChange(change, done, self.cluster.state.version, until_us))
         self._next_us = 0
 
     @property
@@ -169,5 +174,10 @@ class Users(Service):
         self.cluster.refresh()
         if self.cluster.state.version < message.version:
             self.cluster.ask()
-        elif self.is_drained():
-            self.links.send(peer, self.number, Confirmed(self.cluster.state.version))
+        elif self.is_drained() and not self._proposes_from_before(message.version):
+            self.links.send(peer, self.number, Confirmed(message.version))
+
+    def _proposes_from_before(self, version: int) -> bool:
+        """Whether a change that older rules have allowed may still enter the record. The gateway does not
+        wait for these, because a user who changes its own rights would wait for itself."""
+        return any(one.missing is None and one.allowed_at < version for one in self.changes)
