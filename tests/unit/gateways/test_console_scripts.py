@@ -272,3 +272,41 @@ def test_the_advice_is_a_sentence_although_no_voter_of_a_shard_is_known(tab):
     frame.shards[1] = msgspec.structs.replace(frame.shards[1], id=-1, leader=0, needs=1, members=[])
     (advice,) = tab("say(prepare(given).truth.advice);", frame)
     assert advice == "Start the nodes that do not answer."
+
+
+@pytest.mark.parametrize("view", ["DataView", "QueuesView"])
+def test_a_list_does_not_show_the_rows_of_another_database(tab, view):
+    script = """
+    const view = (await import('./data.js'))[given], row = { key: 'of database 0', name: 'of database 0' };
+    answers['/v1/keys'] = answers['/v1/queues'] = { keys: [row], queues: [row] };
+    await draw(view);
+    ui.form = { db: '1', search: { db: '1' } };
+    say(textOf(view()));
+    """
+    before, loading = tab(script, view)
+    assert "of database 0" in before and "of database 0" not in loading
+
+
+def test_a_read_that_a_silent_node_never_answers_does_not_show_the_value_before_it(tab):
+    script = """
+    answers[`/v1/keys/${idOf('k')}`] = { cannotBeRead() {} };
+    await visit(`#/data/1.${idOf('k')}`);
+    DataView();
+    ui.silent = true;
+    await draw(DataView);
+    """
+    _, failed = tab(VISITS + script, [("ada", "k", "of database 0")])
+    assert "did not answer" in failed and "of database 0" not in failed
+
+
+def test_the_open_key_is_not_taken_for_its_namesake_in_the_listed_database(tab):
+    listed = "answers['/v1/keys'] = { keys: [{ key: 'k', id: idOf('k') }] };"
+    script = """
+    for (const db of ['', '1']) {
+      ui.form.search = { db };
+      await draw(DataView);
+      say(JSON.stringify(DataView()).includes('"class":"on"'));
+    }
+    """
+    _, _, marked, text, namesake_marked = tab(listed + VISITS + script, [("ada", "k", "v")])
+    assert marked and not namesake_marked and "database0" in text

@@ -38,12 +38,11 @@ const CONTROL = /\p{Cc}/u;
 const COLUMNS = { hash: ['field', 'value'], zset: ['member', 'score'], list: ['index', 'value'], set: ['member'], stream: ['id', 'fields'] };
 function Value(db, id) {
   const { parts = [], raw } = ui.form, path = `/v1/keys/${encodeURIComponent(id)}?${query({ db, offset: parts.at(-1) })}`;
-  const { data: k, error, path: loaded } = ask('value', path);
-  if (loaded?.split('&')[0] !== path.split('&')[0]) return null;
+  const { data: k, error } = ask('value', path, Infinity, ui.id);
   if (!k) return Problem(error);
   const columns = COLUMNS[k.type] ?? ['name', 'value'], typed = k.type === 'string' && !+db && idOf(k.key) === id.replaceAll('=', '');
   return html`<h2 class="key"><bdi>${k.key}</bdi></h2>${Facts({ type: k.type, size: k.type === 'string' ? bytes(k.size) : count(k.count, 'element'),
-    expires: k.ttl < 0 ? 'never' : k.ttl ? `in ${span(k.ttl)}` : '–', 'lives in': Shard(k.shard) }, 'line')}
+    expires: k.ttl < 0 ? 'never' : k.ttl ? `in ${span(k.ttl)}` : '–', database: db, 'lives in': Shard(k.shard) }, 'line')}
     ${k.type === 'string' ? html`<pre tabindex="0" role="group" aria-label="Value" class=${k.hex ? null : 'text'}>${k.hex ? dump(k.hex, +parts.at(-1) || 0) : raw ? k.text : pretty(k.text ?? '')}</pre>`
     : Table('Elements', columns.map((title) => `${title}|mono text`), (k.rows ?? []).map((row) => ({ cells: columns.map((_, i) => html`<bdi>${row[i]}</bdi>`) })))}
     ${Pager(parts, k.next, (places) => edit({ parts: places }))}
@@ -57,7 +56,7 @@ export function DataView() {
   const search = { match: '', db: +chosenDb || '', cursors: [], ...ui.form.search }, { match, db, cursors } = search;
   const look = (changes) => edit({ search: { ...search, cursors: [], ...changes } });
   const pattern = match && (/[*?[]/.test(match) ? match : `${match.replaceAll('\\', '\\\\')}*`);
-  const { data, error } = ask('keys', `/v1/keys?${query({ match: pattern, db, cursor: cursors.at(-1), count: 50 })}`, 30);
+  const { data, error } = ask('keys', `/v1/keys?${query({ match: pattern, db, cursor: cursors.at(-1), count: 50 })}`, 30, db);
   const move = (e) => {
     const way = { ArrowDown: 'nextSibling', ArrowUp: 'previousSibling' }[e.key];
     if (!way) return;
@@ -67,7 +66,7 @@ export function DataView() {
   return html`${Head({ timeless: true, say: 'Look at a key.', rest: past() || 'Nothing here changes data. Large values are read in parts.' })}
     <div class="data ${id !== undefined && 'open'}"><div class="keys">
       <div class="fields">${Field('Keys like', match, (text) => look({ match: text }), 'user:*')}${Database(db, (text) => look({ db: text }))}</div>${Problem(error)}
-      <ul onkeydown=${move}>${data?.keys.map((k) => html`<li key=${k.id}><a class=${k.id === id ? 'on' : null} href=${k.id && link('data', `${+db}.${k.id}`)}>
+      <ul onkeydown=${move}>${data?.keys.map((k) => html`<li key=${k.id}><a class=${ui.id === `${+db}.${k.id}` ? 'on' : null} href=${k.id && link('data', `${+db}.${k.id}`)}>
         <bdi>${k.key}</bdi><small>${k.type}${k.ttl > 0 && `, ${span(k.ttl)}`}</small></a></li>`)}</ul>
       ${data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : 'No such key that you may read.'}</p>`}
       ${Pager(cursors, data?.cursor, (places) => look({ cursors: places }))}</div>
@@ -76,7 +75,7 @@ export function DataView() {
 }
 
 export function QueuesView() {
-  const { db } = ui.form, { data, error } = ask('queues', `/v1/queues?${query({ db })}`, 3), queues = data?.queues ?? [];
+  const { db } = ui.form, { data, error } = ask('queues', `/v1/queues?${query({ db })}`, 3, db), queues = data?.queues ?? [];
   const waiting = sum(queues, (q) => q.waiting), failed = sum(queues, (q) => q.failed), busy = queues.filter((q) => q.waiting).length;
   const say = !data ? 'Task queues.' : !queues.length ? 'No task queue was found.'
     : waiting ? `${count(waiting, 'task')} ${verb(waiting, 'waits', 'wait')} in ${count(busy, 'queue')}.` : 'No task is waiting.';

@@ -42,20 +42,20 @@ export async function call(path, method = 'GET', body = undefined) {
 }
 
 const answers = new Map();
-/** The last {data, error, path} under `name`. It is fetched again when it is `seconds` old, or has another
- * path, but never twice at once. */
-export function ask(name, path, seconds = Infinity) {
+/** The last {data, error} under `name`. It is fetched again when it is `seconds` old, or has another
+ * path, but never twice at once. An answer about another `subject` is never shown. */
+export function ask(name, path, seconds, subject) {
   if (!answers.has(name)) answers.set(name, {});
   const known = answers.get(name), age = (performance.now() - known.when) / 1000;
-  if (!known.busy && (!ui.silent || name === 'demo') && (known.path !== path || age >= (known.error ? 2 : seconds))) {
+  if (!known.busy && (!ui.silent || name === 'demo') && (known.path !== path || known.subject !== subject || age >= (known.error ? 2 : seconds))) {
     known.busy = true;
-    const failed = ({ message }) => ({ error: message, data: ui.silent ? known.data : null });
+    const failed = ({ message }) => ({ error: message, data: ui.silent && known.subject === subject ? known.data : null });
     call(path).then((data) => ({ data, error: '' }), failed).then((result) => {
-      Object.assign(known, result, { path, busy: false, when: performance.now() });
+      Object.assign(known, result, { path, subject, busy: false, when: performance.now() });
       change();
     });
   }
-  return known;
+  return known.subject === subject ? known : {};
 }
 export const expire = (...names) => { for (const name of names) if (answers.has(name)) answers.get(name).when = -Infinity; };
 
