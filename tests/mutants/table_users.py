@@ -127,4 +127,10 @@ USER_MUTANTS = [
         " and not self._proposes_from_before(message.version)", "",
         _REVOCATION + "test_a_change_waits_for_a_change_of_users_that_is_tried_again",
     ),
+    _mutant(
+        22, "a change of users does not wait for the admin port", "gateways.resp.access:Access._is_drained",
+        " and self.logins.is_drained", "",
+        "tests/users/test_revocation_at_the_admin_port.py::"
+        "test_a_change_of_users_waits_for_a_request_that_it_makes_start_again",
+    ),
 ]  # fmt: skip

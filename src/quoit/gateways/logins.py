@@ -5,8 +5,9 @@ the password of the node's settings, or needs none.
 """
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import cache
 from hmac import compare_digest
 from typing import Any, Protocol
@@ -57,6 +58,7 @@ class Logins:
     first   the user `default` while the record has none
     audit   the node's audit log; its process sets this
     on_change  functions that get the former users when `stored` has been replaced
+    _acting  for each change that runs at the admin port, its user's name and that user when it began
     """
 
     def __init__(self, password: bytes, offload: Offload) -> None:
@@ -69,6 +71,7 @@ class Logins:
         self.audit: AuditLog = _NoAudit()
         self.on_change: list[Callable[[dict[str, User]], None]] = []
         self._passwords = Passwords(offload)
+        self._acting: list[tuple[str, User | None]] = []
 
     def replace(self, users: dict[str, User]) -> dict[str, User]:
         """Take the users of a new record. Returns the former ones."""
@@ -90,6 +93,21 @@ class Logins:
         """Whether clients are `default` without a log-in."""
         default = self.stored.get(DEFAULT, self.first)
         return default.on and default.nopass
+
+    @contextmanager
+    def acting(self, name: str) -> Iterator[None]:
+        """While the block runs, a change of this user waits for it."""
+        entry = (name, self.user(name))
+        self._acting.append(entry)
+        try:
+            yield
+        finally:
+            self._acting.remove(entry)
+
+    @property
+    def is_drained(self) -> bool:
+        """Whether all blocks of `acting` have ended whose users have changed since they began."""
+        return all(self.user(name) == user for name, user in self._acting)
 
     def check(self, name: str, password: bytes, address: str, done: Callable[[int], None]) -> None:
         """Call `done` with a result of passwords.py, at once or later."""

@@ -15,8 +15,10 @@ import msgspec
 from aiohttp import web
 
 from quoit.cluster.state import Settings
+from quoit.data.users import DEFAULT
 from quoit.gateways.admin.answers import as_json, error
 from quoit.gateways.admin.routes import Handler, Route, errors
+from quoit.gateways.logins import Logins
 from quoit.runtime.audit import Audit, NotAudited
 
 __all__ = ["REFUSAL", "USER", "audit_routes", "audited"]
@@ -84,15 +86,19 @@ def _unreadable(reason: OSError) -> web.Response:
     return error(500, "AUDIT", f"the audit log cannot be read: {reason.strerror}")
 
 
-def audited(routes: list[Route], audit: Audit | None) -> list[Route]:
-    """The same routes, of which all that may change something write to `audit`."""
+def audited(routes: list[Route], audit: Audit | None, logins: Logins) -> list[Route]:
+    """The same routes, of which all that may change something write to `audit`, and hold up changes of their
+    user in `logins`."""
     if audit is None:
         return routes
     changed = []
     for route in routes:
         if route.method != "GET" and route.path not in _CHANGE_NOTHING:
-            wrap = _audited_if_granted if route.path == _SECRETS else _audited
-            route = msgspec.structs.replace(route, handler=wrap(route.handler, audit))
+            if route.path == _SECRETS:
+                handler = _audited_if_granted(route.handler, audit)
+            else:
+                handler = _audited(route.handler, audit, logins)
+            route = msgspec.structs.replace(route, handler=handler)
         changed.append(route)
     return changed
 
@@ -118,7 +124,7 @@ def _audited_if_granted(handler: Handler, audit: Audit) -> Handler:
     return handle
 
 
-def _audited(handler: Handler, audit: Audit) -> Handler:
+def _audited(handler: Handler, audit: Audit, logins: Logins) -> Handler:
     what = f"admin.{handler.__name__}"
 
     @functools.wraps(handler)
@@ -134,7 +140,8 @@ def _audited(handler: Handler, audit: Audit) -> Handler:
             return error(507, "AUDIT", str(reason))
         # The sync can take long, and whoever took the right away meanwhile has not waited for it.
         refusal = await request[REFUSAL](request)
-        response = await handler(request) if refusal is None else refusal
+        with logins.acting(request.get(USER, DEFAULT)):
+            response = await handler(request) if refusal is None else refusal
         with contextlib.suppress(NotAudited):  # The change cannot be taken back.
             await asyncio.to_thread(
                 audit.record, "admin.answered", by, path=path, status=response.status

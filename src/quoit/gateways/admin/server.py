@@ -103,7 +103,7 @@ async def serve_admin(
         middlewares=[_guard(guard)],
         client_max_size=_REQUEST_BYTES_MAX,
     )
-    add_routes(app, audited(all_routes(host, trust, guard, connect), audit))
+    add_routes(app, audited(all_routes(host, trust, guard, connect), audit, logins))
     add_page(app)
     app.on_shutdown.append(close)
     runner = web.AppRunner(

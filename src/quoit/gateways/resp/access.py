@@ -287,7 +287,7 @@ class Access:
             }
         if self._gone and self.users is not None:
             self._look_at_gone(self.users.clock.wall_ms())
-        return not (self._draining or self._awaited)
+        return not (self._draining or self._awaited) and self.logins.is_drained
 
     def _look_at_gone(self, now_ms: int) -> None:
         """Forget the disconnected clients whose commands have ended, and give up those that take too long."""
