@@ -38,6 +38,7 @@ NOT_REPEATED = {
 LARGE = bytes(32_000_000)
 """More than the buffers of two sockets hold."""
 DOWN = b"-CLUSTERDOWN shard 0 has no leader; nothing was changed, try again\r\n"
+AGAIN = b"-TRYAGAIN this command changed nothing; send it again\r\n"
 UNKNOWN = b"-UNKNOWN maybe applied: the outcome of this write was not learned in time\r\n"
 
 
@@ -76,6 +77,39 @@ def test_a_retry_policy_of_the_caller_cannot_repeat_a_write(connect: Connect) ->
     with pytest.raises(quoit.OutcomeUnknown):
         db.incr("n")
     assert node.names == [b"INCRBY"]
+
+
+@pytest.mark.parametrize("transaction", [False, True])
+def test_an_error_that_the_caller_wants_to_retry_repeats_no_other_write(
+    connect: Connect, transaction: bool
+) -> None:
+    queued = [b"+OK\r\n", b"+QUEUED\r\n", b"+QUEUED\r\n", b"*2\r\n:1\r\n" + AGAIN]
+    node = FakeNode(*(queued if transaction else [b":1\r\n", AGAIN]))
+    db = connect(f"redis://{node.address}", retry_on_error=[redis.ResponseError])
+    with pytest.raises(redis.ResponseError, match="send it again"):
+        db.pipeline(transaction=transaction).incr("n").decr("m").execute()
+    assert node.names.count(b"INCRBY") == 1
+
+
+def test_a_transaction_is_not_retried_without_its_watch(connect: Connect) -> None:
+    node = FakeNode(b"+OK\r\n", b"+OK\r\n", b"+QUEUED\r\n", b"_\r\n")
+    policy = redis.retry.Retry(redis.backoff.NoBackoff(), 1, (redis.RedisError,))
+    pipeline = connect(f"redis://{node.address}", retry=policy).pipeline()
+    pipeline.watch("n")
+    pipeline.multi()
+    with pytest.raises(redis.WatchError):
+        pipeline.set("n", 1).execute()
+    assert node.names == [b"WATCH", b"MULTI", b"SET", b"EXEC"]
+
+
+def test_a_write_that_was_refused_as_a_whole_is_retried_if_the_caller_wants_that(
+    connect: Connect,
+) -> None:
+    aborted = [b"+OK\r\n", AGAIN, b"-EXECABORT Transaction discarded\r\n"]
+    node = FakeNode(AGAIN, b":1\r\n", *aborted, b"+OK\r\n", b"+QUEUED\r\n", b"*1\r\n:2\r\n")
+    db = connect(f"redis://{node.address}", retry_on_error=[redis.ResponseError])
+    assert db.incr("n") == 1
+    assert db.pipeline().incr("n").execute() == [2]
 
 
 @pytest.mark.usefixtures("one_time_out")

@@ -37,6 +37,16 @@ CLIENT_MUTANTS = [
         test=_TEST_CAREFUL + "test_a_pipeline_that_was_not_sent_completely_is_not_sent_again",
     ),
     Mutant(
+        id="xJC1",
+        what="the client repeats a whole pipeline after an error that is in retry_on_error",
+        module=_RULE,
+        function="Rule._begin",
+        old="self._retry.has_written = sending not in HARMLESS",
+        new="pass",
+        checks="test",
+        test=_TEST_CAREFUL + "test_an_error_that_the_caller_wants_to_retry_repeats_no_other_write",
+    ),
+    Mutant(
         id="xA1c",
         what="a retry around several commands repeats the number of the first one",
         module=_NUMBERS,

@@ -69,6 +69,8 @@ def _is_of_closed_socket(error: AttributeError) -> bool:
 class Careful(Rule, ConnectionBase):
     """A mixin for connections of redis.Redis. List it before their class."""
 
+    _retry: Retry
+
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **{"command_packer": Packer(), **options})
 

@@ -47,6 +47,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     """
 
     _opening: _Opening | None = None
+    _retry: AsyncRetry
 
     @property
     def retry(self) -> AsyncRetry:

@@ -27,8 +27,9 @@ __all__ = [
 
 BROKEN = (redis.ConnectionError, redis.TimeoutError)
 """What redis-py raises when a connection cannot be opened or breaks. OutcomeUnknown is a ConnectionError."""
-FINAL = (OutcomeUnknown, DirectoryUnusable, redis.AuthenticationError)
-"""Errors after which the client must not try again, or would only fail again."""
+FINAL = (OutcomeUnknown, DirectoryUnusable, redis.AuthenticationError, redis.WatchError)
+"""Errors after which the client must not try again, or would only fail again. A transaction would be
+repeated without its WATCH."""
 _ADVICE = "; wait a second and read before you repeat it"
 """The end of what OutcomeUnknown says. Some replies of nodes contain it already."""
 _PATIENCE_S = 3.0
@@ -49,11 +50,14 @@ class Retry(RetryBase):
     patience_s  after this time, no attempt follows the second failure
     numbers     those of the connection
     deadline    that of the connection, if it has one. It takes the place of `patience_s`
+    has_written  whether the connection's last commands include a write that was not refused. An error
+                reply may then concern only one of them, and the node would run the others again
     """
 
     patience_s = math.inf
     numbers: Numbers | None = None
     deadline: Deadline | None = None
+    has_written = False
 
     def call_with_retry(
         self,
@@ -63,7 +67,7 @@ class Retry(RetryBase):
         with_failure_count: bool = False,
     ) -> _Result:
         numbers, deadline = self.numbers, self.deadline
-        should_retry = _retry_rule(self.patience_s, is_retryable, numbers, deadline)
+        should_retry = _retry_rule(self, is_retryable)
         if numbers is None:
             return super().call_with_retry(do, fail, should_retry, with_failure_count)
         if numbers.busy:
@@ -106,6 +110,7 @@ class AsyncRetry(AsyncRetryBase):
     patience_s = math.inf
     numbers: Numbers | None = None
     deadline: Deadline | None = None
+    has_written = False
 
     async def call_with_retry(
         self,
@@ -115,7 +120,7 @@ class AsyncRetry(AsyncRetryBase):
         with_failure_count: bool = False,
     ) -> _Result:
         numbers, deadline = self.numbers, self.deadline
-        should_retry = _retry_rule(self.patience_s, is_retryable, numbers, deadline)
+        should_retry = _retry_rule(self, is_retryable)
         if numbers is None:
             return await super().call_with_retry(do, fail, should_retry, with_failure_count)
         if numbers.busy:
@@ -158,14 +163,10 @@ def attach(policy: Retry | AsyncRetry, numbers: Numbers, deadline: Deadline | No
         policy._backoff = Pauses(policy._backoff, deadline)
 
 
-def _retry_rule(
-    patience_s: float,
-    is_retryable: _RetryRule | None,
-    numbers: Numbers | None,
-    deadline: Deadline | None,
-) -> _RetryRule:
+def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> _RetryRule:
     """A function that decides after each error whether to try again. It serves a single call, because it
     counts the failures and watches the clock."""
+    patience_s, numbers, deadline = policy.patience_s, policy.numbers, policy.deadline
     until_s = time.monotonic() + patience_s
     failures = 0
 
@@ -182,6 +183,9 @@ def _retry_rule(
             # redis-py would take a TimeoutError of the program for one of its own.
             return False
         if isinstance(error, FINAL):
+            return False
+        if policy.has_written and not isinstance(error, BROKEN):
+            # The program can name any error in `retry_on_error`.
             return False
         if deadline is not None:
             if not deadline.failed(error):

@@ -16,7 +16,7 @@ from quoit.client.errors import OutcomeUnknown
 from quoit.client.kinds import HARMLESS, LISTENING, Sent, depth_of, kind_of_pipeline, upper
 from quoit.client.numbers import Numbers
 from quoit.client.patience import seconds, seconds_of_pipeline
-from quoit.client.retries import FINAL, unknown
+from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
 
 __all__ = ["CLOSED", "Rule", "forks"]
 
@@ -102,6 +102,7 @@ class Rule:
     _deadline: Deadline | None = None
     _born = 0
     _age_ms = 0
+    _retry: Retry | AsyncRetry
     db: Any
     socket_timeout: float | None
 
@@ -183,6 +184,7 @@ class Rule:
     def _begin(self, sending: Sent, replies: int) -> None:
         """Number the commands that will be sent next. Those of a login are not counted."""
         self._is_exec = False
+        self._retry.has_written = sending not in HARMLESS
         if self._logs_in:
             return
         depth, watched = 1, False
@@ -228,6 +230,9 @@ class Rule:
         """The exception to raise for an error reply."""
         text, numbers = str(error), self.numbers
         is_down = isinstance(error, redis.exceptions.ClusterDownError)
+        if self._sent is Sent.ATOMIC and self._unread == 0:
+            # This is the reply to a single write or to EXEC, so nothing was changed.
+            self._retry.has_written = False
         if self._age_ms and not is_down:
             self.note_answer()
         if self._is_exec and is_down:
