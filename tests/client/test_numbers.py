@@ -431,3 +431,21 @@ def test_a_program_may_mock_the_time(db, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(numbers.time, "time", iter([1, 2]).__next__)
         assert (numbers.time.time(), db.incr("count"), numbers.time.time()) == (1, 1, 2)
+
+
+def test_a_write_stays_in_doubt_if_the_next_login_is_refused(connect: Callable[..., Any]) -> None:
+    node = FakeNode(b"+PONG\r\n", HANG_UP)
+    node.once = b":1\r\n"
+    db = connect(f"redis://{node.address}", protocol=3)
+    db.ping()
+    node.greeting = b"-ERR not now\r\n"
+    with pytest.raises(quoit.OutcomeUnknown, match="not now"):
+        db.incr("n")
+
+
+def test_a_write_in_doubt_passes_a_node_that_refuses_the_login(connect: Callable[..., Any]) -> None:
+    nodes = [FakeNode(HANG_UP), FakeNode(greeting=b"-ERR not now\r\n"), FakeNode(b":1\r\n")]
+    for node in nodes:
+        node.once = b":1\r\n"
+    db = connect("redis://" + ",".join(node.address for node in nodes), protocol=3)
+    assert db.incr("n") == 1

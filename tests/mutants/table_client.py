@@ -47,6 +47,16 @@ CLIENT_MUTANTS = [
         test=_TEST_CAREFUL + "test_an_error_that_the_caller_wants_to_retry_repeats_no_other_write",
     ),
     Mutant(
+        id="xJC2",
+        what="a refused login looks like the refusal of a write that may have been applied",
+        module=_RULE,
+        function="Rule._keep_doubt",
+        old="raise unknown(error) from None",
+        new="pass",
+        checks="test",
+        test=_TEST_NUMBERS + "test_a_write_stays_in_doubt_if_the_next_login_is_refused",
+    ),
+    Mutant(
         id="xA1c",
         what="a retry around several commands repeats the number of the first one",
         module=_NUMBERS,

@@ -134,6 +134,7 @@ class Careful(Rule, ConnectionBase):
             # After an exception of the program, redis-py would use a connection that has not logged in.
             self.disconnect()
             raise_own(error)
+            self._keep_doubt(error)
             raise
         finally:
             self._logs_in = False

@@ -151,6 +151,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         except BaseException as error:
             await self.disconnect(nowait=True)
             raise_own(error)
+            self._keep_doubt(error)
             raise
         finally:
             self._logs_in = False

@@ -351,6 +351,12 @@ class Rule:
             self._deadline.listens = False
             self._deadline.check_login()
 
+    def _keep_doubt(self, error: BaseException) -> None:
+        """Raise OutcomeUnknown if a node has refused the login for a repetition. The program would take its
+        `error` for the reply to the write."""
+        if self.numbers.doubt is not None and isinstance(error, redis.ResponseError):
+            raise unknown(error) from None
+
     def _opened(self, since_s: float) -> None:
         """Count the time since `since_s` for the next command, which has waited for the connection."""
         if self._deadline is not None:
