@@ -327,3 +327,13 @@ def test_a_monitor_sees_what_others_do(connect: Connect, url: str) -> None:
         while "SET k v" not in monitor.next_command()["command"]:
             pass
         timer.join()
+
+
+def test_a_subscriber_gets_the_replies_to_its_pings_before_the_first_channel(db: Any) -> None:
+    with db.pubsub() as subscriber:
+        subscriber.ping("one")
+        subscriber.ping("two")
+        subscriber.subscribe("news")
+        assert subscriber.parse_response() == "one"
+        assert subscriber.parse_response() == "two"
+        assert subscriber.parse_response() == ["subscribe", "news", 1]

@@ -46,7 +46,7 @@ from quoit.client.interrupts import raise_own
 from quoit.client.kinds import OF_CONNECTIONS, READS, Sent, kind_of
 from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN, AsyncRetry, Retry, async_retry, attach, sync_retry, unknown
-from quoit.client.rule import CLOSED, Rule
+from quoit.client.rule import CLOSED, Rule, has_subscriber
 from quoit.client.versions import ConnectionBase, converted
 
 __all__ = [
@@ -190,6 +190,8 @@ class Careful(Rule, ConnectionBase):
         if name not in OF_CONNECTIONS:
             self._next = kind_of(name)
             super().send_command(*args, **kwargs)
+            if name == "PING" and not self._logs_in and has_subscriber(self):
+                self._listen()
             if self._wait_longer(args):
                 self.update_current_socket_timeout(self.socket_timeout)
         elif not self._is_for_nobody(name):

@@ -15,7 +15,7 @@ from quoit.client.duplex import send_in_parts
 from quoit.client.interrupts import raise_own
 from quoit.client.kinds import OF_CONNECTIONS, Sent, kind_of
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
-from quoit.client.rule import CLOSED, Rule
+from quoit.client.rule import CLOSED, Rule, has_subscriber
 from quoit.client.versions import AsyncConnectionBase, converted
 
 __all__ = ["AsyncCareful"]
@@ -178,6 +178,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if name not in OF_CONNECTIONS:
             self._next = kind_of(name)
             await super().send_command(*args, **kwargs)
+            if name == "PING" and not self._logs_in and has_subscriber(self):
+                self._listen()
             self._wait_longer(args)
         elif not self._is_for_nobody(name):
             self._next = kind_of(name)

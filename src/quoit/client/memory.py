@@ -17,6 +17,7 @@ from redis.connection import AbstractConnection
 
 from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN
+from quoit.client.rule import has_subscriber
 from quoit.client.signals import uninterrupted
 from quoit.client.store import Pipe, store_named
 from quoit.client.versions import NOT_ENOUGH_DATA, AsyncConnectionBase, ConnectionBase
@@ -118,7 +119,7 @@ class _Channel:
     def discard_replies(self, connection: Any) -> bool:
         """Discard the replies to an interrupted command. Returns whether `connection` must be opened again
         for that. A transaction would not survive it, so raises WatchError if there is no other way."""
-        if self.is_subscriber():
+        if self.is_subscriber() or has_subscriber(connection):
             return False
         if not self.in_transaction():
             return True

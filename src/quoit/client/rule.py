@@ -10,6 +10,7 @@ from types import NoneType
 from typing import Any
 
 import redis
+import redis.asyncio.client
 
 from quoit.client.deadline import Deadline
 from quoit.client.errors import OutcomeUnknown
@@ -18,7 +19,7 @@ from quoit.client.numbers import Numbers
 from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
 
-__all__ = ["CLOSED", "Rule", "forks"]
+__all__ = ["CLOSED", "Rule", "forks", "has_subscriber"]
 
 _PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY ", "DISKFULL")
 """What nodes answer if they did not run a write, or do not know. Earlier attempts may have been applied. The
@@ -34,6 +35,15 @@ def _count_fork() -> None:
 
 
 os.register_at_fork(after_in_child=_count_fork)
+
+
+def has_subscriber(connection: Any) -> bool:
+    """Whether a PubSub uses the connection. It does not wait for the replies to its commands, even if it has
+    no channels."""
+    owners = (getattr(callback(), "__self__", None) for callback in connection._connect_callbacks)
+    return any(
+        isinstance(one, (redis.client.PubSub, redis.asyncio.client.PubSub)) for one in owners
+    )
 
 
 def _refused(sent: Sent, error: redis.ResponseError, unread: float) -> Exception:
@@ -286,9 +296,13 @@ class Rule:
                 # redis-py selects this database when it connects again.
                 self.db = words[1]
             case listening if listening in LISTENING:
-                self._unread = -math.inf
-                if self._deadline is not None:
-                    self._deadline.listens = True
+                self._listen()
+
+    def _listen(self) -> None:
+        """Stop counting the replies, because nobody waits for them."""
+        self._unread = -math.inf
+        if self._deadline is not None:
+            self._deadline.listens = True
 
     def should_reconnect(self) -> bool:
         """redis-py asks this when a pool gets the connection back."""
