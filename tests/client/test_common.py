@@ -337,3 +337,8 @@ def test_a_subscriber_gets_the_replies_to_its_pings_before_the_first_channel(db:
         assert subscriber.parse_response() == "one"
         assert subscriber.parse_response() == "two"
         assert subscriber.parse_response() == ["subscribe", "news", 1]
+
+
+@pytest.mark.parametrize("option", ["retry_on_error", "unix_socket_path", "connection_pool"])
+def test_an_option_of_redis_py_may_be_none(connect: Connect, url: str, option: str) -> None:
+    assert connect(url, **{option: None}).ping()

@@ -82,7 +82,7 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
     Programs often have the same options for all their stores. redis.Redis ignores those for TLS without
     ssl=True, and a store on this machine has no use for those of networks. Its data are never old."""
     age_ms = milliseconds({**options, **place.options}.get("max_age"))
-    options = _without(options, "max_age")
+    options = _without(without_unset(options), "max_age")
     place = msgspec.structs.replace(place, options=_without(place.options, "max_age"))
     if age_ms and place.kind == places.NODES:
         options["max_age"] = age_ms / 1000
@@ -105,6 +105,14 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
         if name != "ssl" and (tls or not name.startswith("ssl_"))
     }
     return msgspec.structs.replace(place, tls=tls), rest
+
+
+def without_unset(options: dict[str, Any]) -> dict[str, Any]:
+    """The options without those for which redis.Redis accepts None, and its connections do not."""
+    names = ("retry_on_error", "unix_socket_path", "connection_pool")
+    return {
+        name: value for name, value in options.items() if value is not None or name not in names
+    }
 
 
 def _without(options: dict[str, Any], name: str) -> dict[str, Any]:

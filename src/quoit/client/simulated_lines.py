@@ -15,7 +15,7 @@ from redis.connection import Connection
 from quoit.client.careful import AsyncRetry, Retry
 from quoit.client.nodes import AsyncNodeConnection, NodeConnection, arguments
 from quoit.client.place import NODES, PORT, Place
-from quoit.client.pool import AsyncPool, Pool
+from quoit.client.pool import AsyncPool, Pool, without_unset
 from quoit.client.store import Pipe
 from quoit.client.versions import ASYNC_OPTIONS, OPTIONS
 
@@ -249,21 +249,20 @@ def _common(cluster: "SimulatedCluster", nodes: list[int]) -> dict[str, Any]:
     return {**arguments(place), "cluster": cluster}
 
 
-def _without_tls(options: dict[str, Any]) -> dict[str, Any]:
+def _suitable(options: dict[str, Any]) -> dict[str, Any]:
     """Tests often pass the options that their program has in production."""
+    options = without_unset(options)
     return {name: value for name, value in options.items() if not name.startswith("ssl")}
 
 
 def pool(cluster: "SimulatedCluster", nodes: list[int], options: dict[str, Any]) -> Pool:
     """A pool of connections to these nodes."""
     mine = {"connection_class": SimulatedConnection, "retry": Retry(_Pause(cluster), _RETRIES)}
-    return Pool(**{**OPTIONS, **_common(cluster, nodes), **mine, **_without_tls(options)})
+    return Pool(**{**OPTIONS, **_common(cluster, nodes), **mine, **_suitable(options)})
 
 
 def async_pool(cluster: "SimulatedCluster", nodes: list[int], options: dict[str, Any]) -> AsyncPool:
     """Like `pool`, for asyncio."""
     retry = AsyncRetry(_Pause(cluster), _RETRIES)
     mine = {"connection_class": AsyncSimulatedConnection, "retry": retry}
-    return AsyncPool(
-        **{**ASYNC_OPTIONS, **_common(cluster, nodes), **mine, **_without_tls(options)}
-    )
+    return AsyncPool(**{**ASYNC_OPTIONS, **_common(cluster, nodes), **mine, **_suitable(options)})
