@@ -19,6 +19,7 @@ from typing import Any
 import hiredis
 import pytest
 import redis
+from redis._parsers import _AsyncRESP3Parser, _RESP3Parser
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
@@ -731,3 +732,10 @@ def test_a_subscriber_gets_its_messages_through_its_push_handler(connect: Any, n
     subscriber.get_message(timeout=PATIENCE_S)
     db.publish("news", "hello")
     assert subscriber.get_message()["data"] == b"HELLO"
+
+
+def test_a_store_in_memory_ignores_the_choice_of_a_parser(name: str) -> None:
+    """The settings of Django's cache can name one."""
+    assert quoit.connect(f"memory:{name}", parser_class=_RESP3Parser).ping()
+    client = quoit.connect_async(f"memory:{name}", parser_class=_AsyncRESP3Parser)
+    assert asyncio.run(client.ping())

@@ -210,6 +210,7 @@ class _Common:
     _was_bound = False
 
     def __init__(self, **options: Any) -> None:
+        options.pop("parser_class", None)  # The replies go directly to the reader of hiredis.
         super().__init__(**{**options, "health_check_interval": 0})
         self.retry = self._retry  # redis-py has added the errors of `retry_on_timeout` to it.
 
