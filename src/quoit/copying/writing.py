@@ -7,7 +7,7 @@ A client may write a key after the copy has read it. SET NX, RENAMENX and guardi
 """
 
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from functools import cache
 from itertools import chain, count
 
@@ -237,33 +237,41 @@ def _order(id_: bytes) -> tuple[int, ...]:
 
 
 def _building_stream(key: bytes, stream: Stream) -> Iterator[Command]:
-    # An entry can be pending although it was deleted. XCLAIM needs the entry, so a stand-in is added for it.
-    entries: dict[bytes, Sequence[bytes]] = dict(stream.entries)
-    gone = {
-        row[0]: (b"", b"")
-        for group in stream.groups
-        for row in group.pending
-        if row[0] not in entries
-    }
-    entries |= gone
-    if not entries:
+    present = {id_ for id_, _ in stream.entries}
+    gone = {row[0] for group in stream.groups for row in group.pending} - present
+    if gone:
+        # An entry can be pending although it was deleted. XCLAIM needs the entry, so stand-ins come first.
+        # They are trimmed, because after XDEL the last ID could no longer be set below them.
+        for id_ in sorted(gone, key=_order):
+            yield "XADD", key, id_, b"", b""
+        yield from _creating_groups(key, stream)
+        yield from _claiming(key, stream, gone)
+        yield "XTRIM", key, "MAXLEN", 0
+        yield "XSETID", key, "0-0"
+    elif not present:
         yield "XGROUP", "CREATE", key, "empty", 0, "MKSTREAM"
         yield "XGROUP", "DESTROY", key, "empty"
-    for id_ in sorted(entries, key=_order) if gone else entries:
-        yield "XADD", key, id_, *entries[id_]
+    for id_, fields in stream.entries:
+        yield "XADD", key, id_, *fields
+    if not gone:
+        yield from _creating_groups(key, stream)
+    yield from _claiming(key, stream, present)
+    yield "XSETID", key, stream.last, "ENTRIESADDED", stream.added, "MAXDELETEDID", stream.deleted
+    for group in stream.groups:
+        yield "XGROUP", "SETID", key, group.name, group.last, "ENTRIESREAD", group.read
+
+
+def _creating_groups(key: bytes, stream: Stream) -> Iterator[Command]:
     for group in stream.groups:
         yield "XGROUP", "CREATE", key, group.name, 0
         for consumer in group.consumers:
             yield "XGROUP", "CREATECONSUMER", key, group.name, consumer
-        for id_, consumer, delivered_ms, deliveries in group.pending:
-            options: Command = ("TIME", delivered_ms, "RETRYCOUNT", deliveries, "FORCE", "JUSTID")
-            yield "XCLAIM", key, group.name, consumer, 0, id_, *options
-    # Unlike XDEL, trimming leaves the greatest deleted ID alone.
-    for id_ in gone:
-        if stream.entries and _order(id_) > _order(stream.entries[0][0]):
-            yield "XDEL", key, id_
-    if gone:
-        yield "XTRIM", key, "MAXLEN", len(stream.entries)
-    yield "XSETID", key, stream.last, "ENTRIESADDED", stream.added, "MAXDELETEDID", stream.deleted
+
+
+def _claiming(key: bytes, stream: Stream, ids: set[bytes]) -> Iterator[Command]:
+    """The commands that make entries with these IDs pending, as they are in `stream`."""
     for group in stream.groups:
-        yield "XGROUP", "SETID", key, group.name, group.last, "ENTRIESREAD", group.read
+        for id_, consumer, delivered_ms, deliveries in group.pending:
+            if id_ in ids:
+                options = ("TIME", delivered_ms, "RETRYCOUNT", deliveries, "FORCE", "JUSTID")
+                yield "XCLAIM", key, group.name, consumer, 0, id_, *options

@@ -1,0 +1,35 @@
+"""`quoit copy` of streams whose pending entries no longer exist."""
+
+import pytest
+
+from tests.real.test_copy import (  # noqa: F401  (fixtures)
+    copy,
+    new,
+    old,
+    servers,
+    small_pieces,
+    snapshot,
+    state,
+)
+
+# ruff: noqa: F811  (Tests name the fixtures that are imported.)
+
+pytestmark = pytest.mark.slow
+
+TRIMMED = """
+XADD jobs 3-1 n 1 | XADD jobs 500-1 n 2 | XGROUP CREATE jobs g 0 | XREADGROUP GROUP g ann STREAMS jobs >
+XTRIM jobs MAXLEN 0 | XSETID jobs 0-1
+"""
+
+
+@pytest.mark.parametrize("length", [1, 5, 300])
+@pytest.mark.parametrize("into_redis", [False, True])
+def test_a_stream_keeps_a_last_id_that_is_below_a_pending_entry(
+    old, new, small_pieces, length, into_redis
+):
+    source, target = (new, old) if into_redis else (old, new)
+    source.play(TRIMMED)
+    source.all(("XADD", "jobs", f"{n + 1}-0", "n", n) for n in range(length))
+    source.play("XGROUP SETID jobs g 0 | XREADGROUP GROUP g bob COUNT 2 STREAMS jobs >")
+    assert copy(source.url, target.url) == 0
+    assert snapshot(target) == snapshot(source)
