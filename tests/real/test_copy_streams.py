@@ -1,7 +1,8 @@
-"""`quoit copy` of streams whose pending entries no longer exist."""
+"""`quoit copy` of streams whose last ID was lowered."""
 
 import pytest
 
+from quoit.copying import reading
 from tests.real.test_copy import (  # noqa: F401  (fixtures)
     copy,
     new,
@@ -33,3 +34,16 @@ def test_a_stream_keeps_a_last_id_that_is_below_a_pending_entry(
     source.play("XGROUP SETID jobs g 0 | XREADGROUP GROUP g bob COUNT 2 STREAMS jobs >")
     assert copy(source.url, target.url) == 0
     assert snapshot(target) == snapshot(source)
+
+
+def test_a_stream_keeps_a_last_id_that_is_below_its_greatest_deleted_one(old, new, monkeypatch):
+    """Redis 7.0 lets XSETID make such a stream. The server of these tests does not."""
+    old.play("XADD jobs 1-1 n 1 | XSETID jobs 9-1")
+    parse = reading._stream
+
+    def with_deleted(info):
+        return parse(info | {b"max-deleted-entry-id": b"10-1"})
+
+    monkeypatch.setattr(reading, "_stream", with_deleted)
+    assert copy(old.url, new.url) == 0
+    assert new.call("XADD", "jobs", "9-*", "n", 2) == b"9-2"

@@ -256,7 +256,9 @@ def _building_stream(key: bytes, stream: Stream) -> Iterator[Command]:
     if not gone:
         yield from _creating_groups(key, stream)
     yield from _claiming(key, stream, present)
-    yield "XSETID", key, stream.last, "ENTRIESADDED", stream.added, "MAXDELETEDID", stream.deleted
+    # In Redis 7.0, the last ID can be below the greatest deleted one. XSETID refuses such a pair.
+    deleted = min(stream.deleted, stream.last, key=_order)
+    yield "XSETID", key, stream.last, "ENTRIESADDED", stream.added, "MAXDELETEDID", deleted
     for group in stream.groups:
         yield "XGROUP", "SETID", key, group.name, group.last, "ENTRIESREAD", group.read
 
