@@ -9,8 +9,10 @@ import signal
 import sys
 import threading
 import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 import structlog
 
@@ -46,6 +48,7 @@ OWNER_GONE_S = 10.0
 FOUNDERS_S = 3.0
 """How long a new node waits for the others before it says so, and how often it looks."""
 READY_POLL_S = 0.02
+_STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 logger = structlog.get_logger("quoit")
 
@@ -71,6 +74,7 @@ class _Process:
     """The state of the process.
 
     asked    the number of signals to stop; the second one ends the process at once
+    caught   whether such a signal has come, even if the event loop has not run since
     staying  waits after the first signal while others need this node; a signal that ends it does not count
     """
 
@@ -81,26 +85,26 @@ class _Process:
         self.output = output
         self.driver = Driver(options, sockets)
         self.asked = 0
+        self.caught = False
         self.stop = asyncio.Event()
         self.staying: asyncio.Task[None] | None = None
 
     async def run(self, protection: Protection) -> int:
         """Start the node, serve clients until it should stop, and return the exit code."""
         loop = asyncio.get_running_loop()
-        for number in (signal.SIGTERM, signal.SIGINT):
+        for number in _STOP_SIGNALS:
             loop.add_signal_handler(number, self._on_signal)
+            signal.signal(number, partial(self._catch, signal.getsignal(number)))
+            signal.siginterrupt(number, False)  # As the event loop had set it.
         if WORKER in os.environ:
             threading.Thread(target=self._end_with_owner, args=(loop,), daemon=True).start()
         loop.set_exception_handler(self._on_exception)
         try:
             admin = await self._start(protection)
         except (QuoitError, OSError) as error:
-            self._say_last(f"the node could not start: {error}")
-            if self.driver.heals:
-                start_again()
             # Returning would wait for the threads of the half-started node. Ending at once is safe, because
             # the node has served nobody and its log can recover from a crash.
-            os._exit(FAILED)
+            self._end(f"the node could not start: {error}", lambda: self.driver.heals)
         member = self.driver.member
         view = view_of(member.config, member.peers.nodes.values())
         text = banner(view, self.settings, protection, plain=self.driver.encryption.plain)
@@ -139,16 +143,23 @@ class _Process:
         hand over or flush anything."""
         if self.driver.failed.done():
             remove_ready_file(self.settings.ready_file)
-            reason = self.driver.failed.result()
-            self._say_last(f"the node stopped itself: {reason}")
-            if (self.driver.heals or replaces_lost_disk(self.settings)) and not self.stop.is_set():
-                start_again()
-            os._exit(FAILED)
+            self._end(
+                f"the node stopped itself: {self.driver.failed.result()}",
+                lambda: self.driver.heals or replaces_lost_disk(self.settings),
+            )
 
-    def _say_last(self, text: str) -> None:
-        """Write this after all other messages, without waiting for ever if standard error has stopped."""
+    def _end(self, text: str, heals: Callable[[], bool]) -> NoReturn:
+        """Write `text` after all other messages, and end the process at once. It starts again if that `heals`
+        the failure, unless it was asked to stop."""
         self.output.write(f"quoit: {text}\n")
         self.output.finish()
+        # The next run would not hear of a signal that this one catches from now on.
+        for number in _STOP_SIGNALS:
+            signal.signal(number, signal.SIG_DFL)
+        with contextlib.suppress(QuoitError, OSError):  # The disk may have failed.
+            if not self.caught and not self.stop.is_set() and heals():
+                start_again()
+        os._exit(FAILED)
 
     async def _start(self, protection: Protection) -> Any:
         settings = self.settings
@@ -187,6 +198,10 @@ class _Process:
             self.driver.encryption, self.driver.audit, gateway.access.logins,
             lambda: gateway.connect(self.driver),
         )  # fmt: skip
+
+    def _catch(self, loops_handler: Any, number: int, frame: object) -> None:
+        self.caught = True
+        loops_handler(number, frame)
 
     def _on_signal(self) -> None:
         if self.staying is not None and self.staying.cancel():

@@ -2,6 +2,8 @@
 
 import asyncio
 import io
+import os
+import signal
 import socket
 from pathlib import Path
 from typing import Any
@@ -9,6 +11,7 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from quoit.base.errors import EngineDamaged
 from quoit.cli import process, workers
 from quoit.cli.config import ServeConfig
 from quoit.cli.ready import NOTIFY, say_ready
@@ -41,6 +44,10 @@ class Replaced(Exception):
     """Stands for the moment at which the process would start again."""
 
 
+class Ended(Exception):
+    """Stands for the moment at which the process would end at once."""
+
+
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     """The process of a node without a runtime, whose last run has left its ready file."""
@@ -71,6 +78,37 @@ def test_a_node_that_starts_again_by_itself_does_not_tell_systemd_that_it_stops(
         with pytest.raises(BlockingIOError):
             listener.recv(100)
     assert not (tmp_path / "ready").exists()
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
+@pytest.mark.parametrize("has_started", [False, True])
+def test_a_damaged_node_that_was_asked_to_stop_does_not_start_again(
+    has_started: bool, number: int, node: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The signal comes after the last pass of the event loop."""
+
+    async def fail(protection: Any) -> None:
+        if not has_started:
+            raise EngineDamaged("its data are damaged")
+        node.driver.failed, node.driver.removed = asyncio.Future(), asyncio.Future()
+        node.driver.failed.set_result("its data are damaged")
+
+    node._start, node._serves_data = fail, lambda: False
+    node.output.finish = lambda: signal.raise_signal(number)
+    monkeypatch.setattr(os, "_exit", MagicMock(side_effect=Ended))
+    with pytest.raises(Ended):
+        asyncio.run(node.run(MagicMock()))
+
+
+def test_a_failed_node_ends_at_once_although_it_cannot_start_again(
+    node: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An upgrade may have removed its interpreter. An orderly exit would wait for the node's threads."""
+    node.driver.start.side_effect = EngineDamaged("its data are damaged")
+    monkeypatch.setattr(process, "start_again", MagicMock(side_effect=FileNotFoundError))
+    monkeypatch.setattr(os, "_exit", MagicMock(side_effect=Ended))
+    with pytest.raises(Ended):
+        asyncio.run(node.run(MagicMock()))
 
 
 def test_the_file_of_a_killed_node_is_gone_before_the_next_run_reads_its_log(
