@@ -29,6 +29,7 @@ from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.banner import url_host
 from quoit.cli.config import ServeConfig, parse_peer, typed
 from quoit.cli.credentials import known
+from quoit.cli.join import check_new
 from quoit.cli.listening import PORTS, Unusable, known_cluster
 from quoit.cluster.state import REMOVED
 from quoit.node.config import PeerAddress
@@ -74,12 +75,7 @@ def placed(values: dict[str, Any]) -> dict[str, Any]:
                     "is not in that list"
                 )
             return own | {"node_id": entry.id, "join": ""}
-        if (directory / "node.json").exists():
-            # Joining would remove the node whose data these are.
-            raise BadRequest(
-                f"{directory} has the data of a node, but no nodes.json; nothing was changed; copy "
-                "nodes.json.copy to that name, or empty the directory to join under a new number"
-            )
+        check_new(directory)  # Joining would remove the node whose data these are.
         others = [_admin_of(one) for one in founders if one is not entry]
         return own | {"peers": [], "join": _first_ready([config.join] if config.join else others)}
     if view.own in view.founders:

@@ -32,7 +32,7 @@ from quoit.storage.peer_marks import read_peer_marks, write_peer_marks
 from quoit.storage.small_file import read_file, replace_file
 from quoit.wire.handshake import join_proof
 
-__all__ = ["find_others", "is_shut_out", "joined", "say_if_spare", "spare_text"]
+__all__ = ["check_new", "find_others", "is_shut_out", "joined", "say_if_spare", "spare_text"]
 
 _PATIENCE_S = 15.0
 _RETRY_S = 0.3
@@ -57,6 +57,8 @@ def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
     if view is None:
         if not config.join:
             return msgspec.structs.replace(config, node_id=config.node_id or 1)
+        if not config.node_id:
+            check_new(Path(config.data_dir))
         view, name = _ask_for_number(config)
         config = msgspec.structs.replace(config, node_id=view.own, name=name)
     elif not config.node_id:
@@ -73,6 +75,16 @@ def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
     if config.cluster_id not in (ServeConfig().cluster_id, view.cluster_id):
         raise BadRequest(f"the cluster is {view.cluster_id!r}, not {config.cluster_id!r}")
     return _with_timing(_with_cluster_settings(config, view), view, own)
+
+
+def check_new(directory: Path) -> None:
+    """Raise BadRequest if this directory without nodes.json belongs to a node, and so cannot take a new
+    number."""
+    if (directory / "node.json").exists():
+        raise BadRequest(
+            f"{directory} has the data of a node, but no nodes.json; nothing was changed; copy "
+            "nodes.json.copy to that name, or empty the directory to join under a new number"
+        )
 
 
 def _with_timing(config: ServeConfig, view: ClusterView, own: dict[str, Any]) -> ServeConfig:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quoit.cli import process, serve
+from quoit.cli import join, process, serve
 from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
 from quoit.node.config import NodeConfig, PeerAddress
@@ -101,3 +101,20 @@ def test_a_cluster_without_a_secret_warns_when_it_is_opened_to_other_machines(
     monkeypatch.setenv("QUOIT_SECRET", "s" * 16)
     start("--password", "p", "--listen", "0.0.0.0")
     assert not capsys.readouterr().err
+
+
+def test_a_node_that_has_lost_its_list_of_nodes_does_not_join_under_a_new_number(
+    start: Start,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """It could not start with that number, and the new list would replace the copy of the old one."""
+    create(tmp_path, JOINED)
+    (tmp_path / "node.json").touch()
+    (tmp_path / "nodes.json").unlink()
+    monkeypatch.setattr(join, "ask", lambda *_: pytest.fail("the cluster was asked"))
+    assert dispatch(["serve", "--data-dir", str(tmp_path), "--join", "127.0.0.1:7400"]) == 2
+    assert "nodes.json.copy" in capsys.readouterr().err
+    (tmp_path / "nodes.json.copy").rename(tmp_path / "nodes.json")
+    assert start("--join", "127.0.0.1:7400").node_id == JOINED
