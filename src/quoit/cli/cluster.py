@@ -386,7 +386,8 @@ class LocalCluster:
         if node.get("joins"):
             running = [one for one in self.members if self.running(one) and one is not node]
             if running:
-                return [*words, "--join", running[0]["admin"]]
+                asked = next(filter(self.status, running), running[0])
+                return [*words, "--join", asked["admin"]]
             if not self._has_joined(node):
                 # Without --join, the node would create a cluster of its own.
                 raise BadRequest(

@@ -26,6 +26,8 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import write_record
 
 SLEEPER = "import signal, sys, time; signal.signal(signal.SIGTERM, {}); time.sleep(600)"
+COMMAND = LocalCluster.command
+"""The real one, which `sleepers` replaces."""
 
 
 @pytest.fixture
@@ -386,6 +388,15 @@ def test_a_node_joins_only_a_cluster_that_runs(
     assert f"quoit local start --dir {cluster.directory}" in capsys.readouterr().err
     cluster.reload()
     assert [node["name"] for node in cluster.nodes] == ["n1", "n2", "n3"]
+
+
+def test_a_new_node_joins_at_one_that_answers(
+    answering: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first node may be paused, or still be starting."""
+    answering.start()
+    silence(monkeypatch, answering, 1)
+    assert COMMAND(answering, answering.add())[-2:] == ["--join", answering.nodes[1]["admin"]]
 
 
 def test_a_paused_node_is_shown_as_such_and_not_waited_for(
