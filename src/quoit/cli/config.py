@@ -187,7 +187,8 @@ def _read(path: str, *, marked: bool = False) -> str:
 
 
 def _fill_from_own_entry(values: dict[str, Any]) -> None:
-    for text in values.get("peers") or []:
+    peers = values.get("peers")
+    for text in peers if isinstance(peers, list | tuple) else ():  # `typed` reports other types.
         peer = parse_peer(str(text))
         if str(peer.id) == str(values.get("node_id", 1)):
             values.setdefault("peer_port", peer.peer_port)

@@ -311,3 +311,10 @@ def test_settings_may_begin_with_a_byte_order_mark(encoding: str, tmp_path: Path
     path.write_bytes('data_dir = "Größe"\r\nshards = 2\r'.encode(encoding))
     config = load({}, {}, str(path))
     assert (config.data_dir, config.shards) == ("Größe", 2)
+
+
+@pytest.mark.parametrize("value", ["3", '"1=127.0.0.1:7401"'])
+def test_peers_that_are_no_list_are_an_invalid_setting(value: str, tmp_path: Path) -> None:
+    (tmp_path / "quoit.toml").write_text(f"peers = {value}")
+    with pytest.raises(BadRequest, match=r"a setting is invalid: .*peers"):
+        load({}, {}, str(tmp_path / "quoit.toml"))
