@@ -91,7 +91,9 @@ def ask_cluster(
         except PermissionError as error:
             fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
         except (OSError, ValueError) as error:
-            if at != admin and body is None and time.monotonic() < deadline:
+            # A node names a leader that has died until the next one is elected.
+            may_repeat = body is None or isinstance(error, ConnectionRefusedError)
+            if at != admin and may_repeat and time.monotonic() < deadline:
                 at = admin
                 time.sleep(_RETRY_S)
                 continue

@@ -287,3 +287,13 @@ def test_a_job_is_followed_before_the_asked_node_has_heard_of_it(
         assert quoit(served, "ring", "apply", "--no-wait") == 0
     assert quoit(served, *command.split()) == 0
     assert quoit(served, "job", "wait", "99") == 4
+
+
+@pytest.mark.slow
+def test_a_change_waits_for_the_next_leader_if_the_named_one_has_just_died(served: Served) -> None:
+    leader = served.leader(META_SHARD)
+    served._in_thread(served.runners.pop(leader).cleanup())
+    with served.lock:
+        served.cluster.stop(leader)
+    other = next(one for one in (1, 2, 3) if one != leader)
+    assert quoit(served, "ring", "apply", "--no-wait", node=other) == 0
