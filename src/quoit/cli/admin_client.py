@@ -20,7 +20,8 @@ from quoit.cli.password import HOW_TO_GIVE, password_from_environment, user_from
 from quoit.gateways.admin.keys import KEY_HEADER
 
 __all__ = [
-    "AdminError", "ask", "download", "fetch_authorities", "fetch_status", "is_here", "look_here",
+    "AdminError", "Unanswered", "ask", "download", "fetch_authorities", "fetch_status", "is_here",
+    "look_here",
 ]  # fmt: skip
 
 _ASKS_FOR_MORE = (HTTPStatus.UNAUTHORIZED, HTTPStatus.UPGRADE_REQUIRED)
@@ -39,6 +40,10 @@ class AdminError(Exception):
         self.status = status
         self.code = str(error.get("code", ""))
         self.more = error
+
+
+class Unanswered(OSError):
+    """A POST was sent but got no response, so the node may have carried it out."""
 
 
 def ask(admin: str, path: str, body: Any = None, timeout_s: float = 2.0) -> Any:
@@ -175,7 +180,10 @@ def _exchange(
     if body is not None:
         payload = json.dumps(body)
         headers["Content-Type"] = "application/json"
+    may_be_applied = False
     try:
+        connection.connect()
+        may_be_applied = body is not None
         connection.request("GET" if body is None else "POST", path, payload, headers)
         response = connection.getresponse()
         return response.status, response.read()
@@ -183,7 +191,11 @@ def _exchange(
         raise PermissionError(
             f"the certificate of {admin} is not trusted ({error.verify_message}); {HOW_TO_TRUST}"
         ) from None
-    except http.client.HTTPException as error:
+    except (OSError, http.client.HTTPException) as error:
+        if may_be_applied:
+            raise Unanswered(str(error)) from error
+        if not isinstance(error, http.client.HTTPException):
+            raise
         raise OSError(f"{admin} does not speak the admin API: {error!r}") from error
     finally:
         connection.close()

@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from quoit.cli.admin_client import AdminError, ask, download
+from quoit.cli.admin_client import AdminError, Unanswered, ask, download
 from quoit.cli.credentials import known
 from quoit.cli.password import without_password
 from quoit.cli.shared import (
@@ -90,6 +90,10 @@ def ask_cluster(
                 time.sleep(_RETRY_S)
         except PermissionError as error:
             fail(AUTH, "UNAUTHENTICATED", str(error), as_json=as_json)
+        except Unanswered as error:
+            fail(CONNECT, "MAYBE_APPLIED", f"{at} has not answered: {error}",
+                 "the change may have been applied; check before you repeat it",
+                 as_json=as_json)  # fmt: skip
         except (OSError, ValueError) as error:
             # A node names a leader that has died until the next one is elected.
             may_repeat = body is None or isinstance(error, ConnectionRefusedError)

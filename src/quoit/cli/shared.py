@@ -95,7 +95,8 @@ def fail(code: int, kind: str, message: str, hint: str = "", *, as_json: bool = 
 
 def _print_error(code: int, kind: str, message: str, hint: str, as_json: bool) -> None:
     if as_json:
-        error = {"code": kind, "message": message, "hint": hint, "retryable": code in _RETRYABLE}
+        retryable = code in _RETRYABLE and kind != "MAYBE_APPLIED"
+        error = {"code": kind, "message": message, "hint": hint, "retryable": retryable}
         print(json.dumps({"error": error}), file=sys.stderr)
         return
     print(f"quoit: {message}", file=sys.stderr)

@@ -1,5 +1,6 @@
 """Commands that follow a job: to its end, to its failure, and when the node that was asked goes away."""
 
+import http.client
 import json
 from collections.abc import Callable, Iterator
 from unittest.mock import Mock
@@ -297,3 +298,33 @@ def test_a_change_waits_for_the_next_leader_if_the_named_one_has_just_died(serve
         served.cluster.stop(leader)
     other = next(one for one in (1, 2, 3) if one != leader)
     assert quoit(served, "ring", "apply", "--no-wait", node=other) == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("loss", [TimeoutError(), http.client.RemoteDisconnected()])
+def test_a_change_whose_answer_is_lost_is_not_called_retryable(
+    loss: Exception,
+    served: Served,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """A program that repeated this command would undo another job."""
+    assert quoit(served, "ring", "apply", "--json") == 0
+    receive = http.client.HTTPConnection.getresponse
+
+    def lose(connection: http.client.HTTPConnection) -> http.client.HTTPResponse:
+        response = receive(connection)
+        if response.status == 202:
+            response.close()
+            raise loss
+        return response
+
+    monkeypatch.setattr(http.client.HTTPConnection, "getresponse", lose)
+    assert quoit(served, "ring", "revert", "--json") == 3
+    assert len(ask(served.admins[1], "/v1/jobs")) == 2
+    error = json.loads(capsys.readouterr().err)["error"]
+    assert (error["code"], error["retryable"]) == ("MAYBE_APPLIED", False)
+
+    monkeypatch.setattr(http.client.HTTPConnection, "connect", Mock(side_effect=TimeoutError))
+    assert quoit(served, "ring", "revert", "--json") == 3
+    assert json.loads(capsys.readouterr().err)["error"]["retryable"]
