@@ -127,12 +127,19 @@ def cancel(job: Number = 0, admin: Admin = DEFAULT, json: AsJson = False) -> Non
 
 
 def _job(admin: str, number: int, as_json: bool) -> dict[str, Any]:
-    if not number:
-        jobs = ask_cluster(admin, "/v1/jobs", as_json=as_json)
-        if not jobs:
-            fail(NOT_FOUND, "NO_SUCH_JOB", "there has been no job yet", as_json=as_json)
-        number = jobs[-1]["id"]
-    return _live(admin, number, as_json, [])
+    if number:
+        return _live(admin, number, as_json, [])
+    job: dict[str, Any] | None = ask_cluster(admin, "/v1/jobs", as_json=as_json, by=_newest)
+    if job is None:
+        fail(NOT_FOUND, "NO_SUCH_JOB", "there has been no job yet", as_json=as_json)
+    return job
+
+
+def _newest(admin: str, path: str, body: Any, timeout_s: float) -> Any:
+    """The last job of the list at `path`, or None. A node that does not lead redirects the second request,
+    so both are repeated at the leader, which may know a newer job."""
+    jobs = ask(admin, path, body, timeout_s)
+    return ask(admin, f"{path}/{jobs[-1]['id']}?live", body, timeout_s) if jobs else None
 
 
 def _live(admin: str, number: int, as_json: bool, others: list[str]) -> dict[str, Any]:

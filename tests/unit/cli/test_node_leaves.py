@@ -328,3 +328,18 @@ def test_a_change_whose_answer_is_lost_is_not_called_retryable(
     monkeypatch.setattr(http.client.HTTPConnection, "connect", Mock(side_effect=TimeoutError))
     assert quoit(served, "ring", "revert", "--json") == 3
     assert json.loads(capsys.readouterr().err)["error"]["retryable"]
+
+
+@pytest.mark.slow
+def test_the_newest_job_is_cancelled_before_the_asked_node_has_heard_of_it(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert quoit(served, "ring", "apply") == 0
+    monkeypatch.setattr("quoit.cluster.record._LARGE_BYTES", 0)
+    served.sleep(2)
+    with served.lock:
+        served.cluster.stop(5)
+    assert quoit(served, "settings", "dead_after_s", "123") == 0
+    assert quoit(served, "ring", "revert", "--no-wait") == 0
+    assert quoit(served, "job", "cancel") == 0
+    assert [job["state"] for job in ask(served.admins[1], "/v1/jobs")] == ["done", "cancelled"]
