@@ -57,11 +57,25 @@ class SqlShell(Shell):
         line: str | None = super().get_line(prompt)  # type: ignore[no-untyped-call]
         if self.interactive:
             return line
+        if line is not None and prompt == self.moreprompt != self.prompt:
+            return self._up_to_an_end(line)
         if line is not None:
             return line.removeprefix("\ufeff") if self.input_line_number == 1 else line
         # If a semicolon does not complete the statement, the next call ends it with an error.
         self._ends = prompt == self.moreprompt and not self._ends
         return ";" if self._ends else None
+
+    def _up_to_an_end(self, line: str) -> str:
+        """`line` and the next ones, up to one that may complete the statement. apsw scans the whole statement
+        after each call of `get_line`, which would take minutes for an INSERT with a line for each row."""
+        lines = [line]
+        while ";" not in lines[-1] and "*/" not in lines[-1]:
+            more = super().get_line()  # type: ignore[no-untyped-call]
+            if more is None:
+                self.input_line_number -= 1  # The next call counts the end again.
+                break
+            lines.append(more)
+        return "\n".join(lines)
 
     def __dir__(self) -> list[str]:
         # `.help` and completion find the commands here.

@@ -294,3 +294,18 @@ def test_a_script_that_quits_without_a_commit_has_failed(sql, capsys, monkeypatc
     assert sql("shop") == sql("shop", "begin", "create table t(x)", ".exit") == 1
     assert capsys.readouterr().err.count("rolled back") == 2
     assert (sql("shop", ".quit", "select nothing_"), sql("shop", ".exit 9")) == (0, 9)
+
+
+def test_a_statement_of_many_lines_is_not_scanned_once_for_each(sql, capsys, monkeypatch):
+    apsw = pytest.importorskip("apsw")
+    scanned, incomplete = [], apsw.incomplete
+    monkeypatch.setattr(apsw, "incomplete", lambda text: scanned.append(text) or incomplete(text))
+    rows = "(1),\n" * 500
+    script = (
+        f"create table t(x);\ninsert into t values\n{rows}('a\n\n;\nb'); /* c\nd\n*/\n.print done\n"
+        "select count(*),\nmax(x)\nfrom t"
+    )
+    monkeypatch.setattr("sys.stdin", io.StringIO(script))
+    assert sql("shop") == 0
+    assert capsys.readouterr().out == "done\n501|a\n\n;\nb\n"
+    assert len(scanned) < 20
