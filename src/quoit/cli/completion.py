@@ -5,11 +5,19 @@ import sys
 __all__ = ["main"]
 
 _SUB = {
-    "local": "start status stop kill restart pause resume",
+    "local": "start add status stop kill restart pause resume",
     "node": "ls info drain recommission decommission remove set token",
     "ring": "show plan apply revert",
     "job": "ls show wait cancel",
+    "shard": "ls info leader add-replica remove-replica move split merge",
+    "user": "ls add set password rm",
+    "cert": "ca client",
+    "audit": "show verify",
+    "key": "rotate status",
     "kv": "get put del scan",
+    "sql": "shell import export",
+    "backup": "create ls verify restore",
+    "contract": "ls test",
     "sim": "run shrink",
     "completion": "bash zsh fish",
 }
@@ -29,6 +37,7 @@ def main(argv: list[str]) -> int:
         print(
             f"{head}_quoit() {{\n  local word=${{COMP_WORDS[COMP_CWORD]}}\n"
             f'  if [ "$COMP_CWORD" = 1 ]; then COMPREPLY=($(compgen -W "{words}" -- "$word")); return; fi\n'
+            f'  if [ "$COMP_CWORD" != 2 ]; then COMPREPLY=(); return; fi\n'
             f"  case ${{COMP_WORDS[1]}} in\n{cases}\n  esac\n}}\ncomplete -o default -F _quoit quoit"
         )
         return 0

@@ -2,11 +2,14 @@
 
 import json
 import os
+import re
 import subprocess
 import sys
 import types
+from importlib import import_module
 
 import pytest
+import typer
 
 from quoit import __version__
 from quoit.cli import main
@@ -132,6 +135,15 @@ def test_completion_names_every_command(shell: str, capsys: pytest.CaptureFixtur
         )
         done = subprocess.run(["bash", "-c", probe], capture_output=True, text=True, check=True)
         assert done.stdout.split() == ["get", "serve"]
+
+
+def test_completion_names_every_subcommand(capsys: pytest.CaptureFixture[str]) -> None:
+    assert completion(["fish"]) == 0
+    offered = dict(re.findall(r"subcommand_from (\w+)' -a '(.*)'", capsys.readouterr().out))
+    for name, (module, _) in main.COMMANDS.items():
+        if module and (app := getattr(import_module(module), "app", None)):
+            commands = getattr(typer.main.get_command(app), "commands", {})
+            assert sorted(offered.get(name, "").split()) == sorted(commands), name
 
 
 def test_closed_streams_are_opened_before_the_node_opens_its_files() -> None:
