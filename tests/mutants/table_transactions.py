@@ -331,4 +331,14 @@ TRANSACTION_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_spanning_far.py::test_a_blocking_pop_that_is_unblocked_while_it_locks_takes_nothing",
     ),
+    Mutant(
+        id="xSP8",
+        what="a repetition is told that it changed nothing while its original can still be decided",
+        module=_COORDINATOR,
+        function="Coordinator._lock_next",
+        old="is_early=True",
+        new="is_early=False",
+        checks="test",
+        test="tests/unit/node/test_spanning_far.py::test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something",
+    ),
 ]

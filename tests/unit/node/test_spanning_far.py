@@ -4,8 +4,9 @@ import msgspec
 import pytest
 
 from quoit.node.numbering import Claim, Counted
+from quoit.node.services.participant import Vote
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import another_leaders_shard
+from tests.unit.node.held_letters import HeldLetters, another_leaders_shard
 from tests.unit.node.test_spanning import NIL, OK, key_in, settled
 
 
@@ -142,4 +143,27 @@ def test_an_intent_that_is_stored_after_the_abort_ends_at_once():
     cluster.held = set()
     cluster.pass_ms(100)
     assert client.replies.get(ticket) == OK
+    assert settled(cluster)
+
+
+def test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something():
+    """The client has left its pop and written something else. That write is in flight when the node sends the
+    pop again, and the original is decided on top of it. The node must learn what goes back."""
+    cluster, keys = far_cluster(3)
+    client = forwarding_client(cluster)
+    reader = Client(cluster, client.number)
+    reader.ask("RPUSH", keys[0], "job")
+    votes = HeldLetters(cluster, Vote)
+    client.ask("BLPOP", keys[0], keys[another_leaders_shard(cluster)], "0")
+    client.node.commands.close_session(client.session)
+    cluster.held = set(cluster.nodes)
+    reconnected = Client(cluster, client.number)
+    reconnected.session.numbering = Counted(Claim(b"far away", 2), 1)
+    reconnected.ask("SET", key_in(cluster, 0, "other"), "1")
+    client.node.commands.forwarder.lost(cluster.leader())
+    cluster.run()
+    votes.release()
+    cluster.held = set()
+    cluster.pass_ms(500)
+    assert reader.ask("LLEN", keys[0]) == b":1\r\n"
     assert settled(cluster)
