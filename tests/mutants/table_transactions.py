@@ -336,8 +336,9 @@ TRANSACTION_MUTANTS = [
         what="a repetition is told that it changed nothing while its original can still be decided",
         module=_COORDINATOR,
         function="Coordinator._lock_next",
-        old="is_early=True",
-        new="is_early=False",
+        old="shard, part = list(running.parts.items())[running.locked]",
+        new="if self._answer_repeated(name, running): return\n"
+        "        shard, part = list(running.parts.items())[running.locked]",
         checks="test",
         test="tests/unit/node/test_spanning_far.py::test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something",
     ),

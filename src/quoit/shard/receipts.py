@@ -206,11 +206,6 @@ class Receipts:
                 return OVERTAKEN, -1
         return None
 
-    def has(self, once: Once, below: list[Kept]) -> bool:
-        """Whether this command has a receipt. See `answer` for `below`."""
-        receipt, _ = self._latest(self._prefix + once.place, below)
-        return receipt is not None and _number(receipt) == once.number
-
     def amended(self, once: Once, reply: bytes, below: list[Kept], now_ms: int) -> Kept:
         """The receipt with its new holders, if they change because `answer` has given this reply."""
         key = self._prefix + once.place

@@ -72,23 +72,6 @@ def test_a_transaction_that_cannot_get_its_locks_in_time_changes_nothing(is_forw
     assert values == {NIL}
 
 
-@pytest.mark.parametrize("is_committed", [False, True])
-def test_a_repetition_is_answered_from_the_receipt_without_locking_all_shards(is_committed):
-    """The links have become so slow that it would never get all locks once more."""
-    cluster, keys = far_cluster(10)
-    client = forwarding_client(cluster)
-    home = cluster.nodes[cluster.leader()].replicas[0]
-    ticket = client.send("MSET", *(word for key in keys for word in (key, "1")))
-    pass_slowly(cluster, 30, 4_000, lambda: commits(cluster) if is_committed else home.inflight)
-    # The reply is lost with the connection.
-    client.node.commands.forwarder.lost(cluster.leader())
-    pass_slowly(cluster, 150, 4_000, lambda: ticket in client.replies)
-    assert client.replies[ticket] == OK
-    assert commits(cluster) == 1
-    cluster.release()
-    assert settled(cluster)
-
-
 @pytest.mark.parametrize(("delay_ms", "seconds"), [(80, "0.3"), (40, "0.1")])
 def test_a_blocking_pop_gets_what_is_there_although_the_locks_outlast_its_time(delay_ms, seconds):
     cluster, keys = far_cluster(4)
