@@ -338,7 +338,7 @@ TRANSACTION_MUTANTS = [
         function="Coordinator._lock_next",
         old="shard, part = list(running.parts.items())[running.locked]",
         new="if self._answer_repeated(name, running): return\n"
-        "        shard, part = list(running.parts.items())[running.locked]",
+        "    shard, part = list(running.parts.items())[running.locked]",
         checks="test",
         test="tests/unit/node/test_spanning_far.py::test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something",
     ),
