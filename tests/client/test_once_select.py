@@ -130,9 +130,39 @@ def test_a_select_may_be_one_string(worker: Worker) -> None:
     assert worker.count() == 2
 
 
-def test_the_key_belongs_to_the_database_that_the_client_has_selected() -> None:
-    cluster = SimulatedCluster(nodes=1)
+@pytest.mark.parametrize("is_queued", [False, True])
+def test_the_key_belongs_to_the_database_that_the_client_has_selected(
+    worker: Worker, is_queued: bool
+) -> None:
     for is_first in (True, False):
-        db = cluster.client()
-        db.select(1)
-        assert quoit.once(db, 1, lambda tx: tx.select(2).incr("count").select(1)) is is_first
+        worker.result(worker.db.select(1))
+        if is_queued:
+            done = quoit.once(worker.db, 1, lambda tx: tx.select(2).incr("count").select(1))
+            assert worker.result(done) is is_first
+        else:
+            assert worker.deliver(1, lambda tx: tx.select(2)) is is_first
+    assert worker.count(2) == 1
+
+
+@pytest.mark.parametrize("last", [1, 2])
+def test_a_task_that_fails_keeps_the_database_that_the_client_has_selected(
+    worker: Worker, last: int
+) -> None:
+    def fail(tx: Any) -> None:
+        raise KeyError
+
+    worker.result(worker.db.select(1))
+    assert worker.deliver(1)
+    with pytest.raises(KeyError):
+        worker.deliver(2, lambda tx: tx.select(2), lambda tx: tx.select(last), fail)
+    assert not worker.deliver(1)
+
+
+def test_a_task_may_select_without_the_right_to_client_info(worker: Worker) -> None:
+    def refuse(reply: Any) -> None:
+        raise redis.exceptions.NoPermissionError
+
+    worker.db.set_response_callback("CLIENT", refuse)
+    assert worker.deliver(1, select)
+    assert not worker.deliver(1, select)
+    assert worker.count() == 1

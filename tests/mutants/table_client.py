@@ -351,6 +351,17 @@ CLIENT_MUTANTS = [
         "test_a_task_begins_again_if_it_has_missed_the_loss_of_its_connection",
     ),
     Mutant(
+        id="xMO1",
+        what="a task's key is set outside the database that its client has selected",
+        module="quoit.client.once",
+        function="commit_if",
+        old="reads.find_db(tx.command_stack)",
+        new="pass",
+        checks="test",
+        test="tests/client/test_once_select.py::"
+        "test_the_key_belongs_to_the_database_that_the_client_has_selected",
+    ),
+    Mutant(
         id="xA32",
         what="a commit overtakes that of an earlier change",
         module="quoit.client.changes",

@@ -3,8 +3,9 @@ the task's id, in one MULTI that watches this key."""
 
 import asyncio
 import inspect
+import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Any, NoReturn, overload
 
 import redis
@@ -93,6 +94,7 @@ def commit_if(
                     if not _equals(tx.immediate_execute_command("GET", key, keys=[key]), old):
                         return False
                 _begin(tx)
+                reads.find_db(tx.command_stack)
                 reads.select_again()
                 tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError:
@@ -132,6 +134,7 @@ async def commit_if_async(
                     if not _equals(await tx.immediate_execute_command("GET", key), old):
                         return False
                 _begin(tx)
+                await turns.find_db_async(tx.command_stack)
                 turns.select_again()
                 turns.queue_key(key, new, keep_s)
                 await tx.execute()
@@ -146,7 +149,8 @@ class _Reads:
     has_lost_watch  whether the connection broke during one of them. redis-py then forgets the watched keys
                     and the queued writes. `writes` may have caught the error, or never have awaited it
     _db             the database of the task's key. Outside of `writes`, the connection is in no other one
-    _selected       the database that the latest of these commands has selected, or None
+    _has_asked      whether the server was asked for that. Until then, `_db` is where the connection opens
+    _selected       the other database that the latest of these commands has selected, or None
     """
 
     def __init__(self, tx: Any) -> None:
@@ -156,11 +160,24 @@ class _Reads:
         self._connection = getattr(tx.connection, "_conn", tx.connection)
         self._db = self._connection.db or 0
         self._selected: Any = None
-        self._has_watched = self.has_lost_watch = False
+        self._has_asked = self._has_watched = self.has_lost_watch = False
 
     def run(self, *args: Any, **options: Any) -> Any:
         with self._observing(args):
+            self.find_db([(args, options)])
             return self._run(*args, **options)
+
+    def find_db(self, commands: list[Any]) -> None:
+        """Ask for the connection's database if `commands` are the first that may leave it. The program may
+        have selected one, which not all kinds of connections notice."""
+        if not self._has_asked and _has_select(commands):
+            with suppress(redis.ResponseError):  # The user may lack the right.
+                self._note_db(self._run("CLIENT", "INFO"))
+            self._has_asked = True
+
+    def _note_db(self, info: object) -> None:
+        if found := re.search(r" db=(\d+)", repr(info)):
+            self._db = int(found[1])
 
     def may_have_unwatched(self) -> bool:
         """Whether `writes` may have ended the watch of the key, with `tx.unwatch()` or `tx.reset()`. A later
@@ -189,25 +206,25 @@ class _Reads:
         queued = self._tx.command_stack
         if self._selected is not None:
             queued.insert(0, (("SELECT", self._selected), {}))
-        if any(_words(args)[0] == "SELECT" for args, _ in queued):
+        if _has_select(queued):
             self._tx.pipeline_execute_command("SELECT", self._db)
 
     @contextmanager
     def _observing(self, args: tuple[Any, ...]) -> Iterator[None]:
         name, *rest = _words(args)
         self._has_watched |= name == "WATCH"
-        was_watching = self._tx.watching
+        was_watching, opens_in = self._tx.watching, self._connection.db
         try:
             yield
             if name == "SELECT":
-                self._selected = rest[0]
+                self._selected = None if upper(rest[0]) == str(self._db) else rest[0]
         except BaseException:
             self.has_lost_watch |= was_watching and not self._tx.watching
             raise
         finally:
             if name == "SELECT":
                 # If the connection breaks, the pool gets it back at once, and opens it in this database.
-                self._connection.db = self._db
+                self._connection.db = opens_in
 
 
 class _Turns(_Reads):
@@ -236,9 +253,17 @@ class _Turns(_Reads):
             self._reader = asyncio.current_task()
             try:
                 with self._observing(args):
+                    await self.find_db_async([(args, options)])
                     return await self._run(*args, **options)
             finally:
                 self._reader = None
+
+    async def find_db_async(self, commands: list[Any]) -> None:
+        """Like `find_db`."""
+        if not self._has_asked and _has_select(commands):
+            with suppress(redis.ResponseError):
+                self._note_db(await self._run("CLIENT", "INFO"))
+            self._has_asked = True
 
     @asynccontextmanager
     async def selecting_async(self) -> AsyncIterator[None]:
@@ -281,6 +306,11 @@ class _Turns(_Reads):
 def _words(args: tuple[Any, ...]) -> list[Any]:
     """The words of a command, with its name in capitals. redis-py accepts "SELECT 1" as a name."""
     return [*upper(args[0]).split(" "), *args[1:]]
+
+
+def _has_select(commands: list[Any]) -> bool:
+    """Whether there is a SELECT among `commands`, which are pairs of words and options."""
+    return any(_words(args)[0] == "SELECT" for args, _ in commands)
 
 
 def _refuse_late(*args: Any, **options: Any) -> NoReturn:
