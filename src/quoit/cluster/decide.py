@@ -545,7 +545,9 @@ def _relieve_hot_leader(state: ClusterState, seen: Observed, out: Decision) -> N
     calm = {
         node
         for node in live & seen.connected
-        if (load := seen.loads.get(node)) is not None and 2 * load.worst_us < limit
+        if (load := seen.loads.get(node)) is not None
+        and 2 * load.worst_us < limit
+        and not load.is_full
     }
     for hot, since in sorted(seen.hot_us.items(), key=lambda pair: -pair[1]):
         if since < HOT_US:

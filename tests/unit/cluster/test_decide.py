@@ -427,6 +427,18 @@ def test_hot_nodes_give_one_leadership_to_a_node_that_is_well():
         assert decide(state, less).change is None
 
 
+def test_a_hot_node_is_not_relieved_by_one_whose_disk_is_full():
+    """A full node leads nothing, so it looks like the best choice. But it takes no leadership."""
+    state = record(nodes=3)
+    state = after(state, decide(state, look(state)).change)
+    hot, *others = state.shards[0].replicas
+    for full, well in (others, reversed(others)):
+        loads = {hot: Load(900_000), full: Load(is_full=True), well: Load()}
+        seen = look(state, loads=loads, hot_us={hot: 11_000_000}, may_cool=True)
+        moved = after(state, decide(state, seen_as(seen, 0, ops=50.0)).change)
+        assert moved.shards[0].replicas[0] == well
+
+
 def test_a_job_can_be_gone_back_on():
     state, seen = begun()
     done = after(state, EndJob(1, "done"))
