@@ -231,11 +231,12 @@ def _remove_learner(state: ClusterState, seen: Observed, out: Decision) -> bool:
     """Remove a learner that an interrupted operation has left behind. False if there is none."""
     for shard in state.shards:
         report = seen.shards.get(shard.id)
-        for node in report.members.learners if report is not None else ():
-            if report is not None and not _is_blocked(shard.id, report, seen, out):
-                request = OperationRequest("remove-replica", shard.id, node, 0, report.index)
-                out.requests.append(request)
-                return True
+        if report is None or shard.id in seen.silent or not report.members.learners:
+            continue
+        if not _is_blocked(shard.id, report, seen, out):
+            node = report.members.learners[0]
+            out.requests.append(OperationRequest("remove-replica", shard.id, node, 0, report.index))
+            return True
     return False
 
 

@@ -439,6 +439,16 @@ def test_a_hot_node_is_not_relieved_by_one_whose_disk_is_full():
         assert moved.shards[0].replicas[0] == well
 
 
+def test_the_learner_of_a_shard_without_a_leader_holds_up_no_other_shard():
+    state = record(nodes=4, split_bytes=10)
+    state = replace(state, placed_for=fingerprint(state))
+    seen = look(state, silent=frozenset({0}))
+    seen = seen_as(seen, 0, members=Members(state.shards[0].replicas, (4,)))
+    assert decide(state, seen_as(seen, 1, bytes=1000)).change.change == BeginSplit(1)
+    seen = seen_as(seen, 1, members=Members(state.shards[1].replicas, (4,)))
+    assert decide(state, seen).requests == [OperationRequest("remove-replica", 1, 4, 0, 7)]
+
+
 def test_a_job_can_be_gone_back_on():
     state, seen = begun()
     done = after(state, EndJob(1, "done"))
