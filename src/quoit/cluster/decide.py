@@ -358,7 +358,11 @@ def _supersede(state: ClusterState, seen: Observed, job: Job, out: Decision) -> 
     if shards:
         out.why.append(f"superseded; waiting for the operation on shard {min(shards)}")
         return
-    reason = f"{_SUPERSEDED}: the nodes or shards have changed, so a new plan will be made"
+    reason = f"{_SUPERSEDED}: the nodes or shards have changed"
+    if _is_due(state, seen):
+        reason += ", so a new plan will be made"
+    else:
+        reason += "; for a new plan, run: quoit ring apply"
     out.propose(state, cancel_job(state, seen, job.id, reason))
 
 

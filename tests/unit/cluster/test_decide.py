@@ -449,6 +449,17 @@ def test_the_learner_of_a_shard_without_a_leader_holds_up_no_other_shard():
     assert decide(state, seen).requests == [OperationRequest("remove-replica", 1, 4, 0, 7)]
 
 
+@pytest.mark.parametrize("rebalance", [True, False])
+@pytest.mark.parametrize("news", [SetNode(4, weight=2.0), SetState(3, "decommissioning")])
+def test_a_superseded_job_promises_a_new_plan_only_if_one_will_be_made(rebalance, news):
+    state, seen = begun(record(rebalance=rebalance))
+    state = after(state, news)
+    state = after(state, decide(state, seen).change)
+    follows = decide(state, seen).change is not None
+    assert ("a new plan will be made" in state.jobs[-1].reason) == follows
+    assert ("quoit ring apply" in state.jobs[-1].reason) != follows
+
+
 def test_a_job_can_be_gone_back_on():
     state, seen = begun()
     done = after(state, EndJob(1, "done"))
