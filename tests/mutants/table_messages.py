@@ -431,4 +431,14 @@ MESSAGE_MUTANTS = [
         test="tests/unit/gateways/test_caching.py::"
         "test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earlier_one",
     ),
+    Mutant(
+        id="xml1",
+        what="a node knows only the first part of a peer's subscriptions until the next part comes",
+        module="quoit.node.services.channels",
+        function="Channels.received",
+        old="if message.number or not message.counts:",
+        new="if True:",
+        checks="test",
+        test="tests/unit/node/test_channels.py::test_a_message_between_two_parts_of_the_names_arrives",
+    ),
 ]

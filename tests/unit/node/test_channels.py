@@ -286,6 +286,27 @@ def test_many_names_are_told_in_parts(cluster):
     assert not client.missed
 
 
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_message_between_two_parts_of_the_names_arrives(cluster, restarts):
+    names = [b"c%d" % number + b"x" * 60_000 for number in range(40)]
+    client = Subscriber(cluster, 1, *names)
+    cluster.run()
+    cluster.slow = {(1, 2)}
+    if restarts:
+        cluster.stop(2)
+        cluster.start(2)
+    else:
+        cluster.disconnect(1, 2)
+        cluster.connect(1, 2)
+    cluster.run()
+    frames, cluster.waiting = cluster.waiting, []
+    assert len(frames) > 1
+    for _, _, payload in frames:
+        cluster.nodes[2].on_frame(1, payload)
+        count = publish(cluster, 2, names[-1])
+    assert (len(client.got), client.missed, count) == (len(frames), 0, 1)
+
+
 def test_many_subscriptions_at_once_are_confirmed_without_much_work(cluster, monkeypatch):
     """After the death of a node, all of its subscribers come to the others at the same time."""
     looks = 0

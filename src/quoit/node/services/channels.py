@@ -91,6 +91,7 @@ class _Peer:
     """What this node knows of another one.
 
     names  its subscriptions, or None as long as it has not said
+    coming  the first parts of its subscriptions on a new connection. They replace `names` with the last part
     sent   how many messages there were for it
     life, got  its process, and how many messages of that have come; -1 if this is unknown
     heard  the newest of this node's numbers that it has confirmed
@@ -98,10 +99,11 @@ class _Peer:
     lacks  whether the newest message for it was left out, so that it cannot know of the gap yet
     """
 
-    __slots__ = ("got", "heard", "lacks", "late", "life", "names", "sent")
+    __slots__ = ("coming", "got", "heard", "lacks", "late", "life", "names", "sent")
 
     def __init__(self, sent: int) -> None:
         self.names: Names | None = None
+        self.coming: Names | None = None
         self.sent = sent
         self.heard = self.late = self.life = 0
         self.got = -1
@@ -350,10 +352,13 @@ class Channels(Service):
                 ):
                     self._miss()
                 known.life, known.got = message.life, message.sent
-                known.names = Names()
-            if known.names is not None:
+                known.coming = Names()
+            names = known.coming or known.names
+            if names is not None:
                 for name, count in message.counts.items():
-                    known.names.set(name, count)
+                    names.set(name, count)
+                if message.number or not message.counts:  # This is the last part (see `_parts`).
+                    known.names, known.coming = names, None
                 self.links.send(peer, self.number, Heard(message.number))
 
     def _miss(self) -> None:
