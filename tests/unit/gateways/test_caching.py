@@ -166,9 +166,10 @@ def test_the_other_client_hears_of_it_again_if_the_reply_came_later(
     assert listener.taken() == changed(b"a")
 
 
+@pytest.mark.parametrize("earlier", ["INCR", "SUBSCRIBE"])
 @pytest.mark.parametrize("changes", [False, True])
 def test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earlier_one(
-    changes: bool,
+    changes: bool, earlier: str
 ) -> None:
     cluster = Cluster(shards=3)
     host = Host(cluster)
@@ -177,17 +178,18 @@ def test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earli
     key = key_in(cluster, near)
     listener, reader, writer = host.client(), host.client(), host.client()
     listener.run("HELLO", "3")
+    reader.run("HELLO", "3")
     reader.run("CLIENT", "TRACKING", "ON", "REDIRECT", listener.connection.session.id)
     writer.run("SET", key, "old")
     listener.taken()
     cluster.slow = {(1, cluster.leader(far))}
-    assert reader.raw(encode("SET", key_in(cluster, far), "1") + encode("GET", key)) == b""
+    assert reader.raw(encode(earlier, key_in(cluster, far)) + encode("GET", key)) == b""
     if changes:
         writer.run("SET", key, "new")
         assert listener.taken() == changed(key.encode())
     cluster.pass_ms(20)
     cluster.release()
-    assert reader.raw(b"") == b"+OK\r\n$3\r\nold\r\n"
+    assert reader.raw(b"").endswith(b":1\r\n$3\r\nold\r\n")
     cluster.pass_ms(20)
     assert listener.taken() == changed(key.encode()) * changes
 
