@@ -697,3 +697,12 @@ def test_info_answers_in_the_protocol_in_which_it_was_asked() -> None:
     client = Place().client()
     assert client.raw(encode("INFO", "keyspace") + encode("HELLO", 3)).startswith(b"$")
     assert client.raw(encode("INFO", "keyspace") + encode("RESET")).startswith(b"=")
+
+
+def test_reset_turns_no_evict_and_no_touch_off() -> None:
+    client = Place().client()
+    client.run("CLIENT", "NO-EVICT", "ON")
+    client.run("CLIENT", "NO-TOUCH", "ON")
+    assert b" flags=eT " in client.run("CLIENT", "INFO")
+    client.run("RESET")
+    assert b" flags=N " in client.run("CLIENT", "INFO")

@@ -146,6 +146,7 @@ def reset(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
     connection.gateway.monitors.end(connection)
     connection.skip = 0
     connection.client.name = b""
+    connection.no_evict = connection.client.no_touch = False
     connection.session.unwatch()
     session.db = 0
     session.proto = 2
