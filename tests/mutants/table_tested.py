@@ -297,10 +297,21 @@ TESTED_MUTANTS = [
         what="a mended log keeps entries that another leader has replaced in a lost record",
         module="quoit.storage.salvage",
         function="_Salvage._forget_replaceable",
-        old="self.tails[shard].entries.clear()",
+        old="tail.entries.clear()",
         new="pass",
         checks="test",
         test="tests/unit/storage/test_recovery.py"
         "::test_entries_that_another_leader_may_have_replaced_in_a_lost_record_do_not_count",
+    ),
+    Mutant(
+        id="xMST1",
+        what="a mended log keeps replaced entries of a shard that got other voters after the last flush",
+        module="quoit.storage.salvage",
+        function="_Salvage._forget_replaceable",
+        old=" or any(tail.other_voters(self.sole.node))",
+        new="",
+        checks="test",
+        test="tests/unit/storage/test_recovery.py"
+        "::test_a_voter_that_came_after_the_last_flush_may_have_replaced_entries_too",
     ),
 ]

@@ -188,10 +188,14 @@ class _Tail:
             self.entries.append(Entry(self.last + 1, self.later[-1].term, EFFECTS, data))
 
     def has_voters(self, own: NodeId, shared: bool) -> bool:
-        """Whether an entry has given the shard other voters, or none has taken away those that it had."""
+        """Whether the shard has other voters after its entries. `shared` says whether it had any before."""
+        others = self.other_voters(own)
+        return others[-1] if others else shared
+
+    def other_voters(self, own: NodeId) -> list[bool]:
+        """For each change of members among the entries, whether it names voters besides `own`."""
         changes = [entry for entry in self.entries if entry.kind == CONFIG]
-        others = [decode_members(entry.data).voters != (own,) for entry in changes]
-        return (not others or others[-1]) if shared else any(others)
+        return [decode_members(entry.data).voters != (own,) for entry in changes]
 
     def take(self, item: form.Item) -> None:
         """Apply an item."""
@@ -256,8 +260,9 @@ class _Salvage:
         """Records are missing here. In them, another leader may have replaced the entries so far of a shard
         that had other voters. Without these entries, the shard is left to the peers."""
         if self.sole.has_peers:
-            for shard in sorted(self.sole.shared):
-                self.tails[shard].entries.clear()
+            for shard, tail in self.tails.items():
+                if shard in self.sole.shared or any(tail.other_voters(self.sole.node)):
+                    tail.entries.clear()
 
     def _read(self, reader: SegmentReader) -> None:
         offset = 0

@@ -8,7 +8,7 @@ import pytest
 from quoit.base.errors import DataLost
 from quoit.runtime.alone import open_log
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_membership import begin
+from tests.unit.node.test_membership import begin, finish
 
 SEGMENT_BYTES = 32 * 1024
 KEYS = 30
@@ -181,6 +181,30 @@ def test_a_node_that_has_become_the_only_voter_since_its_last_flush_mends_its_lo
     if damage == "after the flush":
         assert cluster.nodes[1].replicas[0].core.damaged
         return
+    assert not cluster.nodes[1].replicas[0].core.damaged
+    cluster.settle()
+    assert Client(cluster, 1).ask("DBSIZE") == b":40\r\n"
+
+
+@pytest.mark.parametrize("has_peers", [True, False])
+def test_a_node_whose_shard_had_another_voter_only_since_its_last_flush_mends_its_log(has_peers):
+    cluster = Cluster(2, founders=(1,))
+    for number in range(20):
+        assert Client(cluster, 1).ask("SET", f"k{number}", "v" * 1_000) == b"+OK\r\n"
+    cluster.engines[1].flush()
+    finish(cluster, begin(cluster, "add-replica", 2))
+    finish(cluster, begin(cluster, "remove-replica", 2))
+    for number in range(20, 40):
+        assert Client(cluster, 1).ask("SET", f"k{number}", "v" * 1_000) == b"+OK\r\n"
+    if not has_peers:
+        cluster.stop(2)
+        cluster.size = 1
+    cluster.stop(1)
+    disk = cluster.disks[1]
+    disk.kill()
+    cluster.engines[1] = cluster.engines[1].crash(0)
+    disk.lose(*disk.written_pages("log")[2])
+    cluster.start(1)
     assert not cluster.nodes[1].replicas[0].core.damaged
     cluster.settle()
     assert Client(cluster, 1).ask("DBSIZE") == b":40\r\n"

@@ -367,6 +367,19 @@ def test_entries_that_another_leader_may_have_replaced_in_a_lost_record_do_not_c
     assert Log.open(disk, SEGMENT_BYTES, sole)[1].shards[0].damaged
 
 
+def test_a_voter_that_came_after_the_last_flush_may_have_replaced_entries_too() -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    both, alone = encode_members(Members((1, 2))), encode_members(Members((1,)))
+    write(log, update(0, [*entries(1, 2), Entry(2, 1, CONFIG, both), *entries(3, 4)], hard=(1, 1)))
+    lost = write(log, update(0, entries(3, 4, term=2), hard=(2, 2)))
+    write(log, update(0, [Entry(4, 2, CONFIG, alone)]))
+    disk.kill()
+    disk.flip_at(form.segment_name(lost.segment), lost.offset + form.RECORD_HEAD + 5)
+    sole = Sole(1, {0: (1, 1)}, has_peers=True)
+    assert Log.open(disk, SEGMENT_BYTES, sole)[1].shards[0].damaged
+
+
 @pytest.mark.parametrize("sectors", [(0,), (0, 1), (1, 2, 3), (0, 2), (3,)])
 def test_a_node_without_peers_cuts_off_a_torn_tail_by_itself(sectors: tuple[int, ...]) -> None:
     disk, name, writes = behind_the_mark(1)
