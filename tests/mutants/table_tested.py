@@ -314,4 +314,15 @@ TESTED_MUTANTS = [
         test="tests/unit/storage/test_recovery.py"
         "::test_a_voter_that_came_after_the_last_flush_may_have_replaced_entries_too",
     ),
+    Mutant(
+        id="xMST2",
+        what="a mended log forgets how far a shard went whose items were all in lost records",
+        module="quoit.storage.salvage",
+        function="_Salvage._tail",
+        old="tail.proven = not self.gap",
+        new="tail.proven = True",
+        checks="test",
+        test="tests/unit/storage/test_recovery.py"
+        "::test_a_mended_log_remembers_a_shard_that_only_a_lost_record_had",
+    ),
 ]

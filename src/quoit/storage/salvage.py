@@ -294,6 +294,7 @@ class _Salvage:
         tail = self.tails.get(shard)
         if tail is None:
             tail = self.tails[shard] = _Tail((0, 0))
+            tail.proven = not self.gap  # The lost records may have had all items of the shard.
         return tail
 
     def _add_mark(self) -> None:

@@ -380,6 +380,23 @@ def test_a_voter_that_came_after_the_last_flush_may_have_replaced_entries_too() 
     assert Log.open(disk, SEGMENT_BYTES, sole)[1].shards[0].damaged
 
 
+@pytest.mark.parametrize("removed", [frozenset(), frozenset({7})])
+def test_a_mended_log_remembers_a_shard_that_only_a_lost_record_had(
+    removed: frozenset[int],
+) -> None:
+    """The engine has removed the shard's replica, or has lost it. A new one is bound by what it had."""
+    disk = new_disk()
+    log, _ = open_log(disk)
+    lost = write(log, update(7, entries(1, 4), hard=(1, 2)))
+    write(log, update(0, entries(1, 2), hard=(1, 1)))
+    disk.kill()
+    disk.flip_at(form.segment_name(lost.segment), lost.offset + form.RECORD_HEAD + 5)
+    log, _ = Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (0, 0)}, removed, has_peers=True))
+    known = log.remembered(7)
+    assert known is not None
+    assert (known.must_reach, known.damaged) == (3, not removed)
+
+
 @pytest.mark.parametrize("sectors", [(0,), (0, 1), (1, 2, 3), (0, 2), (3,)])
 def test_a_node_without_peers_cuts_off_a_torn_tail_by_itself(sectors: tuple[int, ...]) -> None:
     disk, name, writes = behind_the_mark(1)
