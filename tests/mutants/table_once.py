@@ -260,4 +260,15 @@ ONCE_MUTANTS = [
         test="tests/users/test_counting_in_pipelines.py::"
         + "test_a_question_sees_the_earlier_writes_and_no_later_ones",
     ),
+    Mutant(
+        id="xMT1",
+        what="a repetition that does not find its keys says that nothing was changed, without a receipt",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._search",
+        old='item.once.is_again and error.startswith(b"-ERR")',
+        new="False",
+        checks="test",
+        test=_MORE
+        + "test_a_repetition_that_does_not_find_its_keys_tells_what_became_of_the_original",
+    ),
 ]

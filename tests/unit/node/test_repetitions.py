@@ -7,6 +7,7 @@ from quoit.base.slots import home_slot, slot_of
 from quoit.node import dispatcher, parking
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import Claim, Counted
+from quoit.node.search import TOO_LATE
 from quoit.node.services.participant import End, Lock, Vote
 from quoit.shard import receipts
 from quoit.shard.intents import DECIDE
@@ -478,3 +479,31 @@ def test_a_multi_without_keys_counts_once_although_its_database_moves_during_the
     assert first.replies[ticket] == b"*1\r\n:1\r\n"
     count(second, 1, again=1)
     assert second.transact(line) == b"*1\r\n:1\r\n"
+
+
+@pytest.mark.parametrize(
+    "is_original_first", [True, False], ids=["original first", "original last"]
+)
+def test_a_repetition_that_does_not_find_its_keys_tells_what_became_of_the_original(
+    is_original_first,
+):
+    """Both attempts search for the script's keys at the same time, and only the original finds them."""
+    cluster = Cluster(shards=4)
+    far = another_leaders_shard(cluster)
+    read, counter = key_in(cluster, far, "read"), key_in(cluster, far)
+    source = f"redis.call('GET', '{read}') return redis.call('INCR', '{counter}')"
+    script = "EVAL", source, "1", key_in(cluster, 0)
+    first, second = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
+    count(first, 1)
+    count(second, 1, again=1)
+    original = HeldReads(cluster, b"SHOW")
+    assert first.ask(*script) is None
+    HeldReads(cluster, b"SHOW")
+    again = second.send(*script)
+    cluster.run()
+    if not is_original_first:
+        cluster.pass_ms(2_100)
+    original.release()
+    cluster.pass_ms(2_100)
+    outcome = second.replies[again], first.ask("GET", counter)
+    assert outcome == ((b":1\r\n", b"$1\r\n1\r\n") if is_original_first else (TOO_LATE, b"$-1\r\n"))
