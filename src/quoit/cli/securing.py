@@ -120,13 +120,16 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
     if view is None and config.join and "." in config.join_token and not worker:
         # Find mistakes in the settings before the cluster is asked.
         settled({**values, **dict.fromkeys(missing, "?" * STRONG_SECRET_BYTES)})
-        new = _from_cluster(config, missing, provided)
-        if ignored := new.get("password") == "":
-            new["password"] = secrets.token_hex(16)
+        given = _from_cluster(config, missing, provided)
+        new = {name: given[name] for name in missing if given}
+        ignored = new.get("password") == ""
+        # This start's own password may have been exported for other commands, and be absent from the next.
+        if "password" in new or (given and not os.path.lexists(home / "password")):
+            new["password"] = given["password"] or secrets.token_hex(16)
     elif is_exposed(config) and (config.auto_join or not config.join):
         alone = len(config.peers) <= 1 and (view is None or len(view.nodes) <= config.workers)
         new = _made(config, provided, alone=alone, founds=view is None)
-    provided.update(new)
+    provided.update({name: new[name] for name in missing if name in new})
     values.update(provided)
     for name in provided:
         values.pop(f"{name}_file", None)
@@ -199,8 +202,8 @@ def _open_up(values: dict[str, Any], config: ServeConfig) -> None:
 def _from_cluster(
     config: ServeConfig, missing: list[str], stored: dict[str, str]
 ) -> dict[str, str]:
-    """Check that the node at `join` has the token's authority, and only then ask it for what is missing.
-    `stored` is what an earlier start has got."""
+    """Check that the node at `join` has the token's authority, and only then ask it for the secret and the
+    password, unless neither is `missing`. `stored` is what an earlier start has got."""
     from quoit.runtime.authority import fingerprint_of
 
     if config.plain:
@@ -215,7 +218,7 @@ def _from_cluster(
                 "incomplete; nothing was sent to it"
             )
         known.ca, known.token = ssl.DER_cert_to_PEM_cert(fitting[0]), config.join_token
-        given = _ask_for_secrets(config.join) if missing else {}
+        return _ask_for_secrets(config.join) if missing else {}
     except AdminError as error:
         if error.code == "TOKEN_USED" and len(stored) == len(missing):
             return {}  # This node may have used it, and missed the answer.
@@ -225,7 +228,6 @@ def _from_cluster(
             f"no node of a cluster answers with TLS at {without_password(config.join)}: {error}; give "
             "--join the admin address of a running node, as `quoit node token` prints it"
         ) from None
-    return {name: given[name] for name in missing}
 
 
 def _ask_for_secrets(join: str) -> dict[str, str]:

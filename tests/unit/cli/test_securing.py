@@ -2,6 +2,8 @@
 
 import os
 import socket
+import ssl
+from types import SimpleNamespace
 
 import pytest
 
@@ -13,7 +15,7 @@ from quoit.cli.credentials import Credentials
 from quoit.cli.securing import protect
 from quoit.cli.security_status import Report, lines_of
 from quoit.node.config import NodeConfig, PeerAddress
-from quoit.runtime.authority import Authority
+from quoit.runtime.authority import Authority, fingerprint_of
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from tests.unit.cli.test_worker_settings import has_run
@@ -150,3 +152,38 @@ def test_a_machine_makes_no_secret_of_its_own_while_any_of_its_workers_has_peers
     write_view(RealDisk(str(tmp_path / f"worker-{worker}")), view_of(node, nodes))
     values = {"data_dir": str(tmp_path), "workers": 2, "host": "10.0.0.1", "password": "x"}
     assert not protect(values, {}).new
+
+
+@pytest.fixture
+def joining(tmp_path, monkeypatch):
+    """The settings of a node that joins with a token. The cluster answers with `joining.secrets`."""
+    authority = Authority(b"s" * 32, "c").certificate
+    token = "t." + fingerprint_of(ssl.PEM_cert_to_DER_cert(authority))
+    found = SimpleNamespace(
+        secrets={"secret": "s" * 32, "password": "of the cluster"},
+        own={"data_dir": str(tmp_path), "host": "10.0.0.2"},
+        join={"join": "a.test:7400", "join_token": token},
+    )
+    monkeypatch.setattr(securing, "known", Credentials())
+    monkeypatch.setattr(securing, "fetch_authorities", lambda join: {"pem": authority})
+    monkeypatch.setattr(securing, "_ask_for_secrets", lambda join: found.secrets)
+    return found
+
+
+@pytest.mark.parametrize("sent", ["of the cluster", ""])
+def test_a_node_that_joins_with_a_password_starts_again_without_it(joining, tmp_path, sent):
+    joining.secrets["password"] = sent
+    first = protect({**joining.own, **joining.join, "password": "exported"}, {})
+    assert first.values["password"] == "exported" and not first.password_ignored
+    first.save()
+    nodes = (PeerAddress(1, "n1"), PeerAddress(2, "n2"))
+    config = NodeConfig(node_id=2, cluster_id="c", nodes=nodes)
+    write_view(RealDisk(str(tmp_path)), view_of(config, nodes))
+    password = settled(protect(joining.own, {}).values).password
+    assert password == sent if sent else len(password) == 32
+
+
+def test_a_node_that_joins_does_not_overwrite_its_password_file(joining, tmp_path):
+    (file := tmp_path / "password").write_text("mine")
+    protect({**joining.own, **joining.join, "password_file": str(file)}, {}).save()
+    assert file.read_text() == "mine"
