@@ -228,3 +228,29 @@ def test_a_target_that_loses_its_data_during_the_last_pass_is_compared_again(
     monkeypatch.setattr(copier.Copier, "keys", keys_and_a_loss)
     tally, _ = follow(old.url, then.url, lambda: None)
     assert tally.examples == ["'early' in database 0: the target lacks it"]
+
+
+def test_deletions_are_not_reported_as_writes(old, new, capsys):
+    old.play("MSET a 1 b 2")
+    new.play("MSET a 0 x 1 y 1 z 1")
+    assert copy(old.url, new.url, "--replace", "--delete") == 0
+    assert "copied: 2 written, of 2 in the source; 3 deleted\n" in capsys.readouterr().err
+
+
+def test_a_conflict_is_listed_once(old, new, capsys):
+    old.play("SET both 1")
+    new.play("SET both 2")
+    assert copy(old.url, new.url) == 5
+    assert "".join(capsys.readouterr()).count("'both'") == 1
+
+
+@pytest.mark.parametrize("variable", ["QUOIT_PASSWORD", "QUOIT_PASSWORD_FILE"])
+def test_a_refused_copy_says_that_it_ignores_the_usual_password(
+    unusual, new, tmp_path, monkeypatch, capsys, variable
+):
+    unusual.call("CONFIG", "SET", "requirepass", "sesame")
+    (file := tmp_path / "word").write_text("sesame")
+    monkeypatch.setenv(variable, str(file) if variable.endswith("FILE") else "sesame")
+    assert copy(unusual.url, new.url) == 7
+    said = capsys.readouterr().err
+    assert "QUOIT_SOURCE_PASSWORD" in said and f"ignores {variable}," in said

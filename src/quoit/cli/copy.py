@@ -30,6 +30,7 @@ app = new_app()
 
 _LINE_S = 10.0
 _AGAIN = "the same command continues the copy"
+_NOT_READ = ("QUOIT_PASSWORD_FILE", "QUOIT_PASSWORD")
 _LOST = (
     "warning: the source has lost keys to damage on its disk (`quoit status` says more). They were neither "
     "copied nor compared, and the target does not know that they are missing"
@@ -119,8 +120,9 @@ def copy(
 ) -> None:
     """Copy all keys and libraries from SOURCE to TARGET, and compare both sides. Each can be Redis or quoit.
 
-    Passwords can be in QUOIT_SOURCE_PASSWORD and QUOIT_TARGET_PASSWORD. The exit code is 0 if the target
-    has everything, 5 if it had other values for some keys, and 1 if keys differ for another reason."""
+    Passwords can be in QUOIT_SOURCE_PASSWORD and QUOIT_TARGET_PASSWORD; QUOIT_PASSWORD and
+    QUOIT_PASSWORD_FILE are ignored. The exit code is 0 if the target has everything, 5 if it had other values
+    for some keys, and 1 if keys differ for another reason."""
     follow = follow or until_idle is not None
     if context.args:
         hint = "put a pattern in quotes, as in --keys 'user:*'"
@@ -184,6 +186,8 @@ def _errors(as_json: bool) -> Iterator[None]:
         hint = (
             "give passwords in the addresses, or in QUOIT_SOURCE_PASSWORD and QUOIT_TARGET_PASSWORD"
         )
+        if unread := [name for name in _NOT_READ if os.environ.get(name)]:
+            hint += f"; this command ignores {unread[0]}, which does not say whose password it is"
         fail(shared.AUTH, "UNAUTHENTICATED", str(error), hint, as_json=as_json)
     except Unreachable as error:
         hint = "--ca FILE names the authority to trust" if "CERTIFICATE" in str(error) else _AGAIN
@@ -197,6 +201,7 @@ def _report(tally: Tally, as_json: bool, *, only_check: bool) -> None:
     if as_json:
         facts = msgspec.structs.asdict(tally)
         facts["repaired"], facts["bytes"] = facts.pop("written"), facts.pop("size")
+        del facts["deleted"]  # The comparison does not count those of the copy.
         print_json("Copy", facts)
     else:
         print(f"compared: keys {tally.keys:,}, libraries {tally.libraries:,}, different {wrong:,}")

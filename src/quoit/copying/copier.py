@@ -20,7 +20,9 @@ from quoit.copying.value import Value, agree, digest, fingerprint
 from quoit.copying.writing import is_scratch, scratch_prefix, write
 from quoit.data.glob import Glob
 
-__all__ = ["Copier", "Options", "Tally", "patiently"]
+__all__ = ["CONFLICT", "Copier", "Options", "Tally", "patiently"]
+
+CONFLICT = "the target has another value"
 
 _T = TypeVar("_T")
 _Pairs = dict[bytes, tuple[Value | None, Value | None]]
@@ -53,6 +55,7 @@ class Tally(msgspec.Struct):
     keys, size   how many keys the source has, and about how many bytes
     libraries    how many libraries the source has
     written      differed, and were written or deleted
+    deleted      those of `written` that were deleted
     extra        only the target has them, and they were left alone
     conflicts    somebody else has written them to the target, and they were left alone
     different    differ for another reason
@@ -64,6 +67,7 @@ class Tally(msgspec.Struct):
     size: int = 0
     libraries: int = 0
     written: int = 0
+    deleted: int = 0
     extra: int = 0
     conflicts: int = 0
     different: int = 0
@@ -270,10 +274,11 @@ class Copier:
                 tally.complain(db, name, failures[name])
             elif name in allowed:
                 tally.written += self.writes
+                tally.deleted += self.writes and ours is None
             elif ours is None:
                 tally.extra += 1
             else:
-                tally.complain(db, name, "the target has another value", is_conflict=True)
+                tally.complain(db, name, CONFLICT, is_conflict=True)
 
     def _write(self, db: int, pairs: _Pairs) -> dict[bytes, str]:
         """Make the target's values those of the source. Returns why for each that was not written."""

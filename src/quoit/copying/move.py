@@ -10,7 +10,7 @@ from typing import Protocol
 
 from quoit.base.limits import COPY_CHANGED_KEYS_MAX
 from quoit.copying.changes import Changes
-from quoit.copying.copier import Copier, Options, Tally, patiently
+from quoit.copying.copier import CONFLICT, Copier, Options, Tally, patiently
 from quoit.copying.errors import Denied, Refused, Unsuitable
 from quoit.copying.ledger import Ledger
 from quoit.copying.notifications import SETTING, Notifications, restore_setting
@@ -231,10 +231,15 @@ class _Work:
                     if changes and changes.backlog() > COPY_CHANGED_KEYS_MAX // 4:
                         is_complete &= self._round(changes, Tally())
             written += tally.written
-        self._operator.say(f"copied: {tally.written:,} written, of {tally.keys:,} in the source")
+        self._operator.say(
+            f"copied: {tally.written - tally.deleted:,} written, of {tally.keys + tally.libraries:,} in the "
+            "source" + (f"; {tally.deleted:,} deleted" if tally.deleted else "")
+        )
         # The comparison will not know why a write has failed, and comes when the clients have stopped.
+        # Without following it comes at once, and lists the conflicts itself.
         for example in tally.examples:
-            self._operator.say(f"not copied: {example}")
+            if changes or not example.endswith(CONFLICT):
+                self._operator.say(f"not copied: {example}")
         return written
 
     def follow(self, changes: Changes) -> Tally:
