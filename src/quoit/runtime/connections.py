@@ -31,6 +31,10 @@ _SAVE_AGAIN_S = 10.0
 _PART_S = 5.0
 """How long this node stays connected to a removed node, which still has to answer its clients."""
 
+_REPEAT_S = 60.0
+_REJECTED_MAX = 256
+"""How many logged rejections a node remembers."""
+
 logger = structlog.get_logger("quoit")
 
 
@@ -57,6 +61,7 @@ class PeerConnections:
     accepted  the connections on which it receives
     servers   listen for them
     _seal_s   when to try again to seal the directory; 0 unless the disk was full
+    _rejected  the addresses and reasons that were logged since `_rejected_since_s`
     """
 
     def __init__(
@@ -82,6 +87,8 @@ class PeerConnections:
         self._runner = runner
         self._turns = turns
         self._loop = asyncio.get_running_loop()
+        self._rejected: set[tuple[str, str]] = set()
+        self._rejected_since_s = self._loop.time()
         self._seal_s = 0.0
 
     async def start(self, sockets: Sockets) -> None:
@@ -281,5 +288,11 @@ class PeerConnections:
             self._turns.fail(f"refused by node {peer}: {reason}")
 
     def peer_rejected(self, address: str, reason: str) -> None:
-        """Log that a connection was closed because it failed the handshake or broke the protocol."""
-        logger.warning("peer_rejected", address=address, reason=reason)
+        """Log that a connection was closed because it failed the handshake or broke the protocol. Peers try
+        again all the time, so the same line is repeated only once a minute."""
+        now_s = self._loop.time()
+        if now_s - self._rejected_since_s >= _REPEAT_S or len(self._rejected) >= _REJECTED_MAX:
+            self._rejected, self._rejected_since_s = set(), now_s
+        if (address, reason) not in self._rejected:
+            self._rejected.add((address, reason))
+            logger.warning("peer_rejected", address=address, reason=reason)

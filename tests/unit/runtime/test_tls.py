@@ -3,10 +3,12 @@
 import asyncio
 import contextlib
 import datetime as dt
+import math
 import socket
 import ssl
 import threading
 import time
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -19,7 +21,7 @@ import quoit
 from quoit.base.errors import BadRequest
 from quoit.cluster.changes import SetSettings
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
-from quoit.runtime import encryption, pem, tls
+from quoit.runtime import connections, encryption, pem, tls
 from quoit.runtime.authority import Authority, company_chain
 from quoit.runtime.certificates import Certificates, Sources
 from quoit.runtime.driver import Driver
@@ -457,3 +459,18 @@ async def test_clients_that_connect_together_are_not_taken_for_silent_ones(tmp_p
                 client.setblocking(False)
             for client in clients:
                 assert await asyncio.get_running_loop().sock_recv(client, 200) == NEEDS_TLS
+
+
+@in_loop
+async def test_a_node_without_tls_says_once_that_its_peer_has_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(connections, "logger", logger := Mock())
+    monkeypatch.setattr(connections, "_REPEAT_S", math.inf)
+    ports = free_ports(2)
+    without = options(tmp_path, 2, ports)
+    without.secret, without.why_no_tls = SECRET, "it was started with --plain"
+    async with running(secured(tmp_path, 1, ports, plain=False), without) as (_, second):
+        second.connections.peer_rejected = rejected = Mock(wraps=second.connections.peer_rejected)
+        await until(lambda: rejected.call_count >= 3)
+    reasons = [call.kwargs.get("reason", "") for call in logger.warning.call_args_list]
+    (reason,) = [one for one in reasons if "--plain" in one or "a frame" in one]
+    assert "the peer uses TLS, but this node has none" in reason
