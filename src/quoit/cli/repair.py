@@ -116,8 +116,10 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
         view = read_view(RealDisk(str(directory)))
         if view is None or len(view.nodes) > 1:
             raise BadRequest(
-                "the node has peers, so it needs no repair: start it, and they bring it up to date. Only "
-                "voters do that, so if it is the only voter of a shard that stays damaged, restore a backup"
+                "this command is only for a node without peers. If a majority of each shard's voters still "
+                "have their data, the node needs no repair: start it, and they bring it up to date. If not, "
+                "or if it is the only voter of a shard that stays damaged, it cannot go on alone: bring back "
+                "a lost disk, or begin a new cluster from a backup (quoit backup restore)"
             )
         if lacks_salvaged_data(directory):
             raise BadRequest(

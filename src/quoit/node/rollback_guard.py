@@ -90,5 +90,7 @@ def _refusal(peer: int, what: str) -> str:
     return (
         f"node {peer}'s data directory {what}. It may have lost writes that it acknowledged, so the node is "
         "refused. Start a new node instead (quoit serve --join ANY_NODE, with an empty "
-        f"directory), then give it node {peer}'s replicas (quoit node decommission {peer})"
+        f"directory), then give it node {peer}'s replicas (quoit node decommission {peer}). That needs a "
+        "majority of the nodes with their data. Without one, bring back a lost disk, or begin a new cluster "
+        "from a backup (quoit backup restore)"
     )

@@ -128,7 +128,9 @@ def test_a_node_with_peers_is_left_alone(
     write_view(RealDisk(str(directory)), view_of(config, nodes))
     damage(directory)
     assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 1
-    assert "start it, and they bring it up to date" in capsys.readouterr().err
+    said = capsys.readouterr().err
+    assert "start it, and they bring it up to date" in said
+    assert "majority" in said and "quoit backup restore" in said
     assert main.dispatch(["repair", str(directory / "log")]) == 4
 
 

@@ -55,6 +55,22 @@ def test_a_dead_node_that_nobody_has_declared_dead_is_decommissioned():
     assert states(site)["n3"] == "removed"
 
 
+def test_a_refused_removal_recommends_only_what_can_work():
+    site = Site()
+    with pytest.raises(Refused, match=r"add a node first.*Then use: quoit node decommission n3$"):
+        site.command("remove", "n3")
+    site.cluster.stop(3)
+    site.wait(2)
+    with pytest.raises(Refused, match=r"add a node first.*decommission n3.*declared it dead"):
+        site.command("remove", "n3")
+    site.cluster.stop(2)
+    site.wait(2)
+    for action in ("remove", "decommission"):
+        with pytest.raises(Refused, match=r"1 of 3 voters.*restore a backup") as refused:
+            site.command(action, "n3")
+        assert "decommission" not in str(refused.value) and "add a node" not in str(refused.value)
+
+
 @pytest.mark.parametrize(
     ("action", "new_node_first"),
     [

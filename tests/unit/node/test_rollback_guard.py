@@ -47,6 +47,11 @@ def test_a_node_must_have_what_it_said_before(standing: Standing, words: str) ->
     assert bool(words) == bool(refusal)
 
 
+def test_a_refusal_says_what_is_left_without_a_majority() -> None:
+    refusal = told((7, 1, 10, 30)).refusal(2, Standing(8, 2, 900))
+    assert "majority" in refusal and "quoit backup restore" in refusal
+
+
 def test_late_frames_and_reconnections_of_one_process_take_nothing_back() -> None:
     guard = told((7, 1, 10, 30), (7, 1, 10, 12))
     assert guard.known[2].synced == 30

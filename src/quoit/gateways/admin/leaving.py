@@ -53,8 +53,7 @@ def check_decommission(member: Member, state: ClusterState, record: NodeRecord) 
     """Raise Wrong if the other nodes are too few for the replicas that each shard should have."""
     if record.observer:
         return
-    others = [one for one in state.nodes if one.is_holder and one.id != record.id]
-    away = [one.name for one in others if one.id not in _there(member)]
+    others = _other_holders(state, record)
     factor = state.settings.replication_factor
     voting = [one for one in state.nodes if not one.observer]
     joining = [one.name for one in voting if one.state == JOINING and one.id in _there(member)]
@@ -62,16 +61,43 @@ def check_decommission(member: Member, state: ClusterState, record: NodeRecord) 
         # Its process may have said that it is ready. The client repeats a request that is answered so.
         text = f"the cluster is taking in {', '.join(joining)}; nothing was changed, try again"
         raise Wrong(error(503, "NOT_YET", text))
+    if too_few := _too_few(member, state, record):
+        raise _refuse(_no_quorum(member) or too_few)
+
+
+def _other_holders(state: ClusterState, record: NodeRecord) -> list[NodeRecord]:
+    return [one for one in state.nodes if one.is_holder and one.id != record.id]
+
+
+def _too_few(member: Member, state: ClusterState, record: NodeRecord) -> str:
+    """Why the other nodes cannot take this one's replicas, and what to do about it; "" if they can."""
+    others = _other_holders(state, record)
+    away = [one.name for one in others if one.id not in _there(member)]
+    factor = state.settings.replication_factor
     if len(others) < factor:
-        raise _refuse(
+        return (
             f"without {record.name} there are {len(others)} nodes for {factor} replicas of each shard; "
             f"add a node first, or lower the number: quoit settings replication_factor {len(others)}"
         )
     if len(others) - len(away) < factor:
-        raise _refuse(
+        return (
             f"{', '.join(away)} cannot be reached, and the remaining nodes are too few for {factor} replicas "
             "of each shard; restart the unreachable nodes or add a node first"
         )
+    return ""
+
+
+def _no_quorum(member: Member) -> str:
+    """Which shard has no quorum, and what to do about it; "" if all have one. A new node would not help."""
+    short = next(iter(losses(member.status()).values()), "")
+    return short and f"{short}; {_how_to_recover(member)}"
+
+
+def _how_to_recover(member: Member) -> str:
+    # With write-all, each replica that is left has all data.
+    has_all = member.status().consensus.endswith("/all")
+    last = "copy the data" if has_all else "restore a backup"
+    return f"restart the nodes that are away, or if their disks are lost, {last} into a new cluster"
 
 
 def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> None:
@@ -87,16 +113,28 @@ def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> Non
     ]
     if keeps and record.state != DEAD:
         more = f" and {len(keeps) - 1} more" if keeps[1:] else ""
-        raise _refuse(
-            f"{record.name} keeps {shard_name(keeps[0])}{more}; use: quoit node decommission {record.name}"
-        )
+        advice = _instead_of_remove(member, state, record)
+        raise _refuse(f"{record.name} keeps {shard_name(keeps[0])}{more}; {advice}")
     if keeps and (short := _short(member, record.id)):
         raise _refuse(
-            f"{record.name} is dead, but its data are still needed, because {short}; restart it if you can"
+            f"{record.name} is dead, but its data are still needed, because {short}; "
+            + _how_to_recover(member)
         )
     if record.state != JOINING and (unclear := _unclear(member, state)):
         text = f"{record.name} may have data that are still needed, because {unclear}"
         raise Wrong(error(503, "NOT_YET", f"{text}; nothing was changed, try again"))
+
+
+def _instead_of_remove(member: Member, state: ClusterState, record: NodeRecord) -> str:
+    """How to get rid of a node that has replicas and was not declared dead."""
+    use = f"use: quoit node decommission {record.name}"
+    if not (too_few := _too_few(member, state, record)):
+        return use
+    if no_quorum := _no_quorum(member):
+        return no_quorum
+    if record.id not in _there(member):
+        use += ". Or remove it when the cluster has declared it dead (see the setting dead_after_s)"
+    return f"{too_few}. Then {use}"
 
 
 def _unclear(member: Member, state: ClusterState) -> str:
