@@ -1,6 +1,7 @@
 """Reads a store with the command HISTORY, and waits for it while nodes fail and leaders change."""
 
 import time
+from collections.abc import Callable
 from typing import Any, Protocol
 
 import msgspec
@@ -16,6 +17,7 @@ __all__ = ["WAIT_S", "Gone", "Source"]
 
 WAIT_S = 60.0
 _PAUSE_S = 0.05
+_SILENT_S = 2.0
 _NO_BACKUP = "no backup was made: "
 
 
@@ -33,9 +35,17 @@ class Client(Protocol):
 
 class Source:
     """A store. All methods raise Unavailable if there is no progress for `wait_s` seconds, and the errors of
-    redis-py if the client may not read the history."""
+    redis-py if the client may not read the history.
 
-    def __init__(self, client: Client, wait_s: float = WAIT_S) -> None:
+    _say       is told why the source waits, once for each wait of more than a moment
+    _said_end  the end of the last wait that was announced
+    """
+
+    def __init__(
+        self, client: Client, wait_s: float = WAIT_S, say: Callable[[str], None] | None = None
+    ) -> None:
+        self._say = say
+        self._said_end = 0.0
         self.client = client
         self.wait_s = wait_s
         self._has_answered = False
@@ -90,6 +100,10 @@ class Source:
         """Wait before the next attempt, unless the monotonic clock has reached `end_s`."""
         if time.monotonic() >= end_s:
             raise Unavailable(_NO_BACKUP + reason)
+        waited_s = time.monotonic() - (end_s - self.wait_s)
+        if self._say and waited_s >= _SILENT_S and end_s != self._said_end:
+            self._said_end = end_s
+            self._say(f"still waiting, for at most {self.wait_s:g} s: {reason}")
         time.sleep(_PAUSE_S)
 
     def _ask(self, *words: Any) -> Any:

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext, suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -109,7 +110,7 @@ def create(
     def run() -> None:
         nonlocal is_first
         with closing(_connect(url, json)) as client:
-            source = Source(client, wait)
+            source = Source(client, wait, None if json else partial(print, file=sys.stderr))
             source.record()  # A wrong address should not leave an empty directory behind.
             # If the directory vanishes later, its disk is probably not mounted.
             archive = Archive(open_place(place, create=is_first), key)

@@ -18,7 +18,7 @@ from quoit.base.errors import QuoitError
 from quoit.cli import shared
 from quoit.cli.progress import showing
 from quoit.cli.shared import fail, new_app, print_json, run_app
-from quoit.copying.copier import Options, Tally
+from quoit.copying.copier import Options, Tally, announcing_waits
 from quoit.copying.errors import Denied, Unreachable, Unsuitable
 from quoit.copying.move import move
 from quoit.copying.store import Store
@@ -136,6 +136,7 @@ def copy(
     with (
         _errors(json),
         _signals(operator),
+        announcing_waits(operator.say),
         closing(_store(source, "source", json, must_exist=True)) as old,
         closing(_store(target, "target", json, must_exist=check)) as new,
     ):

@@ -6,6 +6,8 @@ repeated, and the first copy, a continued one and the comparison are the same pa
 
 import time
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from typing import TypeVar
 
@@ -20,7 +22,7 @@ from quoit.copying.value import Value, agree, digest, fingerprint
 from quoit.copying.writing import is_scratch, scratch_prefix, write
 from quoit.data.glob import Glob
 
-__all__ = ["CONFLICT", "Copier", "Options", "Tally", "patiently"]
+__all__ = ["CONFLICT", "Copier", "Options", "Tally", "announcing_waits", "patiently"]
 
 CONFLICT = "the target has another value"
 
@@ -31,6 +33,8 @@ _Pairs = dict[bytes, tuple[Value | None, Value | None]]
 _LIBRARIES = -1
 """Stands in the place of a database for libraries."""
 _PATIENCE_S = 60.0
+_SILENT_S = 2.0
+_say_wait: ContextVar[Callable[[str], None] | None] = ContextVar("say_wait", default=None)
 _EXAMPLES = 10
 _SLACK_MS = 1000
 """How exact an expiry time is that was computed from a time to live."""
@@ -85,15 +89,28 @@ class Tally(msgspec.Struct):
 
 def patiently(step: Callable[[], _T]) -> _T:
     """Repeat a step while a store is unreachable, for up to a minute."""
-    deadline = None
+    began_s, deadline, say = time.monotonic(), None, _say_wait.get()
     while True:
         try:
             return step()
-        except Unreachable:
+        except Unreachable as error:
             deadline = deadline or time.monotonic() + _PATIENCE_S
             if time.monotonic() > deadline:
                 raise
+            if say and time.monotonic() - began_s >= _SILENT_S:
+                say(f"still waiting, for at most {_PATIENCE_S:.0f} s: {error}")
+                say = None
             time.sleep(0.5)
+
+
+@contextmanager
+def announcing_waits(say: Callable[[str], None]) -> Iterator[None]:
+    """Inside this block, `patiently` says why it waits, once for each wait of more than a moment."""
+    token = _say_wait.set(say)
+    try:
+        yield
+    finally:
+        _say_wait.reset(token)
 
 
 class Copier:
