@@ -35,6 +35,8 @@ HOW_TO_REACH = (
 """The hint for commands that got no answer from the admin API. The rest of the cluster may be well."""
 _RETRYABLE = (CONNECT, UNAVAILABLE)
 _ADDRESS = re.compile(r"\b\w+:\S*(@|password=)[^\s')]*")
+_AS_PATH = re.compile(r"\b(rediss?):/(?!/)((?:.*@)?\S*[^\s:'])")
+"""An address that was given in the place of a file. As a path, it has lost one of its two slashes."""
 
 # These are UsageError and ClickException. Typer exports neither: since 0.29 it contains its own copy of
 # click, and older versions import the real one. Both are ancestors of BadParameter in every version.
@@ -94,6 +96,7 @@ def fail(code: int, kind: str, message: str, hint: str = "", *, as_json: bool = 
 
 
 def _print_error(code: int, kind: str, message: str, hint: str, as_json: bool) -> None:
+    message = _AS_PATH.sub(lambda found: without_password(f"{found[1]}://{found[2]}"), message)
     if as_json:
         retryable = code in _RETRYABLE and kind != "MAYBE_APPLIED"
         error = {"code": kind, "message": message, "hint": hint, "retryable": retryable}

@@ -192,3 +192,15 @@ def test_a_missing_right_has_its_exit_code(
     monkeypatch.setattr("quoit.cli.admin_client._request", answer)
     assert dispatch([*words.split(), "--admin", "127.0.0.1:1"]) == 7
     assert capsys.readouterr().err == "quoit: this needs a rule\n"
+
+
+@pytest.mark.parametrize(
+    "url", ["redis://:ses@me 1@a.test:1/0", "rediss://a.test:1/0?password=ses@me"]
+)
+@pytest.mark.parametrize("words", [("contract", "test", "URL", "rules.lua"), ("repair", "URL")])
+def test_an_address_in_the_place_of_a_file_is_shown_without_its_password(
+    words: tuple[str, ...], url: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert dispatch([url if word == "URL" else word for word in words]) == 4
+    said = capsys.readouterr().err
+    assert "redis" in said and "ses" not in said and "me 1" not in said
