@@ -8,7 +8,7 @@ import tempfile
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, NoReturn
 
 import redis
 import typer
@@ -113,10 +113,13 @@ def export(
 ) -> None:
     """Write one snapshot of a database to a SQLite file, while others go on using it."""
     file = Path(expanded(str(file)))
-    if file.is_symlink():
-        # SQLite looks for the journal beside the file itself.
-        file = Path(os.path.realpath(file))
-    _check_target(file, replace, json)
+    try:
+        if file.is_symlink():
+            # SQLite looks for the journal beside the file itself.
+            file = Path(os.path.realpath(file))
+        _check_target(file, replace, json)
+    except OSError as error:
+        _cannot_write(file, error, json)
     server = Server(url, json, careful=True)
     missing = f"there is no database {name!r}"
     length = server.call("STRLEN", name)
@@ -144,8 +147,12 @@ def export(
             _publish(partial_file, file, replace, json)
         _sync_names(file.parent)
     except OSError as error:
-        fail(FAILED, "FAILED", f"cannot write {file}: {error.strerror or error}", as_json=json)
+        _cannot_write(file, error, json)
     _report("Exported", name, file, file.stat().st_size, json)
+
+
+def _cannot_write(file: Path, error: OSError, json: bool) -> NoReturn:
+    fail(FAILED, "FAILED", f"cannot write {file}: {error.strerror or error}", as_json=json)
 
 
 def _check_target(file: Path, replace: bool, json: bool) -> None:

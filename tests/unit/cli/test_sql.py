@@ -309,3 +309,9 @@ def test_a_statement_of_many_lines_is_not_scanned_once_for_each(sql, capsys, mon
     assert sql("shop") == 0
     assert capsys.readouterr().out == "done\n501|a\n\n;\nb\n"
     assert len(scanned) < 20
+
+
+@pytest.mark.parametrize("length", [250, 300])
+def test_an_export_to_an_overlong_name_fails_with_a_message(sql, tmp_path, capsys, length):
+    assert sql("export", "shop", tmp_path / ("x" * length)) == 1
+    assert "File name too long" in capsys.readouterr().err
