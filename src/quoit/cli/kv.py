@@ -66,7 +66,7 @@ def put(
         words += ["PX", max(1, int(ttl * 1000))]
     if if_absent:
         words.append("NX")
-    if Server(url, json).call(*words) is None:
+    if Server(url, json).write(*words) is None:
         fail(CONFLICT, "CONFLICT", f"the key {key!r} exists already; nothing was changed",
              as_json=json)  # fmt: skip
     if json:
@@ -77,7 +77,7 @@ def put(
 def delete(keys: list[str], url: Url = DEFAULT_URL, json: AsJson = False) -> None:
     """Delete keys. The exit code is 4 if none of them existed."""
     server = Server(url, json)
-    count = sum(server.call("DEL", key) for key in keys)
+    count = sum(server.write("DEL", key) for key in keys)
     if not count:
         fail(NOT_FOUND, "NOT_FOUND", "none of these keys exists", as_json=json)
     if json:

@@ -1,6 +1,7 @@
 """The connection of a command such as `quoit kv` to the client port of a node."""
 
 import os
+import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -42,6 +43,8 @@ _REFUSALS = {
     "BUSY": (UNAVAILABLE, "OVERLOADED"),
     "UNKNOWN": (FAILED, "MAYBE_APPLIED"),
 }
+_BROKEN = re.compile(r"(?:Timeout|while) (?:reading|writing)|closed by server")
+"""Only the text of redis-py's error tells a connection that has failed from one that was never made."""
 
 
 def _node_in(directory: str) -> str:
@@ -91,9 +94,13 @@ class Server:
                 text = f"there is no store in {directory}; creating an empty one"
                 print(f"quoit: warning: {text}", file=sys.stderr)
 
-    def call(self, *words: Any) -> Any:
+    def write(self, *words: Any) -> Any:
+        """The reply to a command that changes something, and so may take effect without a reply."""
+        return self.call(*words, writes=True)
+
+    def call(self, *words: Any, writes: bool = False) -> Any:
         """The reply to one command."""
-        with self.failing():
+        with self.failing(writes=writes):
             try:
                 return call(self.client, *map(as_typed, words))
             except (TypeError, ValueError) as error:
@@ -104,10 +111,10 @@ class Server:
                 if not (node := self._own_node()):
                     raise
         self.url, self.client = node, quoit.connect(node)
-        return self.call(*words)
+        return self.call(*words, writes=writes)
 
     @contextmanager
-    def failing(self) -> Iterator[None]:
+    def failing(self, *, writes: bool = False) -> Iterator[None]:
         """Inside this block, an error of `client` ends the command."""
         try:
             yield
@@ -120,7 +127,12 @@ class Server:
         except redis.ResponseError as error:
             self._refused(error)
         except redis.RedisError as error:
-            fail(CONNECT, "CANNOT_CONNECT", f"no answer from {without_password(self.url)}: {error}",
+            message = f"no answer from {without_password(self.url)}: {error}"
+            if isinstance(error, quoit.OutcomeUnknown) or (writes and _BROKEN.search(str(error))):
+                fail(CONNECT, "MAYBE_APPLIED", message,
+                     "the change may have been applied; check before you repeat it",
+                     as_json=self.as_json)  # fmt: skip
+            fail(CONNECT, "CANNOT_CONNECT", message,
                  "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
                  as_json=self.as_json)  # fmt: skip
 

@@ -102,7 +102,7 @@ def add(
     rules += ["+@all"] if admin else _FOR_PROGRAMS
     rules += ["-@write"] * read_only
     password = secrets.token_hex(16)
-    server.call("ACL", "SETUSER", name, "on", f">{password}", "resetchannels", *rules)
+    server.write("ACL", "SETUSER", name, "on", f">{password}", "resetchannels", *rules)
     if json:
         print_json("User", {"name": name, "password": password, "rules": rules})
         return
@@ -133,7 +133,7 @@ def set_(
     """Change a user's rules. Example: quoit user set shop -- '%R~prices:*' -keys"""
     server = Server(url, json, data_dir)
     _existing(server, name)
-    server.call("ACL", "SETUSER", name, *rules)
+    server.write("ACL", "SETUSER", name, *rules)
     if json:
         print_json("User", {"name": name})
     else:
@@ -155,7 +155,7 @@ def password(
     hashes = _existing(server, name)["passwords"]
     if drop_old:
         if old := [b"!" + one for one in hashes[:-1]]:
-            server.call("ACL", "SETUSER", name, *old)
+            server.write("ACL", "SETUSER", name, *old)
         if json:
             print_json("Passwords", {"name": name, "removed": len(old)})
         else:
@@ -164,7 +164,7 @@ def password(
             )
         return
     new = secrets.token_hex(16)
-    server.call("ACL", "SETUSER", name, f">{new}")
+    server.write("ACL", "SETUSER", name, f">{new}")
     if json:
         print_json("User", {"name": name, "password": new})
         return
@@ -185,7 +185,7 @@ def remove(
     """Remove a user, and disconnect its clients."""
     server = Server(url, json, data_dir)
     _existing(server, name)
-    server.call("ACL", "DELUSER", name)
+    server.write("ACL", "DELUSER", name)
     if json:
         print_json("User", {"name": name})
     else:

@@ -1,0 +1,54 @@
+"""What `quoit kv` and `quoit user` say when a command gets no answer."""
+
+import json
+import socket
+from unittest.mock import Mock
+
+import pytest
+import redis
+
+import quoit
+from quoit.cli import clients, server
+from quoit.cli.main import dispatch
+
+
+def verdict(words, capsys):
+    assert dispatch([*words.split(), "--json"]) == 3
+    error = json.loads(capsys.readouterr().err)["error"]
+    return error["code"], error["retryable"]
+
+
+@pytest.mark.parametrize(
+    ("words", "listens", "expected"),
+    [
+        ("kv put a b", True, ("MAYBE_APPLIED", False)),
+        ("kv del a", True, ("MAYBE_APPLIED", False)),
+        ("kv get a", True, ("CANNOT_CONNECT", True)),
+        ("kv put a b", False, ("CANNOT_CONNECT", True)),
+    ],
+)
+def test_only_a_write_to_a_silent_node_is_in_doubt(words, listens, expected, monkeypatch, capsys):
+    monkeypatch.setattr(clients, "ANSWER_S", 0.01)
+    monkeypatch.setattr(clients, "_needs_tls", lambda host, port: False)
+    with socket.socket() as node:
+        node.bind(("127.0.0.1", 0))
+        if listens:
+            node.listen()
+        url = f"redis://127.0.0.1:{node.getsockname()[1]}"
+        assert verdict(f"{words} --url {url}", capsys) == expected
+
+
+@pytest.mark.parametrize(
+    "loss", [redis.ConnectionError("Connection closed by server."), quoit.OutcomeUnknown("lost")]
+)
+@pytest.mark.parametrize(
+    "words", ["add new", "set old on", "password old", "password old --drop-old", "rm old"]
+)
+def test_a_change_of_a_user_without_an_answer_is_in_doubt(words, loss, monkeypatch, capsys):
+    def answer(_, verb, name, *rules):
+        if verb != "GETUSER":
+            raise loss
+        return [b"passwords", [b"1", b"2"]] if name == "old" else None
+
+    monkeypatch.setattr(server, "connect_url", lambda url: Mock(execute_command=answer))
+    assert verdict(f"user {words}", capsys) == ("MAYBE_APPLIED", False)
