@@ -318,3 +318,8 @@ def test_peers_that_are_no_list_are_an_invalid_setting(value: str, tmp_path: Pat
     (tmp_path / "quoit.toml").write_text(f"peers = {value}")
     with pytest.raises(BadRequest, match=r"a setting is invalid: .*peers"):
         load({}, {}, str(tmp_path / "quoit.toml"))
+
+
+@pytest.mark.parametrize("name", ["QUOIT_SOURCE_PASSWORD", "QUOIT_TARGET_PASSWORD"])
+def test_a_node_starts_in_the_shell_of_a_copy(name: str) -> None:
+    assert load({}, {name: "secret"}) == load({}, {})
