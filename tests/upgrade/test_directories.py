@@ -23,7 +23,7 @@ def run(root, script, *arguments):
 
 def test_an_older_release_uses_a_directory_in_between(old_root, tmp_path):
     """Its first user is build 6bffdb3, so that every release can open it."""
-    url = f"file:{unpack('6bffdb3', tmp_path)}?idle_s=0"
+    url = f"file:{unpack('6bffdb3', 'raft', tmp_path)}?idle_s=0"
     found = [run(root, "contents.py", url) for root in (PROJECT, old_root, PROJECT, old_root)]
     assert found == found[:1] * 4
 
@@ -31,7 +31,7 @@ def test_an_older_release_uses_a_directory_in_between(old_root, tmp_path):
 def test_an_older_release_opens_what_this_code_wrote_before_it_was_killed(old, old_root, tmp_path):
     if old.protocol == 6:
         pytest.skip("this release refuses new directories")
-    run(PROJECT, "write_directory.py", str(tmp_path))
+    run(PROJECT, "write_directory.py", str(tmp_path), "raft")
     url = f"file:{tmp_path}?idle_s=0"
     found = [run(root, "contents.py", url) for root in (old_root, PROJECT)]
     assert found == found[:1] * 2
