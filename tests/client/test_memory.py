@@ -739,3 +739,58 @@ def test_a_store_in_memory_ignores_the_choice_of_a_parser(name: str) -> None:
     assert quoit.connect(f"memory:{name}", parser_class=_RESP3Parser).ping()
     client = quoit.connect_async(f"memory:{name}", parser_class=_AsyncRESP3Parser)
     assert asyncio.run(client.ping())
+
+
+def test_a_transaction_is_not_repeated_if_its_client_is_closed_before_the_reply(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another thread or a finalizer can close a client at any time."""
+    db = quoit.connect(f"memory:{name}")
+    feed = Store.feed
+
+    def feed_and_close(*args: Any) -> bool:
+        monkeypatch.undo()
+        known = feed(*args)
+        db.close()
+        return known
+
+    def count(pipeline: Any) -> None:
+        if not db.exists("n"):
+            monkeypatch.setattr(Store, "feed", feed_and_close)
+        pipeline.multi()
+        pipeline.incr("n")
+
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.transaction(count, "n")
+    assert db.get("n") == b"1"
+
+    monkeypatch.setattr(Store, "feed", feed_and_close)
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.incr("n")
+
+    with db.pipeline() as pipeline, pytest.raises(redis.WatchError):
+        pipeline.watch("n")
+        monkeypatch.setattr(Store, "feed", feed_and_close)
+        pipeline.get("n")
+
+
+def test_a_transaction_fails_if_its_client_is_closed_while_it_waits_for_the_store(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    db = quoit.connect(f"memory:{name}")
+    feed = Store.feed
+
+    def close_and_feed(*args: Any) -> bool:
+        monkeypatch.undo()
+        db.close()
+        return feed(*args)
+
+    pipeline = db.pipeline()
+    pipeline.watch("k")
+    db.set("k", "newer")
+    pipeline.multi()
+    pipeline.set("k", "older")
+    monkeypatch.setattr(Store, "feed", close_and_feed)
+    with pytest.raises(redis.WatchError):
+        pipeline.execute()
+    assert db.get("k") == b"newer"

@@ -435,4 +435,26 @@ CLIENT_MUTANTS = [
         test="tests/client/test_once_select.py::"
         "test_a_task_that_is_overtaken_looks_for_its_key_in_the_right_database",
     ),
+    Mutant(
+        id="xMCONN1",
+        what="a transaction in memory is repeated if its client is closed before the reply",
+        module="quoit.client.memory",
+        function="MemoryConnection._respond",
+        old="self._check_outcome(error)",
+        new="pass",
+        checks="test",
+        test="tests/client/test_memory.py::"
+        "test_a_transaction_is_not_repeated_if_its_client_is_closed_before_the_reply",
+    ),
+    Mutant(
+        id="xMCONN2",
+        what="a transaction in memory runs without its WATCH if another thread closes its client",
+        module="quoit.client.memory",
+        function="MemoryConnection._send",
+        old="self._check_transaction()",
+        new="pass",
+        checks="test",
+        test="tests/client/test_memory.py::"
+        "test_a_transaction_fails_if_its_client_is_closed_while_it_waits_for_the_store",
+    ),
 ]

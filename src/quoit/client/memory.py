@@ -5,18 +5,22 @@ import contextlib
 import math
 import sys
 import time
+from collections.abc import Sequence
 from functools import partial
 from threading import get_ident
 from typing import Any
 
 import redis
+import redis.retry
 from hiredis import PushNotification
 from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnection
 from redis.backoff import NoBackoff
 from redis.connection import AbstractConnection
 
+from quoit.client.errors import OutcomeUnknown
+from quoit.client.kinds import HARMLESS, kind_of
 from quoit.client.packing import Packer
-from quoit.client.retries import BROKEN
+from quoit.client.retries import BROKEN, SingleAttempt
 from quoit.client.rule import has_subscriber
 from quoit.client.signals import uninterrupted
 from quoit.client.store import Pipe, store_named
@@ -27,6 +31,10 @@ __all__ = ["AsyncMemoryConnection", "MemoryConnection"]
 
 _NEWS = (b"invalidate", "invalidate", b"tracking-redir-broken", "tracking-redir-broken")
 """The first word of the messages of CLIENT TRACKING."""
+_MAYBE = "maybe applied"
+"""The beginning of the errors for commands that were run, and whose reply is gone."""
+_UNNAMED = ("",)
+"""The name of a command that a library has packed by itself. It counts as a write."""
 
 
 def _is_news(reply: Any) -> bool:
@@ -147,7 +155,7 @@ class _Channel:
     def _no_reply(self) -> redis.ConnectionError:
         closed = f"the store closed the connection{self.reason}"
         # A signal handler may have used the same connection between a command and its reply.
-        missing = "maybe applied: there is no reply"
+        missing = f"{_MAYBE}: there is no reply"
         return redis.ConnectionError(closed if self.pipe.closed else missing)
 
     def is_used(self, reader: Any) -> bool:
@@ -222,7 +230,8 @@ class _Common:
 
     @retry.setter
     def retry(self, policy: Any) -> None:
-        self._retry = type(policy)(NoBackoff(), 0, BROKEN)
+        kind = SingleAttempt if isinstance(policy, redis.retry.Retry) else type(policy)
+        self._retry = kind(NoBackoff(), 0, BROKEN)
 
     def _must_reopen(self, channel: _Channel) -> bool:
         """Call this before sending. No pool checks the connection of a single client or of a pipeline that
@@ -253,7 +262,8 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
     GET a third of its time."""
 
     _sock: Any  # A _Channel, or None.
-    _commands = 1  # How many commands will be sent next.
+    _next: Sequence[Any] = _UNNAMED  # The names of the commands that will be sent next.
+    _sent: Sequence[Any] = ()  # The names of those that were sent last.
 
     def __init__(self, name: str = "", host: str = "memory", port: int = 0, **options: Any) -> None:
         self.name = name
@@ -280,7 +290,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
             # redis-py would use the connection as if it were ready.
             self.disconnect()
             raise
-        self._sock.ready = True
+        self._open_channel().ready = True
 
     def disconnect(self, *args: Any, **options: Any) -> None:
         self._keep_state(self._sock)
@@ -297,41 +307,50 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
             super().send_command(*words, **options)
         else:
             uninterrupted(self._send_words, words)
+        self._sent = words[:1]
 
     def pack_commands(self, commands: Any) -> Any:
         """redis-py calls this just before it sends a pipeline."""
         commands = list(commands)
         packed = super().pack_commands(commands)
-        self._commands = len(commands)
+        self._next = [next(iter(command)) for command in commands]
         return packed
 
     def _send_words(self, words: tuple[Any, ...]) -> None:
         self._send(self._command_packer.pack(*words))
 
-    def _send(self, command: Any, replies: int = 1) -> None:
-        channel = self._sock
+    def _open_channel(self) -> _Channel:
+        """The channel of a connection that was open a moment ago."""
+        channel: _Channel | None = self._sock
         if channel is None:
             # Another thread or a finalizer has closed the connection meanwhile.
             raise redis.ConnectionError("nothing was changed: the connection was closed")
+        return channel
+
+    def _send(self, command: Any, replies: int = 1) -> None:
+        channel = self._open_channel()
         if self._begins and channel.owes:
             # There may be news among the replies that are discarded.
             self.forget_cached()
         # `send` fails if an exception in another thread has made the node start again.
         if self._must_reopen(channel) or not channel.send(command, self._owed(replies)):
             self.disconnect()
+            # It also fails if another thread has closed the connection, which ends a WATCH.
+            self._check_transaction()
             self.connect_check_health(check_health=False)
-            self._sock.send(command, self._owed(replies))
+            self._open_channel().send(command, self._owed(replies))
 
     def _owed(self, replies: int) -> int:
         """The channel's `owes` after it has sent commands with so many replies."""
         return replies + self._sock.owes if self.has_cache and self._sock is not None else 1
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        replies, self._commands = self._commands, 1
+        names, self._next = self._next, _UNNAMED
         if self._sock is None:
             self._check_transaction()
             self.connect_check_health(check_health=False)
-        uninterrupted(self._send, command, replies)
+        uninterrupted(self._send, command, len(names))
+        self._sent = names
 
     def is_ready(self) -> bool:
         """Whether the connection can take a command at once (see quick.py)."""
@@ -396,9 +415,11 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         while True:
             try:
                 reply = self._read(decode, disconnect_on_error)
-            except redis.ConnectionError:
+            except redis.ConnectionError as error:
                 words = self.unsent()
                 if words is None:
+                    if not options.get("push_request"):
+                        self._check_outcome(error)
                     raise
                 self.send_command(*words)
                 continue
@@ -413,10 +434,17 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
             if options.get("push_request"):
                 return None
 
+    def _check_outcome(self, error: redis.ConnectionError) -> None:
+        """Raise OutcomeUnknown if `error` says that the reply to a write is gone."""
+        has_written = any(kind_of(name) not in HARMLESS for name in self._sent)
+        if has_written and str(error).startswith(_MAYBE):
+            self.disconnect()
+            raise OutcomeUnknown(str(error)) from None
+
     def _read(self, decode: bool, disconnect_on_error: bool) -> Any:
         channel, reader = self._sock, self._parser._reader
         if channel is None or reader is None:
-            raise redis.ConnectionError("maybe applied: the connection was closed before the reply")
+            raise redis.ConnectionError(f"{_MAYBE}: the connection was closed before the reply")
         try:
             if channel.must_wait(reader):
                 channel.store.wait(channel.served, channel.pipe, None)

@@ -19,6 +19,7 @@ __all__ = [
     "FINAL",
     "AsyncRetry",
     "Retry",
+    "SingleAttempt",
     "async_retry",
     "attach",
     "sync_retry",
@@ -154,6 +155,26 @@ class AsyncRetry(AsyncRetryBase):
             numbers.doubt = None
             if deadline is not None:
                 deadline.end()
+
+
+class SingleAttempt(RetryBase):
+    """The policy of a store in memory, which repeats nothing."""
+
+    def call_with_retry(
+        self,
+        do: Callable[[], _Result],
+        fail: Callable[..., Any],
+        is_retryable: _RetryRule | None = None,
+        with_failure_count: bool = False,
+    ) -> _Result:
+        try:
+            return do()
+        except OutcomeUnknown:
+            # A pipeline's `fail` would raise WatchError, and the program would run its transaction again.
+            raise
+        except BROKEN as error:
+            fail(*((error, 1) if with_failure_count else (error,)))
+            raise
 
 
 def attach(policy: Retry | AsyncRetry, numbers: Numbers, deadline: Deadline | None) -> None:
