@@ -466,3 +466,21 @@ def test_the_pauses_between_attempts_have_no_end() -> None:
 
 def test_none_is_no_time_limit(connect: Connect) -> None:
     assert connect(f"redis://{FakeNode().address}", wait=None).set("k", "v")
+
+
+def test_a_health_check_does_not_break_a_transaction_of_single_commands(connect: Connect) -> None:
+    node = FakeNode()
+    one = connect(f"redis://{node.address}").client()
+    one.execute_command("MULTI")
+    one.connection.health_check_interval = 1e-9
+    one.set("k", "v")
+    one.execute_command("EXEC")
+    assert node.names == [b"MULTI", b"SET", b"EXEC"]
+
+
+def test_a_health_check_does_not_keep_a_pipeline_from_ending(connect: Connect) -> None:
+    node = FakeNode(b"+OK\r\n", HANG_UP)
+    with pytest.raises(KeyError), connect(f"redis://{node.address}").pipeline() as pipeline:
+        pipeline.watch("k")
+        pipeline.connection.health_check_interval = 1e-9
+        raise KeyError

@@ -206,7 +206,7 @@ class Careful(Rule, ConnectionBase):
         if self._must_connect():
             # The caller tries again after a failure, so connecting must not retry by itself.
             self.connect_check_health(check_health=False, retry_socket_connect=False)
-        if check_health and self._may_check_health():
+        if check_health and self._may_check_health(sending):
             self.check_health()
         # If a signal handler raises an exception from here on, the connection is not used any more. Otherwise
         # the two sides could count differently.

@@ -194,7 +194,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             await self._await_opening()
         if self._must_connect():
             await self.connect_check_health(check_health=False, retry_socket_connect=False)
-        if check_health and self._may_check_health():
+        if check_health and self._may_check_health(sending):
             await self.check_health()
         writer: Any = self._writer
         if writer is None:
