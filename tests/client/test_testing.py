@@ -18,6 +18,12 @@ from quoit.node.node import TurnEffects
 from tests.client.plain import KINDS, Plain
 
 
+@pytest.fixture
+def patience() -> None:
+    """Keep the usual time-outs. They are virtual here, so a busy machine cannot exceed them, and the longer
+    ones of the other tests would make a client wait for a paused node for 22 simulated minutes."""
+
+
 def test_a_client_goes_on_after_the_death_of_the_leader(quoit_cluster: SimulatedCluster) -> None:
     db = quoit_cluster.client()
     db.set("orders", 1)
@@ -130,7 +136,8 @@ def test_a_paused_node_is_replaced_and_goes_on_later(quoit_cluster: SimulatedClu
 
 
 def test_a_node_that_wakes_late_does_not_run_old_commands(quoit_cluster: SimulatedCluster) -> None:
-    near, far = quoit_cluster.client(1), quoit_cluster.client(2)
+    near = quoit_cluster.client(1, socket_timeout=6, socket_connect_timeout=0.01)
+    far = quoit_cluster.client(2)
     near.set("a", "first")
     quoit_cluster.pause(1)
     with pytest.raises(quoit.OutcomeUnknown):
