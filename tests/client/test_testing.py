@@ -92,6 +92,24 @@ def test_a_lost_reply_leaves_the_write_applied(quoit_cluster: SimulatedCluster) 
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_transaction_is_applied_before_its_reply_gets_lost(
+    quoit_cluster: SimulatedCluster, kind: str
+) -> None:
+    with asyncio.Runner() as runner:
+        db: Any = quoit_cluster.client()
+        if kind == "async":
+            db = Plain(quoit_cluster.async_client(), runner.get_loop().run_until_complete)
+        quoit_cluster.lose_reply()
+        with pytest.raises(quoit.OutcomeUnknown):
+            db.pipeline().incr("a").execute()
+        assert db.get("a") == b"1"
+        quoit_cluster.lose_reply()
+        with pytest.raises(quoit.OutcomeUnknown):
+            db.pipeline(transaction=False).incr("a").lpop("a").execute()
+        assert db.get("a") == b"2"
+
+
 def test_sleeping_can_let_virtual_time_pass(
     quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -4,7 +4,9 @@ They choose nodes and retry like those in nodes.py and careful.py, but they wait
 """
 
 import asyncio
+import contextlib
 import math
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
 import redis
@@ -13,6 +15,7 @@ from redis.backoff import AbstractBackoff
 from redis.connection import Connection
 
 from quoit.client.careful import AsyncRetry, Retry
+from quoit.client.kinds import Sent
 from quoit.client.nodes import AsyncNodeConnection, NodeConnection, arguments
 from quoit.client.place import NODES, PORT, Place
 from quoit.client.pool import AsyncPool, Pool, without_unset
@@ -99,12 +102,26 @@ class _Channel:
 
 
 def _lose(connection: Any) -> None:
-    """Break the connection if `lose_reply` was called and this was the reply to a write."""
-    if connection.cluster.losing and connection.may_have_written:
+    """Break the connection if `lose_reply` was called and this was the reply to a write. The replies before
+    the last one of a pipeline, and those before EXEC, come while the write is not applied yet."""
+    is_last = connection._unread == 1 and not connection._multi
+    if connection.cluster.losing and connection.may_have_written and is_last:
         connection.cluster.losing = False
         # Otherwise the client would send the write again and learn its outcome.
         connection.numbers.known = False
         raise redis.ConnectionError("the reply got lost")
+
+
+@contextlib.contextmanager
+def _losing(connection: Any) -> Iterator[None]:
+    """Call `_lose` after a reply is read. Of the error replies, only that of a pipeline counts."""
+    try:
+        yield
+    except redis.ResponseError:
+        if connection._sent is Sent.PIPELINE:
+            _lose(connection)
+        raise
+    _lose(connection)
 
 
 class _Simulated(Connection):
@@ -130,9 +147,8 @@ class _Simulated(Connection):
         return timeout != 0 and channel.arrives(channel.end_us(timeout))
 
     def read_response(self, *args: Any, **options: Any) -> Any:
-        reply = super().read_response(*args, **options)
-        _lose(self)
-        return reply
+        with _losing(self):
+            return super().read_response(*args, **options)
 
 
 class SimulatedConnection(NodeConnection, _Simulated):
@@ -214,11 +230,10 @@ class _AsyncSimulated(AsyncConnection):
         self.socket_timeout = None
         try:
             real_s = None if timeout is None else _FOREVER_S
-            reply = await super().read_response(disable_decoding, real_s, **options)
+            with _losing(self):
+                return await super().read_response(disable_decoding, real_s, **options)
         finally:
             self.socket_timeout = usual_s
-        _lose(self)
-        return reply
 
 
 class AsyncSimulatedConnection(AsyncNodeConnection, _AsyncSimulated):
