@@ -49,7 +49,8 @@ class SqlShell(Shell):
                 self.cmdloop(f"{self.dbfilename}: .help lists the commands\n")  # type: ignore[no-untyped-call]
         finally:
             # This closes the file of `.output`, whose buffer would be lost at the end of the process.
-            self.command_output(["stdout"])
+            with suppress(BrokenPipeError):  # It is no failure if the reader is done.
+                self.command_output(["stdout"])
 
     def get_line(self, prompt: str = "") -> str | None:
         """The next line, or None at the end. As in `sqlite3`, a script may begin with a byte order mark, and

@@ -6,7 +6,7 @@ import os
 import random
 import shutil
 import sqlite3
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 
@@ -315,3 +315,14 @@ def test_a_statement_of_many_lines_is_not_scanned_once_for_each(sql, capsys, mon
 def test_an_export_to_an_overlong_name_fails_with_a_message(sql, tmp_path, capsys, length):
     assert sql("export", "shop", tmp_path / ("x" * length)) == 1
     assert "File name too long" in capsys.readouterr().err
+
+
+def test_the_shell_does_not_fail_because_its_reader_has_gone(sql, monkeypatch):
+    """As in `quoit sql shop ... | true`. A script would repeat the statements after a failure."""
+    pytest.importorskip("apsw")
+    reading, writing = os.pipe()
+    os.close(reading)
+    with suppress(BrokenPipeError), open(writing, "w") as pipe, monkeypatch.context() as patch:
+        patch.setattr("sys.stdout", pipe)
+        code = sql("shop", "select 5")
+    assert code == 0
