@@ -5,6 +5,7 @@ import sys
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import cache
 from typing import Annotated, Any
 
 import typer
@@ -120,9 +121,14 @@ def as_safe_as(first: str, other: str) -> str:
         with suppress(AdminError, ConnectionRefusedError, TimeoutError):
             download(f"https://{other}", "/livez")
     except (OSError, ValueError) as error:
-        print(f"quoit: warning: trying {other} without TLS: {error}", file=sys.stderr)
+        _warn_once(f"trying {other} without TLS: {error}")
         return other
     return f"https://{other}"
+
+
+@cache
+def _warn_once(text: str) -> None:
+    print(f"quoit: warning: {text}", file=sys.stderr)
 
 
 def entries(nodes: Sequence[dict[str, Any]]) -> list[str]:

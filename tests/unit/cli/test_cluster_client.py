@@ -50,8 +50,31 @@ def test_a_request_that_began_with_https_keeps_tls_at_another_node_or_warns(
     monkeypatch.setattr(admin_client, "_exchange", exchange)
     for module in (admin_client, cluster_client):
         monkeypatch.setattr(module, "known", Credentials())
+    cluster_client._warn_once.cache_clear()
     monkeypatch.setenv("QUOIT_PASSWORD", "p")
     monkeypatch.delenv("QUOIT_CA", raising=False)
     assert cluster_client.ask_cluster("https://a.test:7400", "/v1/jobs", others=["b.test:7400"])
     assert set(with_tls) == {has_tls}
     assert ("without TLS" in capsys.readouterr().err) == (not has_tls)
+
+
+def test_a_command_that_polls_warns_only_once_of_a_leader_without_tls(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Behind a proxy, `quoit job wait` is redirected three times a second."""
+
+    def exchange(connection: Any, *_: Any) -> Any:
+        if connection.host == "proxy.test":
+            return 421, json.dumps({"error": {"admin": "polled.test:7400"}}).encode()
+        if connection._tls:
+            raise OSError("wrong version number")
+        return 200, b"1"
+
+    monkeypatch.setattr(admin_client, "_exchange", exchange)
+    for module in (admin_client, cluster_client):
+        monkeypatch.setattr(module, "known", Credentials())
+    monkeypatch.delenv("QUOIT_CA", raising=False)
+    cluster_client._warn_once.cache_clear()
+    for _ in range(2):
+        assert cluster_client.ask_cluster("https://proxy.test:443", "/v1/jobs/1?live")
+    assert capsys.readouterr().err.count("without TLS") == 1
