@@ -105,7 +105,7 @@ def _data_and_note(
     elif (
         protection.secured
         and settings.password_file == ""
-        and (protection.home / "password").exists()
+        and protection.has_stored(settings.password)
     ):
         age = "new " if "password" in protection.new and not settings.join else ""
         needed = f"; programs need it, and the file {ca}" if tls is not None else ""

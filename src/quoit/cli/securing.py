@@ -68,6 +68,13 @@ class Protection(msgspec.Struct, kw_only=True):
             with suppress(OSError):  # Workers need it to join. The node writes it as well.
                 write_ca(str(self.home / "ca.pem"), known.ca)
 
+    def has_stored(self, password: str) -> bool:
+        """Whether the file `password` has this one. A password in the settings may differ from it."""
+        file = self.home / "password"
+        with suppress(QuoitError, OSError):
+            return file.is_file() and _stored(file) == password
+        return False
+
     def options(self, config: ServeConfig) -> NodeOptions:
         """The options for the runtime, with those for TLS."""
         options = node_options(config)

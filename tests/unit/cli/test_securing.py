@@ -187,3 +187,10 @@ def test_a_node_that_joins_does_not_overwrite_its_password_file(joining, tmp_pat
     (file := tmp_path / "password").write_text("mine")
     protect({**joining.own, **joining.join, "password_file": str(file)}, {}).save()
     assert file.read_text() == "mine"
+
+
+@pytest.mark.parametrize("sent", ["exported", "of the cluster", ""])
+def test_the_banner_names_the_stored_password_only_if_the_node_uses_it(joining, tmp_path, sent):
+    joining.secrets["password"] = sent
+    text = started(tmp_path, host="10.0.0.2", password="exported", **joining.join)[2]
+    assert ("password in" in text) == (sent == "exported")
