@@ -118,4 +118,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/node/test_membership.py::"
         "test_a_learner_whose_disk_hangs_gets_no_vote_although_it_has_caught_up",
     ),
+    Mutant(
+        id="xNM1",
+        what="the substitute for a full node is in a zone that has a replica already",
+        module="quoit.placement.full",
+        function="avoid_full",
+        old="and zones[zone] < shares.zone_max[zone]",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_conditions.py::"
+        "test_a_full_node_is_not_avoided_against_the_rule_for_zones",
+    ),
 ]

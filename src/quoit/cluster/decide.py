@@ -52,6 +52,7 @@ from quoit.cluster.state import (
     holders,
 )
 from quoit.placement.assign import assign
+from quoit.placement.full import avoid_full
 from quoit.placement.plan import Step
 from quoit.placement.ring import NodeInfo
 from quoit.placement.shard_map import ShardRange, shard_name
@@ -516,7 +517,9 @@ def _place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
     factor = state.settings.replication_factor
     voters = report.members.voters
     target = _meta_target(nodes, min(factor, len(nodes)), voters)
-    add = [node for node in target if node not in voters]
+    full, away = seen.full, {node.id for node in nodes} - seen.connected
+    (target,) = avoid_full([voters], [target], nodes, full, away)
+    add = sorted((node for node in target if node not in voters), key=lambda node: node in full)
     remove = sorted(
         (node for node in voters if node not in target), key=lambda node: _health(state, seen, node)
     )

@@ -66,6 +66,11 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
         """Shard -> estimated bytes of one replica."""
         return {shard: seen.bytes for shard, seen in self.shards.items()}
 
+    @property
+    def full(self) -> frozenset[int]:
+        """The nodes whose disks are full."""
+        return frozenset(node for node, load in self.loads.items() if load.is_full)
+
     def under_way(self) -> dict[int, OperationRequest]:
         """Shard -> its running or requested operation."""
         running = {

@@ -43,7 +43,8 @@ def preview(state: ClusterState, seen: Observed) -> Plan:
         for node in state.nodes
         if node.state == DECOMMISSIONING and node.id in seen.connected
     ]
-    planned = plan(before, nodes, min(factor, len(nodes)), seen.sizes, leaving)
+    away = {node.id for node in nodes} - seen.connected
+    planned = plan(before, nodes, min(factor, len(nodes)), seen.sizes, leaving, seen.full, away)
     return _with_learners(_without_losses(planned, factor), state, seen)
 
 

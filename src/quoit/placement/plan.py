@@ -6,7 +6,7 @@ steps alternate between the receiving nodes, so that no node receives everything
 only on the arguments.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 
@@ -60,15 +60,17 @@ def plan(
     replication_factor: int,
     sizes: Mapping[ShardId, int],
     leaving: Sequence[NodeId] = (),
+    full: Collection[NodeId] = (),
+    away: Collection[NodeId] = (),
 ) -> Plan:
     """The plan that adapts the map `before` to `nodes`.
 
     A node with weight 0 is being drained, so it is alive but must give away all its replicas. So must the
     nodes in `leaving`, which are not listed. The replicas of all other nodes are lost, and are replaced
     first. `sizes` contains the size of a replica of each shard in bytes. Shards that are not in it count as
-    empty.
+    empty. `avoid_full` explains `full` and `away`.
     """
-    after = before.rebalance(nodes, replication_factor)
+    after = before.rebalance(nodes, replication_factor, full, away)
     alive = {node.id for node in nodes}
     least = moves_min(before, nodes, replication_factor)
     lost = moves_lost(before, nodes, replication_factor)
@@ -76,16 +78,18 @@ def plan(
     per_replica = sorted(
         sizes.get(shard.id, 0) for shard in before.shards for _ in range(replication_factor)
     )
-    steps = _steps(before, after, alive | set(leaving), sizes)
+    steps = _steps(before, after, alive | set(leaving), sizes, full)
+    copies, size = sum(1 for step in steps if step.add), sum(step.bytes for step in steps)
+    # A plan that avoids full nodes may leave the bounds, and copy less.
     return Plan(
         before,
         after,
         steps,
         _leaders(before, after),
-        sum(1 for step in steps if step.add),
-        least,
-        sum(step.bytes for step in steps),
-        max(forced, sum(per_replica[:least])),
+        copies,
+        min(copies, least),
+        size,
+        min(size, max(forced, sum(per_replica[:least]))),
     )
 
 
@@ -113,9 +117,14 @@ def _leaders(before: ShardMap, after: ShardMap) -> dict[ShardId, NodeId]:
 
 
 def _steps(
-    before: ShardMap, after: ShardMap, alive: set[NodeId], sizes: Mapping[ShardId, int]
+    before: ShardMap,
+    after: ShardMap,
+    alive: set[NodeId],
+    sizes: Mapping[ShardId, int],
+    full: Collection[NodeId] = (),
 ) -> tuple[Step, ...]:
-    """The moves as steps in their order. Within a shard, replicas on dead nodes are replaced first."""
+    """The moves as steps in their order. Within a shard, replicas on dead nodes are replaced first, and
+    `full` nodes get theirs last."""
     adds: dict[ShardId, list[NodeId]] = {}
     removes: dict[ShardId, list[NodeId]] = {}
     for move in moves_between(before, after):
@@ -128,7 +137,7 @@ def _steps(
     keyed: list[tuple[tuple[int, int, int, ShardId], Step]] = []
     received: dict[NodeId, int] = {}
     for old, new in zip(before.shards, after.shards, strict=True):
-        come = adds.get(new.id, [])
+        come = sorted(adds.get(new.id, []), key=lambda node: node in full)
         gone = sorted(removes.get(new.id, []), key=lambda node: (node in alive, node))
         living = sum(node in alive for node in old.replicas)
         for number in range(max(len(come), len(gone))):

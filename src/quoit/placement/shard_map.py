@@ -1,6 +1,6 @@
 """The shard map: which slots belong to each shard, and which nodes hold its replicas."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 import msgspec
 
@@ -8,6 +8,7 @@ from quoit.base.check import invariant
 from quoit.base.ids import NodeId, ShardId, Slot
 from quoit.base.limits import SLOTS
 from quoit.placement.assign import assign
+from quoit.placement.full import avoid_full
 from quoit.placement.ring import NodeInfo
 
 __all__ = ["ShardMap", "ShardRange", "shard_name"]
@@ -64,15 +65,23 @@ class ShardMap(msgspec.Struct, frozen=True):
             )
         )
 
-    def rebalance(self, nodes: Sequence[NodeInfo], replication_factor: int) -> "ShardMap":
+    def rebalance(
+        self,
+        nodes: Sequence[NodeInfo],
+        replication_factor: int,
+        full: Collection[NodeId] = (),
+        away: Collection[NodeId] = (),
+    ) -> "ShardMap":
         """The next map for a changed list of nodes. It has the same shards and moves as few replicas as
         possible.
 
         Nodes that are not listed lose their replicas. Returns the map itself if nothing needs to change.
+        `avoid_full` explains `full` and `away`.
         """
         names = [shard_name(shard.id) for shard in self.shards]
         previous = [shard.replicas for shard in self.shards]
         replicas = assign(names, nodes, replication_factor, previous)
+        replicas = avoid_full(previous, replicas, nodes, full, away)
         if replicas == previous:
             return self
         shards = tuple(

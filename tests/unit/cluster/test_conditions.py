@@ -1,0 +1,67 @@
+"""Decisions while a node's disk is full or a shard has no leader."""
+
+import pytest
+
+from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import SetNode, SetState
+from quoit.cluster.decide import decide, preview
+from quoit.cluster.messages import Load
+from tests.unit.cluster.test_decide import after, look, record, replace, seen_as
+
+FULL = Load(is_full=True)
+
+
+def without_node_3(state, full, how="dead", away=()):
+    """The record and a look at it, after node 3 has gone and the disk of node `full` has filled up."""
+    seen = look(state, loads={full: FULL})
+    seen = replace(seen, connected=seen.connected - {3, *away})
+    return after(state, SetState(3, how)), seen
+
+
+def replacements(state, seen):
+    """The nodes that get the replicas of node 3, and the one that is asked to take that of the record."""
+    steps = preview(state, seen).steps
+    (meta,) = [one for one in decide(state, seen).requests if one.shard == META_SHARD] or [None]
+    return {step.add for step in steps if step.remove == 3}, meta and meta.node
+
+
+@pytest.mark.parametrize("how", ["dead", "decommissioning"])
+@pytest.mark.parametrize(("full", "well"), [(4, 5), (5, 4)])
+@pytest.mark.parametrize("on", [3, 4])
+def test_a_missing_replica_does_not_go_to_a_full_node_if_another_has_room(on, full, well, how):
+    state, seen = without_node_3(record(nodes=5, shards=8, on=on), full, how)
+    nodes, meta = replacements(state, seen)
+    assert full not in nodes and well in nodes and meta == well
+    found = preview(state, seen)
+    assert found.copies_min <= found.copies and found.bytes_min <= found.bytes
+
+
+@pytest.mark.parametrize(("full", "well"), [(4, 5), (5, 4)])
+def test_a_missing_replica_waits_for_a_full_node_if_the_other_is_away(full, well):
+    state, seen = without_node_3(record(nodes=5, shards=1), full, away=[well])
+    assert replacements(state, seen) == replacements(state, replace(seen, loads={}))
+
+
+def test_a_full_node_is_not_avoided_against_the_rule_for_zones():
+    state = record(nodes=5)
+    for node, zone in enumerate("abcca", 1):
+        state = after(state, SetNode(node, zone=zone))
+    state, seen = without_node_3(state, 4)
+    assert all(4 in shard.replicas for shard in preview(state, seen).after.shards)
+    assert replacements(state, seen)[1] == 4
+
+
+@pytest.mark.parametrize(("full", "well"), [(2, 3), (3, 2)])
+def test_of_two_missing_replicas_that_on_a_full_node_comes_last(full, well):
+    state = record(nodes=3, shards=1, on=1)
+    seen = look(state, loads={full: FULL})
+    seen = seen_as(seen, META_SHARD, members=seen.shards[0].members)
+    state = after(state, decide(state, seen).change)
+    asked = {one.shard: one.node for one in decide(state, seen).requests}
+    assert asked == {0: well, META_SHARD: well}
+
+
+def test_a_new_node_with_a_full_disk_keeps_its_share_in_the_plan():
+    """No further plan would be made when it has room."""
+    state = record(nodes=4)
+    assert preview(state, look(state, loads={4: FULL})) == preview(state, look(state))
