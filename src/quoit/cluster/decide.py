@@ -565,6 +565,7 @@ def _relieve_hot_leader(state: ClusterState, seen: Observed, out: Decision) -> N
             for shard in state.shards
             if (known := seen.shards.get(shard.id)) is not None
             and known.leader == hot
+            and shard.id not in seen.silent
             and shard.id not in seen.cooled
             and known.operation is None
         ]

@@ -125,11 +125,7 @@ def calm_pairs(
 
 def _needed_split(state: ClusterState, seen: Observed) -> BeginSplit | None:
     settings = state.settings
-    shards = [
-        (report, shard)
-        for shard in state.shards
-        if (report := seen.shards.get(shard.id)) is not None and shard.slot_low < shard.slot_high
-    ]
+    shards = _splittable(state, seen)
     if not shards:
         return None
     largest, which = max(shards, key=_size)
@@ -146,12 +142,19 @@ def growth(state: ClusterState, seen: Observed) -> BeginSplit | None:
     settings = state.settings
     if not (settings.rebalance and settings.split) or len(state.shards) >= _shards_min(state):
         return None
-    shards = [
+    shards = _splittable(state, seen)
+    return BeginSplit(max(shards, key=_size)[1].id) if shards else None
+
+
+def _splittable(state: ClusterState, seen: Observed) -> list[tuple[ShardReport, ShardRange]]:
+    """The shards that could split now. The split of one without a leader would hold up all others."""
+    return [
         (report, shard)
         for shard in state.shards
-        if (report := seen.shards.get(shard.id)) is not None and shard.slot_low < shard.slot_high
+        if (report := seen.shards.get(shard.id)) is not None
+        and shard.id not in seen.silent
+        and shard.slot_low < shard.slot_high
     ]
-    return BeginSplit(max(shards, key=_size)[1].id) if shards else None
 
 
 def _shards_min(state: ClusterState) -> int:

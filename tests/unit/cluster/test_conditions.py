@@ -3,9 +3,10 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import SetNode, SetState
+from quoit.cluster.changes import BeginSplit, SetNode, SetState
 from quoit.cluster.decide import decide, preview
 from quoit.cluster.messages import Load
+from quoit.cluster.observed import fingerprint
 from tests.unit.cluster.test_decide import after, look, record, replace, seen_as
 
 FULL = Load(is_full=True)
@@ -65,3 +66,25 @@ def test_a_new_node_with_a_full_disk_keeps_its_share_in_the_plan():
     """No further plan would be made when it has room."""
     state = record(nodes=4)
     assert preview(state, look(state, loads={4: FULL})) == preview(state, look(state))
+
+
+@pytest.mark.parametrize("settings", [{"split_bytes": 10}, {"split_ops": 10}, {}])
+def test_a_shard_without_a_leader_is_not_chosen_for_a_split(settings):
+    """No other shard could split until it has a leader again, and no node could be removed."""
+    state = record(nodes=4 if settings else 5, **settings)
+    state = replace(state, placed_for=fingerprint(state))
+    seen = look(state, silent=frozenset({0}))
+    for shard, size in ((0, 1000), (1, 500)):
+        middle = state.shards[shard].slot_high
+        seen = seen_as(seen, shard, bytes=size, ops=100.0, middle=middle)
+    change = decide(state, seen).change.change
+    assert isinstance(change, BeginSplit) and change.shard == 1
+
+
+def test_a_hot_node_is_not_relieved_of_a_shard_that_has_no_leader():
+    state = record(nodes=3, shards=6)
+    state = after(state, decide(state, look(state)).change)
+    lost, led = [shard.id for shard in state.shards if shard.replicas[0] == 1]
+    loads = {1: Load(900_000), 2: Load(), 3: Load()}
+    seen = look(state, loads=loads, hot_us={1: 11_000_000}, may_cool=True, silent=frozenset({lost}))
+    assert decide(state, seen_as(seen, lost, ops=50.0)).cooled == led
