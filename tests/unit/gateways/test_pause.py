@@ -68,6 +68,18 @@ def test_only_writes_wait(place: Place, clock: Clock) -> None:
     assert client.run("GET", "a") == b"$1\r\n1\r\n"
 
 
+def test_a_transaction_that_only_reads_does_not_wait_with_the_writes(
+    place: Place, clock: Clock
+) -> None:
+    admin, reader, writer, publisher = (place.client() for _ in range(4))
+    writer.raw(encode("MULTI") + encode("GET", "a") + encode("SET", "a", "1"))
+    publisher.raw(encode("MULTI") + encode("PUBLISH", "a", "1"))
+    admin.run("CLIENT", "PAUSE", "1000", "WRITE")
+    assert (writer.run("EXEC"), publisher.run("EXEC")) == (b"", b"")
+    reader.raw(encode("MULTI") + encode("GET", "a"))
+    assert reader.run("EXEC") == b"*1\r\n$-1\r\n"
+
+
 def test_the_client_that_ends_a_pause_may_wait_for_replies(place: Place, clock: Clock) -> None:
     """The driver's `kick` runs a turn at once if there is little to do."""
     admin, client = place.client(), place.client()

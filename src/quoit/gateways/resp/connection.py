@@ -900,7 +900,7 @@ class RespConnection(Outlet):
         """Whether this command has to wait for the end of a CLIENT PAUSE, or for the client's messages. When
         the node stops, the client has to learn at once that its commands do not run."""
         return self._phase == OPEN and (
-            self.gateway.pause.holds(spec)
+            self.gateway.pause.holds(spec, self.multi)
             or (self.subscriptions is not None and self.subscriptions.holds(spec.name))
         )
 

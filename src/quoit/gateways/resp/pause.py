@@ -8,13 +8,14 @@ from quoit.data.table import Spec
 
 if TYPE_CHECKING:
     from quoit.gateways.resp.gateway import RespGateway
+    from quoit.gateways.resp.transaction import Transaction
 
 __all__ = ["Pause"]
 
 _FREE = frozenset(("AUTH", "CLIENT", "HELLO", "QUIT", "SELECT"))
 """Commands that never wait, so that a new client can log in and send CLIENT UNPAUSE."""
-_WRITES = frozenset(("EXEC", "PUBLISH", "SPUBLISH"))
-"""Commands of the gateway that may write or send something."""
+_WRITES = frozenset(("PUBLISH", "SPUBLISH"))
+"""Commands of the gateway that send something."""
 
 
 class Pause:
@@ -38,11 +39,15 @@ class Pause:
         self._gateway.refresh()
         return True
 
-    def holds(self, spec: Spec) -> bool:
-        """Whether this command has to wait."""
+    def holds(self, spec: Spec, multi: "Transaction | None") -> bool:
+        """Whether this command has to wait. `multi` is its client's open transaction."""
         if not self.until_s or spec.name in _FREE:
             return False
-        return not self.writes or spec.write or spec.name in _WRITES
+        if not self.writes:
+            return True
+        is_exec = spec.name == "EXEC"
+        specs = [one for one, _ in multi.commands()] if is_exec and multi else [spec]
+        return any(one.write or one.name in _WRITES for one in specs)
 
     def _look(self, due_s: float) -> None:
         # Do not ask the clock. A timer may fire a little early, and no other one would end the pause.
