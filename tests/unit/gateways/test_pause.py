@@ -93,6 +93,30 @@ def test_the_client_that_ends_a_pause_may_wait_for_replies(place: Place, clock: 
     assert (admin.taken(), client.taken()) == (b"$-1\r\n+OK\r\n+OK\r\n", b":0\r\n")
 
 
+@pytest.mark.parametrize("is_paused", [False, True])
+@pytest.mark.parametrize("lines", ["{}", "MULTI;{};EXEC"])
+def test_a_pause_can_be_replaced_in_one_pipeline(
+    place: Place, clock: Clock, lines: str, is_paused: bool
+) -> None:
+    admin, reader, writer = place.client(), place.client(), place.client()
+    if is_paused:
+        admin.run("CLIENT", "PAUSE", "9000", "WRITE")
+    commands = lines.format("CLIENT UNPAUSE;CLIENT PAUSE 1000 WRITE").split(";")
+    admin.raw(b"".join(encode(*line.split()) for line in commands))
+    assert (reader.run("GET", "a"), writer.run("SET", "a", "1")) == (b"$-1\r\n", b"")
+    clock.wait(1)
+    place.host.turn()
+    assert writer.taken() == b"+OK\r\n"
+
+
+def test_reads_go_on_when_a_pause_is_replaced_by_one_of_writes(place: Place, clock: Clock) -> None:
+    admin, reader, writer = place.client(), place.client(), place.client()
+    admin.run("CLIENT", "PAUSE", "1000")
+    assert (reader.run("GET", "a"), writer.run("SET", "a", "1")) == (b"", b"")
+    admin.raw(encode("CLIENT", "UNPAUSE") + encode("CLIENT", "PAUSE", "1000", "WRITE"))
+    assert (reader.taken(), writer.taken()) == (b"$-1\r\n", b"")
+
+
 def test_a_shorter_pause_changes_nothing(place: Place, clock: Clock) -> None:
     admin, client = place.client(), place.client()
     admin.run("CLIENT", "PAUSE", "1000")

@@ -21,11 +21,13 @@ _WRITES = frozenset(("PUBLISH", "SPUBLISH"))
 class Pause:
     """until_s  when the pause ends (monotonic time); 0 without one
     writes   only commands that may write wait
+    _is_over  whether a pause has ended, and `release` was not called since
     """
 
     def __init__(self, gateway: "RespGateway") -> None:
         self.until_s = 0.0
         self.writes = False
+        self._is_over = False
         self._gateway = gateway
 
     def begin(self, seconds: float, *, writes: bool) -> bool:
@@ -53,13 +55,20 @@ class Pause:
         # Do not ask the clock. A timer may fire a little early, and no other one would end the pause.
         if due_s >= self.until_s:
             self.end()
+            self.release()
 
     def end(self) -> None:
-        """Let all commands go on, except those of clients that have hung up. These may have sent the same
-        commands again elsewhere, and newer ones after that."""
+        """Let no further commands wait. Those that wait already need `release`."""
         if self.until_s:
             self.until_s = 0.0
+            self._is_over = True
             self._gateway.refresh()
+
+    def release(self) -> None:
+        """Let the commands go on that have waited for a pause that is over, except those of clients that have
+        hung up. These may have sent the same commands again elsewhere, and newer ones after that."""
+        if self._is_over:
+            self._is_over = False
             held = [client for client in self._gateway.clients.values() if client.is_paused]
             self._gateway.drop_gone(held)
             for client in held:

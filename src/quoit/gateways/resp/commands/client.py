@@ -184,8 +184,9 @@ def client_(connection: "RespConnection", args: list[bytes], ticket: int) -> byt
     if name == b"PAUSE":
         return _pause(connection, args)
     if name == b"UNPAUSE":
+        connection.gateway.pause.end()
         # The other clients' commands may bring replies for this one.
-        connection.start_later(connection.gateway.pause.end)
+        connection.start_later(connection.gateway.pause.release)
         return resp.OK
     if name == b"UNBLOCK":
         return _unblock(connection, args)
