@@ -150,6 +150,24 @@ def test_another_client_can_hear_of_the_changes(place: Place, writer: Client) ->
     assert reader.taken() == b""
 
 
+@pytest.mark.parametrize("line", ["PSUBSCRIBE __redis__:*", "SUBSCRIBE other", "SSUBSCRIBE other"])
+def test_any_subscription_will_do_for_the_other_client_of_the_same_user(
+    place: Place, writer: Client, line: str
+) -> None:
+    listener, stranger, alone = place.client(), place.client(), place.client()
+    stranger.connection.welcome("another", None)
+    for target in (listener, stranger):
+        number = target.connection.session.id
+        place.client().run("CLIENT", "TRACKING", "ON", "BCAST", "REDIRECT", number)
+    alone.run("CLIENT", "TRACKING", "ON", "BCAST")
+    for client in (listener, stranger, alone):
+        client.run(*line.split())
+    writer.run("SET", "a", "1")
+    head = b"*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n"
+    assert listener.taken() == head + b"*1\r\n$1\r\na\r\n"
+    assert (stranger.taken(), alone.taken()) == (b"", b"")
+
+
 def test_the_other_client_hears_of_it_again_if_the_reply_came_later(
     place: Place, writer: Client
 ) -> None:

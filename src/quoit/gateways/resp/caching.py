@@ -169,9 +169,18 @@ class Caching:
                     if key in self._blocked:
                         self._blocked[key] = True
             target.push(_invalidation(names))
-        elif target.subscriptions and CHANNEL + INVALIDATE in target.subscriptions.names:
+        elif _takes_names(target, source):
             words = [resp.bulk(b"message"), resp.bulk(INVALIDATE)]
             target.push(message([*words, resp.NULL_ARRAY2 if keys is None else names], proto))
+
+
+def _takes_names(target: "RespConnection", source: "RespConnection") -> bool:
+    """Whether a RESP2 client gets the names for `source`. As in Redis, any subscription will do for the target
+    of a redirection. But a subscriber of another user must have asked, because it may not expect them."""
+    if not target.subscriptions:
+        return False
+    is_chosen = target is not source and target.user == source.user
+    return is_chosen or CHANNEL + INVALIDATE in target.subscriptions.names
 
 
 def _invalidation(names: bytes) -> bytes:
