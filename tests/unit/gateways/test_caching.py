@@ -186,8 +186,9 @@ def test_the_other_client_hears_of_it_again_if_the_reply_came_later(
 
 @pytest.mark.parametrize("earlier", ["INCR", "SUBSCRIBE"])
 @pytest.mark.parametrize("changes", [False, True])
+@pytest.mark.parametrize("begins_between", [False, True])
 def test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earlier_one(
-    changes: bool, earlier: str
+    changes: bool, earlier: str, begins_between: bool
 ) -> None:
     cluster = Cluster(shards=3)
     host = Host(cluster)
@@ -197,17 +198,21 @@ def test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earli
     listener, reader, writer = host.client(), host.client(), host.client()
     listener.run("HELLO", "3")
     reader.run("HELLO", "3")
-    reader.run("CLIENT", "TRACKING", "ON", "REDIRECT", listener.connection.session.id)
+    begin = encode("CLIENT", "TRACKING", "ON", "REDIRECT", listener.connection.session.id)
+    if not begins_between:
+        reader.raw(begin)
     writer.run("SET", key, "old")
+    listener.run("CLIENT", "TRACKING", "ON")  # The peers know already that this node has caches.
     listener.taken()
     cluster.slow = {(1, cluster.leader(far))}
-    assert reader.raw(encode(earlier, key_in(cluster, far)) + encode("GET", key)) == b""
+    first = encode(earlier, key_in(cluster, far))
+    assert reader.raw(first + begin * begins_between + encode("GET", key)) == b""
     if changes:
         writer.run("SET", key, "new")
         assert listener.taken() == changed(key.encode())
     cluster.pass_ms(20)
     cluster.release()
-    assert reader.raw(b"").endswith(b":1\r\n$3\r\nold\r\n")
+    assert reader.raw(b"").endswith(b":1\r\n" + resp.OK * begins_between + b"$3\r\nold\r\n")
     cluster.pass_ms(20)
     assert listener.taken() == changed(key.encode()) * changes
 

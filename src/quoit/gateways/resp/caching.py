@@ -46,7 +46,7 @@ class Caching:
     broken whether the client that should get the names has gone
     memory about how many bytes the prefixes take
     _blocked  the keys of the latest read that may block -> whether the client was told to forget them since
-    _unsent   (ticket, keys) of the commands whose replies are not sent yet, the oldest first
+    _unsent   (ticket, keys) of the reads whose replies are not sent yet, the oldest first
     """
 
     __slots__ = ("_blocked", "_connection", "_unsent", "broken", "memory", "next", "options")
@@ -103,11 +103,6 @@ class Caching:
     def expect(self, ticket: int, keys: list[bytes]) -> None:
         """The command with this ticket reads these keys, and its reply cannot be sent at once."""
         self._unsent.append((ticket, keys))
-
-    @property
-    def expects(self) -> bool:
-        """Whether a reply that `expect` has announced is not sent yet."""
-        return bool(self._unsent)
 
     def sent(self, end: int) -> None:
         """The replies before the ticket `end` were sent. If another connection gets the names of their keys,

@@ -454,6 +454,7 @@ class RespConnection(Outlet):
                 ticket += 1
                 if reply is None:
                     waiting += 1
+                    self._waiting += 1
                     if spec is not None and spec.waits is not None:
                         self._count_wait(ticket - 1, spec, args)
                     elif spec is not None and spec.handler is None:
@@ -471,7 +472,6 @@ class RespConnection(Outlet):
                 size += len(reply)
                 if size > _LARGE or self._phase >= DRAINING:
                     self._held += size
-                    self._waiting += waiting
                     size = waiting = 0
                     if self._phase >= DRAINING:
                         break
@@ -483,7 +483,6 @@ class RespConnection(Outlet):
                         self._backlog = commands
                         break
             self._held += size
-            self._waiting += waiting
             self.client.active_ms = self.host.commands.wall_ms
             if spec is not None:
                 self.client.last = full_name(spec, args)

@@ -93,8 +93,7 @@ def _run_cached(
         connection.multi.commands() if is_exec and connection.multi else [(spec, args)]
     )
     reply = _run_now(connection, spec, args, ticket)
-    # `is_waiting` does not know of the commands that have come together with this one.
-    if reply is None or (keys and (connection.is_waiting or caching.expects)):
+    if keys and (reply is None or connection.is_waiting):
         caching.expect(ticket, keys)
     if spec.waits is not None and not spec.write and reply is None:
         connection.change_reply(ticket, caching.blocks(spec, args))
