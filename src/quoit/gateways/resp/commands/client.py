@@ -4,6 +4,7 @@ import math
 from typing import TYPE_CHECKING
 
 from quoit.data.commands.parse import integer_or_none
+from quoit.data.errors import CommandError
 from quoit.gateways.resp.commands import caching
 from quoit.gateways.resp.commands.basic import valid_name
 from quoit.gateways.resp.own import own, plain
@@ -270,9 +271,7 @@ def _list(connection: "RespConnection", args: list[bytes]) -> bytes:
     if len(args) > 2:
         option = args[2].upper()
         if option == b"TYPE" and len(args) == 4:
-            kind = args[3].upper()
-            if kind not in (b"NORMAL", b"MASTER", b"REPLICA", b"SLAVE", b"PUBSUB"):
-                return resp.error(f"ERR Unknown client type '{plain(args[3])}'")
+            kind = _kind(args[3])
             chosen = [one for one in chosen if _is_of(clients[one], kind)]
         elif option == b"ID" and len(args) > 3:
             wanted = []
@@ -298,6 +297,14 @@ def _pause(connection: "RespConnection", args: list[bytes]) -> bytes:
     if not connection.gateway.pause.begin(milliseconds / 1000, writes=mode == b"WRITE"):
         return b"-ERR CLIENT PAUSE is not possible in a store without a server\r\n"
     return resp.OK
+
+
+def _kind(word: bytes) -> bytes:
+    """The type of clients that `word` names. Raises CommandError if there is none."""
+    kind = word.upper()
+    if kind not in (b"MASTER", b"NORMAL", b"PRIMARY", b"PUBSUB", b"REPLICA", b"SLAVE"):
+        raise CommandError(f"ERR Unknown client type '{plain(word)}'")
+    return kind
 
 
 def _is_of(client: "RespConnection", kind: bytes) -> bool:
@@ -349,7 +356,8 @@ def _kill(connection: "RespConnection", args: list[bytes]) -> bytes:
                 return resp.error(f"ERR No such user '{plain(value)}'")
             chosen = [client for client in chosen if client.user == user]
         elif name == b"TYPE":
-            chosen = [client for client in chosen if _is_of(client, value.upper())]
+            kind = _kind(value)
+            chosen = [client for client in chosen if _is_of(client, kind)]
         elif name == b"MAXAGE":
             seconds = integer_or_none(value)
             if seconds is None:
