@@ -228,6 +228,7 @@ def test_a_client_learns_that_the_other_one_has_gone(
     writer.run("SET", "a", "1")
     assert reader.taken() == b">2\r\n$21\r\ntracking-redir-broken\r\n:%b\r\n" % number.encode()
     assert b"broken_redirect" in reader.run("CLIENT", "TRACKINGINFO")
+    assert b" flags=tR " in reader.run("CLIENT", "INFO")
 
 
 def test_what_clients_can_ask(reader: Client) -> None:
@@ -239,6 +240,8 @@ def test_what_clients_can_ask(reader: Client) -> None:
     assert b" flags=tB " in reader.run("CLIENT", "INFO")
     reader.run("RESET")
     assert reader.run("CLIENT", "GETREDIR") == b":-1\r\n"
+    reader.run("CLIENT", "TRACKING", "ON", "BCAST")
+    assert reader.run("CLIENT", "TRACKINGINFO").endswith(resp.bulk_array([b""]))
 
 
 @pytest.mark.parametrize(

@@ -202,6 +202,11 @@ def test_a_monitor_shows_what_others_send(place: Place) -> None:
     assert watcher.taken() == b""
 
 
+def test_a_monitor_can_be_found_in_the_list_of_clients(place: Place) -> None:
+    place.client().run("MONITOR")
+    assert place.client().run("CLIENT", "LIST").count(b" flags=O ") == 1
+
+
 def test_a_monitor_does_not_get_all_of_a_long_command(place: Place) -> None:
     watcher, client = place.client(), place.client()
     watcher.run("MONITOR")

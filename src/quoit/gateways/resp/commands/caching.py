@@ -131,7 +131,7 @@ def _info(connection: "RespConnection", args: list[bytes]) -> bytes:
         flags = [b"on"]
         if options.prefixes is not None:
             flags.append(b"bcast")
-            prefixes = options.prefixes
+            prefixes = options.prefixes or (b"",)
         if options.opt:
             flags.append(b"opt" + options.opt.encode())
             if caching.next is not None:

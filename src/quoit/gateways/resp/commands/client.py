@@ -93,8 +93,10 @@ def describe(connection: "RespConnection") -> str:
     options = connection.caching.options if connection.caching is not None else None
     incomplete, waiting, held = connection.buffered()
     states = {
+        "O": session.id in connection.gateway.monitors.clients,
         "x": multi is not None, "r": session.readonly, "e": connection.no_evict,
         "T": client.no_touch, "P": bool(names), "t": options is not None,
+        "R": connection.caching is not None and connection.caching.broken,
         "B": options is not None and options.prefixes is not None,
         "b": session in connection.host.member.waiting.of,
     }  # fmt: skip
