@@ -432,6 +432,17 @@ MESSAGE_MUTANTS = [
         "test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earlier_one",
     ),
     Mutant(
+        id="xnl1",
+        what="a subscriber of another user gets redirected names for which it has not asked",
+        module="quoit.gateways.resp.caching",
+        function="_takes_names",
+        old=" and target.user == source.user",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::"
+        "test_any_subscription_will_do_for_the_other_client_of_the_same_user",
+    ),
+    Mutant(
         id="xml1",
         what="a node knows only the first part of a peer's subscriptions until the next part comes",
         module="quoit.node.services.channels",

@@ -170,8 +170,9 @@ class Caching:
 
 
 def _takes_names(target: "RespConnection", source: "RespConnection") -> bool:
-    """Whether a RESP2 client gets the names for `source`. As in Redis, any subscription will do for the target
-    of a redirection. But a subscriber of another user must have asked, because it may not expect them."""
+    """Whether a RESP2 client gets the names for `source`. As in Redis, any subscription will do for the
+    target of a redirection. But a subscriber of another user must have asked, because it may not expect
+    them."""
     if not target.subscriptions:
         return False
     is_chosen = target is not source and target.user == source.user
