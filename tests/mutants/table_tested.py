@@ -325,4 +325,15 @@ TESTED_MUTANTS = [
         test="tests/unit/storage/test_recovery.py"
         "::test_a_mended_log_remembers_a_shard_that_only_a_lost_record_had",
     ),
+    Mutant(
+        id="xNST1",
+        what="a mended log forgets what bound a replica that had just begun again",
+        module="quoit.storage.salvage",
+        function="_Salvage._add_mark",
+        old="(max(tail.reach, tail.owed), 0)",
+        new="(tail.reach, 0); tail.owed = 0",
+        checks="test",
+        test="tests/unit/storage/test_recovery.py"
+        "::test_a_mended_log_remembers_what_binds_a_replica_that_had_just_begun_again",
+    ),
 ]

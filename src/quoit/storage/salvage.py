@@ -314,4 +314,5 @@ class _Salvage:
         for shard in self.sole.removed & self.tails.keys():
             # Nothing of it is needed, but the log remembers how far it went.
             tail = self.tails[shard]
-            tail.applied, tail.entries, tail.later, tail.owed = (tail.reach, 0), [], [], 0
+            tail.applied = (max(tail.reach, tail.owed), 0)
+            tail.entries, tail.later = [], []

@@ -10,6 +10,7 @@ from quoit.quorum.agreement import CONFIG, Entry, HardState
 from quoit.quorum.members import Members, encode_members
 from quoit.sim.disk import PAGE_BYTES, SimDisk
 from quoit.storage import log_format as form
+from quoit.storage.api import ShardUpdate
 from quoit.storage.log import Log, Write
 from quoit.storage.mark import SLOT_BYTES
 from quoit.storage.salvage import Sole
@@ -395,6 +396,20 @@ def test_a_mended_log_remembers_a_shard_that_only_a_lost_record_had(
     known = log.remembered(7)
     assert known is not None
     assert (known.must_reach, known.damaged) == (3, not removed)
+
+
+def test_a_mended_log_remembers_what_binds_a_replica_that_had_just_begun_again() -> None:
+    """The engine still says that the earlier replica was removed."""
+    disk = new_disk()
+    log, _ = open_log(disk)
+    lost = write(log, update(7, entries(1, 4), hard=(1, 2)))
+    write(log, update(7, reset=(0, 0)), ShardUpdate(7, None, [], None, None, damaged=(3, 1)))
+    disk.kill()
+    disk.flip_at(form.segment_name(lost.segment), lost.offset + form.RECORD_HEAD + 5)
+    log, _ = Log.open(disk, SEGMENT_BYTES, Sole(1, {}, frozenset({7}), has_peers=True))
+    known = log.remembered(7)
+    assert known is not None
+    assert known.must_reach == 3
 
 
 @pytest.mark.parametrize("sectors", [(0,), (0, 1), (1, 2, 3), (0, 2), (3,)])
