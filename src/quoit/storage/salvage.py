@@ -144,6 +144,9 @@ def _is_needed(found: Found, sole: Sole) -> bool:
         return True
     if sole.has_peers and sole.shared:
         return False  # Replicas that wait for a leader are common here.
+    for kind, _, shard, index, *_ in found.unproven:
+        if kind == form.COMPACTED and shard in sole.applied and index > sole.applied[shard][0]:
+            return True
     return any(
         scan.damaged or scan.compacted[0] < scan.base or scan.compacted[0] > sole.applied[shard][0]
         for shard, scan in found.scans.items()

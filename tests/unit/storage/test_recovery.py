@@ -412,6 +412,16 @@ def test_a_mended_log_remembers_what_binds_a_replica_that_had_just_begun_again()
     assert known.must_reach == 3
 
 
+def test_an_older_engine_is_noticed_if_only_a_record_behind_the_mark_shows_it() -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    write(log, update(0, entries(1, 4), hard=(1, 1)))
+    log.commit(log.prepare([update(0, compacted=(3, 1))]))
+    disk.kill()
+    found = Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (1, 1)}))[1].shards[0]
+    assert (found.compacted, found.entries) == ((1, 1), entries(2, 4))
+
+
 @pytest.mark.parametrize("sectors", [(0,), (0, 1), (1, 2, 3), (0, 2), (3,)])
 def test_a_node_without_peers_cuts_off_a_torn_tail_by_itself(sectors: tuple[int, ...]) -> None:
     disk, name, writes = behind_the_mark(1)
