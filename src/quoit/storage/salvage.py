@@ -99,6 +99,9 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
             raise DataLost(f"up to {sole.lost} of the newest changes are missing")
         for shard, effects in (sole.bridge(sole.remains) if sole.bridge else {}).items():
             tails[shard].extend(effects)
+        # The engine is older than the splits that created the other shards. If the log knew them, they
+        # would wait for ever for a leader to send their data, instead of beginning with their splits.
+        tails = {one: tails[one] for one in tails if one in sole.applied or one in sole.removed}
     scans: dict[ShardId, ShardScan] = {}
     unproven: list[form.Item] = []
     for shard, tail in sorted(tails.items()):

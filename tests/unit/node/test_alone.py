@@ -9,6 +9,7 @@ from quoit.base.errors import DataLost
 from quoit.runtime.alone import open_log
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_membership import begin, finish
+from tests.unit.node.test_splitting import split
 
 SEGMENT_BYTES = 32 * 1024
 KEYS = 30
@@ -208,6 +209,24 @@ def test_a_node_whose_shard_had_another_voter_only_since_its_last_flush_mends_it
     assert not cluster.nodes[1].replicas[0].core.damaged
     cluster.settle()
     assert Client(cluster, 1).ask("DBSIZE") == b":40\r\n"
+
+
+def test_a_store_whose_data_are_older_than_a_split_serves_all_slots_after_the_repair():
+    """`cp -r` of a running store can make such a copy."""
+    store = Store(random.Random(1))
+    store.config = store.cluster.members[1].config
+    older = store.cluster.engines[1].crash(0)
+    store.write(20)
+    split(store.cluster)
+    store.kill()
+    store.cluster.engines[1] = older
+    with pytest.raises(DataLost):
+        store.start()
+    store.accept_loss()
+    store.start()
+    store.cluster.pass_ms(1_000)
+    assert sorted(store.cluster.nodes[1].serving) == [0, 1]
+    assert store.content() == store.steps[-1]
 
 
 @pytest.mark.long
