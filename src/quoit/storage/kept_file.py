@@ -98,7 +98,10 @@ class KeptFile(Generic[_T]):
         text, last = data[: -_BITS - 1], data[-_BITS - 1 :]
         if text.endswith(b"\n") and not last.strip() and last != _line(text):
             raise Corruption(f"{self.name} fails its checksum; do not edit it by hand")
-        self._decode(data)
+        try:
+            self._decode(data)
+        except UnicodeDecodeError as error:
+            raise Corruption(f"{self.name} cannot be read: {error}") from None
 
 
 def _bytes(disk: Disk, name: str) -> bytes | None:

@@ -4,6 +4,7 @@ import contextlib
 import json
 import random
 
+import msgspec
 import pytest
 
 from quoit.base.errors import Corruption, DiskFault
@@ -103,3 +104,13 @@ def test_a_file_that_somebody_removed_is_gone() -> None:
     disk = written()
     disk.remove("record.json")
     assert FILE.read(disk) is None
+
+
+def test_garbage_that_is_no_utf_8_and_covers_the_checksum_counts_as_damage() -> None:
+    """msgspec reports it with another error than other invalid JSON."""
+    file = KeptFile("node.json", msgspec.json.decode)
+    disk = SimDisk(random.Random(1))
+    file.write(disk, b'{"name": "one"}')
+    replace_file(disk, "node.json", b'{"name": "o\xff"?')
+    assert "cannot be read" in file.replaced(disk)
+    assert file.read(disk) == {"name": "one"}
