@@ -246,7 +246,7 @@ def open_engine(
 
 def _numbers(directory: Path) -> list[int]:
     names = [path.name[len(_KEPT) :] for path in directory.glob(f"{_KEPT}*")]
-    return sorted(int(name) for name in names if name.isdigit())
+    return sorted(int(name) for name in names if name.isdecimal() and int(name) <= _MOST)
 
 
 def kept_at(directory: Path, number: int) -> Path:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from quoit.runtime.lost import find_losses, kept_at, note_loss
+from quoit.runtime.lost import find_losses, kept_at, next_kept, note_loss
 
 GAPS = [(b"m\0\1", b"m\0\4")]
 
@@ -25,3 +25,9 @@ def test_the_note_of_an_older_release_counts(tmp_path: Path) -> None:
     (loss,), text = find_losses(tmp_path)
     assert loss.gaps == GAPS
     assert "block 7" in text
+
+
+def test_a_directory_that_somebody_has_named_by_a_date_is_ignored(tmp_path: Path) -> None:
+    note_loss(tmp_path / "data.damaged-20260301", "block 7", GAPS)
+    assert find_losses(tmp_path) == ([], "")
+    assert next_kept(tmp_path)[0] == 1
