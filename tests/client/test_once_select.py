@@ -100,8 +100,9 @@ def test_a_connection_opens_again_in_the_clients_database(worker: Worker) -> Non
     assert worker.count() == 1
 
 
+@pytest.mark.parametrize("later", [[], [lambda tx: tx.get("x")], [lambda tx: tx.select(2), select]])
 def test_a_task_begins_again_in_the_clients_database_if_its_connection_breaks(
-    worker: Worker,
+    worker: Worker, later: list[Any]
 ) -> None:
     kills = [partial(worker.store.client().client_kill_filter, _type="normal")]
 
@@ -109,9 +110,15 @@ def test_a_task_begins_again_in_the_clients_database_if_its_connection_breaks(
         while kills:
             kills.pop()()
 
-    assert worker.deliver(1, select, kill, lambda tx: tx.get("x"))
+    assert worker.deliver(1, select, kill, *later)
+    assert worker.store.client().exists("once:1")
     assert not worker.deliver(1)
     assert worker.count() == 1
+
+
+def test_a_reset_gives_the_pool_no_connection_in_another_database(worker: Worker) -> None:
+    assert worker.deliver(1, select, lambda tx: tx.reset(), lambda tx: worker.db.set("other", 1))
+    assert worker.store.client().exists("other", "once:1") == 2
 
 
 def test_a_select_that_was_refused_changes_nothing(worker: Worker) -> None:

@@ -428,12 +428,12 @@ CLIENT_MUTANTS = [
         id="xJO1",
         what="a task begins again in the database that its writes have selected",
         module="quoit.client.once",
-        function="commit_if",
-        old=", reads.selecting()",
-        new="",
+        function="_Reads.reset",
+        old="_unwrapped(self._tx.connection).db, self.selection = self.db, ()",
+        new="pass",
         checks="test",
         test="tests/client/test_once_select.py::"
-        "test_a_task_that_is_overtaken_looks_for_its_key_in_the_right_database",
+        "test_a_task_begins_again_in_the_clients_database_if_its_connection_breaks",
     ),
     Mutant(
         id="xMCONN1",

@@ -4,8 +4,8 @@ the task's id, in one MULTI that watches this key."""
 import asyncio
 import inspect
 import re
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, contextmanager, suppress
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import contextmanager, suppress
 from typing import Any, NoReturn, overload
 
 import redis
@@ -18,6 +18,7 @@ __all__ = ["Writes", "commit_if", "commit_if_async", "once"]
 Writes = Callable[[Any], object]
 """Gets a pipeline and queues commands in it."""
 
+_INFO = ("CLIENT", "INFO")
 _WEEK_S = 7 * 86400
 _FOREVER_S = 10**12
 """A server refuses an expiry time that overflows only in EXEC, when the task's writes have taken effect."""
@@ -83,19 +84,21 @@ def commit_if(
                 if not watches:
                     _begin(tx)
                 reads = _Reads(tx)
-                with _guarded(tx, reads.run), reads.selecting():
+                with _guarded(tx, reads.run):
                     result = writes(tx)
                 _check_finished(result)
                 if reads.has_lost_watch:
                     continue
+                _begin(tx)
+                reads.find_db(tx.command_stack)
+                if reads.selection:
+                    tx.immediate_execute_command("SELECT", reads.db)
+                reads.select_again()
                 if reads.may_have_unwatched():
                     tx.immediate_execute_command("WATCH", key)
                     # redis-py's cache refuses a read without `keys`.
                     if not _equals(tx.immediate_execute_command("GET", key, keys=[key]), old):
                         return False
-                _begin(tx)
-                reads.find_db(tx.command_stack)
-                reads.select_again()
                 tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError:
                 continue
@@ -122,20 +125,22 @@ async def commit_if_async(
                     _begin(tx)
                 turns = _Turns(tx)
                 with _guarded(tx, turns.run_in_turn):
-                    async with turns.selecting_async(), turns:
+                    async with turns:
                         if inspect.isawaitable(result := writes(tx)):
                             await result
                         else:
                             _check_finished(result)
                 if turns.has_lost_watch:
                     continue
+                _begin(tx)
+                await turns.find_db_async(tx.command_stack)
+                if turns.selection:
+                    await tx.immediate_execute_command("SELECT", turns.db)
+                turns.select_again()
                 if turns.may_have_unwatched():
                     await tx.immediate_execute_command("WATCH", key)
                     if not _equals(await tx.immediate_execute_command("GET", key), old):
                         return False
-                _begin(tx)
-                await turns.find_db_async(tx.command_stack)
-                turns.select_again()
                 turns.queue_key(key, new, keep_s)
                 await tx.execute()
             except redis.WatchError:
@@ -148,83 +153,72 @@ class _Reads:
 
     has_lost_watch  whether the connection broke during one of them. redis-py then forgets the watched keys
                     and the queued writes. `writes` may have caught the error, or never have awaited it
-    _db             the database of the task's key. Outside of `writes`, the connection is in no other one
-    _has_asked      whether the server was asked for that. Until then, `_db` is where the connection opens
-    _selected       the other database that the latest of these commands has selected, or None
+    db              the database of the task's key. The pool gets the connection back in no other one
+    selection       the SELECT with which the connection may have left `db`, or ()
+    _has_asked      whether the server was asked for `db`. Until then, that is where the connection opens
     """
 
     def __init__(self, tx: Any) -> None:
         self._tx = tx
-        self._run = tx.immediate_execute_command
-        # A cache wraps each connection in a proxy.
-        self._connection = getattr(tx.connection, "_conn", tx.connection)
-        self._db = self._connection.db or 0
-        self._selected: Any = None
+        self._run, self._reset = tx.immediate_execute_command, tx.reset
+        self.db = _unwrapped(tx.connection).db or 0
+        self.selection: tuple[Any, ...] = ()
         self._has_asked = self._has_watched = self.has_lost_watch = False
 
     def run(self, *args: Any, **options: Any) -> Any:
+        self.find_db([(args, options)])
         with self._observing(args):
-            self.find_db([(args, options)])
             return self._run(*args, **options)
 
     def find_db(self, commands: list[Any]) -> None:
         """Ask for the connection's database if `commands` are the first that may leave it. The program may
         have selected one, which not all kinds of connections notice."""
         if not self._has_asked and _has_select(commands):
-            with suppress(redis.ResponseError):  # The user may lack the right.
-                self._note_db(self._run("CLIENT", "INFO"))
+            # The user may lack the right.
+            with suppress(redis.ResponseError), self._observing(_INFO):
+                self._note_db(self._run(*_INFO))
             self._has_asked = True
 
     def _note_db(self, info: object) -> None:
         if found := re.search(r" db=(\d+)", repr(info)):
-            self._db = int(found[1])
+            self.db = int(found[1])
 
     def may_have_unwatched(self) -> bool:
         """Whether `writes` may have ended the watch of the key, with `tx.unwatch()` or `tx.reset()`. A later
         WATCH of other keys would hide that."""
         return not self._tx.watching or self._has_watched
 
-    @contextmanager
-    def selecting(self) -> Iterator[None]:
-        """Undo a SELECT that `writes` sends. EXEC may never run, and the next attempt or the next user of the
-        connection would then look for the key in the wrong database."""
-        try:
-            yield
-            if self._selected is not None:
-                self._run("SELECT", self._db)
-        except BaseException:
-            if self._selected is not None:
-                # A command could fail, and hide the exception.
-                if self._tx.connection is not None:
-                    self._tx.connection.disconnect()
-                self._connection.db = self._db
-            raise
-
     def select_again(self) -> None:
-        """Let the queued writes run in the database that `writes` has selected, and what follows them in that
-        of the key. The key would otherwise be set where the next delivery does not look."""
+        """Call this when the connection is back in `db`. It lets the queued writes run in the database that
+        `writes` has selected, and what follows them in `db`, where the next delivery looks for the key."""
         queued = self._tx.command_stack
-        if self._selected is not None:
-            queued.insert(0, (("SELECT", self._selected), {}))
+        if self.selection:
+            queued.insert(0, (self.selection, {}))
+            self.selection = ()
         if _has_select(queued):
-            self._tx.pipeline_execute_command("SELECT", self._db)
+            self._tx.pipeline_execute_command("SELECT", self.db)
+
+    def reset(self) -> Any:
+        """Replaces `tx.reset` after a SELECT. However an attempt ends, the pool gets its connection back in
+        this way. Closing it undoes the SELECT without a command that could fail and hide an exception."""
+        if self.selection and self._tx.connection:
+            self._tx.connection.disconnect()
+            _unwrapped(self._tx.connection).db, self.selection = self.db, ()
+        self._reset()
 
     @contextmanager
     def _observing(self, args: tuple[Any, ...]) -> Iterator[None]:
-        name, *rest = _words(args)
+        name, was_watching, selection = _name(args), self._tx.watching, self.selection
         self._has_watched |= name == "WATCH"
-        was_watching, opens_in = self._tx.watching, self._connection.db
+        if name == "SELECT":
+            self._tx.reset, self.selection = self.reset, args
         try:
             yield
-            if name == "SELECT":
-                self._selected = None if upper(rest[0]) == str(self._db) else rest[0]
-        except BaseException:
+        except BaseException as error:
             self.has_lost_watch |= was_watching and not self._tx.watching
+            if isinstance(error, redis.ResponseError | redis.DataError):
+                self.selection = selection
             raise
-        finally:
-            if name == "SELECT":
-                # If the connection breaks, the pool gets it back at once, and opens it in this database.
-                self._connection.db = opens_in
 
 
 class _Turns(_Reads):
@@ -252,8 +246,8 @@ class _Turns(_Reads):
                 _refuse_late(*args)
             self._reader = asyncio.current_task()
             try:
+                await self.find_db_async([(args, options)])
                 with self._observing(args):
-                    await self.find_db_async([(args, options)])
                     return await self._run(*args, **options)
             finally:
                 self._reader = None
@@ -261,23 +255,15 @@ class _Turns(_Reads):
     async def find_db_async(self, commands: list[Any]) -> None:
         """Like `find_db`."""
         if not self._has_asked and _has_select(commands):
-            with suppress(redis.ResponseError):
-                self._note_db(await self._run("CLIENT", "INFO"))
+            with suppress(redis.ResponseError), self._observing(_INFO):
+                self._note_db(await self._run(*_INFO))
             self._has_asked = True
 
-    @asynccontextmanager
-    async def selecting_async(self) -> AsyncIterator[None]:
-        """Like `selecting`."""
-        try:
-            yield
-            if self._selected is not None:
-                await self._run("SELECT", self._db)
-        except BaseException:
-            if self._selected is not None:
-                if self._tx.connection is not None:
-                    await self._tx.connection.disconnect(nowait=True)
-                self._connection.db = self._db
-            raise
+    async def reset(self) -> None:
+        if self.selection and self._tx.connection:
+            await self._tx.connection.disconnect(nowait=True)
+            _unwrapped(self._tx.connection).db, self.selection = self.db, ()
+        await self._reset()
 
     def queue_key(self, key: bytes, value: str, keep_s: int | None) -> None:
         """Queue the task's SET after the end of the context. It has to take the same way as the GET, because
@@ -303,14 +289,19 @@ class _Turns(_Reads):
                     pass
 
 
-def _words(args: tuple[Any, ...]) -> list[Any]:
-    """The words of a command, with its name in capitals. redis-py accepts "SELECT 1" as a name."""
-    return [*upper(args[0]).split(" "), *args[1:]]
+def _unwrapped(connection: Any) -> Any:
+    """A cache wraps each connection in a proxy."""
+    return getattr(connection, "_conn", connection)
+
+
+def _name(args: tuple[Any, ...]) -> str:
+    """The name of a command in capitals. redis-py accepts "SELECT 1" as one word."""
+    return upper(args[0]).partition(" ")[0]
 
 
 def _has_select(commands: list[Any]) -> bool:
     """Whether there is a SELECT among `commands`, which are pairs of words and options."""
-    return any(_words(args)[0] == "SELECT" for args, _ in commands)
+    return any(_name(args) == "SELECT" for args, _ in commands)
 
 
 def _refuse_late(*args: Any, **options: Any) -> NoReturn:
