@@ -10,6 +10,7 @@ _RECEIPTS = "quoit.shard.receipts"
 _REPLICA = "quoit.shard.replica"
 _DISPATCHER = "quoit.node.dispatcher"
 _KNOWN = "tests/unit/node/test_receipts.py::"
+_FAILED = "tests/unit/node/test_failed_repetitions.py::"
 _MORE = "tests/unit/node/test_repetitions.py::"
 _HOMES = (
     "tests/unit/node/test_homes_of_receipts.py::"
@@ -50,7 +51,7 @@ ONCE_MUTANTS = [
         what="a refused repetition is taken for a write that has changed nothing",
         module=_DISPATCHER,
         function="Dispatcher._reply_once",
-        old="if once.is_again and reply.startswith(_REFUSALS):",
+        old="if once.is_again and reply.startswith(REFUSALS):",
         new="if False:",
         checks="test",
         test=_MORE + "test_a_refused_decision_gives_its_locks_back",
@@ -265,10 +266,42 @@ ONCE_MUTANTS = [
         what="a repetition that does not find its keys says that nothing was changed, without a receipt",
         module="quoit.node.services.coordinator",
         function="Coordinator._search",
-        old='item.once.is_again and error.startswith(b"-ERR")',
-        new="False",
+        old="self._answer_unchanged",
+        new="self.commands.answer",
         checks="test",
         test=_MORE
         + "test_a_repetition_that_does_not_find_its_keys_tells_what_became_of_the_original",
+    ),
+    Mutant(
+        id="xNT1",
+        what="a repetition that fails before its decision gets no receipt, so its original can still run",
+        module="quoit.node.services.coordinator",
+        function="_needs_receipt",
+        old="once.is_again or once.is_kept",
+        new="once.is_kept",
+        checks="test",
+        test=_FAILED + "test_an_original_does_not_run_after_its_repetition_found_a_key_too_large",
+    ),
+    Mutant(
+        id="xNT2",
+        what="a transaction that has failed runs after later commands when its pipeline comes again",
+        module="quoit.node.services.coordinator",
+        function="_needs_receipt",
+        old="once.is_again or once.is_kept",
+        new="once.is_again",
+        checks="test",
+        test=_FAILED
+        + "test_a_command_that_failed_does_not_run_after_later_ones_when_its_pipeline_comes_again",
+    ),
+    Mutant(
+        id="xNT3",
+        what="a repetition leaves its error in a shard that has split off its first key",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._answer_unchanged",
+        old="self.commands.router.home_of(transaction.commands) == home",
+        new="True",
+        checks="test",
+        test=_FAILED
+        + "test_the_error_of_a_repetition_is_kept_in_the_shard_that_has_split_off_its_first_key",
     ),
 ]
