@@ -304,4 +304,15 @@ ONCE_MUTANTS = [
         test=_FAILED
         + "test_the_error_of_a_repetition_is_kept_in_the_shard_that_has_split_off_its_first_key",
     ),
+    Mutant(
+        id="xNT4",
+        what="a repeated FUNCTION LOAD that changes nothing gets no receipt, so its original can still run",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._load",
+        old="self._answer_unchanged",
+        new="self.commands.answer",
+        checks="test",
+        test="tests/unit/node/test_libraries.py::"
+        + "test_a_load_that_arrives_after_its_repetition_does_not_replace_a_newer_version",
+    ),
 ]

@@ -3,6 +3,7 @@
 import pytest
 
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_receipts import count
 from tests.unit.node.test_spanning import OK, settled
 
 KEYS = [f"key{number}" for number in range(40)]
@@ -108,3 +109,29 @@ def test_a_library_is_loaded_nowhere_while_a_shard_is_away(leader_wait_us):
         assert client.replies[ticket] == b"$4\r\nshop\r\n"
     assert versions(client) == {b"$1\r\na\r\n"}
     assert client.ask("FUNCTION", "FLUSH") == OK
+
+
+def test_a_load_that_arrives_after_its_repetition_does_not_replace_a_newer_version():
+    """The repetition finds that all shards have the library, so it changes nothing."""
+    cluster = Cluster(shards=4)
+    first, second, other = (Client(cluster, number) for number in cluster.nodes)
+    other.ask("FUNCTION", "LOAD", library("a"))
+    count(first, 1)
+    count(second, 1, again=1)
+    assert second.ask("FUNCTION", "LOAD", "REPLACE", library("a")) == b"$4\r\nshop\r\n"
+    other.send("FUNCTION", "LOAD", "REPLACE", library("b"))
+    cluster.pass_ms(50)
+    first.send("FUNCTION", "LOAD", "REPLACE", library("a"))
+    cluster.pass_ms(50)
+    assert versions(other) == {b"$1\r\nb\r\n"}
+
+
+def test_a_pipeline_that_loads_a_loaded_library_gets_the_same_replies_again():
+    cluster = Cluster(shards=4)
+    first, second = (Client(cluster, number) for number in (1, 2))
+    first.ask("FUNCTION", "LOAD", library("a"))
+    pipeline = [("FUNCTION", "LOAD", library("a")), ("FUNCTION", "DELETE", "shop")]
+    count(first, 1, depth=2)
+    count(second, 1, depth=2, again=2)
+    for client in (first, second):
+        assert [client.ask(*command) for command in pipeline] == [b"$4\r\nshop\r\n", OK]
