@@ -1,4 +1,4 @@
-"""A transaction over several shards fails before its decision. No other attempt to run it may succeed then."""
+"""A transaction over several shards fails before its decision. No other attempt may succeed then."""
 
 import pytest
 
