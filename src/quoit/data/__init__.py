@@ -22,6 +22,7 @@ Where it deviates from Redis 7.2, on purpose:
   - XADD removes no more than 500,000 old entries per call. The next calls go on until the limit is reached.
   - ZREMRANGEBYSCORE, ZREMRANGEBYLEX, and ZREMRANGEBYRANK with a last rank like -1001 remove more than about
     70,000 members in several steps, and other clients may see a part of it. Not in a script or a MULTI.
+    After an error, some members may be gone even if it says that nothing was changed. Send the command again.
   - INCRBYFLOAT does not read hexadecimal numbers.
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
