@@ -484,3 +484,18 @@ def test_a_health_check_does_not_keep_a_pipeline_from_ending(connect: Connect) -
         pipeline.watch("k")
         pipeline.connection.health_check_interval = 1e-9
         raise KeyError
+
+
+@pytest.mark.parametrize("begin", [("WATCH", "k"), ("MULTI",)])
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_reset_ends_a_transaction_and_selects_the_first_database(
+    connect: Connect, begin: tuple[str, ...], is_lost: bool
+) -> None:
+    node = FakeNode(b"+OK\r\n", *[HANG_UP] * is_lost, b"+RESET\r\n", HANG_UP, b"$1\r\nv\r\n")
+    one = connect(f"redis://{node.address}").client()
+    one.select(3)
+    one.execute_command(*begin)
+    one.reset()
+    node.greetings.clear()
+    assert one.get("k") == b"v"
+    assert [b"SELECT", b"3"] not in node.greetings

@@ -35,7 +35,7 @@ LISTENING = (
     "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "MONITOR",
 )  # fmt: skip
 """After these commands, the server sends messages that are no replies."""
-_STATE_NAMES = ("WATCH", "UNWATCH", "MULTI", "EXEC", "DISCARD", "SELECT", *LISTENING)
+_STATE_NAMES = ("WATCH", "UNWATCH", "MULTI", "EXEC", "DISCARD", "SELECT", "RESET", *LISTENING)
 OF_CONNECTIONS = frozenset(
     spelling
     for name in _STATE_NAMES

@@ -269,13 +269,13 @@ class Rule:
         if self.is_connected:  # type: ignore[attr-defined]
             return False
         name, bound = upper(name), self._bound
-        if name in ("WATCH", "UNWATCH", "EXEC", "DISCARD"):
+        if name in ("WATCH", "UNWATCH", "EXEC", "DISCARD", "RESET"):
             self._bound = self._multi = False
         if name == "UNWATCH" or (bound and name == "DISCARD"):
             self._answered = True
             self._unread += 1
             return True
-        if bound:
+        if bound and name != "RESET":
             raise _lost_transaction()
         return False
 
@@ -295,7 +295,10 @@ class Rule:
                 self._is_exec = upper(name) == "EXEC"
             case "UNWATCH":
                 self._bound = self._multi
-            case "SELECT" if not self._multi:
+            case "RESET":
+                self._bound = self._multi = False
+                self.db = 0
+            case "SELECT" if not self._multi and len(words) == 2:
                 # redis-py selects this database when it connects again.
                 self.db = words[1]
             case listening if listening in LISTENING:
