@@ -144,3 +144,14 @@ def test_the_time_for_which_a_subscriber_listens_does_not_count(
     monkeypatch.setattr(Hosts, "avoid", much_later)
     subscriber.ping()
     assert subscriber.get_message(timeout=None)["type"] == "subscribe"
+
+
+@pytest.mark.parametrize("wait", ["inf", "1e12"])
+def test_a_time_without_end_is_one_that_sockets_and_nodes_accept(
+    connect: Callable[..., Any], wait: str
+) -> None:
+    node = FakeNode()
+    assert connect(f"redis://{node.address}?wait={wait}").set("k", "v")
+    *_, option, wait_ms = node.greetings[-1]
+    assert option == b"WAIT"
+    assert int(wait_ms) < 1 << 32

@@ -20,6 +20,8 @@ from redis.backoff import AbstractBackoff
 
 __all__ = ["Deadline", "Pauses", "TooLate"]
 
+_WAIT_S_MAX = 1e6
+"""Neither sockets nor nodes accept times of any length."""
 _LOGIN_S_MAX = 1.0
 _LAST_ATTEMPT = 0.6
 _LAST_LOGIN = 2 / 3
@@ -52,7 +54,7 @@ class Deadline:
     """
 
     def __init__(self, wait_s: float) -> None:
-        self.wait_s = wait_s
+        self.wait_s = wait_s = min(wait_s, _WAIT_S_MAX)
         self.reply_s = wait_s / 3
         self.login_s = min(_LOGIN_S_MAX, wait_s / 6)
         self.leader_s = wait_s / 4
