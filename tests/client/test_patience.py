@@ -22,6 +22,9 @@ from quoit.client.patience import seconds
         (("XREAD", b"STREAMS", "block", 0), 0),
         (("XREADGROUP", "GROUP", "block", "c", "BLOCK", 500, "STREAMS", "s", ">"), 0.5),
         (("XREAD", "BLOCK"), 0),
+        (("SQL.BEGIN", "a", 7, b"12345678", "WAIT", 250), 0.25),
+        (("SQL.BEGIN", "a", 7, b"12345678", "WAIT", 0), 0),
+        (("SQL.BEGIN", "a", 7, b"12345678"), 0),
     ],
 )
 def test_the_time_of_a_command(words: tuple[object, ...], found: float) -> None:

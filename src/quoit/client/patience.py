@@ -8,7 +8,7 @@ __all__ = ["seconds", "seconds_of_pipeline"]
 _LAST = ("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX")
 _FIRST = ("BLMPOP", "BZMPOP")
 _STREAMS = ("XREAD", "XREADGROUP")
-_NAMES = (*_LAST, *_FIRST, *_STREAMS)
+_NAMES = (*_LAST, *_FIRST, *_STREAMS, "SQL.BEGIN")
 _BLOCKING = {
     form: name
     for name in _NAMES
@@ -27,6 +27,9 @@ def seconds(words: tuple[Any, ...]) -> float:
     if name is None:
         return 0.0
     try:
+        if name == "SQL.BEGIN":
+            # It never waits for ever.
+            return min(max(0, int(words[5])) / 1000, _FOREVER_S)
         if name in _STREAMS:
             at = 1
             while (option := _text(words[at])) != "BLOCK":
