@@ -457,4 +457,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_memory.py::"
         "test_a_transaction_fails_if_its_client_is_closed_while_it_waits_for_the_store",
     ),
+    Mutant(
+        id="xNCONN1",
+        what="a write in memory after WATCH is repeated if a bug has interrupted it",
+        module="quoit.client.store",
+        function="Store._raise",
+        old="raise OutcomeUnknown(",
+        new="raise redis.ConnectionError(",
+        checks="test",
+        test="tests/client/test_memory_outcomes.py::"
+        "test_a_write_after_watch_that_a_bug_interrupts_is_not_to_be_repeated",
+    ),
 ]

@@ -11,16 +11,15 @@ from threading import get_ident
 from typing import Any
 
 import redis
-import redis.retry
 from hiredis import PushNotification
 from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnection
 from redis.backoff import NoBackoff
 from redis.connection import AbstractConnection
 
 from quoit.client.errors import OutcomeUnknown
-from quoit.client.kinds import HARMLESS, kind_of
+from quoit.client.kinds import HARMLESS, Sent, kind_of, kind_of_pipeline
 from quoit.client.packing import Packer
-from quoit.client.retries import BROKEN, SingleAttempt
+from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
 from quoit.client.rule import has_subscriber
 from quoit.client.signals import uninterrupted
 from quoit.client.store import Pipe, store_named
@@ -33,6 +32,7 @@ _NEWS = (b"invalidate", "invalidate", b"tracking-redir-broken", "tracking-redir-
 """The first word of the messages of CLIENT TRACKING."""
 _MAYBE = "maybe applied"
 """The beginning of the errors for commands that were run, and whose reply is gone."""
+_LOST = f"{_MAYBE}: the connection was closed before the reply"
 _UNNAMED = ("",)
 """The name of a command that a library has packed by itself. It counts as a write."""
 
@@ -211,11 +211,15 @@ class _Common:
     _begins  whether the next thing to be sent is a new command or pipeline of redis-py, which has read all
              earlier replies unless it was interrupted. Libraries may send several commands before they read
     _was_bound  whether the connection was closed after WATCH or MULTI, and the program has not learned that
+    _next, _sent  the names of the commands that will be sent next, and of those that were sent last
     """
 
     db: Any
+    _policy: type[SingleAttempt | AsyncSingleAttempt]
     _begins = False
     _was_bound = False
+    _next: Sequence[Any] = _UNNAMED
+    _sent: Sequence[Any] = ()
 
     def __init__(self, **options: Any) -> None:
         options.pop("parser_class", None)  # The replies go directly to the reader of hiredis.
@@ -230,8 +234,23 @@ class _Common:
 
     @retry.setter
     def retry(self, policy: Any) -> None:
-        kind = SingleAttempt if isinstance(policy, redis.retry.Retry) else type(policy)
-        self._retry = kind(NoBackoff(), 0, BROKEN)
+        self._retry = self._policy(NoBackoff(), 0, BROKEN)
+
+    def pack_commands(self, commands: Any) -> Any:
+        """redis-py calls this just before it sends a pipeline."""
+        commands = list(commands)
+        packed = super().pack_commands(commands)  # type: ignore[misc]
+        self._next = [next(iter(command)) for command in commands]
+        return packed
+
+    def _check_outcome(self, error: redis.ConnectionError) -> None:
+        """Raise OutcomeUnknown if `error` says that the reply to a write is gone, or if it has ended a
+        pipeline whose first writes may have been applied."""
+        names, text = list(self._sent), str(error)
+        is_partial = len(names) > 1 and kind_of_pipeline(names) is Sent.PIPELINE
+        has_written = any(kind_of(name) not in HARMLESS for name in names)
+        if has_written and (is_partial or text.startswith(_MAYBE)):
+            raise OutcomeUnknown(f"{_MAYBE}: {text.removeprefix(f'{_MAYBE}: ')}") from None
 
     def _must_reopen(self, channel: _Channel) -> bool:
         """Call this before sending. No pool checks the connection of a single client or of a pipeline that
@@ -261,9 +280,8 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
     """A connection for redis.Redis. It feeds the node's replies directly to redis-py's parser, which saves a
     GET a third of its time."""
 
+    _policy = SingleAttempt
     _sock: Any  # A _Channel, or None.
-    _next: Sequence[Any] = _UNNAMED  # The names of the commands that will be sent next.
-    _sent: Sequence[Any] = ()  # The names of those that were sent last.
 
     def __init__(self, name: str = "", host: str = "memory", port: int = 0, **options: Any) -> None:
         self.name = name
@@ -308,13 +326,6 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         else:
             uninterrupted(self._send_words, words)
         self._sent = words[:1]
-
-    def pack_commands(self, commands: Any) -> Any:
-        """redis-py calls this just before it sends a pipeline."""
-        commands = list(commands)
-        packed = super().pack_commands(commands)
-        self._next = [next(iter(command)) for command in commands]
-        return packed
 
     def _send_words(self, words: tuple[Any, ...]) -> None:
         self._send(self._command_packer.pack(*words))
@@ -435,16 +446,17 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
                 return None
 
     def _check_outcome(self, error: redis.ConnectionError) -> None:
-        """Raise OutcomeUnknown if `error` says that the reply to a write is gone."""
-        has_written = any(kind_of(name) not in HARMLESS for name in self._sent)
-        if has_written and str(error).startswith(_MAYBE):
+        try:
+            super()._check_outcome(error)
+        except OutcomeUnknown:
+            # The connection is still open if a signal handler has taken the reply.
             self.disconnect()
-            raise OutcomeUnknown(str(error)) from None
+            raise
 
     def _read(self, decode: bool, disconnect_on_error: bool) -> Any:
         channel, reader = self._sock, self._parser._reader
         if channel is None or reader is None:
-            raise redis.ConnectionError(f"{_MAYBE}: the connection was closed before the reply")
+            raise redis.ConnectionError(_LOST)
         try:
             if channel.must_wait(reader):
                 channel.store.wait(channel.served, channel.pipe, None)
@@ -459,6 +471,8 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
 class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnection):
     """A connection for redis.asyncio.Redis. Only subscribers wait, so other tasks do not run during a
     command."""
+
+    _policy = AsyncSingleAttempt
 
     def __init__(self, name: str = "", host: str = "memory", port: int = 0, **options: Any) -> None:
         self.name = name
@@ -502,13 +516,19 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
         parser: Any = self._parser
         return parser._reader
 
+    async def send_command(self, *words: Any, **options: Any) -> None:
+        self._next = words[:1]
+        await super().send_command(*words, **options)
+
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        names, self._next = self._next, _UNNAMED
         if self._writer is not None and self._must_reopen(self._channel):
             await self.disconnect(nowait=True)
         if self._writer is None:
             self._check_transaction()
             await self.connect_check_health(check_health=False)
         uninterrupted(self._channel.send, command)
+        self._sent = names
 
     def should_reconnect(self) -> bool:
         if self._writer is not None:
@@ -530,7 +550,12 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
             # PubSub.run reads before another task subscribes to the first channel.
             self._channel.listens = True
         while True:
-            reply = await self._read(not disable_decoding, timeout, disconnect_on_error)
+            try:
+                reply = await self._read(not disable_decoding, timeout, disconnect_on_error)
+            except redis.ConnectionError as error:
+                if not options.get("push_request"):
+                    self._check_outcome(error)
+                raise
             if isinstance(reply, redis.ConnectionError):
                 raise reply  # redis-py takes errors such as NOAUTH for one.
             if not _is_news(reply):
@@ -559,7 +584,8 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
             if self._writer is not channel:
                 # Another task has closed the connection, and may be using a new one.
                 if timeout in (None, math.inf):
-                    raise redis.ConnectionError("the connection was closed")
+                    is_lost = channel.pipe.replies and not channel.is_subscriber()
+                    raise redis.ConnectionError(_LOST if is_lost else "the connection was closed")
                 return None
         return channel.next_reply(self._replies, decode)
 

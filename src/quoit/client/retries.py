@@ -18,6 +18,7 @@ __all__ = [
     "BROKEN",
     "FINAL",
     "AsyncRetry",
+    "AsyncSingleAttempt",
     "Retry",
     "SingleAttempt",
     "async_retry",
@@ -174,6 +175,25 @@ class SingleAttempt(RetryBase):
             raise
         except BROKEN as error:
             fail(*((error, 1) if with_failure_count else (error,)))
+            raise
+
+
+class AsyncSingleAttempt(AsyncRetryBase):
+    """Like SingleAttempt, for asyncio."""
+
+    async def call_with_retry(
+        self,
+        do: Callable[[], Awaitable[_Result]],
+        fail: Callable[..., Any],
+        is_retryable: _RetryRule | None = None,
+        with_failure_count: bool = False,
+    ) -> _Result:
+        try:
+            return await do()
+        except OutcomeUnknown:
+            raise
+        except BROKEN as error:
+            await fail(*((error, 1) if with_failure_count else (error,)))
             raise
 
 

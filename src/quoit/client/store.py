@@ -20,6 +20,7 @@ from typing import Any, cast
 import redis
 
 from quoit.base.errors import QuoitError
+from quoit.client.errors import OutcomeUnknown
 from quoit.client.signals import uninterrupted
 from quoit.cluster.member import Member
 from quoit.gateways.resp.connection import RespConnection
@@ -355,7 +356,7 @@ class Store:
         """Raise the exception that the node has caught."""
         error, self.error = self.error, None
         if isinstance(error, QuoitError):
-            raise redis.ConnectionError(
+            raise OutcomeUnknown(
                 f"maybe applied: the store in memory had to start again because of a bug in quoit: {error!r}"
             ) from error
         if error is not None:

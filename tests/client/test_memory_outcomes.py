@@ -1,0 +1,70 @@
+"""If a store in memory may have applied a write, the error is OutcomeUnknown."""
+
+import asyncio
+import secrets
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+from quoit.base.errors import InvariantViolated
+from quoit.client.store import store_named
+
+Connect = Callable[..., Any]
+
+
+@pytest.fixture
+def name() -> str:
+    return secrets.token_hex(4)
+
+
+def test_a_write_after_watch_that_a_bug_interrupts_is_not_to_be_repeated(
+    connect: Connect, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    db = connect(f"memory:{name}")
+    engine = store_named(name).engine
+
+    def write_and_fail(groups: Any) -> None:
+        monkeypatch.undo()
+        engine.write(groups)
+        raise InvariantViolated("a test", {})
+
+    pipeline = db.pipeline()
+    pipeline.watch("n")
+    monkeypatch.setattr(engine, "write", write_and_fail)
+    with pytest.raises(quoit.OutcomeUnknown, match="a bug in quoit"):
+        pipeline.incr("n")
+    pipeline.reset()
+    assert db.get("n") == b"1"
+
+
+def test_a_pipeline_that_ends_in_its_middle_may_have_been_applied(
+    connect: Connect, name: str
+) -> None:
+    db = connect(f"memory:{name}")
+    pipeline = db.pipeline(transaction=False).incr("n").set("k", bytes(17 << 20)).incr("m")
+    with pytest.raises(quoit.OutcomeUnknown, match="Protocol error"):
+        pipeline.execute()
+    assert db.mget("n", "m") == [b"1", None]
+
+
+@pytest.mark.parametrize("is_served", [False, True])
+def test_a_pop_whose_client_another_task_closes_tells_whether_it_has_taken_something(
+    name: str, is_served: bool
+) -> None:
+    async def pop() -> None:
+        db: Any = quoit.connect_async(f"memory:{name}", single_connection_client=True)
+        popping = asyncio.create_task(db.blpop(["l"]))
+        while not quoit.connect(f"memory:{name}").info()["blocked_clients"]:
+            await asyncio.sleep(0)
+        if is_served:
+            quoit.connect(f"memory:{name}").rpush("l", "x")
+        await db.connection.disconnect()
+        with pytest.raises(redis.ConnectionError) as caught:
+            await popping
+        assert isinstance(caught.value, quoit.OutcomeUnknown) == is_served
+        await db.aclose()
+
+    asyncio.run(pop())
