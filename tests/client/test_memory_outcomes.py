@@ -1,4 +1,4 @@
-"""If a store in memory may have applied a write, the error is OutcomeUnknown."""
+"""The errors of a store in memory tell whether a write may have been applied, and whether to repeat it."""
 
 import asyncio
 import secrets
@@ -68,3 +68,15 @@ def test_a_pop_whose_client_another_task_closes_tells_whether_it_has_taken_somet
         await db.aclose()
 
     asyncio.run(pop())
+
+
+def test_a_transaction_with_a_value_that_is_too_large_is_not_to_be_repeated(
+    connect: Connect, name: str
+) -> None:
+    db = connect(f"memory:{name}")
+    pipeline = db.pipeline()
+    pipeline.watch("n")
+    pipeline.multi()
+    with pytest.raises(redis.DataError, match="the limit is"):
+        pipeline.incr("n").set("k", bytes(17 << 20)).execute()
+    assert db.get("n") is None

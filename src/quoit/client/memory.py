@@ -245,12 +245,15 @@ class _Common:
 
     def _check_outcome(self, error: redis.ConnectionError) -> None:
         """Raise OutcomeUnknown if `error` says that the reply to a write is gone, or if it has ended a
-        pipeline whose first writes may have been applied."""
+        pipeline whose first writes may have been applied. Raise DataError if the store could not read a
+        transaction, as rule.py does. A WatchError would make the program send the same one for ever."""
         names, text = list(self._sent), str(error)
         is_partial = len(names) > 1 and kind_of_pipeline(names) is Sent.PIPELINE
         has_written = any(kind_of(name) not in HARMLESS for name in names)
         if has_written and (is_partial or text.startswith(_MAYBE)):
             raise OutcomeUnknown(f"{_MAYBE}: {text.removeprefix(f'{_MAYBE}: ')}") from None
+        if len(names) > 1 and "Protocol error" in text:
+            raise redis.DataError(text) from None
 
     def _must_reopen(self, channel: _Channel) -> bool:
         """Call this before sending. No pool checks the connection of a single client or of a pipeline that
