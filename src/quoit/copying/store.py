@@ -298,6 +298,8 @@ class Store:
         pool = Pool.from_url(self._url, **self._options)
         # The address would otherwise have the last word.
         pool.connection_kwargs.update(db=db, protocol=2, decode_responses=False)
+        # A key's notification can arrive before an old read sees the key.
+        pool.connection_kwargs.pop("max_age", None)
         # With one list of nodes for all databases, a dead node is waited for and reported only once.
         if "hosts" in pool.connection_kwargs:
             self._hosts = self._hosts or pool.connection_kwargs["hosts"]
