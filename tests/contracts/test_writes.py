@@ -10,7 +10,9 @@ import pytest
 import redis
 
 import quoit
+from quoit.cli import contract
 from quoit.cli.main import dispatch
+from quoit.data.deadline import Overdue
 from quoit.data.table import COMMANDS
 from tests.contracts.shop import OUT, STOCK, library
 
@@ -217,3 +219,35 @@ def test_the_command_names_and_skips_a_database_that_is_too_large_to_copy(
     assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == code
     said = capsys.readouterr()
     assert "0 of 1 keys" in said.out and f"{name!r} is too large" in said.err
+
+
+@pytest.mark.parametrize(("name", "code"), [("jobs", 0), ("stock:jobs", 6)])
+def test_the_command_names_and_skips_a_collection_that_is_too_large_to_copy(
+    name, code, db, url, tmp_path, capsys
+):
+    for field in range(17):
+        db.hset(name, field, bytes(1 << 20))
+    db.set("stock:1", 3)
+    (tmp_path / "shop.lua").write_text(STOCK)
+    assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == code
+    said = capsys.readouterr()
+    assert "0 of 1 keys" in said.out and f"{name!r} is too large" in said.err
+
+
+@pytest.mark.parametrize("slow", ["DUMP", "RESTORE"])
+def test_the_command_skips_a_key_that_takes_too_long_to_copy(
+    slow, db, url, tmp_path, capsys, monkeypatch
+):
+    call = contract.call
+
+    def overdue(client, *words):
+        if words[:2] == (slow, b"scores"):
+            raise redis.ResponseError(str(Overdue(5_000_000)).removeprefix("ERR "))
+        return call(client, *words)
+
+    monkeypatch.setattr(contract, "call", overdue)
+    db.mset({"scores": 1, "stock:1": 3})
+    (tmp_path / "shop.lua").write_text(STOCK)
+    assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == 0
+    said = capsys.readouterr()
+    assert "0 of 1 keys" in said.out and "'scores' is too large" in said.err

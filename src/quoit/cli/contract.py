@@ -10,11 +10,12 @@ import redis
 import typer
 
 import quoit
+from quoit.base.limits import BULK_BYTES_DEFAULT
 from quoit.cli.clients import call
 from quoit.cli.columns import aligned
 from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
 from quoit.cli.shared import FAILED, NOT_FOUND, UNHEALTHY, USAGE, fail, new_app, print_json, run_app
-from quoit.data.errors import TOO_LONG_TO_READ
+from quoit.data.errors import TOO_LONG_TO_READ, TOO_MUCH
 from quoit.data.glob import Glob
 
 __all__ = ["main"]
@@ -23,6 +24,11 @@ app = new_app("List contracts, or try them on the keys. Example: quoit contract 
 
 _FIGURES = ("calls", "refusals", "time_us")
 _SCAN_COUNT = 500
+_TOO_LARGE = (
+    TOO_LONG_TO_READ.removeprefix("ERR "),
+    TOO_MUCH.removeprefix("ERR "),
+    "the command ran for too long",
+)
 
 
 def _text(raw: bytes) -> str:
@@ -71,23 +77,32 @@ def _keys(server: Server, pattern: str) -> Iterator[bytes]:
             return
 
 
+def _unless_too_large(client: redis.Redis, command: str, key: bytes, *words: Any) -> Any:
+    """The reply to a command, or False if the key is too large for it. Other errors name the key."""
+    try:
+        return call(client, command, key, *words)
+    except redis.ResponseError as error:
+        if str(error).startswith(_TOO_LARGE):
+            return False
+        error.args = (f"{error} (key {_text(key)!r})",)
+        raise
+
+
 def _copy(server: Server, copy: redis.Redis, pattern: str) -> set[bytes]:
     """Copy the keys that match `pattern`. Returns those that are too large for that."""
     skipped = set()
     for key in _keys(server, pattern):
         with server.failing():
-            try:
-                payload = call(server.client, "DUMP", key)
-            except redis.ResponseError as error:
-                if not TOO_LONG_TO_READ.endswith(str(error)):
-                    error.args = (f"{error} (key {_text(key)!r})",)
-                    raise
-                skipped.add(key)
-                continue
+            payload = _unless_too_large(server.client, "DUMP", key)
         left_ms = server.call("PTTL", key)
         # The key may have been deleted since the scan.
-        if payload is not None and left_ms != -2:
-            call(copy, "RESTORE", key, 0 if left_ms < 0 else left_ms + 1, payload, "REPLACE")
+        if payload is None or left_ms == -2:
+            continue
+        ttl_ms = 0 if left_ms < 0 else left_ms + 1
+        # A store would answer a longer argument by closing the connection.
+        fits = payload and len(payload) <= BULK_BYTES_DEFAULT
+        if not (fits and _unless_too_large(copy, "RESTORE", key, ttl_ms, payload, "REPLACE")):
+            skipped.add(key)
     return skipped
 
 
