@@ -583,3 +583,12 @@ def test_a_forked_child_does_not_wait_for_a_commit_of_its_parent(cluster, monkey
         finally:
             may_end.set()
     assert db.get("sum") == b"11"
+
+
+def test_a_rule_may_name_a_first_argument_beyond_ascii(cluster):
+    admin, key = cluster.line(), "größe".encode()
+    assert admin("ACL", "SETUSER", "shop", "on", "nopass", "~*", b"+GET|" + key) == b"OK"
+    shop = cluster.line(1, "shop")
+    assert shop("GET", key) is None
+    assert "NOPERM" in shop("GET", "other")
+    assert admin("ACL LIST")[1].endswith(b"+get|" + key)

@@ -162,7 +162,8 @@ def _with_rule(selector: Selector, rule: str) -> Selector:
     if len(selector.commands) + len(selector.keys) + len(selector.channels) > limits.USER_RULES_MAX:
         raise RuleError(f"a selector can have at most {limits.USER_RULES_MAX} rules")
     rule = _ALIASES.get(rule.lower(), rule)
-    low = rule.lower()
+    # The other characters stand for bytes, which are usually parts of UTF-8.
+    low = "".join(one.lower() if one.isascii() else one for one in rule)
     if low == "resetkeys":
         return replace(selector, keys=())
     if low == "resetchannels":
