@@ -326,6 +326,17 @@ TESTED_MUTANTS = [
         "::test_a_mended_log_remembers_a_shard_that_only_a_lost_record_had",
     ),
     Mutant(
+        id="xOST1",
+        what="a single node repeats a split although the log has shed entries of the new shard",
+        module="quoit.storage.salvage",
+        function="_is_needed",
+        old="_has_shed_new_shard(found, sole) or ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_older_than_split.py"
+        "::test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard",
+    ),
+    Mutant(
         id="xNST1",
         what="a mended log forgets what bound a replica that had just begun again",
         module="quoit.storage.salvage",

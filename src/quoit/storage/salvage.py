@@ -150,10 +150,27 @@ def _is_needed(found: Found, sole: Sole) -> bool:
     for kind, _, shard, index, *_ in found.unproven:
         if kind == form.COMPACTED and shard in sole.applied and index > sole.applied[shard][0]:
             return True
-    return any(
+    return _has_shed_new_shard(found, sole) or any(
         scan.damaged or scan.compacted[0] < scan.base or scan.compacted[0] > sole.applied[shard][0]
         for shard, scan in found.scans.items()
         if shard in sole.applied
+    )
+
+
+def _has_shed_new_shard(found: Found, sole: Sole) -> bool:
+    """Whether the engine is older than a split, and the log has shed entries of a shard that the engine does
+    not know. Repeating the split would bring back only the first data of that shard, at index 1."""
+    points = [(shard, *scan.compacted) for shard, scan in found.scans.items()]
+    points += [item[2:5] for item in found.unproven if item[0] == form.COMPACTED]
+    # The log of a shard that was merged with another one ends without a term.
+    shed = {shard for shard, index, term in points if index > 1 and term}
+    if sole.has_peers or shed <= sole.applied.keys() | sole.removed:
+        return False
+    return any(
+        entry.kind == SPLIT and entry.index > sole.applied[shard][0]
+        for shard, scan in found.scans.items()
+        if shard in sole.applied
+        for entry in scan.entries
     )
 
 

@@ -5,10 +5,13 @@ from functools import partial
 
 import pytest
 
+from quoit.base.errors import DataLost
+from quoit.base.slots import slot_of
 from quoit.cluster.changes import BeginSplit
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node import harness
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_splitting import HALF, split
 
 KEYS = [f"k{number}" for number in range(20)]
 
@@ -39,3 +42,30 @@ def test_the_log_brings_both_halves_back(monkeypatch, is_deleted):
     cluster.pass_s(5)
     values = [Client(cluster, 1).ask("GET", key) for key in KEYS]
     assert values == [b"$1\r\n2\r\n"] * 10 + [b"$1\r\n1\r\n"] * 10
+
+
+@pytest.mark.parametrize("is_last_record", [False, True])
+def test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard(is_last_record):
+    """Its newest writes are only in the log, and are still there when somebody brings the engine back."""
+    cluster = Cluster(1, log_tail_entries=10)
+    split(cluster)
+    upper = [key for key in KEYS if slot_of(key.encode()) >= HALF]
+    write(cluster, upper * 3, "1")
+    cluster.nodes[1].disk.when_flushed(lambda now_us: None)
+    cluster.turn(1)
+    cluster.flush(1)
+    if is_last_record:
+        cluster.turn(1)
+        cluster.nodes[1].disk.log.commit(cluster.writes[1])
+    else:
+        write(cluster, upper, "2")
+    cluster.stop(1)
+    cluster.disks[1].kill()
+    real, cluster.engines[1] = cluster.engines[1].crash(0), MemoryEngine(crashable=True)
+    with pytest.raises(DataLost):
+        cluster.start(1)
+    cluster.engines[1] = real
+    cluster.start(1)
+    cluster.settle()
+    values = {Client(cluster, 1).ask("GET", key) for key in upper}
+    assert values == {b"$1\r\n1\r\n" if is_last_record else b"$1\r\n2\r\n"}
