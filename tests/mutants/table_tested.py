@@ -337,6 +337,17 @@ TESTED_MUTANTS = [
         "::test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard",
     ),
     Mutant(
+        id="xOST2",
+        what="a repeated split empties a log whose entries no other node has",
+        module="quoit.node.shards",
+        function="Shards._begin_child",
+        old="len(self.config.nodes) == 1",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_older_than_split.py"
+        "::test_a_node_whose_peer_has_left_keeps_the_log_of_the_new_shard",
+    ),
+    Mutant(
         id="xNST1",
         what="a mended log forgets what bound a replica that had just begun again",
         module="quoit.storage.salvage",

@@ -11,6 +11,7 @@ from quoit.cluster.changes import BeginSplit
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node import harness
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_membership import begin, finish
 from tests.unit.node.test_splitting import HALF, split
 
 KEYS = [f"k{number}" for number in range(20)]
@@ -69,3 +70,37 @@ def test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard(is
     cluster.settle()
     values = {Client(cluster, 1).ask("GET", key) for key in upper}
     assert values == {b"$1\r\n1\r\n" if is_last_record else b"$1\r\n2\r\n"}
+
+
+def lead(cluster, shard, node):
+    if cluster.leader(shard) != node:
+        finish(cluster, begin(cluster, "leader", node, shard=shard))
+
+
+def test_a_node_whose_peer_has_left_keeps_the_log_of_the_new_shard():
+    """It got shard 1 as a snapshot, so its log does not show that the peer has left. It starts, and waits."""
+    cluster = Cluster(2, shards=2, founders=(1, 2), log_tail_entries=10)
+    lead(cluster, 1, node=2)
+    finish(cluster, begin(cluster, "remove-replica", 1, shard=1))
+    finish(cluster, begin(cluster, "add-replica", 1, shard=1))
+    for shard in (0, 1):
+        lead(cluster, shard, node=1)
+        finish(cluster, begin(cluster, "remove-replica", 2, shard=shard))
+    cluster.stop(2)
+    cluster.size = 1
+    split(cluster, at=1, child=2)
+    write(cluster, KEYS * 2, "1")
+    cluster.nodes[1].disk.when_flushed(lambda now_us: None)
+    write(cluster, KEYS, "2")
+    cluster.stop(1)
+    cluster.disks[1].kill()
+    real, cluster.engines[1] = cluster.engines[1].crash(0), MemoryEngine(crashable=True)
+    cluster.start(1)
+    cluster.pass_s(3)
+    assert list(cluster.nodes[1].serving) == [0]
+    cluster.stop(1)
+    cluster.disks[1].kill()
+    cluster.engines[1] = real
+    cluster.start(1)
+    cluster.settle()
+    assert {Client(cluster, 1).ask("GET", key) for key in KEYS} == {b"$1\r\n2\r\n"}
