@@ -37,6 +37,8 @@ Where it deviates from Redis 7.2, on purpose:
     the script through the same node before.
   - In a MULTI, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH use only the cache of the node that runs the
     transaction. Send them outside MULTI to reach the leaders of all shards.
+  - SUBSCRIBE, UNSUBSCRIBE, their forms for patterns and sharded channels, HELLO, AUTH and MONITOR are refused
+    inside a MULTI. EXEC then answers EXECABORT, and nothing is changed.
   - The variables of a function library are set anew when the effects of a call may be lost: after an error,
     after a call with keys of several shards, and when another node becomes the leader.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
