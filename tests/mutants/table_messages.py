@@ -432,6 +432,17 @@ MESSAGE_MUTANTS = [
         "test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earlier_one",
     ),
     Mutant(
+        id="xol1",
+        what="a later read of a key hides that its redirected name has overtaken a reply",
+        module="quoit.gateways.resp.caching",
+        function="Caching.sent",
+        old="first > ticket",
+        new="key not in self._unnamed",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::"
+        "test_a_name_that_has_overtaken_a_reply_is_repeated_once",
+    ),
+    Mutant(
         id="xnl1",
         what="a subscriber of another user gets redirected names for which it has not asked",
         module="quoit.gateways.resp.caching",

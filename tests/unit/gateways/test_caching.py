@@ -217,6 +217,35 @@ def test_the_other_client_hears_of_it_again_if_the_reply_has_waited_for_an_earli
     assert listener.taken() == changed(key.encode()) * changes
 
 
+@pytest.mark.parametrize("mode", [(), ("BCAST",)])
+@pytest.mark.parametrize("reads_again", [False, True])
+def test_a_name_that_has_overtaken_a_reply_is_repeated_once(
+    place: Place, reader: Client, writer: Client, mode: tuple[str, ...], reads_again: bool
+) -> None:
+    """A later read of the key does not replace the old value in the cache, if it asks for another part."""
+    listener, node = place.client(), place.host.commands
+    listener.run("HELLO", "3")
+    writer.run("HSET", "a", "f", "old")
+    reader.run("CLIENT", "TRACKING", "ON", "REDIRECT", listener.connection.session.id, *mode)
+    reader.send(encode("SET", "slow", "1"))
+    slow, node.queue = node.queue, []
+    assert reader.run("HGET", "a", "f") == b""
+    writer.run("HSET", "a", "f", "new")
+    assert listener.taken() == changed(b"a")
+    if reads_again:
+        reader.run("HGET", "a", "g")
+    node.queue = slow
+    assert reader.raw(b"").startswith(b"+OK\r\n$3\r\nold\r\n")
+    listener.taken()
+    node.reads_wait = True
+    reader.send(encode("HGET", "a", "h"))
+    node.tracking.tick(0)
+    assert listener.taken() == changed(b"a")
+    assert reader.raw(b"") == b"_\r\n"
+    node.tracking.tick(0)
+    assert listener.taken() == b"", "a key that is read all the time would be named for ever"
+
+
 def test_a_client_learns_that_the_other_one_has_gone(
     place: Place, reader: Client, writer: Client
 ) -> None:

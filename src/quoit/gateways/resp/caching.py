@@ -39,6 +39,10 @@ class Options(msgspec.Struct, frozen=True):
     noloop: bool = False
 
 
+class _Repeated(list[bytes]):
+    """Keys that are named a second time. Reads that are under way then need no third time."""
+
+
 class Caching:
     """See the module's docstring.
 
@@ -47,9 +51,13 @@ class Caching:
     memory about how many bytes the prefixes take
     _blocked  the keys of the latest read that may block -> whether the client was told to forget them since
     _unsent   (ticket, keys) of the reads whose replies are not sent yet, the oldest first
+    _unnamed  key -> the first and the last ticket of its reads since another connection last got its name.
+              Invariant: the last one is in `_unsent`
     """
 
-    __slots__ = ("_blocked", "_connection", "_unsent", "broken", "memory", "next", "options")
+    __slots__ = (
+        "_blocked", "_connection", "_unnamed", "_unsent", "broken", "memory", "next", "options",
+    )  # fmt: skip
 
     def __init__(self, connection: "RespConnection", options: Options) -> None:
         self._connection: RespConnection | None = connection
@@ -59,6 +67,7 @@ class Caching:
         self.memory = 0
         self._blocked: dict[bytes, bool] = {}
         self._unsent: deque[tuple[int, list[bytes]]] = deque()
+        self._unnamed: dict[bytes, tuple[int, int]] = {}
 
     def begin(self) -> None:
         """Hear of changes from now on."""
@@ -93,24 +102,34 @@ class Caching:
         self.next = None
         if wanted is None:
             wanted = options.opt != "in"
-        if not wanted or options.prefixes is not None:
+        if not wanted:
             return []
         keys = _read_keys(commands)
-        if keys and self._connection is not None:
+        if keys and options.prefixes is None and self._connection is not None:
             self._connection.host.member.tracking.note(self, keys)
         return keys
 
     def expect(self, ticket: int, keys: list[bytes]) -> None:
         """The command with this ticket reads these keys, and its reply cannot be sent at once."""
-        self._unsent.append((ticket, keys))
+        self._unsent.append((ticket, list(dict.fromkeys(keys))))
+        for key in keys:
+            first, _ = self._unnamed.get(key, (ticket, ticket))
+            self._unnamed[key] = (first, ticket)
 
     def sent(self, end: int) -> None:
-        """The replies before the ticket `end` were sent. If another connection gets the names of their keys,
-        it may have got them before."""
+        """The replies before the ticket `end` were sent. If another connection has got the names of their
+        keys before, it gets them again."""
         while self._unsent and self._unsent[0][0] < end:
-            _, keys = self._unsent.popleft()
-            if self.options.redirect and self._connection is not None:
-                self._connection.host.member.tracking.look_again(self, keys)
+            ticket, keys = self._unsent.popleft()
+            named = _Repeated()
+            for key in keys:
+                first, last = self._unnamed.get(key, (end, end))
+                if first > ticket:
+                    named.append(key)
+                elif last == ticket:
+                    del self._unnamed[key]
+            if named and self._connection is not None:
+                self._connection.host.member.tracking.repeat(self, named)
 
     def blocks(self, spec: Spec, args: list[bytes]) -> Callable[[bytes], bytes]:
         """Names do not wait for the reply to this read, because it may block for ever. Returns a function
@@ -143,6 +162,9 @@ class Caching:
         if source is None:
             return
         target = self._target(source)
+        if self._unnamed and target is not source and not isinstance(keys, _Repeated):
+            for key in list(self._unnamed) if keys is None else keys:
+                self._unnamed.pop(key, None)
         if target is None:
             if not self.broken and source.session.proto == 3:
                 lost = [resp.bulk(b"tracking-redir-broken"), resp.integer(self.options.redirect)]

@@ -192,7 +192,11 @@ class Tracking(Service):
         """The client gets the values of these keys only now. If it has already heard of a change, it has to
         hear of it once more, a moment later."""
         if not all(cache in self.readers.get(key, ()) for key in keys):
-            self._again.append((cache, keys))
+            self.repeat(cache, keys)
+
+    def repeat(self, cache: Cache, keys: list[bytes]) -> None:
+        """Let the client forget these keys at the next tick."""
+        self._again.append((cache, keys))
 
     def _forget(self, keys: list[bytes] | None) -> None:
         """Let the clients of this node forget these keys, or everything."""
