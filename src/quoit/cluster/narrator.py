@@ -72,7 +72,7 @@ class Narrator:
     _settings  the cluster's settings at that time; None until there is a record
     _leaders   shard -> its last leader that was not 0
     _lost      since when some shards have had no leader, and the most that had none; None if all have one
-    _differed  the highest `differed` so far; it falls while a node's figures are missing
+    _differed  the highest `differed` since all nodes last had figures. A restart lowers the sum for good
     _names     node -> its name, also after it was removed
     _full      the nodes whose disks were last said to be almost full
     """
@@ -103,7 +103,9 @@ class Narrator:
             if frame.differed > self._differed:
                 events.append(self._event("note", "bad", "a replica differed from the others"))
         events += self._changed_settings(state)
-        self._last, self._differed = frame, max(self._differed, frame.differed)
+        if frame.differed > self._differed or all(one.reported is not None for one in frame.nodes):
+            self._differed = frame.differed
+        self._last = frame
         return events
 
     def _event(self, kind: str, level: str, text: str, **more: Any) -> Event:
