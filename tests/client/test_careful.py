@@ -112,6 +112,16 @@ def test_a_write_that_was_refused_as_a_whole_is_retried_if_the_caller_wants_that
     assert db.pipeline().incr("n").execute() == [2]
 
 
+@pytest.mark.parametrize("name", ["EVAL", "EVALSHA", "FCALL", "eval"])
+def test_a_script_that_returns_an_error_is_not_retried(connect: Connect, name: str) -> None:
+    """Its writes stay. Only an error that servers raise themselves proves that it has not run."""
+    node = FakeNode(b"-READONLY this is a replica\r\n", b"-LIMIT too many requests\r\n")
+    db = connect(f"redis://{node.address}", retry_on_error=[redis.ResponseError])
+    with pytest.raises(redis.ResponseError, match="too many requests"):
+        db.execute_command(name, "limit", 1, "n")
+    assert len(node.names) == 2
+
+
 @pytest.mark.usefixtures("one_time_out")
 @pytest.mark.parametrize("answer", [HANG_UP, SILENCE, DOWN])
 def test_a_read_goes_to_another_node(connect: Connect, answer: bytes) -> None:

@@ -47,6 +47,16 @@ CLIENT_MUTANTS = [
         test=_TEST_CAREFUL + "test_an_error_that_the_caller_wants_to_retry_repeats_no_other_write",
     ),
     Mutant(
+        id="xOCONN1",
+        what="the client repeats a script that has written and returned an error in retry_on_error",
+        module=_RULE,
+        function="Rule._refused",
+        old=" and not is_result:",
+        new=":",
+        checks="test",
+        test=_TEST_CAREFUL + "test_a_script_that_returns_an_error_is_not_retried",
+    ),
+    Mutant(
         id="xJC2",
         what="a refused login looks like the refusal of a write that may have been applied",
         module=_RULE,

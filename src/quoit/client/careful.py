@@ -198,6 +198,7 @@ class Careful(Rule, ConnectionBase):
             self._next = kind_of(name)
             super().send_command(*args, **kwargs)
             self._note(name, args)
+        self._name = name
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         sending, self._next = self._next, Sent.PIPELINE

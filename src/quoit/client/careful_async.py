@@ -185,6 +185,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._next = kind_of(name)
             await super().send_command(*args, **kwargs)
             self._note(name, args)
+        self._name = name
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         sending, self._next = self._next, Sent.PIPELINE

@@ -9,6 +9,7 @@ __all__ = [
     "LISTENING",
     "OF_CONNECTIONS",
     "READS",
+    "SCRIPTS",
     "Sent",
     "depth_of",
     "kind_of",
@@ -31,6 +32,8 @@ ZSCAN ZSCORE ZUNION
 READS = frozenset(_NAMES.split())
 """Commands that change no data, so they may be sent twice. A test compares them with the command table. If a
 node dies, subscribers may get a message twice."""
+SCRIPTS = ("EVAL", "EVALSHA", "FCALL")
+"""Commands that can write and then return an error."""
 LISTENING = (
     "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "UNSUBSCRIBE", "PUNSUBSCRIBE", "SUNSUBSCRIBE", "MONITOR",
 )  # fmt: skip

@@ -14,7 +14,7 @@ import redis.asyncio.client
 
 from quoit.client.deadline import Deadline
 from quoit.client.errors import OutcomeUnknown
-from quoit.client.kinds import HARMLESS, LISTENING, Sent, depth_of, kind_of_pipeline, upper
+from quoit.client.kinds import HARMLESS, LISTENING, SCRIPTS, Sent, depth_of, kind_of_pipeline, upper
 from quoit.client.numbers import Numbers
 from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
@@ -81,7 +81,7 @@ class Rule:
     _usual_s   the time-out that a blocking command has replaced, or 0
     _bound     whether WATCH or MULTI was sent. The connection cannot be opened again while this is true.
     _multi     whether MULTI was sent as a single command
-    _is_exec   whether what was sent last is EXEC as a single command
+    _name      the name of what was sent last, if that is a single command
     _before    `_bound`, `_multi` and `db` before the last command that changed them
     _pooled    whether that was a command of a pooled client, whose next commands belong to the transaction
     _stopped   whether an exception of the program has come since then
@@ -103,7 +103,7 @@ class Rule:
     _usual_s = 0.0
     _bound = False
     _multi = False
-    _is_exec = False
+    _name: Any = ""
     _before: tuple[bool, bool, Any] = (False, False, 0)
     _pooled = False
     _stopped = False
@@ -196,7 +196,7 @@ class Rule:
 
     def _begin(self, sending: Sent, replies: int) -> None:
         """Number the commands that will be sent next. Those of a login are not counted."""
-        self._is_exec = False
+        self._name = ""
         self._retry.has_written = sending not in HARMLESS
         if self._logs_in:
             return
@@ -243,12 +243,14 @@ class Rule:
         """The exception to raise for an error reply."""
         text, numbers = str(error), self.numbers
         is_down = isinstance(error, redis.exceptions.ClusterDownError)
-        if self._sent is Sent.ATOMIC and self._unread == 0:
+        name = upper(self._name)
+        is_result = name in SCRIPTS and type(error) is redis.ResponseError
+        if self._sent is Sent.ATOMIC and self._unread == 0 and not is_result:
             # This is the reply to a single write or to EXEC, so nothing was changed.
             self._retry.has_written = False
         if self._age_ms and not is_down:
             self.note_answer()
-        if self._is_exec and is_down:
+        if name == "EXEC" and is_down:
             # Another node would get the EXEC without the commands that were queued.
             return redis.WatchError(f"nothing of the transaction was run ({text}); begin it again")
         if self._sent not in HARMLESS and numbers.can_repeat():
@@ -292,7 +294,6 @@ class Rule:
                 self._bound = self._multi = True
             case "EXEC" | "DISCARD":
                 self._bound = self._multi = False
-                self._is_exec = upper(name) == "EXEC"
             case "UNWATCH":
                 self._bound = self._multi
             case "RESET":
