@@ -37,15 +37,9 @@ _UNNAMED = ("",)
 """The name of a command that a library has packed by itself. It counts as a write."""
 
 
-def _is_news(reply: Any) -> bool:
+def _is_news(message: PushNotification) -> bool:
     """Whether this is a message of CLIENT TRACKING, which comes between the replies."""
-    return isinstance(reply, PushNotification) and reply[0] in _NEWS
-
-
-def _push_handler(parser: Any, reply: Any) -> Any:
-    """The function that redis-py's parser would call with this reply, or None. Subscribers can set one."""
-    is_push = type(reply) is PushNotification
-    return getattr(parser, "pubsub_push_handler_func", None) if is_push else None
+    return message[0] in _NEWS
 
 
 class _Channel:
@@ -439,8 +433,10 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
                 continue
             if isinstance(reply, redis.ConnectionError):
                 raise reply  # redis-py takes errors such as NOAUTH for one.
+            if type(reply) is not PushNotification:
+                return reply
             if not _is_news(reply):
-                handle = _push_handler(self._parser, reply)
+                handle = getattr(self._parser, "pubsub_push_handler_func", None)
                 return reply if handle is None else handle(reply)
             forget = getattr(self._parser, "invalidation_push_handler_func", None)
             if forget is not None:  # redis-py's cache is on.
@@ -561,8 +557,10 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
                 raise
             if isinstance(reply, redis.ConnectionError):
                 raise reply  # redis-py takes errors such as NOAUTH for one.
+            if type(reply) is not PushNotification:
+                return reply
             if not _is_news(reply):
-                handle = _push_handler(self._parser, reply)
+                handle = getattr(self._parser, "pubsub_push_handler_func", None)
                 return reply if handle is None else await handle(reply)
             # redis-py has no cache for asyncio, but the program may have one.
             handle = getattr(self._parser, "invalidation_push_handler_func", None)
