@@ -182,6 +182,46 @@ def test_a_task_begins_again_if_it_has_missed_the_loss_of_its_connection(is_asyn
     assert other.get("count") == b"11"
 
 
+@pytest.mark.real
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_takes_effect_once_if_plain_redis_py_has_closed_its_connection(
+    tmp_path: Path, is_async: bool
+) -> None:
+    """It does so after any exception during a read, such as a time-out, and goes on without the WATCH."""
+    options: Any = {"unix_socket_path": f"{tmp_path}/sock", "decode_responses": True}
+    # With a time-out, redis-py sends by asyncio.wait_for, which can swallow a cancellation in Python 3.11.
+    options["socket_timeout"] = None
+
+    def overtake_and_count(tx: Any) -> None:
+        assert quoit.once(other, 1, lambda tx: tx.incr("count"))
+        tx.multi()
+        tx.incr("count")
+
+    def writes(tx: Any) -> None:
+        with pytest.raises(UnicodeDecodeError):
+            tx.get("binary")
+        overtake_and_count(tx)
+
+    async def writes_async(tx: Any) -> None:
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await tx.xread({"stream": "$"}, block=0)
+        overtake_and_count(tx)
+
+    async def main() -> bool:
+        async with redis.asyncio.Redis(**options) as db:
+            return await quoit.once(db, 1, writes_async, "binary")
+
+    with quoit.connect(f"file:{tmp_path}?idle_s=1") as other:
+        other.set("binary", b"\xff")
+        if is_async:
+            assert not asyncio.run(main())
+        else:
+            with redis.Redis(**options) as db:
+                assert not quoit.once(db, 1, writes, "binary")
+        assert other.get("count") == b"1"
+
+
 async def _fail() -> None:
     raise KeyError
 

@@ -361,6 +361,17 @@ CLIENT_MUTANTS = [
         "test_a_task_begins_again_if_it_has_missed_the_loss_of_its_connection",
     ),
     Mutant(
+        id="xOO1",
+        what="a task commits on a connection that plain redis-py has opened without its WATCH",
+        module="quoit.client.once",
+        function="_Reads.may_have_unwatched",
+        old="self._may_have_closed",
+        new="False",
+        checks="test",
+        test="tests/client/test_once.py::"
+        "test_a_task_takes_effect_once_if_plain_redis_py_has_closed_its_connection",
+    ),
+    Mutant(
         id="xMO1",
         what="a task's key is set outside the database that its client has selected",
         module="quoit.client.once",

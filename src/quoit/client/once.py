@@ -156,6 +156,8 @@ class _Reads:
     db              the database of the task's key. The pool gets the connection back in no other one
     selection       the SELECT with which the connection may have left `db`, or ()
     _has_asked      whether the server was asked for `db`. Until then, that is where the connection opens
+    _may_have_closed  whether a read was cancelled or could not be decoded, for example. Plain redis-py then
+                    closes the connection, and silently opens another one that watches nothing
     """
 
     def __init__(self, tx: Any) -> None:
@@ -163,7 +165,7 @@ class _Reads:
         self._run, self._reset = tx.immediate_execute_command, tx.reset
         self.db = _unwrapped(tx.connection).db or 0
         self.selection: tuple[Any, ...] = ()
-        self._has_asked = self._has_watched = self.has_lost_watch = False
+        self._has_asked = self._has_watched = self._may_have_closed = self.has_lost_watch = False
 
     def run(self, *args: Any, **options: Any) -> Any:
         self.find_db([(args, options)])
@@ -184,9 +186,9 @@ class _Reads:
             self.db = int(found[1])
 
     def may_have_unwatched(self) -> bool:
-        """Whether `writes` may have ended the watch of the key, with `tx.unwatch()` or `tx.reset()`. A later
-        WATCH of other keys would hide that."""
-        return not self._tx.watching or self._has_watched
+        """Whether `writes` may have ended the watch of the key, with `tx.unwatch()`, `tx.reset()` or a read
+        that failed. A later WATCH of other keys would hide the first two."""
+        return not self._tx.watching or self._has_watched or self._may_have_closed
 
     def select_again(self) -> None:
         """Call this when the connection is back in `db`. It lets the queued writes run in the database that
@@ -218,6 +220,8 @@ class _Reads:
             self.has_lost_watch |= was_watching and not self._tx.watching
             if isinstance(error, redis.ResponseError | redis.DataError):
                 self.selection = selection
+            else:
+                self._may_have_closed = True
             raise
 
 
