@@ -183,6 +183,8 @@ DISK_RESERVE_BYTES = 16 * 1024 * 1024
 
 COPY_BATCH_KEYS = 250
 """How many keys `quoit copy` reads and writes in one pipeline."""
+COPY_BATCH_BYTES = 16 * 1024 * 1024
+"""How many bytes of values it keeps from one pipeline. It reads the other keys again, one at a time."""
 COPY_PIECE_BYTES = 1024 * 1024
 COPY_PIECE_ELEMENTS = 1000
 """`quoit copy` reads and writes a large value in pieces of this size."""

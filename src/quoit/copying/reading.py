@@ -10,8 +10,8 @@ from typing import Any
 
 import redis
 
-from quoit.base.limits import COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS
-from quoit.copying.errors import Refused
+from quoit.base.limits import COPY_BATCH_BYTES, COPY_PIECE_BYTES, COPY_PIECE_ELEMENTS
+from quoit.copying.errors import Denied, Refused
 from quoit.copying.store import Command, Store, facts
 from quoit.copying.value import Group, Stream, Value
 
@@ -41,7 +41,7 @@ _WHOLE: dict[bytes, Callable[[bytes], Command]] = {
 
 
 class Unread:
-    """Stands for a value that is large, changed while it was read, or has another problem."""
+    """Stands for a value that is large, finds its batch full, changed meanwhile, or has another problem."""
 
 
 def read_small(store: Store, db: int, keys: list[bytes]) -> list[Value | Unread | None]:
@@ -49,7 +49,7 @@ def read_small(store: Store, db: int, keys: list[bytes]) -> list[Value | Unread 
     types = store.run(db, [("TYPE", key) for key in keys])
     known = [(key, type_) for key, type_ in zip(keys, types, strict=True) if type_ in _FIRST_PIECE]
     reads = [_with_expiry(store, _FIRST_PIECE[type_](key), key) for key, type_ in known]
-    replies = iter(store.run(db, list(chain.from_iterable(reads))))
+    replies = iter(store.run_within(db, list(chain.from_iterable(reads)), COPY_BATCH_BYTES))
     values: dict[bytes, Value] = {}
     for (key, type_), read in zip(known, reads, strict=True):
         reply = [next(replies) for _ in read][-1]
@@ -119,7 +119,8 @@ def _most_pending(info: dict[bytes, Any]) -> int:
 
 
 def _read_watched(store: Store, db: int, key: bytes, type_: bytes) -> list[Any] | None:
-    """The value and the replies about its expiry, or None if the key has changed meanwhile."""
+    """The value and the replies about its expiry, or None if the key has changed meanwhile or the user
+    may not read it in this way."""
     try:
         with store.watching(db, key) as pipeline:
             data = _read_pieces(pipeline.execute_command, key, type_)
@@ -127,7 +128,7 @@ def _read_watched(store: Store, db: int, key: bytes, type_: bytes) -> list[Any] 
             for command in _expiry_commands(store, key):
                 pipeline.execute_command(*command)
             return [data, *pipeline.execute()]
-    except (redis.WatchError, Refused):
+    except (redis.WatchError, Refused, Denied):
         return None
 
 

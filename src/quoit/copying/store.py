@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+import msgspec
 import redis
 from redis import exceptions
 
@@ -229,6 +230,22 @@ class Store:
     def run(self, db: int, commands: Sequence[Command]) -> list[Any]:
         """Like `ask`, but raises for errors that every further key would meet, such as a lack of memory."""
         return self._unless_fatal(self.ask(db, commands))
+
+    def run_within(self, db: int, commands: Sequence[Command], room_bytes: int) -> list[Any]:
+        """Like `run`, but keeps only about `room_bytes` of the replies to EXEC. A reply that does not fit
+        is replaced with None as soon as it has arrived."""
+
+        def keep(reply: Any, **_: Any) -> Any:
+            nonlocal room_bytes
+            size = len(msgspec.msgpack.encode(reply, enc_hook=str))
+            if size > room_bytes:
+                return None
+            room_bytes -= size
+            return reply
+
+        with self._translated(), self._client(db).pipeline(transaction=False) as pipeline:
+            pipeline.response_callbacks = {"EXEC": keep}  # type: ignore[assignment]
+            return self._unless_fatal(self._send(pipeline, commands))
 
     def _unless_fatal(self, replies: list[Any]) -> list[Any]:
         for reply in replies:
