@@ -221,6 +221,8 @@ def test_a_target_that_loses_its_data_during_the_last_pass_is_compared_again(
 
     def keys_and_a_loss(self, db, *more):
         if self.verifies and db == 1 and not (tmp_path / "away").exists():
+            # A new connection would reach a new server while the old one still answers the copy.
+            assert then.call("DBSIZE") == 1
             (tmp_path / "then").rename(tmp_path / "away")
             until(lambda: sure(lambda: then.call("DBSIZE"), (redis.RedisError,)) == 0, "it is new")
         keys(self, db, *more)
