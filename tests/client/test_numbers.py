@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import threading
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -428,8 +429,14 @@ def test_a_write_is_not_repeated_after_its_machine_has_slept(
 
 def test_a_program_may_mock_the_time(db, monkeypatch):
     """A mock often has as many values as the program itself needs."""
+    values, real, thread = iter([1, 2]), numbers.time.time, threading.get_ident()
+
+    def mock():
+        # Threads of earlier tests must not use up the values.
+        return next(values) if threading.get_ident() == thread else real()
+
     with monkeypatch.context() as patch:
-        patch.setattr(numbers.time, "time", iter([1, 2]).__next__)
+        patch.setattr(numbers.time, "time", mock)
         assert (numbers.time.time(), db.incr("count"), numbers.time.time()) == (1, 1, 2)
 
 
