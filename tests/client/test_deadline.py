@@ -148,8 +148,10 @@ def test_the_time_for_which_a_subscriber_listens_does_not_count(
 
 @pytest.mark.parametrize("wait", ["inf", "1e12"])
 def test_a_time_without_end_is_one_that_sockets_and_nodes_accept(
-    connect: Callable[..., Any], wait: str
+    connect: Callable[..., Any], monkeypatch: pytest.MonkeyPatch, wait: str
 ) -> None:
+    # The last greeting could otherwise be that of a login that has timed out.
+    monkeypatch.setattr(deadline, "_LOGIN_S_MAX", WAIT_S)
     node = FakeNode()
     assert connect(f"redis://{node.address}?wait={wait}").set("k", "v")
     *_, option, wait_ms = node.greetings[-1]

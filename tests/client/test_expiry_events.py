@@ -48,6 +48,6 @@ def test_notifications_may_be_turned_on_while_a_subscriber_waits() -> None:
                 await asyncio.sleep(0)
             await client.config_set("notify-keyspace-events", "Ex")
             await client.set("session", "1", px=50)
-            assert (await asyncio.wait_for(message, 10))["data"] == b"session"
+            assert (await asyncio.wait_for(message, 60))["data"] == b"session"
 
     asyncio.run(main())

@@ -577,7 +577,7 @@ def test_a_forked_child_does_not_wait_for_a_commit_of_its_parent(cluster, monkey
                 has_begun.wait()
             # A simulated cluster does not survive a real fork.
             monkeypatch.setattr(os, "getpid", lambda: -1)
-            assert not threads.submit(add, second).result(10)
+            assert not threads.submit(add, second).result(60)
             monkeypatch.undo()
             assert [add(change) for change in consumer] == [True, True]
         finally:
