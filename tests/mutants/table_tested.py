@@ -337,6 +337,17 @@ TESTED_MUTANTS = [
         "::test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard",
     ),
     Mutant(
+        id="xRNO1",
+        what="the log of a shard that ended long ago stops a start during a split",
+        module="quoit.storage.salvage",
+        function="_has_shed_new_shard",
+        old="sole.child_of(entry.data) <= max(unknown)",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_older_than_split.py"
+        "::test_the_log_of_a_shard_that_ended_long_ago_does_not_stop_a_start_during_a_split",
+    ),
+    Mutant(
         id="xOST2",
         what="a repeated split empties a log whose entries no other node has",
         module="quoit.node.shards",

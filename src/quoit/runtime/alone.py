@@ -15,6 +15,7 @@ from quoit.node.config import NodeConfig
 from quoit.node.shards import first_places
 from quoit.quorum.agreement import EFFECTS, Entry
 from quoit.shard.bridging import Bridged, bridge
+from quoit.shard.splitting import decode_split
 from quoit.shard.state import ShardState, decode_state, state_key
 from quoit.storage.api import Engine, Recovery
 from quoit.storage.log import Log
@@ -44,6 +45,7 @@ def open_log(
         return Log.open(disk, segment_bytes)
     sole.had_log = has_run or any(index for index, _ in sole.applied.values())
     sole.accept_loss = accept_loss
+    sole.child_of = lambda data: decode_split(data).child
     if bridged is not None:
         sole.bridge = partial(bridge, engine, _states(config, engine, sole), report=bridged)
     try:

@@ -73,6 +73,8 @@ class Sole(msgspec.Struct):
     """Whether to go on without the entries that are missing."""
     bridge: Callable[[dict[ShardId, Remains]], dict[ShardId, list[bytes]]] | None = None
     """Returns the effects that replace the later entries of each shard. Without it, these are given up."""
+    child_of: Callable[[bytes], ShardId] = lambda data: 0
+    """Returns the shard that a split creates, from the data of its entry."""
     lost: int = 0
     """Set by `salvage`: how many entries there may be from the first missing one of each shard on."""
     remains: dict[ShardId, Remains] = {}
@@ -164,10 +166,15 @@ def _has_shed_new_shard(found: Found, sole: Sole) -> bool:
     points += [item[2:5] for item in found.unproven if item[0] == form.COMPACTED]
     # The log of a shard that was merged with another one ends without a term.
     shed = {shard for shard, index, term in points if index > 1 and term}
-    if sole.has_peers or shed <= sole.applied.keys() | sole.removed:
+    unknown = shed - sole.applied.keys() - sole.removed
+    if sole.has_peers or not unknown:
         return False
+    # Ids only grow, so a shard with a lower id than the split's child cannot come from it. The log may keep
+    # one that ended while the engine was lost. An entry whose data are not loaded may have any child.
     return any(
-        entry.kind == SPLIT and entry.index > sole.applied[shard][0]
+        entry.kind == SPLIT
+        and entry.index > sole.applied[shard][0]
+        and (not entry.data or sole.child_of(entry.data) <= max(unknown))
         for shard, scan in found.scans.items()
         if shard in sole.applied
         for entry in scan.entries

@@ -8,6 +8,9 @@ import pytest
 from quoit.base.errors import DataLost
 from quoit.base.slots import slot_of
 from quoit.cluster.changes import BeginSplit
+from quoit.quorum.agreement import SnapshotMeta
+from quoit.quorum.members import Members
+from quoit.storage.api import ShardUpdate
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node import harness
 from tests.unit.node.harness import Client, Cluster
@@ -104,3 +107,24 @@ def test_a_node_whose_peer_has_left_keeps_the_log_of_the_new_shard():
     cluster.start(1)
     cluster.settle()
     assert {Client(cluster, 1).ask("GET", key) for key in KEYS} == {b"$1\r\n2\r\n"}
+
+
+def test_the_log_of_a_shard_that_ended_long_ago_does_not_stop_a_start_during_a_split():
+    """A node keeps such a log if it lost its engine while its peers merged the shard."""
+    cluster = Cluster(1)
+    ended = SnapshotMeta(14, 2, Members((1,)))
+    cluster.nodes[1].disk.append(ShardUpdate(1, None, [], ended, None))
+    write(cluster, KEYS, "1")
+    cluster.still.add(1)
+    assert cluster.members[1].splitting.begin(0, HALF, 2, 0) == ""
+    for _ in range(100):
+        if 1 in cluster.flushes and not cluster.nodes[1].shards.unborn:
+            cluster.flush(1)
+        cluster.pass_ms(10)
+    assert list(cluster.nodes[1].shards.unborn) == [2]
+    write(cluster, [key for key in KEYS if slot_of(key.encode()) < HALF], "1")
+    cluster.power_off(1)
+    cluster.still.clear()
+    cluster.start(1)
+    cluster.pass_s(3)
+    assert {Client(cluster, 1).ask("GET", key) for key in KEYS} == {b"$1\r\n1\r\n"}
