@@ -24,7 +24,8 @@ class ShortLogs(Cluster):
 
     def command(self, node: Node) -> list[str]:
         """See short_log.py."""
-        words = super().command(node)
+        # Without -P, Python finds these tests in the working directory.
+        words = [word for word in super().command(node) if word != "-P"]
         words[words.index("quoit")] = "tests.real.short_log"
         return [*words, "--cache-bytes", "0"]
 

@@ -14,7 +14,8 @@ class ShortLogs(PatientCluster):
 
     def command(self, node: dict[str, Any]) -> list[str]:
         """See short_log.py."""
-        words = super().command(node)
+        # Without -P, Python finds these tests in the working directory.
+        words = [word for word in super().command(node) if word != "-P"]
         words[words.index("quoit")] = "tests.real.short_log"
         return words
 
