@@ -122,6 +122,17 @@ LOCK_MUTANTS = [
         + "test_a_lock_that_comes_after_its_transaction_has_given_up_ends_at_once",
     ),
     Mutant(
+        id="xQ8r",
+        what="a leader begins an empty batch after all commands that waited for a lock were refused",
+        module="quoit.shard.locks",
+        function="Locks.take_overdue",
+        old="bool(kept) and (self.retry or bool(overdue))",
+        new="self.retry or bool(overdue and kept)",
+        checks="test",
+        test=_TEST_SPANNING
+        + "test_a_leader_goes_on_if_a_lock_ends_but_its_waiting_commands_are_overdue",
+    ),
+    Mutant(
         id="xQ9",
         what="a transaction leaves its receipt in a shard that has split off its first key",
         module="quoit.node.services.coordinator",

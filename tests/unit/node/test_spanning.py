@@ -341,3 +341,27 @@ def test_an_empty_transaction_may_watch_keys_of_several_shards(cluster, client, 
         Client(cluster, 1).ask("SET", b, "theirs")
     assert client.transact() == (b"*-1\r\n" if has_changed else b"*0\r\n")
     assert cluster.idle()
+
+
+def test_a_leader_goes_on_if_a_lock_ends_but_its_waiting_commands_are_overdue():
+    """The leader could propose nothing in between."""
+    cluster = Cluster(shards=2)
+    far = another_leaders_shard(cluster)
+    keys = [key_in(cluster, 0), key_in(cluster, far)]
+    letters = HeldLetters(cluster, Vote)
+    Client(cluster, cluster.leader()).send("MSET", keys[0], "1", keys[1], "1")
+    cluster.run()
+    client = Client(cluster, cluster.leader())
+    ticket = client.send("SET", keys[0], "2")
+    cluster.run()
+    replica = client.node.replicas[0]
+    (transaction,) = replica.locks.grants
+    replica.locks.give_back(transaction)
+    for later_us in (10_000_000, 10_010_000):
+        replica.expire_batches(cluster.clock.us + later_us)
+    replica.wake()
+    cluster.run()
+    assert client.replies[ticket].startswith(b"-BUSY")
+    letters.release()
+    assert settled(cluster)
+    assert client.ask("MGET", *keys) == b"*2\r\n$1\r\n1\r\n$1\r\n1\r\n"
