@@ -523,7 +523,9 @@ def _place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
     remove = sorted(
         (node for node in voters if node not in target), key=lambda node: _health(state, seen, node)
     )
-    remove += [node for node in report.members.learners if node not in target]
+    if leftover := [node for node in report.members.learners if node not in target]:
+        # As in a job, these go first, because a change of the voters may have to wait for a node.
+        add, remove = [], leftover
     if not add and not remove:
         return
     step = Step(META_SHARD, add[0] if add else 0, remove[0] if remove else 0, 0)

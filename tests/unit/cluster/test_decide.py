@@ -326,6 +326,16 @@ def test_the_meta_shard_is_kept_complete_and_off_nodes_that_leave():
     assert asked[META_SHARD] == OperationRequest("add-replica", META_SHARD, 4, 0, 6)
 
 
+@pytest.mark.parametrize("away", [(), (5,)])
+def test_a_leftover_learner_of_the_meta_shard_goes_although_a_dead_voter_has_to_stay(away):
+    """Its node could not be decommissioned otherwise."""
+    state = record(nodes=4 + len(away))
+    state = after(after(state, SetState(3, "dead")), SetState(4, "decommissioning"))
+    seen = look(state, connected=frozenset({1, 2}))
+    seen = seen_as(seen, META_SHARD, members=Members((1, 2, 3), (4,)), index=5)
+    assert decide(state, seen).requests == [OperationRequest("remove-replica", META_SHARD, 4, 0, 5)]
+
+
 def test_a_node_is_removed_only_when_it_holds_nothing_not_even_the_record():
     state = record(nodes=4, on=3)
     state = after(state, SetState(4, "decommissioning"))
