@@ -4,6 +4,7 @@ import asyncio
 import os
 import secrets
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -17,6 +18,7 @@ from quoit.client.careful import AsyncCareful
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.store import store_named
 from tests.client.fake import SILENCE, FakeNode
+from tests.client.plain import KINDS, Plain
 from tests.real.nodes import PATIENCE_S
 
 
@@ -271,3 +273,27 @@ def test_a_thread_waits_for_messages_in_memory_after_it_has_left_its_last_channe
     # Another thread subscribes while this one waits.
     monkeypatch.setattr(store_named(name), "wait", lambda *_: subscriber.subscribe("new"))
     assert subscriber.parse_response() == [b"subscribe", b"new", 1]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_wait_for_a_message_in_memory_ends_although_the_program_has_frozen_time(
+    kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    looks = iter(range(10))
+
+    def frozen() -> float:
+        assert next(looks, None) is not None, "the subscriber waits for ever"
+        return 1.0
+
+    url = f"memory:{secrets.token_hex(8)}"
+    with asyncio.Runner() as runner:
+        db: Any = (
+            Plain(quoit.connect_async(url), runner.run) if kind == "async" else quoit.connect(url)
+        )
+        with db.pubsub() as subscriber, monkeypatch.context() as patch:
+            subscriber.subscribe("news")
+            assert subscriber.get_message(timeout=1)["type"] == "subscribe"
+            # This is what freezegun does with `real_asyncio=True`.
+            patch.setattr(runner.get_loop(), "time", time.monotonic)
+            patch.setattr(time, "monotonic", frozen)
+            assert subscriber.get_message(timeout=0.01) is None

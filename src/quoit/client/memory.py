@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import math
 import sys
-import time
 from collections.abc import Sequence
 from functools import partial
 from threading import get_ident
@@ -600,12 +599,12 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
             with contextlib.suppress(RuntimeError):
                 loop.call_soon_threadsafe(arrived.set)
 
-        end_s = math.inf if seconds is None else time.monotonic() + seconds
+        end_s = math.inf if seconds is None else store.now_s() + seconds
         try:
             while not (pipe.replies or pipe.closed):
                 arrived = asyncio.Event()
                 pipe.notify = notify
-                left_s = min(end_s - time.monotonic(), store.pass_time(served))
+                left_s = min(end_s - store.now_s(), store.pass_time(served))
                 if pipe.replies or pipe.closed:
                     break
                 if left_s <= 0:

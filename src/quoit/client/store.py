@@ -290,17 +290,21 @@ class Store:
         while the same thread is in `feed`, so it must neither take the lock nor change the node."""
         self.gone.append(connection)
 
+    def now_s(self) -> float:
+        """The clock for time-outs. Unlike `time.monotonic`, it goes on while a test uses freezegun."""
+        return self.clock.now_us() / 1e6
+
     def wait(self, connection: RespConnection, pipe: Pipe, seconds: float | None) -> bool:
         """Let the calling thread sleep until there is something to read. Returns False if the time is
         over."""
-        end_s = math.inf if seconds is None else time.monotonic() + seconds
+        end_s = math.inf if seconds is None else self.now_s() + seconds
         try:
             while not (pipe.replies or pipe.closed):
                 # A finalizer in this thread may close the pipe, and would wait for the lock of an Event.
                 arrived = threading.Lock()
                 arrived.acquire()
                 pipe.notify = partial(_release, arrived)
-                left_s = min(end_s - time.monotonic(), self.pass_time(connection))
+                left_s = min(end_s - self.now_s(), self.pass_time(connection))
                 if pipe.replies or pipe.closed:
                     break
                 if left_s <= 0:
