@@ -352,6 +352,28 @@ def test_a_subscriber_waits_in_virtual_time(quoit_cluster: SimulatedCluster, kin
             db.aclose()
 
 
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_subscriber_that_polls_gets_what_is_on_its_way(
+    quoit_cluster: SimulatedCluster, kind: str
+) -> None:
+    with asyncio.Runner() as runner:
+        db: Any = quoit_cluster.client(2)
+        if kind == "async":
+            db = Plain(quoit_cluster.async_client(2), runner.run)
+        with db.pubsub() as subscriber:
+            subscriber.subscribe("news")
+            assert subscriber.get_message()["type"] == "subscribe"
+            for node in (1, 2, 3):
+                quoit_cluster.client(node).publish("news", node)
+                assert subscriber.get_message()["data"] == b"%d" % node
+            assert subscriber.get_message() is None
+            before = quoit_cluster.now
+            assert subscriber.get_message() is None
+            assert quoit_cluster.now == before, "a thread that polls must not let keys expire"
+        if kind == "async":
+            db.aclose()
+
+
 def test_other_tasks_run_while_one_waits_for_an_element(quoit_cluster: SimulatedCluster) -> None:
     async def run() -> None:
         async with quoit_cluster.async_client() as db:

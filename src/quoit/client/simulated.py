@@ -33,6 +33,8 @@ __all__ = ["Connection", "Served", "SimulatedCluster"]
 _SETTLE_S = 10.0
 """How long to wait for a leader. An election takes less than a second."""
 _NOTICED_S = 0.001
+_DELIVERY_S = 0.01
+"""After this time, the messages that a command has caused have arrived."""
 _WHOLE_S = 10.0
 """A longer `run` simulates only this much time, and then moves the clocks forward."""
 
@@ -45,6 +47,8 @@ class SimulatedCluster:
 
     served      node -> the server of its clients
     losing      whether the reply to the next write gets lost
+    quiet_us    the virtual time from which nothing is on its way to subscribers. One that polls lets time
+                pass until then
     _planned    the number of faults that `after` has scheduled
     _gone       connections whose clients are gone, but whose nodes do not know it yet
     _skipped_s  virtual time for which only the clocks moved
@@ -60,6 +64,7 @@ class SimulatedCluster:
         self._advancing = False
         self._tester: threading.Thread | None = None
         self.losing = False
+        self.quiet_us = 0
         self._planned = 0
         self._gone: deque[tuple[int, Connection]] = deque()
         self._skipped_s = 0.0
@@ -169,6 +174,7 @@ class SimulatedCluster:
         with self._lock:
             self._refuse_nested()
             self._world.machines[node].post(connection.data_received, data)
+            self.quiet_us = self.end_us(_DELIVERY_S)
 
     def hang_up(self, node: int, connection: "Connection") -> None:
         """Close a connection whose client is gone, as soon as time passes."""

@@ -19,6 +19,7 @@ from quoit.client.kinds import Sent
 from quoit.client.nodes import AsyncNodeConnection, NodeConnection, arguments
 from quoit.client.place import NODES, PORT, Place
 from quoit.client.pool import AsyncPool, Pool, without_unset
+from quoit.client.rule import has_subscriber
 from quoit.client.store import Pipe
 from quoit.client.versions import ASYNC_OPTIONS, OPTIONS
 
@@ -56,6 +57,11 @@ class _Channel:
         return self.cluster.end_us(
             _FOREVER_S if seconds is None or seconds == math.inf else seconds
         )
+
+    def poll(self) -> bool:
+        """Let the messages arrive that are on their way. Returns whether there is news."""
+        quiet_us = self.cluster.quiet_us
+        return self.arrives(quiet_us) if quiet_us > self.end_us(0) else self.has_news()
 
     def has_news(self) -> bool:
         """Whether there are unread replies, or the node has closed the connection."""
@@ -144,7 +150,10 @@ class _Simulated(Connection):
         # The parser may have received several messages at once.
         if channel.has_news() or parser._reader.has_data():
             return True
-        return timeout != 0 and channel.arrives(channel.end_us(timeout))
+        if timeout == 0:
+            # Pools ask as well.
+            return has_subscriber(self) and channel.poll()
+        return channel.arrives(channel.end_us(timeout))
 
     def read_response(self, *args: Any, **options: Any) -> Any:
         with _losing(self):
@@ -172,6 +181,8 @@ class _Stream(asyncio.StreamReader):
         channel = self.channel
         # Let other tasks send their commands before virtual time passes.
         await asyncio.sleep(0)
+        if self.connection.read_s == 0:
+            channel.poll()
         end_us = channel.end_us(self.connection.read_s)
         while not channel.arrives(slice_us := min(end_us, channel.end_us(_SLICE_S))):
             if slice_us == end_us:
