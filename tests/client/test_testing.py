@@ -391,7 +391,9 @@ def test_a_worker_that_outlives_its_test_waits_in_real_time(
 ) -> None:
     def after_the_test() -> None:
         pauses: list[float] = []
-        monkeypatch.setattr(time, "sleep", pauses.append)
+        monkeypatch.setattr("quoit.client.simulated._sleep", pauses.append)
+        # The next test may put the `run` of its own cluster here.
+        monkeypatch.setattr(time, "sleep", None)
         assert db.blpop(["queue"], 1) is None
         assert not pauses, "the thread of the tests must not be slowed down"
         with ThreadPoolExecutor(1) as worker:

@@ -317,7 +317,7 @@ class SimulatedCluster:
             finally:
                 self._advancing = False
         if self._tester is not None and self._tester is not threading.current_thread():
-            time.sleep(max(0, passing_us) / 1e6)
+            _sleep(max(0, passing_us) / 1e6)
         failure = self._world.failure
         if failure is not None:
             raise RuntimeError(
@@ -430,6 +430,11 @@ class _Wires(Observer):
 
     def died(self, machine: Machine) -> None:
         self.served[machine.id].died()
+
+
+def _sleep(seconds: float) -> None:
+    """Wait in real time. Tests replace `time.sleep` with the `run` of their own cluster."""
+    threading.Event().wait(seconds)
 
 
 def _nothing() -> None:
