@@ -13,6 +13,7 @@ import pytest
 import redis
 
 import quoit
+from quoit.client.simulated import SimulatedCluster
 
 STREAM = "__keyspace@0__:*"
 READ = f"XREAD STREAMS {STREAM} 0"
@@ -592,3 +593,34 @@ def test_a_rule_may_name_a_first_argument_beyond_ascii(cluster):
     assert shop("GET", key) is None
     assert "NOPERM" in shop("GET", "other")
     assert admin("ACL LIST")[1].endswith(b"+get|" + key)
+
+
+@pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_binary_value_does_not_stop_a_consumer_that_decodes(is_async, protocol):
+    cluster = SimulatedCluster(nodes=1)
+    options = {"decode_responses": True, "protocol": protocol}
+    db = cluster.client(**options)
+    db.set("before", "é")
+    db.setbit("bits", 0, 1)
+    db.set(b"\xff", "text")
+    found = []
+
+    def note(change):
+        found.append((change.key, change.type, change.value))
+        return change.commit(lambda tx: tx.incr("changes:count"))
+
+    async def consume():
+        async with cluster.async_client(**options) as client:
+            async for change in quoit.changes(client, name="all", block=False):
+                assert await note(change)
+
+    if is_async:
+        asyncio.run(consume())
+    else:
+        assert all(map(note, quoit.changes(db, name="all", block=False)))
+    assert found == [
+        ("before", "string", "é"),
+        ("bits", "string", b"\x80"),
+        (b"\xff", "string", "text"),
+    ]

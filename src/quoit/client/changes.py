@@ -16,6 +16,7 @@ from typing import Any
 
 import redis
 import redis.asyncio
+from redis.client import NEVER_DECODE
 
 from quoit.client.errors import ChangesGone
 from quoit.client.once import Writes, commit_if, commit_if_async
@@ -31,7 +32,7 @@ _BLOCK_MS = 2000
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One change. Keys and values are bytes, unless the client decodes responses.
+    """One change. Keys and values are bytes, unless the client decodes responses and they are valid text.
 
     id     its ID in the stream
     key    None if `type` is `flush`
@@ -141,6 +142,7 @@ class Changes:
     _stored   the offset in the store, as far as this consumer knows
     _after    the ID behind which to read; None if the offset has to be read first
     _entries  (ID, fields) that were read and not handed out yet
+    _is_raw   whether the client has failed to decode a reply. Each word is then decoded by itself
     _handed   the ID of the latest change that was handed out since the offset was read
     _round    how often the offset was found to have moved. Changes from earlier rounds cannot commit
     _commits  those of the latest event loop. A later change must not overtake one whose commit has begun
@@ -159,6 +161,7 @@ class Changes:
         self._stored: str | None = None
         self._after = None if self._key else self._start
         self._entries: deque[tuple[str, dict[str, Any]]] = deque()
+        self._is_raw = False
         self._handed: str | None = None
         self._round = 0
         self._commits: _Commits | None = None
@@ -181,11 +184,16 @@ class Changes:
             if after is None:
                 self._resume(self._db.get(self._key))
             elif not self._entries:
+                was_raw = self._is_raw
                 try:
                     if not self._take((round, after), self._read(after)):
                         raise StopIteration
                 except redis.ResponseError as error:
                     self._failed(error, self._db.get(self._key) if self._key else None)
+                except UnicodeDecodeError:
+                    if was_raw:
+                        raise
+                    self._is_raw = True
             elif isinstance(found := self._next(), Change):
                 return found
             elif found:
@@ -197,11 +205,16 @@ class Changes:
             if after is None:
                 self._resume(await self._db.get(self._key))
             elif not self._entries:
+                was_raw = self._is_raw
                 try:
                     if not self._take((round, after), await self._read(after)):
                         raise StopAsyncIteration
                 except redis.ResponseError as error:
                     self._failed(error, await self._db.get(self._key) if self._key else None)
+                except UnicodeDecodeError:
+                    if was_raw:
+                        raise
+                    self._is_raw = True
             elif isinstance(found := self._next(), Change):
                 return found
             elif found:
@@ -216,7 +229,18 @@ class Changes:
                 self._after = self._start = self._stored or self._start
 
     def _read(self, after: str) -> Any:
-        return self._db.xread({self._stream: after}, count=_COUNT, block=self._block)
+        if not self._is_raw:
+            return self._db.xread({self._stream: after}, count=_COUNT, block=self._block)
+        block = () if self._block is None else ("BLOCK", self._block)
+        words = ("XREAD", "COUNT", _COUNT, *block, "STREAMS", self._stream, after)
+        return self._db.execute_command(*words, **{NEVER_DECODE: True})
+
+    def _decoded(self, word: Any) -> Any:
+        """`word` as the client would decode it, or as it is if it is no text, such as a bitmap."""
+        try:
+            return self._db.get_encoder().decode(word) if self._is_raw else word
+        except UnicodeDecodeError:
+            return word
 
     def _place(self) -> tuple[int, str | None]:
         with self._lock:
@@ -234,7 +258,9 @@ class Changes:
             # Some releases of redis-py wrap the entries in another list for RESP3.
             for id, fields in entries[0] if isinstance(entries[0][0], tuple | list) else entries:
                 self._after = _text(id)
-                self._entries.append((self._after, {_text(one): fields[one] for one in fields}))
+                self._entries.append(
+                    (self._after, {_text(one): self._decoded(fields[one]) for one in fields})
+                )
             return True
 
     def _failed(self, error: redis.ResponseError, stored: str | bytes | None) -> None:
