@@ -624,3 +624,11 @@ def test_a_binary_value_does_not_stop_a_consumer_that_decodes(is_async, protocol
         ("bits", "string", b"\x80"),
         (b"\xff", "string", "text"),
     ]
+
+
+def test_a_consumer_whose_start_is_none_begins_at_the_oldest_change(monkeypatch):
+    db = SimulatedCluster(nodes=1).client()
+    db.set("a", 1)
+    consumer = quoit.changes(db, start=db.get("saved"), block=False)
+    monkeypatch.setattr(db, "get", None)  # It would ask for an offset for ever.
+    assert [change.key for change in consumer] == [b"a"]

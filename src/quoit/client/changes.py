@@ -371,7 +371,7 @@ def changes(
     pattern: str | bytes = "*",
     *,
     name: str | None = None,
-    start: str = "0",
+    start: str | None = "0",
     block: bool = True,
 ) -> Changes:
     """The changes of the keys that match `pattern`, for `for` or, with a client for asyncio, `async for`.
@@ -381,9 +381,9 @@ def changes(
     block  whether to wait for more changes. If not, the loop ends when it has had all
 
     The loop raises ChangesGone if the store no longer has the changes that would come next."""
-    return Changes(
-        db, pattern.encode() if isinstance(pattern, str) else pattern, name, start, block
-    )
+    pattern = pattern.encode() if isinstance(pattern, str) else pattern
+    # None comes from a program that has not saved an ID yet.
+    return Changes(db, pattern, name, "0" if start is None else start, block)
 
 
 def _text(word: str | bytes) -> str:
