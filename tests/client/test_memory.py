@@ -794,3 +794,21 @@ def test_a_transaction_fails_if_its_client_is_closed_while_it_waits_for_the_stor
     with pytest.raises(redis.WatchError):
         pipeline.execute()
     assert db.get("k") == b"newer"
+
+
+def test_expired_keys_do_not_pile_up_in_a_program_that_sends_only_long_pipelines(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    now_us, wall_ms = RealClock().now_us(), RealClock().wall_ms()
+    passed_ms = 0
+    monkeypatch.setattr(RealClock, "wall_ms", lambda _: wall_ms + passed_ms)
+    db = quoit.connect(f"memory:{name}")
+    db.ping()
+    monkeypatch.setattr(RealClock, "now_us", lambda _: now_us + 1000 * passed_ms)
+    for batch in range(3):
+        passed_ms += 3_600_000
+        pipeline = db.pipeline(transaction=False)
+        for number in range(3000):
+            pipeline.set(f"{batch}:{number}", 1, ex=60)
+        pipeline.execute()
+    assert db.dbsize() == 3000

@@ -157,6 +157,7 @@ class Store:
     pipes    connection -> its transport, for all connections since the node's start
     gone     connections of clients that are gone; the next caller removes them
     kicked   the node has work to do and needs a turn
+    records  how many records the engine had after the latest tick
     """
 
     def __init__(self) -> None:
@@ -169,6 +170,7 @@ class Store:
         self.pipes: dict[RespConnection, Pipe] = {}
         self.gone: list[RespConnection] = []
         self.kicked = False
+        self.records = 0
         self.clock = RealClock()
         self.gateway = _Gateway(RespSettings())
         self.engine = _Engine()
@@ -270,6 +272,7 @@ class Store:
                     self._remove_gone()
                 if self.clock.now_us() >= self.node.next_tick_us:
                     self.node.tick()
+                    self._catch_up()
                     self.kicked = True
                 known = connection in self.pipes
                 if known:
@@ -349,6 +352,18 @@ class Store:
                 raise
             finally:
                 self.user = 0
+
+    def _catch_up(self) -> None:
+        """Delete expired keys until the engine is as small as after the last tick. A tick comes only with a
+        call, and deletes fewer keys than a long pipeline or a script can add."""
+        expiry, data = self.member.expiry, self.engine.data
+        while expiry.in_a_hurry:
+            self._turns()
+            now_us = self.clock.now_us()
+            if len(data) <= self.records or expiry.waiting or now_us < expiry.next_us:
+                break
+            expiry.tick(now_us)
+        self.records = len(data)
 
     def _remove_gone(self) -> None:
         while self.gone:
