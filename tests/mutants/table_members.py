@@ -129,4 +129,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_conditions.py::"
         "test_a_full_node_is_not_avoided_against_the_rule_for_zones",
     ),
+    Mutant(
+        id="xSK1",
+        what="the check of the status passes while a removed node is a voter",
+        module="quoit.cli.status",
+        function="sentence",
+        old="if thin := any(",
+        new="if thin := False and any(",
+        checks="test",
+        test="tests/unit/cli/test_status_in_trouble.py::"
+        "test_a_cluster_is_not_healthy_while_a_removed_node_is_a_voter",
+    ),
 ]

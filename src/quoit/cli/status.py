@@ -162,6 +162,12 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     late = [peer["name"] for peer in peers if _answers(peer) and peer["id"] in behind]
     if late:
         text += f" Still catching up: {', '.join(late)}."
+    listed = {peer["id"] for peer in status["peers"]}
+    if thin := any(not listed.issuperset(shard["replicas"]) for shard in _every_shard(status)):
+        text += (
+            " Replicas of a removed node have not been replaced yet. That needs as many nodes as "
+            "`replication_factor`, and `rebalance` on."
+        )
     if full := [peer["name"] for peer in status["peers"] if peer.get("full")]:
         text += f" No room for writes on {', '.join(full)}: free some disk space, or delete keys."
     if status.get("rebuilding"):
@@ -176,7 +182,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     if status.get("job"):
         text += f" Under way: {status['job']}."
     troubles = (record_lost, damaged, late, full, status.get("rebuilding"), status.get("lost"))
-    return writable and not any(troubles) and live == len(peers), text
+    return writable and not any(troubles) and not thin and live == len(peers), text
 
 
 def idle_nodes(status: dict[str, Any]) -> list[str]:

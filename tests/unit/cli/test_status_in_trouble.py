@@ -116,6 +116,20 @@ def test_lost_keys_fail_the_check(monkeypatch: pytest.MonkeyPatch) -> None:
     assert status.main(["--json", "--check"]) == 6
 
 
+@pytest.mark.parametrize("of_record", [False, True])
+def test_a_cluster_is_not_healthy_while_a_removed_node_is_a_voter(of_record: bool) -> None:
+    """n4 has replaced n3, which lost its disk. Whoever went on to the next disk would lose the majority."""
+    found = _status("live", "live", "live", "live")
+    del found["peers"][2]
+    found["shards"][0]["replicas"] = [1, 2, 4]
+    found["record"] = {"leader": 1, "replicas": [1, 2, 4]}
+    assert status.sentence(found)[0]
+    (found["record"] if of_record else found["shards"][0]).update(replicas=[1, 2, 3], learners=[4])
+    healthy, text = status.sentence(found)
+    assert not healthy
+    assert "Replicas of a removed node have not been replaced yet" in text
+
+
 def test_a_cluster_that_accepts_no_writes_is_not_healthy() -> None:
     """A removed node is not listed any more, but it is a voter until it has been replaced."""
     found = {**_status("live", "live"), "consensus": "raft/all"}
