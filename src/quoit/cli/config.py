@@ -83,7 +83,8 @@ def merged(
     warn: Callable[[str], object] = lambda text: None,
 ) -> dict[str, Any]:
     """The values from all sources, without defaults. Raises BadRequest for unknown settings. Calls `warn` if
-    an empty variable cancels a vital setting of the file, as happens when a template lacks a value."""
+    an empty variable cancels a vital setting of the file, as happens when a template lacks a value, or if
+    a variable replaces its directory, as those of the files in deploy/ do."""
     values = _from_file(expanded(file)) if file else {}
     in_file = dict(values)
     variables = _from_environment(dict(os.environ if environment is None else environment))
@@ -95,6 +96,11 @@ def merged(
         if cancelled and given.keys().isdisjoint(names):
             empty = next(name for name in names if name in variables)
             warn(f"QUOIT_{empty.upper()} is empty, which cancels the {names[0]} in {file}")
+    wanted, used = in_file.get("data_dir"), variables.get("data_dir")
+    if wanted and used and "data_dir" not in given and Path(str(wanted)) != Path(used):
+        warn(
+            f"the data are in {used}, because QUOIT_DATA_DIR overrules the data_dir {wanted} in {file}"
+        )
     return values
 
 

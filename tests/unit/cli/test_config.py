@@ -287,6 +287,21 @@ def test_an_empty_variable_cancels_the_protection_or_the_directory_only_with_a_w
     assert [text.partition(",")[0] for text in warnings] == [f"{variable} is empty"]
 
 
+def test_a_variable_overrules_the_directory_of_the_file_only_with_a_warning(tmp_path: Path) -> None:
+    """The systemd unit and the container image set this variable, which their users may not know."""
+    file = _file(tmp_path, 'data_dir = "/mnt/ssd"')
+    unit = {"QUOIT_DATA_DIR": "/var/lib/quoit"}
+    warnings: list[str] = []
+    merged({"data_dir": "flag"}, unit, file, warnings.append)
+    merged({}, {"QUOIT_DATA_DIR": "/mnt/ssd/"}, file, warnings.append)
+    merged({}, unit, None, warnings.append)
+    merged({}, {}, file, warnings.append)
+    assert not warnings
+    assert merged({}, unit, file, warnings.append)["data_dir"] == "/var/lib/quoit"
+    (warning,) = warnings
+    assert "/var/lib/quoit" in warning and "/mnt/ssd" in warning
+
+
 def test_an_empty_variable_may_make_room_for_another_source(tmp_path: Path) -> None:
     file = _file(tmp_path, 'key_file = "x"\npassword = "word"')
     environment = {"QUOIT_KEY_FILE": "", "QUOIT_KEY_COMMAND": "y", "QUOIT_PASSWORD_FILE": ""}
