@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from quoit.gateways.resp.outlet import Outlet
 from tests.unit.gateways.harness import Client, Place, encode
 
 PUSHED = b">3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$1\r\n%b\r\n"
@@ -63,6 +64,22 @@ def test_a_transaction_publishes_to_its_own_client(place: Place, listener: Clien
     words = encode("MULTI") + encode("SET", "a", "1") + encode("PUBLISH", "news", "a")
     reply = listener.raw(words + encode("EXEC"))
     assert reply == b"+OK\r\n" + b"+QUEUED\r\n" * 2 + b"*2\r\n+OK\r\n:1\r\n" + PUSHED % b"a"
+
+
+def test_a_message_does_not_copy_those_that_wait_behind_the_same_reply(
+    listener: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    buffers: list[object] = []
+    push = Outlet.push
+
+    def push_and_look(outlet: Outlet, data: bytes) -> None:
+        push(outlet, data)
+        buffers.append(outlet._slots[-1])
+
+    monkeypatch.setattr(Outlet, "push", push_and_look)
+    sent = listener.raw(encode("MULTI") + encode("PUBLISH", "news", "a") * 50 + encode("EXEC"))
+    assert sent.count(PUSHED % b"a") == 50
+    assert len({id(buffer) for buffer in buffers}) == 1
 
 
 def test_the_names_of_channels_are_bounded(client: Client) -> None:

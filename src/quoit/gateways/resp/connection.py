@@ -321,9 +321,8 @@ class RespConnection(Outlet):
             self._waiting or self._phase >= DRAINING or parser.error or self._backlog
         ):
             # A short version of `_settle` for the usual case, in which every command has its reply.
-            count = len(slots)
-            reply = slots[0] if count == 1 else b"".join(slots)  # type: ignore[arg-type]
-            self._base += count
+            reply = b"".join(slots)  # type: ignore[arg-type]
+            self._base += len(slots)
             self._held = 0
             slots.clear()
             if reply:

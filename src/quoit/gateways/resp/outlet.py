@@ -215,13 +215,10 @@ class Outlet:
             return
         last = slots[count - 1]
         if last is not None:
-            if self._waiting:
-                # This may become long, so do not copy it each time.
-                last = last if isinstance(last, bytearray) else bytearray(last)
-                slots[count - 1] = last
-                last += data
-            else:
-                slots[count - 1] = last + data
+            # This may become long, so do not copy it each time.
+            last = last if isinstance(last, bytearray) else bytearray(last)
+            slots[count - 1] = last
+            last += data
             self._held += len(data)
             self._weigh_messages(self._held)
             return
