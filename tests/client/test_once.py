@@ -222,6 +222,66 @@ def test_a_task_takes_effect_once_if_plain_redis_py_has_closed_its_connection(
         assert other.get("count") == b"1"
 
 
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("caught", [0, 1, 2])
+def test_a_task_gives_up_if_its_reads_break_every_time(is_async: bool, caught: int) -> None:
+    cluster = SimulatedCluster(nodes=1)
+    other, calls = cluster.client(), []
+
+    def break_connection() -> None:
+        calls.append(1)
+        assert len(calls) < 50
+        other.client_kill_filter(_type="normal")
+
+    def writes(tx: Any) -> None:
+        break_connection()
+        for read in range(2):
+            with suppress(redis.RedisError if read < caught else KeyError):
+                tx.get("optional")
+
+    async def writes_async(tx: Any) -> None:
+        break_connection()
+        for read in range(2):
+            with suppress(redis.RedisError if read < caught else KeyError):
+                await tx.get("optional")
+
+    with pytest.raises(redis.ConnectionError, match=r"10 attempts.*nothing was changed"):
+        if is_async:
+            asyncio.run(quoit.once(cluster.async_client(), 1, writes_async, "count"))
+        else:
+            quoit.once(cluster.client(), 1, writes, "count")
+    assert (len(calls), other.keys()) == (10, [])
+
+
+@pytest.mark.parametrize("in_memory", [False, True])
+def test_a_task_gives_up_if_it_cancels_a_read_every_time(tmp_path: Path, in_memory: bool) -> None:
+    url, calls = f"memory:{tmp_path.name}", []
+    db = quoit.connect_async(url) if in_memory else SimulatedCluster(nodes=1).async_client()
+
+    async def writes(tx: Any) -> None:
+        calls.append(1)
+        assert len(calls) < 50
+        with suppress(TimeoutError):
+            async with asyncio.timeout(0):
+                await tx.xread({"stream": "$"}, block=0)
+
+    with pytest.raises(redis.ConnectionError, match="10 attempts") as raised:
+        asyncio.run(quoit.once(db, 1, writes, "count"))
+    assert isinstance(raised.value.__cause__, asyncio.CancelledError)
+
+
+def test_a_task_survives_any_number_of_conflicts(tmp_path: Path) -> None:
+    db = quoit.connect(f"memory:{tmp_path.name}")
+
+    def writes(tx: Any) -> None:
+        with suppress(redis.DataError):
+            tx.get(None)
+        if int(tx.get("count") or 0) < 20:
+            db.incr("count")
+
+    assert quoit.once(db, 1, writes, "count")
+
+
 async def _fail() -> None:
     raise KeyError
 

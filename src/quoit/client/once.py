@@ -22,6 +22,10 @@ _INFO = ("CLIENT", "INFO")
 _WEEK_S = 7 * 86400
 _FOREVER_S = 10**12
 """A server refuses an expiry time that overflows only in EXEC, when the task's writes have taken effect."""
+_BREAKS_MAX = 10
+"""How many attempts may lose their connection in a read. A task that causes this may do so every time."""
+_CONFLICT = "Watched variable changed"
+"""What a WatchError of redis-py says if the connection is not its reason."""
 
 
 @overload
@@ -52,7 +56,8 @@ def once(
     With `watches`, `writes` may read these keys first, and has to call `tx.multi()` before it writes. It is
     called again if one of them changes meanwhile. If a command fails, the others take effect, as in any
     MULTI, and the id counts as done. A write before `tx.multi()` raises ValueError, and so do
-    `tx.execute()` and `tx.discard()`.
+    `tx.execute()` and `tx.discard()`. `writes` is also called again if the connection is lost in one of
+    its reads, even if it catches the error. The tenth such attempt raises redis.ConnectionError.
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function, or return
     another awaitable."""
@@ -75,6 +80,7 @@ def commit_if(
     keep_s: int | None = None,
 ) -> bool:
     """Commit `writes` and set `key` to `new`, if its value is `old`. Returns whether it was."""
+    attempts = _Attempts()
     while True:
         with db.pipeline() as tx:
             try:
@@ -83,12 +89,12 @@ def commit_if(
                     return False
                 if not watches:
                     _begin(tx)
-                reads = _Reads(tx)
+                reads = _Reads(tx, attempts)
                 with _guarded(tx, reads.run):
                     result = writes(tx)
                 _check_finished(result)
                 if reads.has_lost_watch:
-                    continue
+                    raise redis.WatchError
                 _begin(tx)
                 reads.find_db(tx.command_stack)
                 if reads.selection:
@@ -100,7 +106,8 @@ def commit_if(
                     if not _equals(tx.immediate_execute_command("GET", key, keys=[key]), old):
                         return False
                 tx.set(key, new, ex=keep_s).execute()
-            except redis.WatchError:
+            except redis.WatchError as error:
+                attempts.begin_again(error)
                 continue
             return True
 
@@ -115,6 +122,7 @@ async def commit_if_async(
     keep_s: int | None = None,
 ) -> bool:
     """Like `commit_if`, for asyncio."""
+    attempts = _Attempts()
     while True:
         async with db.pipeline() as tx:
             try:
@@ -123,7 +131,7 @@ async def commit_if_async(
                     return False
                 if not watches:
                     _begin(tx)
-                turns = _Turns(tx)
+                turns = _Turns(tx, attempts)
                 with _guarded(tx, turns.run_in_turn):
                     async with turns:
                         if inspect.isawaitable(result := writes(tx)):
@@ -131,7 +139,7 @@ async def commit_if_async(
                         else:
                             _check_finished(result)
                 if turns.has_lost_watch:
-                    continue
+                    raise redis.WatchError
                 _begin(tx)
                 await turns.find_db_async(tx.command_stack)
                 if turns.selection:
@@ -143,9 +151,37 @@ async def commit_if_async(
                         return False
                 turns.queue_key(key, new, keep_s)
                 await tx.execute()
-            except redis.WatchError:
+            except redis.WatchError as error:
+                attempts.begin_again(error)
                 continue
             return True
+
+
+class _Attempts:
+    """Limits the attempts in which a read loses the connection. Conflicts may come any number of times.
+
+    _failure  why the first read of the present attempt failed that the server did not refuse, or None
+    _breaks   how many earlier attempts have lost their connection after such a failure
+    """
+
+    def __init__(self) -> None:
+        self._failure: BaseException | None = None
+        self._breaks = 0
+
+    def note_failure(self, error: BaseException) -> None:
+        if self._failure is None:
+            self._failure = error
+
+    def begin_again(self, reason: redis.WatchError) -> None:
+        """Raise redis.ConnectionError if no attempt may follow the one that has ended with `reason`."""
+        failure, self._failure = self._failure, None
+        self._breaks += failure is not None and _CONFLICT not in str(reason)
+        if self._breaks >= _BREAKS_MAX:
+            raise redis.ConnectionError(
+                f"in {self._breaks} attempts, a read from tx failed or was cancelled, and the watched keys "
+                "were lost with its connection; nothing was changed. If the task expects such a failure, "
+                "let it read from the client instead of tx"
+            ) from failure
 
 
 class _Reads:
@@ -160,8 +196,8 @@ class _Reads:
                     closes the connection, and silently opens another one that watches nothing
     """
 
-    def __init__(self, tx: Any) -> None:
-        self._tx = tx
+    def __init__(self, tx: Any, attempts: _Attempts) -> None:
+        self._tx, self._attempts = tx, attempts
         self._run, self._reset = tx.immediate_execute_command, tx.reset
         self.db = _unwrapped(tx.connection).db or 0
         self.selection: tuple[Any, ...] = ()
@@ -218,6 +254,8 @@ class _Reads:
             yield
         except BaseException as error:
             self.has_lost_watch |= was_watching and not self._tx.watching
+            if not isinstance(error, redis.ResponseError):
+                self._attempts.note_failure(error)
             if isinstance(error, redis.ResponseError | redis.DataError):
                 self.selection = selection
             else:
@@ -237,8 +275,8 @@ class _Turns(_Reads):
              because the pool must not get a connection from which somebody still reads
     """
 
-    def __init__(self, tx: Any) -> None:
-        super().__init__(tx)
+    def __init__(self, tx: Any, attempts: _Attempts) -> None:
+        super().__init__(tx, attempts)
         self._execute_command = tx.execute_command
         self._turn = asyncio.Lock()
         self._reader: asyncio.Task[Any] | None = None
