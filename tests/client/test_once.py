@@ -8,6 +8,9 @@ from typing import Any
 
 import pytest
 import redis
+from redis.asyncio.retry import Retry as AsyncRetry
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 import quoit
 from quoit.client.simulated import SimulatedCluster
@@ -280,6 +283,35 @@ def test_a_task_survives_any_number_of_conflicts(tmp_path: Path) -> None:
             db.incr("count")
 
     assert quoit.once(db, 1, writes, "count")
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_takes_effect_once_if_a_health_check_replaces_its_connection(
+    tmp_path: Path, is_async: bool
+) -> None:
+    """If the PING before MULTI fails, plain redis-py sends the transaction on a new connection."""
+    options: Any = {"unix_socket_path": f"{tmp_path}/sock", "health_check_interval": 1000}
+    options["retry"] = (AsyncRetry if is_async else Retry)(NoBackoff(), 1)
+
+    def writes(tx: Any) -> None:
+        other.client_kill_filter(_type="normal")
+        assert quoit.once(other, 1, lambda tx: tx.incr("count"))
+        tx.connection.next_health_check = -1
+        tx.incr("count")
+
+    async def main() -> bool:
+        async with redis.asyncio.Redis(**options) as db:
+            return await quoit.once(db, 1, writes)
+
+    with quoit.connect(f"file:{tmp_path}?idle_s=1") as other:
+        other.ping()
+        if is_async:
+            assert not asyncio.run(main())
+        else:
+            with redis.Redis(**options) as db:
+                assert not quoit.once(db, 1, writes)
+        assert other.get("count") == b"1"
 
 
 async def _fail() -> None:

@@ -372,6 +372,17 @@ CLIENT_MUTANTS = [
         "test_a_task_takes_effect_once_if_plain_redis_py_has_closed_its_connection",
     ),
     Mutant(
+        id="xSCONN1",
+        what="a task commits on a connection that a health check of plain redis-py has replaced",
+        module="quoit.client.once",
+        function="_Reads.may_have_unwatched",
+        old="bool(connection.health_check_interval)",
+        new="False",
+        checks="test",
+        test="tests/client/test_once.py::"
+        "test_a_task_takes_effect_once_if_a_health_check_replaces_its_connection",
+    ),
+    Mutant(
         id="xMO1",
         what="a task's key is set outside the database that its client has selected",
         module="quoit.client.once",

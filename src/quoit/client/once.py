@@ -12,6 +12,7 @@ import redis
 import redis.asyncio
 
 from quoit.client.kinds import HARMLESS, kind_of, upper
+from quoit.client.rule import Rule
 
 __all__ = ["Writes", "commit_if", "commit_if_async", "once"]
 
@@ -223,8 +224,14 @@ class _Reads:
 
     def may_have_unwatched(self) -> bool:
         """Whether `writes` may have ended the watch of the key, with `tx.unwatch()`, `tx.reset()` or a read
-        that failed. A later WATCH of other keys would hide the first two."""
-        return not self._tx.watching or self._has_watched or self._may_have_closed
+        that failed. A later WATCH of other keys would hide the first two.
+
+        Plain redis-py also opens another connection when a health check fails, and that may still happen
+        just before MULTI. The commands that watch the key again get this check instead."""
+        if not self._tx.watching or self._has_watched or self._may_have_closed:
+            return True
+        connection = _unwrapped(self._tx.connection)
+        return bool(connection.health_check_interval) and not isinstance(connection, Rule)
 
     def select_again(self) -> None:
         """Call this when the connection is back in `db`. It lets the queued writes run in the database that
