@@ -314,6 +314,62 @@ def test_a_task_takes_effect_once_if_a_health_check_replaces_its_connection(
         assert other.get("count") == b"1"
 
 
+@pytest.mark.real
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize(
+    "cause", ["reply", "check before a read", "check before MULTI", "every reply"]
+)
+def test_a_task_begins_again_if_plain_redis_py_has_replaced_its_connection(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, is_async: bool, cause: str
+) -> None:
+    """The new one does not watch what the task has read. If that happens every time, the task commits."""
+    options: Any = {"unix_socket_path": f"{tmp_path}/sock", "decode_responses": True}
+    options["retry"] = (AsyncRetry if is_async else Retry)(NoBackoff(), 1)
+    options["health_check_interval"] = 1000 if "check" in cause else 0
+    calls = []
+
+    def disturb(tx: Any) -> list[str]:
+        """Returns the keys to read next."""
+        calls.append(1)
+        if len(calls) > 1:
+            return ["binary"] if cause == "every reply" else []
+        if "check" in cause:
+            other.client_kill_filter(_type="normal")
+            tx.connection.next_health_check = -1
+        other.set("count", 10)
+        return ["binary"] if "reply" in cause else ["text"] if "read" in cause else []
+
+    def writes(tx: Any) -> None:
+        count = int(tx.get("count"))
+        for key in disturb(tx):
+            with suppress(UnicodeDecodeError):
+                tx.get(key)
+        tx.multi()
+        tx.set("count", count + 1)
+
+    async def writes_async(tx: Any) -> None:
+        count = int(await tx.get("count"))
+        for key in disturb(tx):
+            with suppress(UnicodeDecodeError):
+                await tx.get(key)
+        tx.multi()
+        tx.set("count", count + 1)
+
+    async def main() -> bool:
+        async with redis.asyncio.Redis(**options) as db:
+            return await quoit.once(db, 1, writes_async, "count")
+
+    with quoit.connect(f"file:{tmp_path}?idle_s=1") as other:
+        other.mset({"count": 0, "binary": b"\xff"})
+        if is_async:
+            assert asyncio.run(main())
+        else:
+            with redis.Redis(**options) as db:
+                assert quoit.once(db, 1, writes, "count")
+        assert other.get("count") == b"11"
+    assert ("without watching" in caplog.text) == (cause == "every reply")
+
+
 async def _fail() -> None:
     raise KeyError
 

@@ -383,6 +383,17 @@ CLIENT_MUTANTS = [
         "test_a_task_takes_effect_once_if_a_health_check_replaces_its_connection",
     ),
     Mutant(
+        id="xSCONN2",
+        what="a task overwrites a newer value because plain redis-py has replaced its connection",
+        module="quoit.client.once",
+        function="_Attempts.end_unwatched",
+        old="raise redis.WatchError",
+        new="return",
+        checks="test",
+        test="tests/client/test_once.py::"
+        "test_a_task_begins_again_if_plain_redis_py_has_replaced_its_connection",
+    ),
+    Mutant(
         id="xMO1",
         what="a task's key is set outside the database that its client has selected",
         module="quoit.client.once",

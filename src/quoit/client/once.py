@@ -3,6 +3,7 @@ the task's id, in one MULTI that watches this key."""
 
 import asyncio
 import inspect
+import logging
 import re
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
@@ -19,6 +20,7 @@ __all__ = ["Writes", "commit_if", "commit_if_async", "once"]
 Writes = Callable[[Any], object]
 """Gets a pipeline and queues commands in it."""
 
+_logger = logging.getLogger("quoit")
 _INFO = ("CLIENT", "INFO")
 _WEEK_S = 7 * 86400
 _FOREVER_S = 10**12
@@ -97,15 +99,18 @@ def commit_if(
                 if reads.has_lost_watch:
                     raise redis.WatchError
                 _begin(tx)
-                reads.find_db(tx.command_stack)
-                if reads.selection:
-                    tx.immediate_execute_command("SELECT", reads.db)
-                reads.select_again()
-                if reads.may_have_unwatched():
-                    tx.immediate_execute_command("WATCH", key)
-                    # redis-py's cache refuses a read without `keys`.
-                    if not _equals(tx.immediate_execute_command("GET", key, keys=[key]), old):
-                        return False
+                with reads.noting_new_socket():
+                    reads.find_db(tx.command_stack)
+                    if reads.selection:
+                        tx.immediate_execute_command("SELECT", reads.db)
+                    reads.select_again()
+                    if reads.may_have_unwatched():
+                        tx.immediate_execute_command("WATCH", key)
+                        # redis-py's cache refuses a read without `keys`.
+                        if not _equals(tx.immediate_execute_command("GET", key, keys=[key]), old):
+                            return False
+                if reads.has_new_socket and watches:
+                    attempts.end_unwatched()
                 tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError as error:
                 attempts.begin_again(error)
@@ -142,14 +147,17 @@ async def commit_if_async(
                 if turns.has_lost_watch:
                     raise redis.WatchError
                 _begin(tx)
-                await turns.find_db_async(tx.command_stack)
-                if turns.selection:
-                    await tx.immediate_execute_command("SELECT", turns.db)
-                turns.select_again()
-                if turns.may_have_unwatched():
-                    await tx.immediate_execute_command("WATCH", key)
-                    if not _equals(await tx.immediate_execute_command("GET", key), old):
-                        return False
+                with turns.noting_new_socket():
+                    await turns.find_db_async(tx.command_stack)
+                    if turns.selection:
+                        await tx.immediate_execute_command("SELECT", turns.db)
+                    turns.select_again()
+                    if turns.may_have_unwatched():
+                        await tx.immediate_execute_command("WATCH", key)
+                        if not _equals(await tx.immediate_execute_command("GET", key), old):
+                            return False
+                if turns.has_new_socket and watches:
+                    attempts.end_unwatched()
                 turns.queue_key(key, new, keep_s)
                 await tx.execute()
             except redis.WatchError as error:
@@ -173,6 +181,17 @@ class _Attempts:
         if self._failure is None:
             self._failure = error
 
+    def end_unwatched(self) -> None:
+        """Plain redis-py has opened another connection, which watches only the task's key. Raise WatchError,
+        unless this is the last attempt. A task that causes this every time still gets done."""
+        if self._breaks + 1 < _BREAKS_MAX:
+            self.note_failure(redis.ConnectionError("redis-py has replaced the connection"))
+            raise redis.WatchError
+        _logger.warning(
+            "a task commits without watching the keys that it has read, because redis-py has replaced its "
+            "connection in each attempt; it may overwrite a newer value"
+        )
+
     def begin_again(self, reason: redis.WatchError) -> None:
         """Raise redis.ConnectionError if no attempt may follow the one that has ended with `reason`."""
         failure, self._failure = self._failure, None
@@ -190,6 +209,7 @@ class _Reads:
 
     has_lost_watch  whether the connection broke during one of them. redis-py then forgets the watched keys
                     and the queued writes. `writes` may have caught the error, or never have awaited it
+    has_new_socket  whether plain redis-py has closed or replaced the socket unnoticed while keys were watched
     db              the database of the task's key. The pool gets the connection back in no other one
     selection       the SELECT with which the connection may have left `db`, or ()
     _has_asked      whether the server was asked for `db`. Until then, that is where the connection opens
@@ -203,6 +223,7 @@ class _Reads:
         self.db = _unwrapped(tx.connection).db or 0
         self.selection: tuple[Any, ...] = ()
         self._has_asked = self._has_watched = self._may_have_closed = self.has_lost_watch = False
+        self.has_new_socket = False
 
     def run(self, *args: Any, **options: Any) -> Any:
         self.find_db([(args, options)])
@@ -252,13 +273,23 @@ class _Reads:
         self._reset()
 
     @contextmanager
+    def noting_new_socket(self) -> Iterator[None]:
+        connection = _unwrapped(self._tx.connection)
+        was_watching, before = self._tx.watching, _socket(connection)
+        try:
+            yield
+        finally:
+            self.has_new_socket |= was_watching and _socket(connection) is not before
+
+    @contextmanager
     def _observing(self, args: tuple[Any, ...]) -> Iterator[None]:
         name, was_watching, selection = _name(args), self._tx.watching, self.selection
         self._has_watched |= name == "WATCH"
         if name == "SELECT":
             self._tx.reset, self.selection = self.reset, args
         try:
-            yield
+            with self.noting_new_socket():
+                yield
         except BaseException as error:
             self.has_lost_watch |= was_watching and not self._tx.watching
             if not isinstance(error, redis.ResponseError):
@@ -341,6 +372,11 @@ class _Turns(_Reads):
 def _unwrapped(connection: Any) -> Any:
     """A cache wraps each connection in a proxy."""
     return getattr(connection, "_conn", connection)
+
+
+def _socket(connection: Any) -> object:
+    """What a connection of either kind sends to, or None if it is closed."""
+    return getattr(connection, "_sock", None) or getattr(connection, "_writer", None)
 
 
 def _name(args: tuple[Any, ...]) -> str:
