@@ -370,6 +370,20 @@ def test_a_task_begins_again_if_plain_redis_py_has_replaced_its_connection(
     assert ("without watching" in caplog.text) == (cause == "every reply")
 
 
+def test_a_task_does_not_give_up_if_it_was_committed_during_its_last_attempt() -> None:
+    cluster = SimulatedCluster(nodes=1)
+    other, calls = cluster.client(), []
+
+    def writes(tx: Any) -> None:
+        calls.append(1)
+        other.client_kill_filter(_type="normal")
+        if len(calls) == 10:
+            assert quoit.once(other, 1, lambda tx: tx.incr("count"))
+        tx.get("count")
+
+    assert not quoit.once(cluster.client(), 1, writes, "count")
+
+
 async def _fail() -> None:
     raise KeyError
 

@@ -60,7 +60,7 @@ def once(
     called again if one of them changes meanwhile. If a command fails, the others take effect, as in any
     MULTI, and the id counts as done. A write before `tx.multi()` raises ValueError, and so do
     `tx.execute()` and `tx.discard()`. `writes` is also called again if the connection is lost in one of
-    its reads, even if it catches the error. The tenth such attempt raises redis.ConnectionError.
+    its reads, even if it catches the error. After ten such attempts, this raises redis.ConnectionError.
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function, or return
     another awaitable."""
@@ -90,6 +90,7 @@ def commit_if(
                 tx.watch(key, *watches)
                 if not _equals(tx.get(key), old):
                     return False
+                attempts.begin()
                 if not watches:
                     _begin(tx)
                 reads = _Reads(tx, attempts)
@@ -113,7 +114,7 @@ def commit_if(
                     attempts.end_unwatched()
                 tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError as error:
-                attempts.begin_again(error)
+                attempts.end(error)
                 continue
             return True
 
@@ -135,6 +136,7 @@ async def commit_if_async(
                 await tx.watch(key, *watches)
                 if not _equals(await tx.get(key), old):
                     return False
+                attempts.begin()
                 if not watches:
                     _begin(tx)
                 turns = _Turns(tx, attempts)
@@ -161,7 +163,7 @@ async def commit_if_async(
                 turns.queue_key(key, new, keep_s)
                 await tx.execute()
             except redis.WatchError as error:
-                attempts.begin_again(error)
+                attempts.end(error)
                 continue
             return True
 
@@ -169,13 +171,24 @@ async def commit_if_async(
 class _Attempts:
     """Limits the attempts in which a read loses the connection. Conflicts may come any number of times.
 
-    _failure  why the first read of the present attempt failed that the server did not refuse, or None
-    _breaks   how many earlier attempts have lost their connection after such a failure
+    _failure  the first error of a read in the latest attempt, other than an error reply; or None
+    _breaks   how many attempts have lost their connection after such a failure
     """
 
     def __init__(self) -> None:
         self._failure: BaseException | None = None
         self._breaks = 0
+
+    def begin(self) -> None:
+        """Raise redis.ConnectionError if there were too many. Call this after reading the task's key, which
+        proves that none of them has committed."""
+        if self._breaks >= _BREAKS_MAX:
+            raise redis.ConnectionError(
+                f"in {self._breaks} attempts, a read from tx failed or was cancelled, and the watched keys "
+                "were lost with its connection; nothing was changed. If the task expects such a failure, "
+                "let it read from the client instead of tx"
+            ) from self._failure
+        self._failure = None
 
     def note_failure(self, error: BaseException) -> None:
         if self._failure is None:
@@ -192,16 +205,8 @@ class _Attempts:
             "connection in each attempt; it may overwrite a newer value"
         )
 
-    def begin_again(self, reason: redis.WatchError) -> None:
-        """Raise redis.ConnectionError if no attempt may follow the one that has ended with `reason`."""
-        failure, self._failure = self._failure, None
-        self._breaks += failure is not None and _CONFLICT not in str(reason)
-        if self._breaks >= _BREAKS_MAX:
-            raise redis.ConnectionError(
-                f"in {self._breaks} attempts, a read from tx failed or was cancelled, and the watched keys "
-                "were lost with its connection; nothing was changed. If the task expects such a failure, "
-                "let it read from the client instead of tx"
-            ) from failure
+    def end(self, reason: redis.WatchError) -> None:
+        self._breaks += self._failure is not None and _CONFLICT not in str(reason)
 
 
 class _Reads:
