@@ -7,7 +7,7 @@ import math
 import os
 import sys
 from types import NoneType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import redis
 import redis.asyncio.client
@@ -64,7 +64,21 @@ def _refused(sent: Sent, error: redis.ResponseError, unread: float) -> Exception
     return error
 
 
-class Rule:
+class _Connection:
+    """What Rule uses of the classes with which it is mixed. At run time this is empty, and hides nothing."""
+
+    if TYPE_CHECKING:
+
+        @property
+        def is_connected(self) -> bool: ...
+        def pack_command(self, *args: Any) -> Any: ...
+        def pack_commands(self, commands: Any) -> Any: ...
+        def should_reconnect(self) -> Any: ...
+        def _is_foreign(self) -> bool: ...
+        def _start_anew(self) -> None: ...
+
+
+class Rule(_Connection):
     """What synchronous and asyncio connections share.
 
     _next      the kind of what `send_packed_command` will send next
@@ -142,7 +156,7 @@ class Rule:
         Another thread or a finalizer can close the connection while a command is being sent. redis-py would
         go on with a new one, where the command does not have its number. So this raises ConnectionError, and
         the command is sent again in the usual way."""
-        if self.is_connected:  # type: ignore[attr-defined]
+        if self.is_connected:
             return True
         if self._is_sending:
             raise redis.ConnectionError(CLOSED)
@@ -154,7 +168,7 @@ class Rule:
 
         No login may begin inside another one. The rest of the outer one would be numbered like commands of
         the program, so the node would count differently, and not recognize a write that comes again."""
-        if self.is_connected:  # type: ignore[attr-defined]
+        if self.is_connected:
             return False
         if self._logs_in:
             raise redis.ConnectionError(CLOSED)
@@ -187,7 +201,7 @@ class Rule:
     def pack_commands(self, commands: Any) -> Any:
         """redis-py calls this just before it sends a pipeline, and only then."""
         commands = list(commands)
-        packed = super().pack_commands(commands)  # type: ignore[misc]
+        packed = super().pack_commands(commands)
         self._names = [next(iter(command)) for command in commands]
         self._next = kind_of_pipeline(self._names)
         self._replies = len(commands)
@@ -218,7 +232,7 @@ class Rule:
     def _with_batch(self, command: Any) -> Any:
         """The packed `command` or pipeline, and before it what lets the node recognize its commands."""
         batch = None if self._logs_in else self.numbers.batch()
-        return command if batch is None else [*self.pack_command(*batch), *command]  # type: ignore[attr-defined]
+        return command if batch is None else [*self.pack_command(*batch), *command]
 
     def _unanswered(self, error: Exception) -> Exception:
         """The exception to raise when no reply arrived to what was sent last. If it is `error` itself, the
@@ -266,9 +280,9 @@ class Rule:
         """Whether `name` needs no server, because it ends what ended with its connection. Raises WatchError
         if the command belongs to a transaction that was lost in this way."""
         # A pipeline that ends sends UNWATCH without taking the retry policy, which would check this.
-        if self._bound and self._is_foreign():  # type: ignore[attr-defined]
-            self._start_anew()  # type: ignore[attr-defined]
-        if self.is_connected:  # type: ignore[attr-defined]
+        if self._bound and self._is_foreign():
+            self._start_anew()
+        if self.is_connected:
             return False
         name, bound = upper(name), self._bound
         if name in ("WATCH", "UNWATCH", "EXEC", "DISCARD", "RESET"):
@@ -317,7 +331,7 @@ class Rule:
             error = sys.exc_info()[1]
             if id(error) != self._outer and not isinstance(error, (redis.RedisError, NoneType)):
                 self._stopped = True
-        return bool(super().should_reconnect())  # type: ignore[misc]
+        return bool(super().should_reconnect())
 
     def _is_left_open(self) -> bool:
         """Whether the previous user has left a transaction open, and nobody goes on with it.
@@ -326,7 +340,7 @@ class Rule:
         WATCH and MULTI as commands of a pooled client, and the next commands belong to the transaction."""
         if self._bound:
             self._pooled = self._pooled or self._sent is Sent.STATE
-            return self._stopped or not (self._pooled and self.is_connected)  # type: ignore[attr-defined]
+            return self._stopped or not (self._pooled and self.is_connected)
         return False
 
     def _is_interrupted(self) -> bool:
