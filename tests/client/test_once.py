@@ -194,9 +194,12 @@ def test_a_task_takes_effect_once_if_plain_redis_py_has_closed_its_connection(
     options: Any = {"unix_socket_path": f"{tmp_path}/sock", "decode_responses": True}
     # With a time-out, redis-py sends by asyncio.wait_for, which can swallow a cancellation in Python 3.11.
     options["socket_timeout"] = None
+    calls = []
 
     def overtake_and_count(tx: Any) -> None:
-        assert quoit.once(other, 1, lambda tx: tx.incr("count"))
+        calls.append(1)
+        if len(calls) == 10:  # Only the last attempt goes on to commit.
+            assert quoit.once(other, 1, lambda tx: tx.incr("count"))
         tx.multi()
         tx.incr("count")
 

@@ -357,15 +357,14 @@ CLIENT_MUTANTS = [
         old="reads.has_lost_watch",
         new="False",
         checks="test",
-        test="tests/client/test_once.py::"
-        "test_a_task_begins_again_if_it_has_missed_the_loss_of_its_connection",
+        test="tests/client/test_once.py::test_a_task_gives_up_if_its_reads_break_every_time",
     ),
     Mutant(
         id="xOO1",
         what="a task commits on a connection that plain redis-py has opened without its WATCH",
         module="quoit.client.once",
         function="_Reads.may_have_unwatched",
-        old="self._may_have_closed",
+        old="self.has_new_socket",
         new="False",
         checks="test",
         test="tests/client/test_once.py::"
@@ -376,7 +375,7 @@ CLIENT_MUTANTS = [
         what="a task commits on a connection that a health check of plain redis-py has replaced",
         module="quoit.client.once",
         function="_Reads.may_have_unwatched",
-        old="bool(connection.health_check_interval)",
+        old="bool(may_ping)",
         new="False",
         checks="test",
         test="tests/client/test_once.py::"

@@ -214,12 +214,11 @@ class _Reads:
 
     has_lost_watch  whether the connection broke during one of them. redis-py then forgets the watched keys
                     and the queued writes. `writes` may have caught the error, or never have awaited it
-    has_new_socket  whether plain redis-py has closed or replaced the socket unnoticed while keys were watched
+    has_new_socket  whether the socket was closed or replaced during a watch. Plain redis-py does that
+                    silently after a failed health check, or a read that was cancelled or could not be decoded
     db              the database of the task's key. The pool gets the connection back in no other one
     selection       the SELECT with which the connection may have left `db`, or ()
     _has_asked      whether the server was asked for `db`. Until then, that is where the connection opens
-    _may_have_closed  whether a read was cancelled or could not be decoded, for example. Plain redis-py then
-                    closes the connection, and silently opens another one that watches nothing
     """
 
     def __init__(self, tx: Any, attempts: _Attempts) -> None:
@@ -227,8 +226,7 @@ class _Reads:
         self._run, self._reset = tx.immediate_execute_command, tx.reset
         self.db = _unwrapped(tx.connection).db or 0
         self.selection: tuple[Any, ...] = ()
-        self._has_asked = self._has_watched = self._may_have_closed = self.has_lost_watch = False
-        self.has_new_socket = False
+        self._has_asked = self._has_watched = self.has_lost_watch = self.has_new_socket = False
 
     def run(self, *args: Any, **options: Any) -> Any:
         self.find_db([(args, options)])
@@ -254,10 +252,11 @@ class _Reads:
 
         Plain redis-py also opens another connection when a health check fails, and that may still happen
         just before MULTI. The commands that watch the key again get this check instead."""
-        if not self._tx.watching or self._has_watched or self._may_have_closed:
-            return True
         connection = _unwrapped(self._tx.connection)
-        return bool(connection.health_check_interval) and not isinstance(connection, Rule)
+        may_ping = getattr(connection, "health_check_interval", 0) and not isinstance(
+            connection, Rule
+        )
+        return not self._tx.watching or self._has_watched or self.has_new_socket or bool(may_ping)
 
     def select_again(self) -> None:
         """Call this when the connection is back in `db`. It lets the queued writes run in the database that
@@ -301,8 +300,6 @@ class _Reads:
                 self._attempts.note_failure(error)
             if isinstance(error, redis.ResponseError | redis.DataError):
                 self.selection = selection
-            else:
-                self._may_have_closed = True
             raise
 
 
