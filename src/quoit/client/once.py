@@ -60,7 +60,8 @@ def once(
     called again if one of them changes meanwhile. If a command fails, the others take effect, as in any
     MULTI, and the id counts as done. A write before `tx.multi()` raises ValueError, and so do
     `tx.execute()` and `tx.discard()`. `writes` is also called again if the connection is lost in one of
-    its reads, even if it catches the error. After ten such attempts, this raises redis.ConnectionError.
+    its reads, even if it catches the error. After ten such attempts, this raises redis.ConnectionError. If
+    plain redis-py has silently reconnected in all ten, the last one commits without `watches`, and logs that.
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function, or return
     another awaitable."""
