@@ -90,7 +90,7 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
         return found
     slack = found.slack or int(sole.is_gone)
     tails = _Salvage(disk, mark, found, sole).run()
-    if any(tail.has_voters(sole.node, shard in sole.shared) for shard, tail in tails.items()):
+    if any(tail.has_voters() for tail in tails.values()):
         return found
     sole.lost = sum(tail.lost for tail in tails.values()) + slack
     if sole.lost:
@@ -184,23 +184,32 @@ def _has_shed_new_shard(found: Found, sole: Sole) -> bool:
 class _Tail:
     """What the readable records say about one shard, in the order in which they were written.
 
+    own      this node
+    shared   whether the shard had other voters at `applied`
     applied  the last entry that the engine has
     entries  the entries after it; Invariant: their indexes have no gaps
     later    the entries behind the first gap, in order
     reach    the greatest index that the shard's log had
     owed     the index that an earlier start found to be owed after damage, or 0
     proven   whether a record after the last gap says how far the log went
+    in_doubt  whether records are missing behind `entries`, in which another leader may have replaced some
     """
 
-    __slots__ = ("applied", "chosen", "entries", "hard_state", "later", "owed", "proven", "reach")
+    __slots__ = (
+        "applied", "chosen", "entries", "hard_state", "in_doubt", "later", "owed", "own", "proven", "reach",
+        "shared",
+    )  # fmt: skip
 
-    def __init__(self, applied: tuple[Index, Term]) -> None:
+    def __init__(self, own: NodeId, applied: tuple[Index, Term], *, shared: bool) -> None:
+        self.own = own
+        self.shared = shared
         self.applied = applied
         self.entries: list[Entry] = []
         self.later: list[Entry] = []
         self.hard_state = HardState()
         self.reach = self.owed = self.chosen = 0
         self.proven = True
+        self.in_doubt = False
 
     @property
     def last(self) -> Index:
@@ -217,15 +226,29 @@ class _Tail:
         for data in effects:
             self.entries.append(Entry(self.last + 1, self.later[-1].term, EFFECTS, data))
 
-    def has_voters(self, own: NodeId, shared: bool) -> bool:
-        """Whether the shard has other voters after its entries. `shared` says whether it had any before."""
-        others = self.other_voters(own)
-        return others[-1] if others else shared
+    def has_voters(self) -> bool:
+        """Whether the shard has other voters after its entries."""
+        return self._other_voters()[-1]
 
-    def other_voters(self, own: NodeId) -> list[bool]:
-        """For each change of members among the entries, whether it names voters besides `own`."""
-        changes = [entry for entry in self.entries if entry.kind == CONFIG]
-        return [decode_members(entry.data).voters != (own,) for entry in changes]
+    def _other_voters(self) -> list[bool]:
+        """Whether the shard has other voters before its entries, and after each of them."""
+        found = [self.shared]
+        for entry in self.entries:
+            is_change = entry.kind == CONFIG
+            found.append(
+                decode_members(entry.data).voters != (self.own,) if is_change else found[-1]
+            )
+        return found
+
+    def end_doubt(self, term: Term) -> None:
+        """The log went on in `term` behind the missing records. Only the leader of a later term can have
+        replaced entries. Even then, an entry that this node got as the only voter is committed, and so are
+        all before it. The others count as missing."""
+        if self.in_doubt and self.entries and self.entries[-1].term != term:
+            others = self._other_voters()
+            while self.entries and (others.pop() or others[-1]):
+                self.entries.pop()
+        self.in_doubt = False
 
     def take(self, item: form.Item) -> None:
         """Apply an item."""
@@ -234,6 +257,7 @@ class _Tail:
             self.hard_state = newer(self.hard_state, HardState(a, b))
         elif kind == form.ENTRY:
             self._end(a - 1)
+            self.end_doubt(b)
             if a == self.last + 1:
                 self.entries.append(Entry(a, b, entry_kind, data))
             elif a > self.last:
@@ -269,7 +293,10 @@ class _Salvage:
         self.mark = mark
         self.found = found
         self.sole = sole
-        self.tails = {shard: _Tail(applied) for shard, applied in sole.applied.items()}
+        self.tails = {
+            shard: _Tail(sole.node, applied, shared=shard in sole.shared)
+            for shard, applied in sole.applied.items()
+        }
         self.sequence = 0
         self.end = (0, 0)
         self.gap = 0
@@ -281,18 +308,11 @@ class _Salvage:
             if limits.get(number) != VOID:
                 with SegmentReader(self.disk, number, limits.get(number)) as reader:
                     self._read(reader)
-        if self.mark.sequence > self.sequence:
-            self._forget_replaceable()
         self._add_mark()
+        for tail in self.tails.values():
+            tail.in_doubt |= self.mark.sequence > self.sequence
+            tail.end_doubt(tail.hard_state.term)
         return self.tails
-
-    def _forget_replaceable(self) -> None:
-        """Records are missing here. In them, another leader may have replaced the entries so far of a shard
-        that had other voters. Without these entries, the shard is left to the peers."""
-        if self.sole.has_peers:
-            for shard, tail in self.tails.items():
-                if shard in self.sole.shared or any(tail.other_voters(self.sole.node)):
-                    tail.entries.clear()
 
     def _read(self, reader: SegmentReader) -> None:
         offset = 0
@@ -305,8 +325,7 @@ class _Salvage:
             if not self._continues(record, at):
                 self.gap = sequence - 1
                 for tail in self.tails.values():
-                    tail.proven = False
-                self._forget_replaceable()
+                    tail.proven, tail.in_doubt = False, True
             self.sequence = sequence
             self.end = (reader.number, offset)
             for item in form.items(payload, 0):
@@ -323,7 +342,7 @@ class _Salvage:
     def _tail(self, shard: ShardId) -> _Tail:
         tail = self.tails.get(shard)
         if tail is None:
-            tail = self.tails[shard] = _Tail((0, 0))
+            tail = self.tails[shard] = _Tail(self.sole.node, (0, 0), shared=False)
             tail.proven = not self.gap  # The lost records may have had all items of the shard.
         return tail
 

@@ -351,9 +351,10 @@ def test_a_changed_bit_in_the_last_record_costs_nothing_if_the_engine_has_it(at:
     assert "nothing is missing" in Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (3, 1)}))[1].mended
 
 
+@pytest.mark.parametrize("has_peers", [True, False])
 @pytest.mark.parametrize("is_last", [False, True])
 def test_entries_that_another_leader_may_have_replaced_in_a_lost_record_do_not_count(
-    is_last: bool,
+    is_last: bool, has_peers: bool
 ) -> None:
     disk = new_disk()
     log, _ = open_log(disk)
@@ -364,7 +365,7 @@ def test_entries_that_another_leader_may_have_replaced_in_a_lost_record_do_not_c
         write(log, update(0, [Entry(3, 2, CONFIG, alone)]))
     disk.kill()
     disk.flip_at(form.segment_name(lost.segment), lost.offset + form.RECORD_HEAD + 5)
-    sole = Sole(1, {0: (1, 1)}, shared={0}, has_peers=True)
+    sole = Sole(1, {0: (1, 1)}, shared={0}, has_peers=has_peers)
     assert Log.open(disk, SEGMENT_BYTES, sole)[1].shards[0].damaged
 
 
@@ -379,6 +380,42 @@ def test_a_voter_that_came_after_the_last_flush_may_have_replaced_entries_too() 
     disk.flip_at(form.segment_name(lost.segment), lost.offset + form.RECORD_HEAD + 5)
     sole = Sole(1, {0: (1, 1)}, has_peers=True)
     assert Log.open(disk, SEGMENT_BYTES, sole)[1].shards[0].damaged
+
+
+def test_a_node_whose_peers_have_left_keeps_only_what_no_other_leader_can_have_replaced() -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    both, alone = encode_members(Members((1, 2))), encode_members(Members((1,)))
+    write(log, update(0, [*entries(1, 2), Entry(2, 1, CONFIG, both), *entries(3, 4)], hard=(1, 1)))
+    lost = write(log, update(0, entries(3, 4, term=2), hard=(2, 2)))
+    write(log, update(0, [Entry(4, 2, CONFIG, alone)]))
+    disk.kill()
+    disk.flip_at(form.segment_name(lost.segment), lost.offset + form.RECORD_HEAD + 5)
+    with pytest.raises(DataLost):
+        Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (0, 0)}))
+    recovery = Log.open(disk, SEGMENT_BYTES, Sole(1, {0: (0, 0)}, accept_loss=True))[1]
+    assert recovery.shards[0].entries == entries(1, 2)
+
+
+@pytest.mark.parametrize("has_peers", [True, False])
+@pytest.mark.parametrize("proof", ["the next entry", "the last term", "an entry of its own"])
+def test_entries_that_were_certainly_not_replaced_in_a_lost_record_count(
+    proof: str, has_peers: bool
+) -> None:
+    disk = new_disk()
+    log, _ = open_log(disk)
+    kept = [*entries(1, 2), Entry(2, 1, CONFIG, encode_members(Members((1,))))]
+    kept += entries(3, 4) if proof == "an entry of its own" else []
+    write(log, update(0, kept, hard=(1, 1)))
+    lost = write(log, update(1, entries(1, 2), hard=(1, 1)))
+    later = entries(3, 4) if proof == "the next entry" else []
+    write(log, update(0, later, hard=(1 if proof == "the last term" else 2, 1)))
+    disk.kill()
+    disk.flip_at(form.segment_name(lost.segment), lost.offset + form.RECORD_HEAD + 5)
+    sole = Sole(1, {0: (0, 0), 1: (1, 1)}, shared={0}, has_peers=has_peers)
+    found = Log.open(disk, SEGMENT_BYTES, sole)[1].shards[0]
+    assert not found.damaged
+    assert found.entries == kept + later
 
 
 @pytest.mark.parametrize("removed", [frozenset(), frozenset({7})])
