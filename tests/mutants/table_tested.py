@@ -315,6 +315,17 @@ TESTED_MUTANTS = [
         "::test_a_node_whose_peers_have_left_keeps_only_what_no_other_leader_can_have_replaced",
     ),
     Mutant(
+        id="xSST2",
+        what="a healthy store is said to have lost slots while a split waits for a flush",
+        module="quoit.node.services.unserved",
+        function="Unserved._has_come_to_rest",
+        old=" or shards.unborn",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_unserved.py"
+        "::test_a_split_that_waits_for_a_flush_is_not_reported",
+    ),
+    Mutant(
         id="xMST1",
         what="a mended log keeps replaced entries of a shard that got other voters after the last flush",
         module="quoit.storage.salvage",

@@ -105,6 +105,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
             f"This node has not met {', '.join(missing)} yet. If the cluster has data already, do not start "
             "it again with empty directories: bring back a node that has them."
         )
+    if unserved := status.get("unserved"):
+        return False, f"{unserved[0].upper()}{unserved[1:]}."
     shards, peers = status["shards"], _voting(status)
     record: dict[str, Any] = status.get("record") or {}
     headless = [shard for shard in shards if not shard["leader"]]

@@ -140,6 +140,8 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
                 "its data are damaged or incomplete, and no other node can repair them; restore a copy "
                 "of the directory"
             )
+        if driver.member.unserved.text:
+            raise BadRequest(driver.member.unserved.text)
         await asyncio.sleep(_LEADER_POLL_S)
     if stop.is_set():
         await driver.stop()

@@ -162,6 +162,8 @@ class NodeStatus(msgspec.Struct):
     in."""
     vitals: Vitals = Vitals()
     """Commands, latencies, disk and memory."""
+    unserved: str = ""
+    """Which slots a node without peers will never serve, and what to do; empty if there are none."""
 
     @property
     def every_shard(self) -> list[ShardStatus]:

@@ -11,6 +11,7 @@ __all__ = ["Leaders"]
 
 _HOPELESS_WAIT_US = 1_500_000
 """How long a command waits if its shard will hardly get a leader soon."""
+_NO_LEADER = b"-CLUSTERDOWN shard %d has no leader; nothing was changed, try again\r\n"
 
 
 class Leaders:
@@ -20,10 +21,11 @@ class Leaders:
     retry_us  shard -> when to send commands to its leader again after a refusal
     lost_us   shard -> since when this node's replica knows no leader. Left out before the first one
     changes  how often another node has become a leader
+    _given_up  shard -> why it will never serve its slots (services/unserved.py)
     """
 
     __slots__ = (
-        "_clock", "_config", "_connected", "_replicas", "changes", "hints", "lost_us",
+        "_clock", "_config", "_connected", "_given_up", "_replicas", "changes", "hints", "lost_us",
         "retry_us",
     )  # fmt: skip
 
@@ -42,6 +44,7 @@ class Leaders:
         self.retry_us: dict[int, int] = {}
         self.lost_us: dict[int, int] = {}
         self.changes = 0
+        self._given_up: dict[int, str] = {}
 
     def of(self, shard: int) -> int:
         """The shard's leader, or 0."""
@@ -86,11 +89,23 @@ class Leaders:
             # Without this pause, two nodes that disagree about the leader would send a command to and fro.
             self.retry_us[shard] = now_us + 2 * self._config.tick_us
 
+    def give_up(self, reasons: dict[int, str]) -> None:
+        """These shards, and no others, will never serve their slots, for these reasons."""
+        self._given_up = reasons
+
+    def refusal(self, shard: int) -> bytes:
+        """The reply to a command that has found no leader of the shard."""
+        if reason := self._given_up.get(shard):
+            return f"-CLUSTERDOWN nothing was changed: {reason}\r\n".encode()
+        return _NO_LEADER % shard
+
     def is_hopeless(self, shard: int, until_us: int, now_us: int) -> bool:
         """Whether a command that waits for a leader until `until_us` should be refused already.
 
         An election takes a fraction of a second. If it is impossible, or has failed for a long time, the
         client should learn that nothing was changed before it gives up, which many clients do after 2 s."""
+        if shard in self._given_up:
+            return True
         lost_us = self.lost_us.get(shard)
         config = self._config
         if lost_us is None or now_us < until_us - config.leader_wait_us + _HOPELESS_WAIT_US:

@@ -39,7 +39,6 @@ _AGAIN_US_MAX = FORGET_MS * 250
 _AFTER_DOUBT = (
     b"-CLUSTERDOWN an earlier command of this pipeline failed or may have run; this one did not\r\n"
 )
-_NO_LEADER = b"-CLUSTERDOWN shard %d has no leader; nothing was changed, try again\r\n"
 
 
 def starts_alone(router: Router, item: Item) -> bool:
@@ -186,7 +185,9 @@ class Parking:
             count += 1
             owner.sent()
             commands.counters["refused"] += 1
-            commands.answer(shard, item, _AFTER_DOUBT if is_doubtful else _NO_LEADER % shard)
+            commands.answer(
+                shard, item, _AFTER_DOUBT if is_doubtful else commands.leaders.refusal(shard)
+            )
         if holds and owner.under_way:
             owner.hold()
         del waiting[:count]

@@ -155,6 +155,17 @@ def test_the_server_of_a_directory_says_at_once_what_is_missing(
     assert f"quoit repair {directory} --accept-loss" in capfd.readouterr().out
 
 
+@pytest.mark.slow
+def test_the_server_of_a_directory_does_not_wait_for_a_voter_that_has_left(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(directory_server.structlog, "configure", lambda **settings: None)
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(OWN,), founders=(1, 2))
+    write_view(RealDisk(str(tmp_path)), view_of(config, config.nodes))
+    assert directory_server.main(tmp_path, 1.0) == 1
+    assert "no shard can serve the keys in slots 0 to 16383" in capfd.readouterr().out
+
+
 @pytest.mark.parametrize("whole", [True, False])
 def test_a_server_that_cannot_serve_yet_can_be_stopped(
     whole: bool, monkeypatch: pytest.MonkeyPatch
@@ -166,6 +177,7 @@ def test_a_server_that_cannot_serve_yet_can_be_stopped(
             core = SimpleNamespace(damaged=not whole, incomplete=False)
             replicas = {0: SimpleNamespace(core=core)}
             self.node = SimpleNamespace(serving={}, replicas=replicas)
+            self.member = SimpleNamespace(unserved=SimpleNamespace(text=""))
             self.failed = asyncio.get_running_loop().create_future()
 
         async def start(self, lock: Any) -> None:

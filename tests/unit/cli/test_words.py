@@ -51,6 +51,11 @@ def test_a_new_cluster_says_that_clients_must_wait() -> None:
     assert "has not met n2, n3 yet" in text
 
 
+def test_slots_that_no_shard_can_serve_are_unhealthy_even_if_all_shards_have_leaders() -> None:
+    status = {**_status([1], [1]), "unserved": "no shard can serve the keys in slots 0 to 9"}
+    assert sentence(status) == (False, "No shard can serve the keys in slots 0 to 9.")
+
+
 def _spread(*shards: tuple[int, ...], record: tuple[int, ...] = (1, 2, 3)) -> dict[str, Any]:
     """Four live nodes; the voters of each shard."""
     return {
