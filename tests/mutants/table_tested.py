@@ -326,6 +326,16 @@ TESTED_MUTANTS = [
         "::test_a_split_that_waits_for_a_flush_is_not_reported",
     ),
     Mutant(
+        id="xSST3",
+        what="the log of a new shard is forgotten before its split is repeated",
+        module="quoit.node.shards",
+        function="Shards._may_repeat_split",
+        old="self._split_at.get(shard, 0)",
+        new="0",
+        checks="test",
+        test="tests/unit/node/test_older_than_split.py::test_the_log_brings_both_halves_back",
+    ),
+    Mutant(
         id="xMST1",
         what="a mended log keeps replaced entries of a shard that got other voters after the last flush",
         module="quoit.storage.salvage",

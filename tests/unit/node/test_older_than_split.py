@@ -75,6 +75,21 @@ def test_the_node_changes_nothing_if_the_log_has_only_a_part_of_the_new_shard(is
     assert values == {b"$1\r\n1\r\n" if is_last_record else b"$1\r\n2\r\n"}
 
 
+def test_a_log_that_no_split_can_claim_does_not_stay_in_memory():
+    cluster = Cluster(1)
+    split(cluster)
+    cluster.nodes[1].disk.append(ShardUpdate(7, None, [], SnapshotMeta(14, 0, Members((1,))), None))
+    write(cluster, KEYS, "1")
+    cluster.stop(1)
+    cluster.disks[1].kill()
+    cluster.engines[1] = MemoryEngine(crashable=True)
+    cluster.start(1)
+    assert list(cluster.nodes[1].shards._logs) == [1, 7]
+    cluster.pass_s(2)
+    assert not cluster.nodes[1].shards._logs
+    assert {Client(cluster, 1).ask("GET", key) for key in KEYS} == {b"$1\r\n1\r\n"}
+
+
 def lead(cluster, shard, node):
     if cluster.leader(shard) != node:
         finish(cluster, begin(cluster, "leader", node, shard=shard))
