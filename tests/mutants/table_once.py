@@ -11,6 +11,7 @@ _REPLICA = "quoit.shard.replica"
 _DISPATCHER = "quoit.node.dispatcher"
 _KNOWN = "tests/unit/node/test_receipts.py::"
 _FAILED = "tests/unit/node/test_failed_repetitions.py::"
+_LATE = "tests/unit/node/test_late_originals.py::"
 _MORE = "tests/unit/node/test_repetitions.py::"
 _HOMES = (
     "tests/unit/node/test_homes_of_receipts.py::"
@@ -314,5 +315,15 @@ ONCE_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_libraries.py::"
         + "test_a_load_that_arrives_after_its_repetition_does_not_replace_a_newer_version",
+    ),
+    Mutant(
+        id="xST1",
+        what="an overtaken repetition gets no receipt, so its original can still run",
+        module="quoit.shard.replica",
+        function="_is_skipped",
+        old="item.once.is_kept",
+        new="False",
+        checks="test",
+        test=_LATE + "test_an_original_does_not_run_after_its_repetition_was_overtaken",
     ),
 ]

@@ -32,8 +32,8 @@ from quoit.shard.holders import UNNAMED, Holders
 from quoit.storage.api import Engine
 
 __all__ = [
-    "BLOCKING_PLACES", "FIRST_PLACE", "FORGET_MS", "LEVEL", "OVERTAKEN", "Kept", "Once", "Receipts",
-    "receipts_range", "renewed",
+    "BLOCKING_PLACES", "FIRST_PLACE", "FORGET_MS", "LEVEL", "OVERTAKEN", "UNCHANGED", "Kept", "Once",
+    "Receipts", "receipts_range", "renewed",
 ]  # fmt: skip
 
 LEVEL = 8
@@ -52,10 +52,11 @@ OVERTAKEN = (
     b"-UNKNOWN this write is older than the newest one of its connection; its reply is lost\r\n"
 )
 """The reply to an original that arrives late. Nobody waits for it."""
-_UNCHANGED = (
+UNCHANGED = (
     b"-TRYAGAIN this command changed nothing, and its reply is lost; later commands of its pipeline have "
     b"run\r\n"
 )
+"""The reply to a repetition that has no receipt although a later command has one."""
 _NOT_YET = b"-BUSY this node does not know what that command has taken; try again\r\n"
 """The reply to a push that gives an element back, from a leader that may have been replaced."""
 _NAME_END = 13
@@ -194,7 +195,7 @@ class Receipts:
             return (receipt[_head.size :] if is_same else OVERTAKEN), place
         if once.is_again:
             if self._is_overtaken(key[:_NAME_END], once.number, below):
-                return _UNCHANGED, len(below) - 1
+                return UNCHANGED, len(below) - 1
         elif once.place[-2] == BLOCKING_PLACES >> 8 and not once.is_kept:
             if self._newest.get(key[:_NAME_END], 0) > once.number:
                 return OVERTAKEN, -1
@@ -279,6 +280,11 @@ class Receipts:
                 self._got[key] = number, [owner]
             noted[key] = _head.pack(number, now_ms) + reply
         return noted
+
+    def skipped(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
+        """The receipt for a command that is answered UNCHANGED. A void one keeps its former holders."""
+        body = self._holders(once, below)[0].before(UNCHANGED)
+        return {self._prefix + once.place: _head.pack(once.number, now_ms) + body}
 
     def outdated(self, now_ms: int, now_us: int, below: list[Kept]) -> Kept:
         """The deletions of receipts that nobody needs any more, and of large replies if there are too many.
