@@ -12,6 +12,9 @@ another attempt can run the command again.
 
 A client repeats a command only if it has not got the reply. So the first attempt holds nothing once there is
 a repetition. Nobody knows the order of repetitions, so each holds the element until it says otherwise.
+
+If the repetition of any blocking command finds nothing, it leaves a void receipt that lists the attempt 0. So
+the first attempt cannot take something after the client was told that the time is over.
 """
 
 import struct

@@ -286,6 +286,13 @@ class Receipts:
         body = self._holders(once, below)[0].before(UNCHANGED)
         return {self._prefix + once.place: _head.pack(once.number, now_ms) + body}
 
+    def voided(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
+        """The void receipt that a blocking command needs if it is a repetition and has found nothing."""
+        if _attempt(once) % 2 == 0 or self._holders(once, below)[0].holds:
+            return {}
+        void = _head.pack(once.number, now_ms) + Holders({0: False}).before(b"")
+        return {self._prefix + once.place: void}
+
     def outdated(self, now_ms: int, now_us: int, below: list[Kept]) -> Kept:
         """The deletions of receipts that nobody needs any more, and of large replies if there are too many.
         The next entry of the log must contain them. `now_us` is the node's monotonic clock."""
@@ -377,9 +384,10 @@ def _with_reply(receipt: bytes, reply: bytes) -> bytes:
     return receipt[: _head.size] + Holders.split(receipt[_head.size :])[0].before(reply)
 
 
-def _age(receipt: bytes) -> tuple[int, int]:
-    """Of two receipts for one place, the newer one has the greater value."""
-    return _number(receipt), Holders.split(receipt[_head.size :])[0].age
+def _age(receipt: bytes) -> tuple[int, bool, int]:
+    """Of two receipts for one place, the newer one has the greater value. One without holders is final."""
+    holders, _ = Holders.split(receipt[_head.size :])
+    return _number(receipt), not holders.holds, holders.age
 
 
 def _number(receipt: bytes) -> int:

@@ -47,3 +47,47 @@ def test_the_overtaken_commands_of_a_batch_share_one_entry():
     cluster.run()
     assert all(client.replies[ticket].startswith(UNCHANGED) for ticket in tickets)
     assert replica.state.applied_index == before + 1
+
+
+@pytest.mark.parametrize("name", ["BLMOVE", "BLPOP"])
+@pytest.mark.parametrize("spans", [False, True])
+@pytest.mark.parametrize("depth", [1, 2])
+def test_an_original_takes_nothing_after_its_repetition_has_timed_out(name, spans, depth):
+    cluster = Cluster(shards=4)
+    queue = key_in(cluster, 0)
+    work = key_in(cluster, another_leaders_shard(cluster) if spans else 0, "work")
+    words = name, queue, work, *(("LEFT", "LEFT") if name == "BLMOVE" else ()), "0.05"
+    second, other = connection(cluster, 2, depth=depth, again=depth), Client(cluster, 3)
+    ticket = second.send(*words)
+    cluster.pass_ms(100)
+    assert second.replies[ticket][1:3] == b"-1"
+    other.ask("RPUSH", queue, "job")
+    assert connection(cluster, 1, depth=depth).ask(*words) == OVERTAKEN
+    assert other.ask("LLEN", queue) == b":1\r\n"
+
+
+@pytest.mark.parametrize("name", ["BLMOVE", "BLPOP"])
+def test_a_repetition_that_has_found_nothing_takes_one_element_later(name):
+    cluster = Cluster()
+    words = name, "queue", "work", *(("LEFT", "LEFT") if name == "BLMOVE" else ()), "0"
+    second, other = connection(cluster, 2, again=1), Client(cluster, 3)
+    ticket = second.send(*words)
+    cluster.run()
+    other.ask("RPUSH", "queue", "one", "two")
+    cluster.run()
+    assert second.replies[ticket].endswith(b"one\r\n")
+    assert connection(cluster, 1, again=1).ask(*words) == second.replies[ticket]
+    assert other.ask("LLEN", "queue") == b":1\r\n"
+
+
+def test_a_merge_keeps_the_receipt_of_a_move_and_not_the_void_one_from_before_the_split():
+    cluster = Cluster()
+    words = "BLMOVE", "queue", "work", "LEFT", "LEFT", "0"
+    connection(cluster, 2, again=1).send(*words)
+    cluster.run()
+    receipts = cluster.nodes[cluster.leader()].replicas[0].receipts
+    void = receipts.copy_for(7)
+    Client(cluster, 3).ask("RPUSH", "queue", "one")
+    cluster.run()
+    assert void
+    assert not receipts.merge(void.items())
