@@ -347,4 +347,15 @@ ONCE_MUTANTS = [
         test=_LATE
         + "test_a_merge_keeps_the_receipt_of_a_move_and_not_the_void_one_from_before_the_split",
     ),
+    Mutant(
+        id="xST4",
+        what="an element goes back to a large list although another attempt has got it",
+        module="quoit.node.services.returning",
+        function="Return.deliver",
+        old='self.releases and reply[:1] == b"*"',
+        new="self.releases",
+        checks="test",
+        test="tests/unit/node/test_large_returns.py::"
+        + "test_an_element_goes_back_unless_a_repetition_has_got_it",
+    ),
 ]

@@ -216,7 +216,7 @@ WAITING_MUTANTS = [
         id="xW8",
         what="an element goes back although its client got it through another node",
         module=_RETURNING,
-        function="Return.put_back",
+        function="Return._begin_push",
         old="Once(once.place, once.number, gives_back=True, attempt=once.attempt)",
         new="None",
         checks="test",

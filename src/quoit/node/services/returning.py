@@ -7,16 +7,21 @@ what the pop has taken, and repeats that in the same way. The receipts make each
 A client that counts its commands may have got the element through another node. So the push has the number of
 the pop, whose receipt says who else has the element (shard/holders.py). Below level 9, only the leader of
 that time knows this, so nothing is repeated for such a client.
+
+If the receipt is in another shard, the push is a transaction over both, which fails if a key is too large to
+be lent. Then one command releases the element in the receipt, and an ordinary push follows if that succeeds.
 """
 
 from msgspec.structs import replace
 
+from quoit.data.errors import TOO_MUCH_LENT
 from quoit.data.table import COMMANDS
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.session import Pipeline
 from quoit.shard.batch import EXEC, SPANNING, Transaction
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import FORGET_MS, Once
+from quoit.wire import resp
 
 __all__ = ["RETURNABLE", "Return", "Returns"]
 
@@ -25,6 +30,7 @@ RETURNABLE = ("BLPOP", "BRPOP", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
 _PATIENCE_US = FORGET_MS * 250
 """How long a command is repeated. Its receipt lives much longer."""
 _REFUSALS = (b"-BUSY", b"-CLUSTERDOWN", b"-DISKFULL")
+_TOO_LARGE = resp.error(TOO_MUCH_LENT)
 
 
 class Returns:
@@ -67,9 +73,10 @@ class Return(Origin):
     once       its number, or None
     first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
     sent_us    when the command was sent first
+    releases   whether the push waits until the element is released in the receipt
     """
 
-    __slots__ = ("_owner", "args", "db", "first_key", "once", "returns", "sent_us")
+    __slots__ = ("_owner", "args", "db", "first_key", "once", "releases", "returns", "sent_us")
 
     def __init__(
         self,
@@ -87,6 +94,7 @@ class Return(Origin):
         self.once = once
         self.first_key = first_key
         self.sent_us = 0
+        self.releases = False
 
     @property
     def owner(self) -> Pipeline:
@@ -107,6 +115,9 @@ class Return(Origin):
         """Put back what the pop has taken according to its reply. If the client has numbered the pop, the
         leader refuses this while somebody else has the element, too."""
         self.args = _push(self.args, reply)
+        self._begin_push()
+
+    def _begin_push(self) -> None:
         once = self.once
         if once is None or self.first_key is None:
             self.once = self.returns.number(self._owner)
@@ -130,9 +141,11 @@ class Return(Origin):
             return
         # The transaction goes to the shard with the receipt, even if the keys are separated meanwhile.
         commands = self.returns.commands
-        both = [(db, COMMANDS[b"EXISTS"], [b"EXISTS", first_key]), (db, item.spec, args)]
-        shards = commands.router.transaction({}, both)
-        item = item.becomes(SPANNING if len(shards) > 1 else EXEC, Transaction({}, both))
+        parts = [(db, COMMANDS[b"EXISTS"], [b"EXISTS", first_key])]
+        if not self.releases:
+            parts.append((db, item.spec, args))
+        shards = commands.router.transaction({}, parts)
+        item = item.becomes(SPANNING if len(shards) > 1 else EXEC, Transaction({}, parts))
         commands.dispatch(shards[0], item, False)
 
     @property
@@ -147,6 +160,12 @@ class Return(Origin):
             self.returns.paused.append(self)
         elif self._pops and reply[:1] == b"*" and reply[1:2] != b"-":
             self.put_back(reply)
+        elif reply == _TOO_LARGE and not (self._pops or self.releases):
+            self.releases = True
+            self.repeat()
+        elif self.releases and reply[:1] == b"*":
+            self.first_key, self.releases = None, False
+            self._begin_push()
 
 
 def _push(pop: list[bytes], reply: bytes) -> list[bytes]:
