@@ -358,4 +358,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_large_returns.py::"
         + "test_an_element_goes_back_unless_a_repetition_has_got_it",
     ),
+    Mutant(
+        id="xST5",
+        what="a write over several shards gets no receipt for DISKFULL, and runs after later commands",
+        module="quoit.node.dispatcher",
+        function="Dispatcher._enqueue",
+        old="keeps_disk_full(item.once)",
+        new="False",
+        checks="test",
+        test=_FAILED
+        + "test_a_command_without_room_does_not_run_after_later_ones_when_its_pipeline_comes_again",
+    ),
 ]

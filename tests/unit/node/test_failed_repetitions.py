@@ -4,7 +4,7 @@ import pytest
 
 from quoit.base import limits
 from quoit.base.slots import slot_of
-from quoit.data.errors import TOO_MUCH, CommandError
+from quoit.data.errors import DISK_FULL, TOO_MUCH, CommandError
 from quoit.node.search import TOO_LATE
 from quoit.node.services import coordinator
 from quoit.shard import intents
@@ -124,3 +124,34 @@ def test_the_error_of_a_repetition_is_kept_in_the_shard_that_has_split_off_its_f
     assert second.replies[ticket] == TOO_LATE
     reads.release()
     assert first.ask(*script) == OVERTAKEN
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+@pytest.mark.parametrize("full", ["home", "other"])
+def test_a_command_without_room_does_not_run_after_later_ones_when_its_pipeline_comes_again(
+    monkeypatch, is_forwarded, full
+):
+    cluster = Cluster(shards=4)
+    union, source = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    other = Client(cluster, 1)
+    other.ask("SADD", union, "kept")
+    other.ask("SADD", source, "x")
+    pipeline = [("SUNIONSTORE", union, source), ("DEL", source)]
+    first, second = attempts(cluster, is_forwarded, depth=2)
+    renumbered = intents._renumbered
+
+    def no_room(view, items):
+        if view.owns(0, source.encode()):
+            raise CommandError(DISK_FULL)
+        return renumbered(view, items)
+
+    with monkeypatch.context() as patch:
+        if full == "home":
+            patch.setattr(cluster.nodes[cluster.leader()].commands, "has_room", False)
+        else:
+            patch.setattr(intents, "_renumbered", no_room)
+        assert first.ask(*pipeline[0]).startswith(b"-DISKFULL")
+        assert first.ask(*pipeline[1]) == b":1\r\n"
+    assert second.ask(*pipeline[0]).startswith(b"-UNKNOWN")
+    assert other.ask("SCARD", union) == b":1\r\n"
+    assert cluster.idle()
