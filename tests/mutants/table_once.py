@@ -369,4 +369,26 @@ ONCE_MUTANTS = [
         test=_FAILED
         + "test_a_command_without_room_does_not_run_after_later_ones_when_its_pipeline_comes_again",
     ),
+    Mutant(
+        id="xST6",
+        what="a removal that has begun is refused with the words that nothing was changed",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.answer",
+        old="item.has_begun and",
+        new="False and",
+        checks="test",
+        test="tests/unit/node/test_large_removals.py::"
+        + "test_a_removal_that_has_begun_does_not_say_that_nothing_was_changed",
+    ),
+    Mutant(
+        id="xST7",
+        what="a leader returns a removal that has begun as if it had not run",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.redispatch",
+        old="item.has_begun and",
+        new="False and",
+        checks="test",
+        test="tests/unit/node/test_large_removals.py::"
+        + "test_a_removal_that_has_begun_does_not_say_that_nothing_was_changed",
+    ),
 ]

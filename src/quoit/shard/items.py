@@ -17,6 +17,7 @@ class Item(msgspec.Struct, eq=False):
             whose `deliver` handles the reply. The `owner` of both is the Account of the command's pipeline
     once    set if the leader must recognize the command when it comes again
     size    what it counts for in `Dispatcher.pending_bytes`, which is about the size of its arguments
+    has_begun  whether a batch has a part of its changes (Unfinished), so that it cannot be refused any more
     """
 
     origin: Any
@@ -27,10 +28,13 @@ class Item(msgspec.Struct, eq=False):
     proto: int
     once: Once | None = None
     size: int = 0
+    has_begun: bool = False
 
     def becomes(self, spec: Spec, args: Any) -> "Item":
         """The same command in another form."""
-        return Item(self.origin, self.ticket, spec, args, self.db, self.proto, self.once, self.size)
+        return Item(
+            self.origin, self.ticket, spec, args, self.db, self.proto, self.once, self.size, self.has_begun
+        )  # fmt: skip
 
 
 class OldRead(Item, eq=False):

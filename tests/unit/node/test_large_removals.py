@@ -4,6 +4,7 @@ import pytest
 
 from quoit.base import limits
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_libraries import step
 
 MEMBERS = 3000
 GONE = 1200
@@ -84,3 +85,57 @@ def test_a_range_that_is_counted_from_the_first_member_is_not_removed_in_parts(m
     reply = client.ask("ZREMRANGEBYRANK", "z", "0", str(GONE - 1))
     assert reply.startswith(b"-ERR too much would change at once")
     assert client.ask("ZCARD", "z") == b":%d\r\n" % MEMBERS
+
+
+def remove_a_part(cluster, client):
+    """Send a large removal, and stop when the leader has proposed its first batch. Returns the ticket."""
+    runner = cluster.nodes[cluster.leader()].replicas[0].runner
+    ticket = client.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
+    while not runner.unfinished:
+        step(cluster)
+    return ticket
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_removal_that_has_begun_does_not_say_that_nothing_was_changed(make_cluster, is_forwarded):
+    cluster = make_cluster()
+    leader, (near, far) = cluster.leader(), cluster.followers()
+    client = Client(cluster, near if is_forwarded else leader)
+    ticket = remove_a_part(cluster, client)
+    cluster.nodes[leader].replicas[0].return_waiting()
+    cluster.turn(leader)
+    for frame in cluster.frames:
+        cluster.deliver(*frame)
+    cluster.frames = []
+    for pair in ((leader, near), (leader, far), (near, far)):
+        cluster.disconnect(*pair)
+    cluster.pass_s(12)
+    assert client.replies[ticket].startswith(b"-UNKNOWN maybe applied")
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_removal_that_is_sent_back_ends_before_the_next_command(make_cluster, is_forwarded):
+    cluster = make_cluster()
+    leader = cluster.leader()
+    client = Client(cluster, cluster.follower() if is_forwarded else leader)
+    ticket = remove_a_part(cluster, client)
+    cluster.nodes[leader].commands.give_up()
+    added = client.send("ZADD", "z", "1199", "new")
+    cluster.pass_ms(100)
+    assert client.replies[ticket].startswith(b":")
+    assert client.replies[added] == b":1\r\n"
+    assert client.ask("ZCARD", "z") == b":%d\r\n" % (MEMBERS - GONE + 1)
+    assert cluster.idle()
+
+
+def test_a_removal_that_is_refused_midway_is_not_repeated_after_a_later_command(make_cluster):
+    cluster = make_cluster()
+    client = Client(cluster, cluster.follower())
+    replica = cluster.nodes[cluster.leader()].replicas[0]
+    ticket = remove_a_part(cluster, client)
+    replica.refuse_queue()
+    added = client.send("ZADD", "z", "1199", "member01199")
+    cluster.pass_ms(100)
+    assert client.replies[ticket].startswith(b"-UNKNOWN this was applied in part")
+    assert client.replies[added] == b":0\r\n"
+    assert client.ask("ZSCORE", "z", "member01199") == b"$4\r\n1199\r\n"
