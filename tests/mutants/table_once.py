@@ -391,4 +391,14 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_large_removals.py::"
         + "test_a_removal_that_has_begun_does_not_say_that_nothing_was_changed",
     ),
+    Mutant(
+        id="xST8",
+        what="a void receipt replaces that of a newer command in the same batch",
+        module="quoit.shard.replica",
+        function="Replica._receipts",
+        old="old | void | self.receipts.note(kept, now_ms, below)",
+        new="old | self.receipts.note(kept, now_ms, below) | void",
+        checks="test",
+        test=_LATE + "test_a_void_receipt_does_not_replace_that_of_a_newer_command_in_its_batch",
+    ),
 ]

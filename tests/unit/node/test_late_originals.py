@@ -91,3 +91,16 @@ def test_a_merge_keeps_the_receipt_of_a_move_and_not_the_void_one_from_before_th
     cluster.run()
     assert void
     assert not receipts.merge(void.items())
+
+
+def test_a_void_receipt_does_not_replace_that_of_a_newer_command_in_its_batch():
+    cluster = Cluster()
+    leader = cluster.leader()
+    other, newer, again = (Client(cluster, leader) for _ in range(3))
+    other.ask("RPUSH", "queue", "one", "two")
+    connection(cluster, leader, depth=2, again=2).send("BLPOP", "empty", "0")
+    count(newer, 3, depth=2)
+    ticket = newer.send("LPOP", "queue")
+    cluster.run()
+    count(again, 3, depth=2, again=2)
+    assert again.ask("LPOP", "queue") == newer.replies[ticket]
