@@ -359,6 +359,17 @@ ONCE_MUTANTS = [
         + "test_an_element_goes_back_unless_a_repetition_has_got_it",
     ),
     Mutant(
+        id="xST9",
+        what="a write over several shards follows one that got DISKFULL, which then runs after it",
+        module="quoit.node.dispatcher",
+        function="Dispatcher._reply_once",
+        old="reply == DISK_FULL",
+        new="False",
+        checks="test",
+        test=_FAILED
+        + "test_a_write_without_room_does_not_revive_a_key_that_its_pipeline_deletes_over_shards",
+    ),
+    Mutant(
         id="xST5",
         what="a write over several shards gets no receipt for DISKFULL, and runs after later commands",
         module="quoit.node.dispatcher",

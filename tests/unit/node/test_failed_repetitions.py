@@ -127,6 +127,25 @@ def test_the_error_of_a_repetition_is_kept_in_the_shard_that_has_split_off_its_f
 
 
 @pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_write_without_room_does_not_revive_a_key_that_its_pipeline_deletes_over_shards(
+    monkeypatch, is_forwarded
+):
+    cluster = Cluster(shards=4)
+    key, far = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    pipeline = [("SET", key, "1"), ("DEL", far, key)]
+    first, second = attempts(cluster, is_forwarded, depth=2)
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.nodes[cluster.leader()].commands, "has_room", False)
+        tickets = [first.send(*command) for command in pipeline]
+        cluster.run()
+        assert first.replies[tickets[0]].startswith(b"-DISKFULL")
+        assert first.replies[tickets[1]].startswith(b"-CLUSTERDOWN an earlier command")
+        assert Client(cluster, 1).ask("DEL", far, key) == b":0\r\n"
+    assert [second.ask(*command) for command in pipeline] == [b"+OK\r\n", b":1\r\n"]
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
 @pytest.mark.parametrize("full", ["home", "other"])
 def test_a_command_without_room_does_not_run_after_later_ones_when_its_pipeline_comes_again(
     monkeypatch, is_forwarded, full
