@@ -259,14 +259,16 @@ class Receipts:
         )
 
     def note(
-        self, ran: list[tuple[Once, bytes, object]], now_ms: int, below: Sequence[Kept] = ()
+        self, ran: list[tuple[Once, bytes, object]], now_ms: int, below: Sequence[Kept], room: int
     ) -> Kept:
         """The receipts for commands that have run, with their replies and the accounts of their pipelines.
-        An account may be None if it is not known."""
+        An account may be None if it is not known. Their entry of the log has `room` bytes left."""
         noted: Kept = {}
+        # Only the last reply of a batch can be large. The room is scarce only with the simulator's limits.
+        reply_bytes_max = min(REPLY_BYTES_MAX, room // 2)
         for once, whole, owner in ran:
             key = self._prefix + once.place
-            reply = whole if len(whole) <= REPLY_BYTES_MAX else _TOO_LARGE
+            reply = whole if len(whole) <= reply_bytes_max else _TOO_LARGE
             number = once.number - once.gives_back
             if once.attempt:
                 holders, _ = self._holders(once, below)

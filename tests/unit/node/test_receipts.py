@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.node.frames import Frame, encode_frame
 from quoit.node.numbering import Claim, Counted
@@ -272,3 +273,14 @@ def test_an_error_that_only_begins_like_a_refusal_is_an_ordinary_reply(again):
     ticket = client.send(*create)
     assert client.ask("MSET", key_in(cluster, 0), "1", key_in(cluster, 1), "2") == OK
     assert client.replies[ticket].startswith(b"-BUSYGROUP")
+
+
+def test_a_reply_that_does_not_fit_beside_its_changes_is_not_kept(monkeypatch):
+    cluster = Cluster()
+    first, second = Client(cluster, 1), Client(cluster, 2)
+    first.ask("SET", "key", "a" * 5000)
+    monkeypatch.setattr(limits, "ENTRY_BYTES_MAX", 13_000)
+    count(first, 1)
+    count(second, 1, again=1)
+    assert b"a" * 5000 in first.ask("GETSET", "key", "b" * 9000)
+    assert second.ask("GETSET", "key", "b" * 9000).startswith(b"-UNKNOWN this was applied")
