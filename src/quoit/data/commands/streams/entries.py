@@ -1,5 +1,7 @@
 """Commands that add and remove the entries of a stream."""
 
+from itertools import accumulate, islice, takewhile
+
 import msgspec
 
 from quoit.data.collections.stream import UNKNOWN, ZERO_ID, Stream
@@ -15,8 +17,11 @@ __all__ = ["NODE_ENTRIES"]
 _TOP_ITEM = "ERR The ID specified in XADD is equal or smaller than the target stream top item"
 _TWO_STRATEGIES = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible"
 NODE_ENTRIES = 100
-"""Redis stores this many entries in a node, and with `~` it removes only whole nodes. We round the same way,
-so that streams get the same lengths."""
+_NODE_BYTES = 4096
+"""Redis stores at most this many entries and bytes in a node, and with `~` it removes only whole nodes. We
+round in a similar way, so that streams get about the same lengths."""
+_ENTRY_HEAD_BYTES, _VALUE_HEAD_BYTES = 8, 2
+"""What an entry and each of its values take in such a node, besides the values themselves."""
 _TRIM_DEFAULT = 100 * NODE_ENTRIES
 """The most entries that a command with `~` and without LIMIT removes."""
 _ADD_TRIMS_MAX = 500_000
@@ -33,8 +38,9 @@ class _Trim(msgspec.Struct):
     limit: int = 0
     """0 for no limit."""
 
-    def apply(self, stream: Stream, most: int = INT64_MAX) -> int:
-        """Remove entries from the start, but at most `most`, and return how many."""
+    def apply(self, stream: Stream, most: int = INT64_MAX, added: list[bytes] | None = None) -> int:
+        """Remove entries from the start, but at most `most`, and return how many. `added` are the fields and
+        values of the entry that XADD has just added."""
         if self.length != UNKNOWN:
             count = max(len(stream) - self.length, 0)
         elif self.first:
@@ -43,11 +49,27 @@ class _Trim(msgspec.Struct):
             return 0
         if self.nearly:
             count = min(count, self.limit or count)
-            if count < len(stream):
-                count -= count % NODE_ENTRIES
+            if 0 < count < len(stream):
+                if added and count < min(NODE_ENTRIES, _NODE_BYTES // _entry_bytes(added)):
+                    # So few entries like the new one fill no node. This spares most XADDs the old pages.
+                    return 0
+                count -= count % _first_node_entries(stream)
         count = min(count, most)
         stream.trim(count)
         return count
+
+
+def _entry_bytes(fields: list[bytes]) -> int:
+    """About what an entry takes in a node of Redis. The entries of a node share the names of their fields."""
+    values = fields[1::2]
+    return _ENTRY_HEAD_BYTES + _VALUE_HEAD_BYTES * len(values) + sum(map(len, values))
+
+
+def _first_node_entries(stream: Stream) -> int:
+    """How many of the oldest entries fit into a node of Redis, but at least one."""
+    oldest = islice(stream.walk(ZERO_ID, MAX_ID), NODE_ENTRIES)
+    totals = accumulate(_entry_bytes(fields) for _, fields in oldest)
+    return max(len(list(takewhile(lambda total: total <= _NODE_BYTES, totals))), 1)
 
 
 def _parse_trimming(args: list[bytes], adding: bool) -> tuple[int, _Trim, bool]:
@@ -130,7 +152,7 @@ def xadd(view: View, args: list[bytes], context: Context) -> bytes:
     if id_ <= stream.last:
         raise CommandError(_TOP_ITEM)
     stream.add(id_, fields)
-    trim.apply(stream, _ADD_TRIMS_MAX)
+    trim.apply(stream, _ADD_TRIMS_MAX, fields)
     stream.save()
     return id_reply(id_)
 
