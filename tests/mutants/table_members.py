@@ -140,4 +140,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cli/test_status_in_trouble.py::"
         "test_a_cluster_is_not_healthy_while_a_removed_node_is_a_voter",
     ),
+    Mutant(
+        id="xSCL1",
+        what="an empty node is not removed while a job waits for a full one",
+        module="quoit.cluster.decide",
+        function="decide",
+        old="if seen.quiet_us >= _QUIET_US:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/cluster/test_conditions.py::"
+        "test_an_empty_node_is_removed_although_the_job_waits_for_a_full_one",
+    ),
 ]

@@ -2,6 +2,7 @@
 
 import sys
 import time
+from collections.abc import Callable
 from typing import Annotated, Any
 
 import typer
@@ -169,12 +170,17 @@ def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlie
     followed = 0
     deadline = time.monotonic() + _BEGIN_S
     waiting = Waiting(as_json)
-    while True:
+
+    def look() -> dict[str, Any]:
+        nonlocal others
         nodes = ask_cluster(admin, "/v1/nodes?all", as_json=as_json, others=others)
         # The node at `admin` may be the one that leaves. It stops once it is removed.
         leaving = [one for one in nodes if one["record"]["id"] == node]
         others = entries([one for one in nodes if one["record"]["id"] != node]) or others
-        record = leaving[0]["record"]
+        return dict(leaving[0]["record"])
+
+    while True:
+        record = look()
         if record["state"] != "decommissioning":
             _left(record, as_json)
             return
@@ -185,7 +191,7 @@ def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlie
         if newer:
             # A new plan supersedes the job, and the next job continues its work.
             followed = newer[-1]["id"]
-            _watch(admin, followed, as_json, others)
+            _watch(admin, followed, as_json, others, lambda: look()["state"] == "removed")
             deadline = time.monotonic() + _BEGIN_S
             waiting.progress()
         elif failed:
@@ -264,9 +270,15 @@ def _ended(job: dict[str, Any], as_json: bool) -> None:
         raise typer.Exit(FAILED)
 
 
-def _watch(admin: str, number: int, as_json: bool, others: list[str]) -> dict[str, Any]:
-    """Wait until the job ends, and return it. Show a progress bar on a terminal, lines elsewhere, and nothing
-    with `as_json`. If a step takes long, show what it waits for."""
+def _watch(
+    admin: str,
+    number: int,
+    as_json: bool,
+    others: list[str],
+    enough: Callable[[], bool] = lambda: False,
+) -> dict[str, Any]:
+    """Wait until the job ends or has done `enough`, and return it. Show a progress bar on a terminal, lines
+    elsewhere, and nothing with `as_json`. If a step takes long, show what it waits for."""
     bar = sys.stderr.isatty() and not as_json
     shown = ""
     done = -1
@@ -285,7 +297,7 @@ def _watch(admin: str, number: int, as_json: bool, others: list[str]) -> dict[st
             elif not as_json and text.partition(";")[0] != shown:
                 shown = text.partition(";")[0]
                 print(text, file=sys.stderr, flush=True)
-            if job["state"] != "running":
+            if job["state"] != "running" or enough():
                 break
             time.sleep(_POLL_S)
     except KeyboardInterrupt:

@@ -115,6 +115,9 @@ def decide(state: ClusterState, seen: Observed) -> Decision:
         _decide_without_job(state, seen, out)
     else:
         _advance_job(state, seen, job, out)
+        if seen.quiet_us >= _QUIET_US:
+            # The remaining steps may wait for long, for instance for a node with a full disk.
+            _remove_empty(state, seen, out)
     _relieve_hot_leader(state, seen, out)
     return out
 

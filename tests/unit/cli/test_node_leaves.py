@@ -343,3 +343,29 @@ def test_the_newest_job_is_cancelled_before_the_asked_node_has_heard_of_it(
     assert quoit(served, "ring", "revert", "--no-wait") == 0
     assert quoit(served, "job", "cancel") == 0
     assert [job["state"] for job in ask(served.admins[1], "/v1/jobs")] == ["done", "cancelled"]
+
+
+def test_a_decommission_ends_with_the_removal_although_its_job_goes_on(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    job = {"id": 1, "kind": "decommission", "node": "n3", "steps": 2, "done": 1, "moved": 0,
+           "state": "running", "now": [], "limited_by": ["node 4's disk is full"]}  # fmt: skip
+    polls = [job] * 3
+
+    def answer(admin: str, path: str, **_: object) -> object:
+        if path == "/v1/nodes?all":
+            return [
+                {
+                    "record": {
+                        "id": 3,
+                        "name": "n3",
+                        "state": "decommissioning" if polls else "removed",
+                    }
+                }
+            ]
+        return [job] if path == "/v1/jobs" else polls.pop()
+
+    monkeypatch.setattr(job_module, "ask_cluster", answer)
+    monkeypatch.setattr(job_module.time, "sleep", lambda seconds: None)
+    job_module.follow_about("a:1", 3, False, [])
+    assert capsys.readouterr().out == "n3 is removed\n"

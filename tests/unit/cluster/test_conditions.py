@@ -4,7 +4,7 @@ import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import BeginSplit, SetNode, SetState
-from quoit.cluster.decide import decide, preview
+from quoit.cluster.decide import begin_plan, decide, preview
 from quoit.cluster.messages import Load
 from quoit.cluster.observed import fingerprint
 from tests.unit.cluster.test_decide import after, look, record, replace, seen_as
@@ -88,3 +88,25 @@ def test_a_hot_node_is_not_relieved_of_a_shard_that_has_no_leader():
     loads = {1: Load(900_000), 2: Load(), 3: Load()}
     seen = look(state, loads=loads, hot_us={1: 11_000_000}, may_cool=True, silent=frozenset({lost}))
     assert decide(state, seen_as(seen, lost, ops=50.0)).cooled == led
+
+
+def waiting_for_a_full_node():
+    """A job whose steps all wait for node 4, while node 5 leaves and has no replicas."""
+    state = after(record(nodes=5), SetState(5, "decommissioning"))
+    seen = look(state, loads={4: FULL})
+    return after(state, begin_plan(state, seen)), seen
+
+
+def test_an_empty_node_is_removed_although_the_job_waits_for_a_full_one():
+    state, seen = waiting_for_a_full_node()
+    change = decide(state, seen).change
+    assert change is not None
+    state = after(state, change)
+    assert state.node(5).state == "removed" and state.running() is not None
+    assert decide(state, seen).why[0] == "node 4's disk is full"
+
+
+@pytest.mark.parametrize("how", [{"quiet_us": 0}, {"empty": {5: False}}])
+def test_a_node_stays_while_the_job_moves_or_the_node_has_replicas(how):
+    state, seen = waiting_for_a_full_node()
+    assert decide(state, replace(seen, **how)).change is None
