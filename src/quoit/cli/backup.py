@@ -39,6 +39,7 @@ from quoit.backup.verify import Survey, survey
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli import shared
 from quoit.cli.any_node import AnyNode
+from quoit.cli.clients import for_commands
 from quoit.cli.cluster_client import size
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.progress import showing
@@ -111,7 +112,12 @@ def create(
         nonlocal is_first
         with closing(_connect(url, json)) as client:
             source = Source(client, wait, None if json else partial(print, file=sys.stderr))
-            source.record()  # A wrong address should not leave an empty directory behind.
+            try:
+                source.record()  # A wrong address should not leave an empty directory behind.
+            except TypeError as error:
+                # redis-py refuses an option only when it connects.
+                hint = "check the options of the address; those for TLS need rediss://"
+                fail(shared.USAGE, "USAGE", f"cannot connect: {error}", hint, as_json=json)
             # If the directory vanishes later, its disk is probably not mounted.
             archive = Archive(open_place(place, create=is_first), key)
             with showing("copying", quiet=json) as progress:
@@ -257,7 +263,9 @@ def _connect(url: str, as_json: bool) -> redis.Redis | AnyNode:
         fail(
             shared.NOT_FOUND, "NO_SUCH_STORE", f"there is no store in {store.name}", as_json=as_json
         )
-    return AnyNode(url) if store.kind == NODES else quoit.connect(url, socket_timeout=_ANSWER_S)
+    if store.kind == NODES:
+        return AnyNode(url)
+    return quoit.connect(for_commands(url), socket_timeout=_ANSWER_S)
 
 
 @contextmanager

@@ -22,7 +22,15 @@ from quoit.client.place import NODES, PORT, parse
 from quoit.client.pool import Pool
 from quoit.runtime.tls import NEEDS_TLS
 
-__all__ = ["as_typed", "call", "connect", "connect_carefully", "connect_url", "is_verified"]
+__all__ = [
+    "as_typed",
+    "call",
+    "connect",
+    "connect_carefully",
+    "connect_url",
+    "for_commands",
+    "is_verified",
+]
 
 ANSWER_S = 8.0
 """Longer than a node waits to learn the outcome of a write."""
@@ -78,16 +86,14 @@ def connect_url(url: str) -> redis.Redis:
 def connect_carefully(url: str) -> redis.Redis:
     """Like `connect_url`, for any store and for long work: as with `quoit.connect`, the client goes on if a
     node dies, and each write takes effect once."""
-    address, _, query = url.partition("?")
-    query = "&".join(one for one in query.split("&") if one.partition("=")[0] not in _OF_PROGRAMS)
-    url = f"{address}?{query}" if query else address
+    url = for_commands(url)
     place = parse(url)
     if place.kind != NODES:
         return Pool.client(url)
     host, port = next((one for one in place.hosts if _accepts(*one)), place.hosts[0])
     scheme, _, rest = url.partition(":")
     probed, verified = _with_tls(
-        f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}?{query}"
+        f"{scheme}://{f'[{host}]' if ':' in host else host}:{port}?{url.partition('?')[2]}"
     )
     scheme = probed.partition(":")[0]
     given = known.login if scheme == "rediss" else password_from_environment
@@ -96,6 +102,13 @@ def connect_carefully(url: str) -> redis.Redis:
     if password:
         options |= {"username": user_from_environment(), "password": as_typed(password)}
     return Pool.client(f"{scheme}:{rest}", **options)
+
+
+def for_commands(url: str) -> str:
+    """The URL without the options that suit only programs."""
+    address, _, query = url.partition("?")
+    query = "&".join(one for one in query.split("&") if one.partition("=")[0] not in _OF_PROGRAMS)
+    return f"{address}?{query}" if query else address
 
 
 def _of_one_host(url: str) -> str:

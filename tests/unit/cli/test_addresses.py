@@ -108,3 +108,16 @@ def test_a_command_that_only_reads_warns_if_a_directory_has_no_store(
     for name in ("data", "dtaa"):
         assert dispatch([*command.split(), f"file:{name}"]) == 0
         assert ("no store" in capsys.readouterr().err) == (name == "dtaa")
+
+
+def test_a_backup_of_a_directory_ignores_the_options_of_programs(tmp_path: Path) -> None:
+    url = f"file:{tmp_path / 'data'}?idle_s=1&decode_responses=true"
+    assert dispatch(["kv", "put", "k", "v", "--url", url]) == 0
+    assert dispatch(["backup", "create", str(tmp_path / "backups"), "--url", url]) == 0
+
+
+@pytest.mark.parametrize("option", ["x=1", "ssl_ca_certs=ca.pem"])
+def test_a_backup_refuses_an_unfit_option_as_wrong_usage(option: str, tmp_path: Path) -> None:
+    place = tmp_path / "backups"
+    assert dispatch(["backup", "create", str(place), "--url", f"redis://one:1?{option}"]) == 2
+    assert not place.exists()
