@@ -27,6 +27,7 @@ from quoit.cli.shared import (
 
 __all__ = [
     "DEFAULT",
+    "HOW_TO_REACH_LEADER",
     "Admin",
     "AsJson",
     "as_safe_as",
@@ -38,6 +39,10 @@ __all__ = [
 ]
 
 DEFAULT = "127.0.0.1:7400"
+HOW_TO_REACH_LEADER = (
+    "if the leader runs, its admin port may answer only its own machine: run the command there, or set "
+    "admin_host on all nodes"
+)
 Admin = Annotated[
     str,
     typer.Option(envvar="QUOIT_ADMIN", help="Admin address of any node. For TLS, add --ca FILE."),
@@ -70,22 +75,26 @@ def ask_cluster(
     began = time.monotonic()
     deadline = began + _PATIENCE_S
     silent = not as_json
+    unreached: dict[str, str] = {}
     while True:
         try:
             return by(at, path, body, 10.0)
         except AdminError as error:
             wait = error.status in (421, 503) and time.monotonic() < deadline
+            leader = str(error.more.get("admin", ""))
             if not wait:
-                code = _CODES.get(error.status, FAILED)
+                code, text = _CODES.get(error.status, FAILED), str(error)
                 hint = "quoit status" if code == UNAVAILABLE else ""
-                fail(code, error.code or "FAILED", str(error), hint, as_json=as_json)
+                if leader in unreached:
+                    text += f", but {leader} does not answer: {unreached[leader]}"
+                    hint = HOW_TO_REACH_LEADER
+                fail(code, error.code or "FAILED", text, hint, as_json=as_json)
             # A node that responds like this has changed nothing, so even a POST can be repeated.
             if silent and time.monotonic() - began > _SILENT_S:
                 silent = False
                 print(
                     f"still waiting for a leader, for at most {_PATIENCE_S:.0f} s", file=sys.stderr
                 )
-            leader = str(error.more.get("admin", ""))
             at = as_safe_as(first, leader) if leader else admin
             if error.status == 503 or at == admin:
                 time.sleep(_RETRY_S)
@@ -99,6 +108,7 @@ def ask_cluster(
             # A node names a leader that has died until the next one is elected.
             may_repeat = body is None or isinstance(error, ConnectionRefusedError)
             if at != admin and may_repeat and time.monotonic() < deadline:
+                unreached[at.removeprefix("https://")] = str(error)
                 at = admin
                 time.sleep(_RETRY_S)
                 continue
@@ -107,7 +117,7 @@ def ask_cluster(
                 continue
             fail(
                 CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(at)}: {error}",
-                HOW_TO_REACH, as_json=as_json,
+                HOW_TO_REACH if at == admin else HOW_TO_REACH_LEADER, as_json=as_json,
             )  # fmt: skip
 
 

@@ -1,5 +1,6 @@
 """`quoit node` lists the cluster's nodes, changes them, and removes them."""
 
+import sys
 from typing import Annotated, Any
 from urllib.parse import quote
 
@@ -8,7 +9,7 @@ import typer
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, count, entries, since
 from quoit.cli.columns import aligned
 from quoit.cli.job import Wait, follow_about
-from quoit.cli.shared import USAGE, fail, new_app, print_json, run_app
+from quoit.cli.shared import CONNECT, UNAVAILABLE, USAGE, fail, new_app, print_json, run_app
 
 __all__ = ["main"]
 
@@ -117,7 +118,13 @@ def decommission(
     earlier = max((job["id"] for job in ask_cluster(admin, "/v1/jobs", as_json=json)), default=0)
     record = _change(admin, node, "decommission", {}, json)
     if wait:
-        follow_about(admin, record["id"], json, others, earlier)
+        try:
+            follow_about(admin, record["id"], json, others, earlier)
+        except typer.Exit as end:
+            if end.exit_code in (CONNECT, UNAVAILABLE) and not json:
+                text = f"{record['name']} is still being decommissioned, or is removed by now"
+                print(f"{text}; see: quoit node ls --all", file=sys.stderr)
+            raise
     else:
         _done(record, "is being decommissioned; follow it with: quoit job ls", json)
 

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Any
 
 from quoit.cli.admin_client import AdminError, ask, fetch_status
+from quoit.cli.cluster_client import HOW_TO_REACH_LEADER
 from quoit.cli.every_node import with_scheme
 from quoit.cluster.membership import STEP_WORDS
 
@@ -59,6 +60,8 @@ def ask_leader(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any]:
         except OSError as error:
             unanswered |= not isinstance(error, ConnectionRefusedError)
             why = f"{at} does not answer: {error}"
+            if at != admin:
+                why += f"; {HOW_TO_REACH_LEADER}"
             at = admin
             time.sleep(_RETRY_S)
     raise Unreachable(why)
