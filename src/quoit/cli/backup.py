@@ -43,7 +43,7 @@ from quoit.cli.clients import for_commands
 from quoit.cli.cluster_client import size
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.progress import showing
-from quoit.cli.shared import fail, new_app, print_json, run_app
+from quoit.cli.shared import fail, new_app, print_json, run_app, warn_if_address
 from quoit.client.directory_server import log_to
 from quoit.client.place import DIRECTORY, NODES, parse
 from quoit.runtime.paths import expanded
@@ -195,6 +195,7 @@ def restore(
     json: AsJson = False,
 ) -> None:
     """Create a store with the data, the users and the settings of a backup."""
+    warn_if_address(directory, "a new directory", "`quoit copy` brings its keys into another store")
     moment = _moment(at, json) if at else None
     key = _key(key_file, key_command, json)
     has_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN

@@ -13,6 +13,7 @@ from quoit.cli.password import without_password
 __all__ = [
     "AUTH", "CONFLICT", "CONNECT", "FAILED", "HOW_TO_REACH", "NOT_FOUND", "OK", "UNAVAILABLE",
     "UNHEALTHY", "USAGE", "fail", "fetch_status", "finite", "new_app", "print_json", "run_app",
+    "warn_if_address",
 ]  # fmt: skip
 
 # docs/reference/cli.md publishes these numbers, so their meaning must not change.
@@ -105,6 +106,15 @@ def _print_error(code: int, kind: str, message: str, hint: str, as_json: bool) -
     print(f"quoit: {message}", file=sys.stderr)
     if hint:
         print(f"  {hint}", file=sys.stderr)
+
+
+def warn_if_address(name: str, what: str, instead: str) -> None:
+    """Warn if the `name` of something that a command creates looks like the address of a store."""
+    if name.startswith(("redis://", "rediss://", "file:")):
+        text = (
+            f"{without_password(name)} is taken as the name of {what}, not as an address; {instead}"
+        )
+        print(f"quoit: warning: {text}", file=sys.stderr)
 
 
 def print_json(kind: str, data: Any) -> None:

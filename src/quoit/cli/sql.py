@@ -18,7 +18,17 @@ from quoit.cli.clients import as_typed
 from quoit.cli.cluster_client import size
 from quoit.cli.progress import showing
 from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
-from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, USAGE, fail, new_app, print_json, run_app
+from quoit.cli.shared import (
+    CONFLICT,
+    FAILED,
+    NOT_FOUND,
+    USAGE,
+    fail,
+    new_app,
+    print_json,
+    run_app,
+    warn_if_address,
+)
 from quoit.cli.sqlite_file import MAGIC, Unsuitable, steady
 from quoit.client.sql.transfer import ANY_VERSION, PIECE_BYTES, download, upload
 from quoit.runtime.paths import expanded
@@ -31,6 +41,7 @@ app = new_app(
 
 Name = Annotated[str, typer.Argument(help="The key of the database.")]
 _REPLACE = "--replace overwrites it"
+_USE_URL = "--url names the store"
 
 
 @app.command()
@@ -49,6 +60,7 @@ def shell(
         if error.name != "apsw":
             raise
         fail(FAILED, "FAILED", "the shell needs the package apsw", 'pip install "quoit[sql]"')
+    warn_if_address(name, "a database", _USE_URL)
     server = Server(url, False, careful=True)
     server.call("SQL.PULL", name, 0)
     try:
@@ -82,6 +94,7 @@ def import_(
 ) -> None:
     """Store a SQLite file as a database. It appears at one moment, when all of it has arrived."""
     file = Path(expanded(str(file)))
+    warn_if_address(name, "a database", _USE_URL)
     server = Server(url, json, careful=True)
     exists = f"the key {name!r} exists already; nothing was changed"
     # This also refuses a key of another type before anything is sent.

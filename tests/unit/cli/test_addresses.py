@@ -121,3 +121,19 @@ def test_a_backup_refuses_an_unfit_option_as_wrong_usage(option: str, tmp_path: 
     place = tmp_path / "backups"
     assert dispatch(["backup", "create", str(place), "--url", f"redis://one:1?{option}"]) == 2
     assert not place.exists()
+
+
+def test_an_address_in_the_place_of_a_name_gets_a_warning(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    pytest.importorskip("apsw")
+    monkeypatch.chdir(tmp_path)
+    address, url = "redis://:secret@host", ["--url", "file:data?idle_s=1"]
+    for words in (
+        ["sql", address, "create table t(x)", *url],
+        ["sql", "import", address, "missing", *url],
+        ["backup", "restore", ".", address],
+    ):
+        dispatch(words)
+        warning = capsys.readouterr().err.splitlines()[0]
+        assert "warning: redis://host is taken as the name" in warning
