@@ -23,6 +23,14 @@ def test_a_search_in_a_long_string_drops_the_fraction_of_its_position() -> None:
     assert text_of("return ('ab'):rep(3000):find('a.-b', -2.5)") == "5999"
 
 
+def test_the_seed_of_a_script_does_not_reach_the_next() -> None:
+    shard, seeded, plain = Shard(), set(), set()
+    for _ in range(3):
+        seeded.add(shard.run("EVAL", "math.randomseed(5) return math.random(1e9)", 0))
+        plain.add(shard.run("EVAL", "return math.random(1e9)", 0))
+    assert (len(seeded), len(plain)) == (1, 3)
+
+
 def test_random_drops_the_fractions_of_its_arguments() -> None:
     assert text_of("math.randomseed(5) return math.random(10.5, 20.5)") == "15"
     assert text_of("math.randomseed(5) return math.random(-10.5, -2.5)") == "-6"

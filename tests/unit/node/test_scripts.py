@@ -324,3 +324,16 @@ def test_the_libraries_of_a_restore_share_the_time_of_one_command():
     scripts.now_us = cluster.clock.now_us
     assert client.ask("FCALL", "f0", "0").startswith(b"-ERR Function not found")
     assert client.ask("FCALL", "f9", "0") == b"$5\r\ntable\r\n"
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_scripts_of_the_same_millisecond_get_different_random_numbers(cluster, count):
+    """Scripts build identifiers from them."""
+    client = Client(cluster, 1)
+    draw = "return math.random(1e9) .. '-' .. math.random(1e9)"
+    replies = [
+        client.ask("EVAL", draw, str(count), *[f"k{number + more}" for more in range(count)])
+        for number in range(40)
+    ]
+    assert all(reply[:1] == b"$" for reply in replies)
+    assert len(set(replies)) == len(replies)

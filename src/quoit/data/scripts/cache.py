@@ -67,6 +67,7 @@ class ScriptCache:
     sources     digest -> source, the most recently used one last
     relied_on   is told of each script that a client has loaded or found, and `flushed` of SCRIPT FLUSH
     usage       (first slot of a shard, name of a contract) -> what this node has counted as its leader
+    randrange   draws the first state of math.random, which differs from node to node
     slow        the latest commands that took long
     size        about how much memory the sources take; Invariant: <= limits.SCRIPTS_BYTES_MAX
     """
@@ -81,6 +82,7 @@ class ScriptCache:
         "interpreter",
         "moment_us",
         "now_us",
+        "randrange",
         "relied_on",
         "run_us_max",
         "size",
@@ -97,7 +99,9 @@ class ScriptCache:
         now_us: Callable[[], int] = lambda: 0,
         run_us_max: int = 150_000,
         wall_ms: Callable[[], int] = lambda: 0,
+        randrange: Callable[[int, int], int] = lambda start, stop: start,
     ) -> None:
+        self.randrange = randrange
         self.slow = SlowLog(wall_ms)
         self.now_us = now_us
         self.run_us_max = run_us_max

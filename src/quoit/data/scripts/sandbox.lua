@@ -544,22 +544,25 @@ end
 
 -- The random numbers of Redis, which are those of lrand48. The state has 48 bits and is stored in two halves, because
 -- products of the whole state would exceed the 53 bits that a Lua number can represent exactly.
+--
+-- Scripts build identifiers from these numbers. So each one goes on where the last has ended, and none gets the numbers
+-- of another. Only a script that chooses a seed has a state of its own.
 
-local high, low = 0, 0
-local seeded = false
+local common -- the state {high, low} that scripts share, or nil before the first number
+local chosen -- the state of the running script if it has called math.randomseed, else nil
 
 local function seed(value)
   value = modf(value) % 2 ^ 32
-  high, low = floor(value / 2 ^ 8), value % 2 ^ 8 * 2 ^ 16 + 0x330E
-  seeded = true
+  chosen = {floor(value / 2 ^ 8), value % 2 ^ 8 * 2 ^ 16 + 0x330E}
 end
 
 local function random()
-  if not seeded then
-    seed(python.seed())
-  end
+  common = common or {python.seed(), python.seed()}
+  local state = chosen or common
+  local high, low = state[1], state[2]
   local product = low * 0xECE66D + (low * 0x5DE + high * 0xECE66D) % 2 ^ 24 * 2 ^ 24 + 0xB
   high, low = floor(product / 2 ^ 24) % 2 ^ 24, product % 2 ^ 24
+  state[1], state[2] = high, low
   return (high * 2 ^ 7 + floor(low / 2 ^ 17)) % 0x7fffffff / 0x7fffffff
 end
 
@@ -1077,7 +1080,7 @@ local function globals(own)
 end
 
 local function start(chunk, client_proto)
-  stopped, seeded, loading, proto, resp, origin = false, false, nil, client_proto, 2, chunk
+  stopped, chosen, loading, proto, resp, origin = false, nil, nil, client_proto, 2, chunk
   reset_json()
   traps[1] = traps[1] or newproxy(trap_model)
   seen_kb = collectgarbage('count')
