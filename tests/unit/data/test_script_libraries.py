@@ -79,3 +79,15 @@ def test_struct_turns_a_number_into_the_same_string_as_lua(number: str) -> None:
 def test_bit_and_struct_read_hexadecimal_strings() -> None:
     source = "return bit.band('0xff', 15) + struct.pack('B', ' 0X10'):byte()"
     assert Shard().run("EVAL", source, 0) == b":31\r\n"
+
+
+@pytest.mark.parametrize("length", [10, 1000])
+@pytest.mark.parametrize("search", ["find", "match"])
+def test_a_search_that_finds_nothing_returns_nil(search: str, length: int) -> None:
+    """No value at all would be an error as the last argument of `tonumber` or `type`."""
+    assert text_of(f"""return type(('x'):rep({length}):{search}('"id":(%d+),'))""") == "nil"
+
+
+@pytest.mark.parametrize("length", [10, 3000])
+def test_gsub_drops_the_fraction_of_its_limit(length: int) -> None:
+    assert text_of(f"return select(2, ('ab'):rep({length}):gsub('a.-b', '', 1.5))") == "1"

@@ -309,6 +309,7 @@ function safe.find(subject, pattern, from, plain)
   if start then
     return start, stop - 1, captures(capture, 1, count)
   end
+  return nil
 end
 
 function safe.match(subject, pattern, from)
@@ -320,6 +321,7 @@ function safe.match(subject, pattern, from)
   if start then
     return captures(capture, 1, math.max(count, 1))
   end
+  return nil
 end
 
 -- After the last match, each further call of Lua's own iterator searches the rest of the subject again. So scripts
@@ -377,7 +379,7 @@ function safe.gsub(subject, pattern, replacement, most)
   local anchored = byte(pattern) == 94
   local items = compile(pattern, anchored and 2 or 1)
   local out, from, count = {}, 1, 0
-  while count < (tonumber(most) or math.huge) do
+  while count + 1 <= (tonumber(most) or math.huge) do
     local start, stop, capture, level = search(subject, items, from, anchored)
     if not start then
       break
