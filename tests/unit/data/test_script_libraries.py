@@ -3,6 +3,8 @@
 import pytest
 from tests.unit.data.conftest import Shard
 
+from quoit.data.scripts import interpreter
+
 
 def text_of(source: str) -> str:
     """The first value that a script returns, as a string."""
@@ -91,3 +93,33 @@ def test_a_search_that_finds_nothing_returns_nil(search: str, length: int) -> No
 @pytest.mark.parametrize("length", [10, 3000])
 def test_gsub_drops_the_fraction_of_its_limit(length: int) -> None:
     assert text_of(f"return select(2, ('ab'):rep({length}):gsub('a.-b', '', 1.5))") == "1"
+
+
+def test_splitting_a_long_string_does_not_copy_it_for_each_part(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    copied, locate = [], interpreter.locate
+
+    def counted(text: bytes, part: bytes, position: float) -> int:
+        copied.append(len(text))
+        return locate(text, part, position)
+
+    monkeypatch.setattr(interpreter, "locate", counted)
+    source = """
+        local text, count, at = (('x'):rep(990) .. '--boundary--'):rep(1000), 0, 1
+        while true do
+          local _, last = text:find('--boundary--', at, true)
+          if not last then return count end
+          count, at = count + 1, last + 1
+        end"""
+    assert text_of(source) == "1000"
+    assert sum(copied) < 20_000_000
+
+
+@pytest.mark.parametrize("before", [0, 9_988, 9_989, 10_000, 50_000])
+@pytest.mark.parametrize("start", [1, 7])
+def test_a_plain_search_in_a_long_string_finds_near_and_far_text(before: int, start: int) -> None:
+    first = start + before
+    subject = f"(('x'):rep({first - 1}) .. '--boundary--' .. ('x'):rep(1e6))"
+    found = text_of(f"return table.concat({{{subject}:find('--boundary--', {start}, true)}}, ' ')")
+    assert found == f"{first} {first + 11}"

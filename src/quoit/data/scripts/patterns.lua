@@ -262,11 +262,23 @@ local function search(subject, items, from, anchored)
   until anchored or from > #subject + 1
 end
 
-local function first_match(subject, pattern, from)
+-- The position at which a search begins if a script gives it `from`.
+local function position(subject, from)
   from = math.modf(tonumber(from) or 1)
-  from = from < 0 and math.max(#subject + from + 1, 1) or math.min(math.max(from, 1), #subject + 1)
+  return from < 0 and math.max(#subject + from + 1, 1) or math.min(math.max(from, 1), #subject + 1)
+end
+
+local function first_match(subject, pattern, from)
   local anchored = byte(pattern) == 94
-  return search(subject, compile(pattern, anchored and 2 or 1), from, anchored)
+  return search(subject, compile(pattern, anchored and 2 or 1), position(subject, from), anchored)
+end
+
+-- The position of plain text in a long subject, or 0. `locate` gets a copy of what it searches, and a script that splits
+-- the subject searches once for each part. So try the next bytes first.
+local function locate_near(subject, text, from)
+  local first = position(subject, from)
+  local start = locate(sub(subject, first, first + MANY - 1), text, 1)
+  return start > 0 and first + start - 1 or locate(subject, text, tonumber(from) or 1)
 end
 
 -- Lua's own functions take a number wherever they take a string.
@@ -295,7 +307,7 @@ function safe.find(subject, pattern, from, plain)
       check()
     end
     if type(subject) == 'string' and #subject * #pattern > STEPS then
-      local start = locate(subject, pattern, tonumber(from) or 1)
+      local start = locate_near(subject, pattern, from)
       if start == 0 then
         return nil
       end
