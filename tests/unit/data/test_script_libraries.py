@@ -123,3 +123,7 @@ def test_a_plain_search_in_a_long_string_finds_near_and_far_text(before: int, st
     subject = f"(('x'):rep({first - 1}) .. '--boundary--' .. ('x'):rep(1e6))"
     found = text_of(f"return table.concat({{{subject}:find('--boundary--', {start}, true)}}, ' ')")
     assert found == f"{first} {first + 11}"
+
+
+def test_loadstring_returns_only_the_function() -> None:
+    assert text_of("local t = {} table.insert(t, loadstring('return 5')) return t[1]()") == "5"

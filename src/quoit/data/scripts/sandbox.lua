@@ -218,7 +218,10 @@ function base.loadstring(source, name)
   end
   local trap = traps[1]
   local chunk, problem = compile(given(python.rewritten(source)), name or source)
-  return chunk and setfenv(chunk, env), problem
+  if chunk then
+    return setfenv(chunk, env)
+  end
+  return nil, problem
 end
 
 -- Lua 5.1 is not safe if other code runs during compilation, so read the whole source first.
