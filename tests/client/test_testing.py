@@ -417,3 +417,9 @@ def test_a_simulated_cluster_ignores_the_options_for_tls(
 
     assert quoit_cluster.client(**options).incr("n") == 1
     asyncio.run(main())
+
+
+def test_a_fault_cannot_be_planned_for_the_past(quoit_cluster: SimulatedCluster) -> None:
+    with pytest.raises(ValueError, match="0 or more"):
+        quoit_cluster.after(-1, quoit_cluster.kill, 1)
+    assert not quoit_cluster._planned, "a long run would simulate every second"

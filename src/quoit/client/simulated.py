@@ -5,6 +5,7 @@ virtual: it passes only while a client waits for a reply, and in `run`. The same
 always give the same run.
 """
 
+import math
 import threading
 import time
 from collections import deque
@@ -143,6 +144,8 @@ class SimulatedCluster:
 
     def after(self, seconds: float, call: Callable[..., None], *args: object) -> None:
         """Cause a fault later, even during a command: `cluster.after(0.001, cluster.kill, 1)`."""
+        if not 0 <= seconds < math.inf:
+            raise ValueError(f"after() needs a number of seconds, 0 or more, not {seconds!r}")
 
         def due() -> None:
             self._planned -= 1
