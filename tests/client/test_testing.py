@@ -423,3 +423,32 @@ def test_a_fault_cannot_be_planned_for_the_past(quoit_cluster: SimulatedCluster)
     with pytest.raises(ValueError, match="0 or more"):
         quoit_cluster.after(-1, quoit_cluster.kill, 1)
     assert not quoit_cluster._planned, "a long run would simulate every second"
+
+
+def test_data_grow_old_during_a_long_run(quoit_cluster: SimulatedCluster) -> None:
+    leader = quoit_cluster.leader("a")
+    follower = leader % 3 + 1
+    db, near = quoit_cluster.client(leader), quoit_cluster.client(follower, max_age=60)
+    db.set("a", "old")
+    assert near.get("a") == b"old"
+    quoit_cluster.run(1)
+    quoit_cluster.partition(follower)
+    db.set("a", "new")
+    quoit_cluster.run(3600)
+    assert quoit_cluster.leader("a") == leader
+    with pytest.raises(redis.ConnectionError):
+        near.get("a")
+
+
+def test_a_blocking_command_ends_during_a_long_run(quoit_cluster: SimulatedCluster) -> None:
+    async def run() -> None:
+        async with quoit_cluster.async_client() as db:
+            short, endless = (asyncio.ensure_future(db.blpop(["q"], wait)) for wait in (60, 0))
+            for _ in range(10):
+                await db.incr("n")
+            quoit_cluster.run(3600)
+            await db.rpush("q", "a", "b")
+            assert await short is None
+            assert tuple(await endless or ()) == (b"q", b"a")
+
+    asyncio.run(run())

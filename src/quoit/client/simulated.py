@@ -37,7 +37,7 @@ _NOTICED_S = 0.001
 _DELIVERY_S = 0.01
 """After this time, the messages that a command has caused have arrived."""
 _WHOLE_S = 10.0
-"""A longer `run` simulates only this much time, and then moves the clocks forward."""
+"""A longer `run` simulates only this much time, and moves the clocks forward by the rest."""
 
 _SLICE_US = 100_000
 """`run` lets the program's signal handlers run whenever this much time has passed."""
@@ -126,16 +126,12 @@ class SimulatedCluster:
     def run(self, seconds: float) -> None:
         """Let time pass: keys expire, nodes notice failures and elect leaders."""
         with self._lock:
-            skipped_ms = 0 if self._planned else max(0, round((seconds - _WHOLE_S) * 1000))
-            if skipped_ms:
-                # By then the nodes have reacted to everything, so only the wall clocks need to move.
-                for machine in self._world.machines.values():
-                    machine.clock.jump_wall(skipped_ms)
-                self._skipped_s += skipped_ms / 1000
-            end_us = self.end_us(seconds - skipped_ms / 1000)
-            self._advance(min(end_us, self._world.now_us + _SLICE_US))
-            while self._world.now_us < end_us:
-                self._advance(min(end_us, self._world.now_us + _SLICE_US))
+            if seconds > _WHOLE_S and not self._planned:
+                # The nodes react to the latest faults before the skip, and to the new time after it.
+                self._simulate(_WHOLE_S / 2)
+                uninterrupted(self._skip, round((seconds - _WHOLE_S) * 1000))
+                seconds = _WHOLE_S / 2
+            self._simulate(seconds)
 
     def slow_down(self) -> None:
         """From now on, let other threads wait in real time. A worker that outlives its test would otherwise
@@ -305,6 +301,26 @@ class SimulatedCluster:
                 "after() can cause faults such as kill, but must not call anything that waits, such as a "
                 "client or run()"
             )
+
+    def _simulate(self, seconds: float) -> None:
+        end_us = self.end_us(seconds)
+        self._advance(min(end_us, self._world.now_us + _SLICE_US))
+        while self._world.now_us < end_us:
+            self._advance(min(end_us, self._world.now_us + _SLICE_US))
+
+    def _skip(self, skipped_ms: int) -> None:
+        """Move both clocks of each node forward. The nodes take that for a pause, so they do not blame each
+        other for the silence."""
+        machines = self._world.machines.values()
+        awake = [machine for machine in machines if not machine.paused]
+        for machine in awake:
+            machine.pause()
+        for machine in machines:
+            machine.clock.reboot(machine.clock.now_us() + skipped_ms * 1000)
+            machine.clock.jump_wall(skipped_ms)
+        self._skipped_s += skipped_ms / 1000
+        for machine in awake:
+            machine.resume()
 
     def _advance(self, until_us: int) -> None:
         with self._lock:
