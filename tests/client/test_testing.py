@@ -452,3 +452,41 @@ def test_a_blocking_command_ends_during_a_long_run(quoit_cluster: SimulatedClust
             assert tuple(await endless or ()) == (b"q", b"a")
 
     asyncio.run(run())
+
+
+def test_a_time_limit_does_not_interrupt_a_node_that_takes_a_command(
+    quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class TimeUp(Exception):
+        pass
+
+    def ring(*_: object) -> None:
+        raise TimeUp
+
+    db = quoit_cluster.client(1)
+    db.ping()
+    commands = quoit_cluster.served[1].commands
+
+    def late(*args: Any, **options: Any) -> Any:
+        monkeypatch.undo()
+        signal.raise_signal(signal.SIGALRM)
+        return commands.submit(*args, **options)
+
+    before = signal.signal(signal.SIGALRM, ring)
+    try:
+        monkeypatch.setattr(commands, "submit", late)
+        with pytest.raises(TimeUp):
+            db.incr("n")
+    finally:
+        signal.signal(signal.SIGALRM, before)
+    assert db.incr("n") in (1, 2)
+
+
+def test_a_node_knows_of_a_closed_connection_before_the_next_command(
+    quoit_cluster: SimulatedCluster,
+) -> None:
+    db, subscriber = quoit_cluster.client(1), quoit_cluster.client(1).pubsub()
+    subscriber.subscribe("news")
+    assert db.publish("news", "a") == 1
+    subscriber.close()
+    assert db.publish("news", "b") == 0

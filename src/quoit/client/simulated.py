@@ -53,7 +53,7 @@ class SimulatedCluster:
     _planned    the number of faults that `after` has scheduled
     _gone       connections whose clients are gone, but whose nodes do not know it yet
     _skipped_s  virtual time for which only the clocks moved
-    _advancing  whether a call is simulating time now, so that another one cannot
+    _advancing  whether a call is running the nodes now, so that another one cannot
     _tester     the thread that ran the test, once the test is over
     """
 
@@ -129,7 +129,7 @@ class SimulatedCluster:
             if seconds > _WHOLE_S and not self._planned:
                 # The nodes react to the latest faults before the skip, and to the new time after it.
                 self._simulate(_WHOLE_S / 2)
-                uninterrupted(self._skip, round((seconds - _WHOLE_S) * 1000))
+                self._work(self._skip, round((seconds - _WHOLE_S) * 1000))
                 seconds = _WHOLE_S / 2
             self._simulate(seconds)
 
@@ -171,12 +171,11 @@ class SimulatedCluster:
     def send(self, node: int, connection: "Connection", data: bytes) -> None:
         """Deliver commands to the node."""
         with self._lock:
-            self._refuse_nested()
-            self._world.machines[node].post(connection.data_received, data)
+            self._work(self._world.machines[node].post, connection.data_received, data)
             self.quiet_us = self.end_us(_DELIVERY_S)
 
     def hang_up(self, node: int, connection: "Connection") -> None:
-        """Close a connection whose client is gone, as soon as time passes."""
+        """Close a connection whose client is gone, before the next command or when time passes."""
         # The garbage collector may call this in the middle of a node's turn.
         self._gone.append((node, connection))
 
@@ -202,7 +201,7 @@ class SimulatedCluster:
         if machine.node is not None:
             raise RuntimeError(f"node {node} is running; call kill({node}) first")
         with self._lock:
-            self._world.start(node)
+            uninterrupted(self._world.start, node)
 
     def pause(self, node: int) -> None:
         """Freeze the node's process, as SIGSTOP does. It answers neither clients nor other nodes."""
@@ -221,7 +220,7 @@ class SimulatedCluster:
         with self._lock:
             if machine.clock.now_us() - machine.paused_us > FROZEN_US:
                 self.served[node].gateway.drop_old(frozen=True)
-            machine.resume()
+            uninterrupted(machine.resume)
 
     def partition(self, *sides: int | Iterable[int]) -> None:
         """Cut the network between nodes on different sides: `partition(1)` isolates node 1, and
@@ -322,19 +321,27 @@ class SimulatedCluster:
         for machine in awake:
             machine.resume()
 
-    def _advance(self, until_us: int) -> None:
-        with self._lock:
-            self._refuse_nested()
-            passing_us = until_us - self._world.now_us
+    def _work(self, call: Callable[..., object], *args: object) -> None:
+        """Close the connections whose clients are gone, and then let `call` run the nodes."""
+
+        def work() -> None:
             try:
                 self._advancing = True
                 while self._gone:
                     node, connection = self._gone.popleft()
                     self.served[node].hang_up(connection)
-                # An exception of a signal handler would leave a node in the middle of a change.
-                uninterrupted(self._world.run_until, until_us)
+                call(*args)
             finally:
                 self._advancing = False
+
+        self._refuse_nested()
+        # An exception of a signal handler would leave a node in the middle of a change.
+        uninterrupted(work)
+
+    def _advance(self, until_us: int) -> None:
+        with self._lock:
+            passing_us = until_us - self._world.now_us
+            self._work(self._world.run_until, until_us)
         if self._tester is not None and self._tester is not threading.current_thread():
             _sleep(max(0, passing_us) / 1e6)
         failure = self._world.failure
