@@ -490,3 +490,29 @@ def test_a_node_knows_of_a_closed_connection_before_the_next_command(
     assert db.publish("news", "a") == 1
     subscriber.close()
     assert db.publish("news", "b") == 0
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_loop_that_waits_for_a_subscriber_ends(
+    quoit_cluster: SimulatedCluster, kind: str
+) -> None:
+    """The node answers by itself, so the client never waits."""
+    with asyncio.Runner() as runner:
+        db: Any = quoit_cluster.client(1)
+        if kind == "async":
+            db = Plain(quoit_cluster.async_client(1), runner.run)
+        with quoit_cluster.client(2).pubsub() as subscriber:
+            subscriber.subscribe("news")
+            assert any(db.pubsub_numsub("news")[0][1] for _ in range(3000))
+        if kind == "async":
+            db.aclose()
+
+
+def test_a_loop_that_waits_for_a_cached_value_to_change_ends(
+    quoit_cluster: SimulatedCluster,
+) -> None:
+    config = pytest.importorskip("redis.cache").CacheConfig()
+    db = quoit_cluster.client(protocol=3, cache_config=config)
+    db.set("a", 1, px=100)
+    assert db.get("a") == b"1"
+    assert any(db.get("a") is None for _ in range(10_000))

@@ -34,10 +34,16 @@ _FOREVER_S = 1000.0
 """The time-out of clients that have none, so that no test hangs for ever."""
 _SLICE_S = 0.01
 """A task that waits lets the other tasks run whenever this much virtual time has passed."""
+_AT_ONCE_S = 50e-6
+"""The time for a command that the node or the cache answers at once. Otherwise a loop of such commands would
+wait for ever for news from another node."""
 
 
 class _Channel:
-    """A connection to a node, which takes the place of a socket."""
+    """A connection to a node, which takes the place of a socket.
+
+    sent_us  the virtual time of the latest command
+    """
 
     def __init__(self, cluster: "SimulatedCluster", host: str) -> None:
         self.cluster = cluster
@@ -45,6 +51,7 @@ class _Channel:
         self.pipe = Pipe()
         self.connection = cluster.connect(self.node, self.pipe)
         self.timeout: float | None = None
+        self.sent_us = -1
 
     def wait(self, seconds: float | None) -> bytes:
         """The next bytes from the node, or b"" if it closed the connection. Raises TimeoutError."""
@@ -57,6 +64,11 @@ class _Channel:
         return self.cluster.end_us(
             _FOREVER_S if seconds is None or seconds == math.inf else seconds
         )
+
+    def take_time(self) -> None:
+        """Let some time pass if the node has answered the latest command at once."""
+        if self.pipe.replies and self.sent_us == self.end_us(0):
+            self.cluster.run(_AT_ONCE_S)
 
     def poll(self) -> bool:
         """Let the messages arrive that are on their way. Returns whether there is news."""
@@ -83,6 +95,7 @@ class _Channel:
         if self.pipe.closed:
             raise BrokenPipeError(f"node {self.node} closed the connection")
         self.cluster.send(self.node, self.connection, data)
+        self.sent_us = self.end_us(0)
 
     def recv_into(self, buffer: bytearray) -> int:
         data = self.wait(self.timeout)
@@ -135,6 +148,7 @@ class _Simulated(Connection):
     node."""
 
     cluster: "SimulatedCluster"
+    _logs_in: bool
     _sock: Any
 
     def _connect(self) -> _Channel:
@@ -156,6 +170,9 @@ class _Simulated(Connection):
         return channel.arrives(channel.end_us(timeout))
 
     def read_response(self, *args: Any, **options: Any) -> Any:
+        # A login takes no time, so that a fault from `after` hits the command.
+        if not self._logs_in and (channel := self._sock) is not None:
+            channel.take_time()
         with _losing(self):
             return super().read_response(*args, **options)
 
@@ -166,6 +183,9 @@ class SimulatedConnection(NodeConnection, _Simulated):
     def __init__(self, cluster: "SimulatedCluster", **options: Any) -> None:
         self.cluster = cluster
         super().__init__(**options)
+
+    def pass_time(self) -> None:
+        self.cluster.run(_AT_ONCE_S)
 
 
 class _Stream(asyncio.StreamReader):
@@ -181,6 +201,8 @@ class _Stream(asyncio.StreamReader):
         channel = self.channel
         # Let other tasks send their commands before virtual time passes.
         await asyncio.sleep(0)
+        if not self.connection._logs_in:
+            channel.take_time()
         if self.connection.read_s == 0:
             channel.poll()
         end_us = channel.end_us(self.connection.read_s)
@@ -223,6 +245,7 @@ class _AsyncSimulated(AsyncConnection):
 
     cluster: "SimulatedCluster"
     read_s: float | None = None
+    _logs_in: bool
 
     async def _connect(self) -> None:
         stream: Any = _Stream(self)
