@@ -120,7 +120,58 @@ assert db.keys() == [b"{shop}mails"]
 """
 
 
+def _run(program: str) -> None:
+    """Django can be configured only once in a process."""
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+    subprocess.run([sys.executable, "-c", program], env=environment, check=True)
+
+
 @pytest.mark.long
 def test_django_migrates_a_test_database_and_commits_tasks() -> None:
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
-    subprocess.run([sys.executable, "-c", _DJANGO], env=environment, check=True)
+    _run(_DJANGO)
+
+
+_DJANGO_DEBUG = """
+import contextlib, datetime, quoit, redis
+from django.conf import settings
+settings.configure(
+    DEBUG=True, DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": "memory:/shop"}}
+)
+from django.db import connection, transaction
+
+cursor = connection.cursor()
+cursor.execute("create table t(x)")
+remote = connection.connection._session.shared.remote
+
+def fail(*arguments):
+    raise error
+
+def commit_before_an_outage(*arguments):
+    del remote.commit
+    version, remote.pull = remote.commit(*arguments), fail
+    if is_lost:
+        raise quoit.OutcomeUnknown("maybe applied")
+    return version
+
+error = redis.ConnectionError()
+for is_lost in False, True:
+    remote.commit = commit_before_an_outage
+    with contextlib.suppress(quoit.OutcomeUnknown):
+        cursor.execute("insert into t values (%s)", [is_lost])
+        assert not is_lost
+    del remote.pull
+assert cursor.execute("select x from t").fetchall() == [(0,), (1,)]
+
+error = KeyboardInterrupt()
+connection.connection.create_function("fail", 1, fail)
+with contextlib.suppress(KeyboardInterrupt), transaction.atomic():
+    cursor.execute("select fail(%s)", [1])
+
+cursor.execute("select %s, %s, %s, %s", ["it's", None, b"a", datetime.date(2000, 1, 2)])
+assert connection.queries[-1]["sql"] == "select 'it''s', NULL, X'61', '2000-01-02'"
+"""
+
+
+@pytest.mark.long
+def test_the_query_log_of_django_does_not_change_the_outcome_of_a_statement() -> None:
+    _run(_DJANGO_DEBUG)

@@ -5,11 +5,13 @@ IMMEDIATE by default, so that an atomic block which reads and then writes waits 
 """
 
 import itertools
+import sqlite3
 from collections.abc import Iterable, Mapping
+from contextlib import closing
 from typing import Any, Self
 
 from django.db import Error
-from django.db.backends.sqlite3 import base, client
+from django.db.backends.sqlite3 import base, client, operations
 from django.db.backends.sqlite3._functions import register
 from django.utils.asyncio import async_unsafe
 
@@ -55,6 +57,16 @@ class _Client(client.DatabaseClient):  # type: ignore[misc]
         return [cls.executable_name, "sql", "shell", name, *parameters], {"QUOIT_URL": url}
 
 
+class _Operations(operations.DatabaseOperations):  # type: ignore[misc]
+    """`connection.ops`."""
+
+    def _quote_params_for_last_executed_query(self, params: Iterable[Any]) -> tuple[str, ...]:
+        # Django would run this on the real connection after each statement. An error of it would replace
+        # the statement's outcome, and say that nothing was applied.
+        with closing(sqlite3.connect(":memory:")) as local:
+            return tuple(local.execute("SELECT QUOTE(?)", (one,)).fetchone()[0] for one in params)
+
+
 class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     """`django.db.connection`."""
 
@@ -62,6 +74,7 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     Database = dbapi
     client_class = _Client
     creation_class = DatabaseCreation
+    ops_class = _Operations
     transaction_mode: str | None
 
     @property
