@@ -6,6 +6,7 @@ import subprocess
 import sys
 import tomllib
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import redis
@@ -14,6 +15,7 @@ from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from sqlalchemy import Column, Integer, create_engine, exc, make_url, text
 
+from quoit.client.sql.django.creation import DatabaseCreation
 from quoit.client.sql.sqlalchemy import Dialect
 from quoit.sql import Connection
 from tests.sql.conftest import Connect, column, lose_lock
@@ -175,3 +177,9 @@ assert connection.queries[-1]["sql"] == "select 'it''s', NULL, X'61', '2000-01-0
 @pytest.mark.long
 def test_the_query_log_of_django_does_not_change_the_outcome_of_a_statement() -> None:
     _run(_DJANGO_DEBUG)
+
+
+def test_the_test_runner_of_django_prints_no_password() -> None:
+    shown = DatabaseCreation(SimpleNamespace(alias="default"))._get_database_display_str
+    for setting in ("redis://ada:secret@a,b/{shop}test", "redis://a/{shop}test?password=secret"):
+        assert shown(2, setting) == "'default' ('{shop}test')"

@@ -29,6 +29,10 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
         own = f"test_{name}" if has_tag else f"{{{name}}}test"
         return renamed(settings["NAME"], chosen or own)
 
+    def _get_database_display_str(self, verbosity: int, database_name: str) -> str:
+        # The address of the store may contain a password.
+        return str(super()._get_database_display_str(verbosity, split(database_name)[1]))
+
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
         setting = self._get_test_db_name()
         store, name = split(setting)
