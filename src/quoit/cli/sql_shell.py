@@ -52,6 +52,17 @@ class SqlShell(Shell):
             with suppress(BrokenPipeError):  # It is no failure if the reader is done.
                 self.command_output(["stdout"])
 
+    def get_complete_line(self) -> str | None:
+        """The next statement or command, or None at the end."""
+        try:
+            line: str | None = super().get_complete_line()  # type: ignore[no-untyped-call]
+        except OSError:
+            # apsw flushes the output before it reads. With a full disk or a closed pipe, it would report
+            # the same error for ever.
+            self.bail = True
+            raise
+        return line
+
     def get_line(self, prompt: str = "") -> str | None:
         """The next line, or None at the end. As in `sqlite3`, a script may begin with a byte order mark, and
         its last statement needs no semicolon."""

@@ -326,3 +326,22 @@ def test_the_shell_does_not_fail_because_its_reader_has_gone(sql, monkeypatch):
         patch.setattr("sys.stdout", pipe)
         code = sql("shop", "select 5")
     assert code == 0
+
+
+@pytest.mark.skipif(not os.path.exists("/dev/full"), reason="needs a full disk")
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_the_shell_ends_if_it_cannot_get_to_the_next_line(sql, capsys, monkeypatch):
+    pytest.importorskip("apsw")
+    from quoit.cli.sql_shell import SqlShell
+
+    errors, handle = [], SqlShell.handle_exception
+
+    def counted(shell):
+        errors.append(1)
+        assert len(errors) < 10
+        handle(shell)
+
+    monkeypatch.setattr(SqlShell, "handle_exception", counted)
+    monkeypatch.setattr("sys.stdin", io.StringIO(".bail off\n.output /dev/full\nselect 5;\n"))
+    assert sql("shop") == 1
+    assert capsys.readouterr().err.count("No space left") == 1
