@@ -69,9 +69,10 @@ class SqlShell(Shell):
         line: str | None = super().get_line(prompt)  # type: ignore[no-untyped-call]
         if self.interactive:
             return line
-        if line is not None and prompt == self.moreprompt != self.prompt:
-            return self._up_to_an_end(line)
         if line is not None:
+            self._ends = False
+            if prompt == self.moreprompt != self.prompt:
+                return self._up_to_an_end(line)
             return line.removeprefix("\ufeff") if self.input_line_number == 1 else line
         # If a semicolon does not complete the statement, the next call ends it with an error.
         self._ends = prompt == self.moreprompt and not self._ends

@@ -345,3 +345,15 @@ def test_the_shell_ends_if_it_cannot_get_to_the_next_line(sql, capsys, monkeypat
     monkeypatch.setattr("sys.stdin", io.StringIO(".bail off\n.output /dev/full\nselect 5;\n"))
     assert sql("shop") == 1
     assert capsys.readouterr().err.count("No space left") == 1
+
+
+def test_a_script_needs_no_last_semicolon_after_one_that_has_failed(
+    sql, capsys, monkeypatch, tmp_path
+):
+    pytest.importorskip("apsw")
+    (tmp_path / "bad").write_text("select nothing_")
+    (tmp_path / "good").write_text("select 5")
+    script = f".bail off\n.read {tmp_path}/bad\n.read {tmp_path}/good\n"
+    monkeypatch.setattr("sys.stdin", io.StringIO(script))
+    sql("shop")
+    assert capsys.readouterr().out == "5\n"
