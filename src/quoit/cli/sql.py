@@ -62,6 +62,7 @@ def shell(
         fail(FAILED, "FAILED", "the shell needs the package apsw", 'pip install "quoit[sql]"')
     warn_if_address(name, "a database", _USE_URL)
     server = Server(url, False, careful=True)
+    server.warn_if_new()
     server.call("SQL.PULL", name, 0)
     try:
         connection = connect(server.client, name, isolation_level=None)
@@ -96,6 +97,7 @@ def import_(
     file = Path(expanded(str(file)))
     warn_if_address(name, "a database", _USE_URL)
     server = Server(url, json, careful=True)
+    server.warn_if_new()
     exists = f"the key {name!r} exists already; nothing was changed"
     # This also refuses a key of another type before anything is sent.
     if server.call("SQL.PULL", name, 0)[0] and not replace:
@@ -134,6 +136,7 @@ def export(
     except OSError as error:
         _cannot_write(file, error, json)
     server = Server(url, json, careful=True)
+    server.warn_if_new()
     missing = f"there is no database {name!r}"
     length = server.call("STRLEN", name)
     if length and server.call("GETRANGE", name, 0, len(MAGIC) - 1) != MAGIC:

@@ -6,6 +6,7 @@ import os
 import random
 import shutil
 import sqlite3
+import sys
 from contextlib import closing, suppress
 
 import pytest
@@ -357,3 +358,12 @@ def test_a_script_needs_no_last_semicolon_after_one_that_has_failed(
     monkeypatch.setattr("sys.stdin", io.StringIO(script))
     sql("shop")
     assert capsys.readouterr().out == "5\n"
+
+
+@pytest.mark.parametrize("command", ["shell", "import", "export"])
+def test_a_directory_without_a_store_gets_a_warning(command, capsys, monkeypatch, tmp_path):
+    pytest.importorskip("apsw")
+    monkeypatch.setattr("quoit.cli.server.Server.call", lambda *_: sys.exit(1))
+    with pytest.raises(SystemExit):
+        dispatch(["sql", command, "shop", f"{tmp_path}/db", "--url", f"file:{tmp_path}/tpyo"])
+    assert "there is no store in" in capsys.readouterr().err
