@@ -108,6 +108,25 @@ def test_a_node_that_was_busy_does_not_take_itself_for_cut_off(cluster, ticks_fi
     assert client.replies[ticket] == ONE
 
 
+def test_a_short_election_time_out_does_not_make_a_quiet_peer_count_as_lost():
+    """Two followers hear each other only when their failure detectors ask."""
+    cluster = Cluster(election_timeout_us=100_000, heartbeat_us=20_000)
+    client = Client(cluster, cluster.follower())
+    cluster.members[client.number].old_reads.accept(client.session, 1000)
+    other = cluster.followers()[1]
+    cluster.pass_s(1)
+    for _ in range(100):
+        if cluster.clock.us - client.node.links.heard_us[other] > 150_000:
+            break
+        cluster.pass_ms(10)
+    else:
+        raise AssertionError("the other follower is never quiet")
+    cluster.stop(cluster.leader())
+    ticket = client.send("GET", "a")
+    cluster.pass_ms(600)
+    assert client.replies[ticket] == NIL
+
+
 def test_a_client_reads_what_another_has_written_through_the_same_node(cluster):
     client = reader(cluster)
     Client(cluster, client.number).ask("SET", "a", "2")

@@ -187,8 +187,10 @@ class OldReads:
 
     def _is_cut_off(self, replica: Replica, now_us: int) -> bool:
         """Whether this node hears neither a leader nor enough voters to elect one."""
-        links, core = self.links, replica.core
-        since_us = now_us - self.config.election_timeout_us * 3 // 2
+        links, core, config = self.links, replica.core, self.config
+        # A follower may say nothing until a failure detector asks, however short the election time-out is.
+        quiet_us = config.detector.interval_us + 2 * config.longest_tick_us
+        since_us = now_us - max(config.election_timeout_us * 3 // 2, quiet_us)
         if self.freshness.awake_since(now_us) > since_us:
             # The frames of its peers may still be unread, so only a broken connection counts.
             since_us = _NEVER
@@ -200,7 +202,7 @@ class OldReads:
         if core.leader and is_heard(core.leader):
             return False
         voters = core.members.voters
-        return sum(map(is_heard, voters)) < quorums(self.config.quorum, len(voters)).elect
+        return sum(map(is_heard, voters)) < quorums(config.quorum, len(voters)).elect
 
     # What clients know
 
