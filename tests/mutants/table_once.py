@@ -412,4 +412,25 @@ ONCE_MUTANTS = [
         checks="test",
         test=_LATE + "test_a_void_receipt_does_not_replace_that_of_a_newer_command_in_its_batch",
     ),
+    Mutant(
+        id="xTT1",
+        what="a blocking command over several shards changes its place in a pipeline that comes again",
+        module="quoit.node.rerouting",
+        function="may_span",
+        old="item.spec is BLOCKED",
+        new="False",
+        checks="test",
+        test=_FAILED
+        + "test_a_refused_deletion_does_not_run_after_a_blocking_move_from_another_shard",
+    ),
+    Mutant(
+        id="xTT2",
+        what="a refused copy to another database runs after later commands of its pipeline",
+        module="quoit.node.rerouting",
+        function="may_span",
+        old=" or may_spread(router, item)",
+        new="",
+        checks="test",
+        test=_FAILED + "test_a_refused_copy_does_not_run_after_a_deletion_in_its_other_database",
+    ),
 ]

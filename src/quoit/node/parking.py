@@ -158,7 +158,7 @@ class Parking:
             # Reads of a disconnected client are not needed any more, unless it sends them again together with
             # later writes.
             is_needed = item.spec.write or once is not None or not owner.closed
-            is_doubtful = isinstance(owner, Session) and owner.is_doubtful(item)
+            is_doubtful = isinstance(owner, Session) and owner.is_doubtful(router, item)
             is_given_up = owner.given_up and not (
                 owner.gives_back and once is not None and once.is_again
             )

@@ -5,12 +5,12 @@ from collections.abc import Container
 from quoit.base.slots import META_SHARD
 from quoit.data.table import Spec
 from quoit.node.router import Router
-from quoit.shard.batch import EXEC, MOMENT, SPANNING, VERSIONS, Transaction, declared_keys
+from quoit.shard.batch import BLOCKED, EXEC, MOMENT, SPANNING, VERSIONS, Transaction, declared_keys
 from quoit.shard.items import Item
 
 __all__ = [
-    "MAY_SPREAD", "flushes_scripts", "has_other_home", "is_gone", "may_lose_home", "may_spread",
-    "route_again",
+    "MAY_SPREAD", "flushes_scripts", "has_other_home", "is_gone", "may_lose_home", "may_span",
+    "may_spread", "route_again",
 ]  # fmt: skip
 
 MAY_SPREAD = frozenset(("COPY", "EXEC", "MOVE", "SORT", "SORT_RO"))
@@ -100,6 +100,14 @@ def may_lose_home(router: Router, transaction: Transaction) -> bool:
         and all(watched_db != db for watched_db, _ in transaction.watched)
         and not router.transaction({}, commands)
     )
+
+
+def may_span(router: Router, item: Item) -> bool:
+    """Whether the item may change another shard than the one that gets its receipt. As in `may_spread`,
+    scripts count only with the keys that they name."""
+    if item.spec is BLOCKED:
+        return len(router.shards_of(item.db, item.args.spec, item.args.args)) > 1
+    return item.spec is SPANNING or may_spread(router, item)
 
 
 def may_spread(router: Router, item: Item) -> bool:

@@ -10,8 +10,9 @@ from typing import Protocol
 
 from quoit.base import limits
 from quoit.node.numbering import Numbering
+from quoit.node.rerouting import may_span
+from quoit.node.router import Router
 from quoit.shard.account import Account
-from quoit.shard.batch import SPANNING
 from quoit.shard.items import Item, Watched
 from quoit.shard.receipts import Once
 
@@ -163,12 +164,12 @@ class Session(Pipeline):
             return None
         return self.numbering.once(ticket, write=write, blocks=blocks)
 
-    def is_doubtful(self, item: Item) -> bool:
+    def is_doubtful(self, router: Router, item: Item) -> bool:
         """Whether this command must not run because of what became of an earlier one of its pipeline."""
         once, numbering = item.once, self.numbering
         if once is None or numbering is None or not once.is_kept:
             return False
-        return numbering.in_doubt or (numbering.has_refused and item.spec is SPANNING)
+        return numbering.in_doubt or (numbering.has_refused and may_span(router, item))
 
     @property
     def owner(self) -> Account:

@@ -5,6 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.data.errors import DISK_FULL, TOO_MUCH, CommandError
+from quoit.node.dispatcher import Dispatcher
 from quoit.node.search import TOO_LATE
 from quoit.node.services import coordinator
 from quoit.shard import intents
@@ -173,4 +174,93 @@ def test_a_command_without_room_does_not_run_after_later_ones_when_its_pipeline_
         assert first.ask(*pipeline[1]) == b":1\r\n"
     assert second.ask(*pipeline[0]).startswith(b"-UNKNOWN")
     assert other.ask("SCARD", union) == b":1\r\n"
+    assert cluster.idle()
+
+
+def send_refused(monkeypatch, cluster, client, command, cause):
+    """Send a command while its node or the first shard's leader is busy, or while the leader's disk or even
+    its log is full."""
+    home = cluster.nodes[cluster.leader()].commands
+    with monkeypatch.context() as patch:
+        if cause == "busy":
+            patch.setattr(Dispatcher, "full", lambda self: True)
+        elif cause == "leader":
+            patch.setattr(home, "pending_bytes", 2 * home.config.pending_bytes_max)
+        else:
+            patch.setattr(home, "has_room", False)
+            patch.setattr(home, "can_delete", cause == "disk")
+        assert client.ask(*command).startswith((b"-BUSY", b"-DISKFULL"))
+
+
+def two_lists(cluster):
+    """Two keys in shards with different leaders. Each has one element."""
+    near, far = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    other = Client(cluster, 1)
+    other.ask("RPUSH", near, "near")
+    other.ask("RPUSH", far, "far")
+    return near, far
+
+
+def send_the_rest_twice(first, second, pipeline):
+    """Send the later commands of a pipeline whose first one was refused, and then all of it again."""
+    for command in pipeline[1:]:
+        first.ask(*command)
+    return [second.ask(*command) for command in pipeline]
+
+
+@pytest.mark.parametrize("cause", ["busy", "log"])
+def test_a_refused_deletion_does_not_run_after_a_blocking_move_from_another_shard(
+    monkeypatch, cause
+):
+    cluster = Cluster(shards=4)
+    work, queue = two_lists(cluster)
+    pipeline = [("DEL", work), ("BLMOVE", queue, work, "LEFT", "LEFT", "0")]
+    first, second = attempts(cluster, depth=2)
+    send_refused(monkeypatch, cluster, first, pipeline[0], cause)
+    send_the_rest_twice(first, second, pipeline)
+    assert Client(cluster, 1).ask("LINDEX", work, "0") == b"$3\r\nfar\r\n"
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("cause", ["busy", "leader"])
+def test_a_refused_blocking_move_does_not_run_after_a_deletion_in_its_other_shard(
+    monkeypatch, cause
+):
+    cluster = Cluster(shards=4)
+    queue, work = two_lists(cluster)
+    pipeline = [("BLMOVE", queue, work, "LEFT", "LEFT", "0"), ("DEL", work)]
+    first, second = attempts(cluster, depth=2)
+    send_refused(monkeypatch, cluster, first, pipeline[0], cause)
+    send_the_rest_twice(first, second, pipeline)
+    assert Client(cluster, 1).ask("EXISTS", queue, work) == b":0\r\n"
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("cause", ["busy", "leader", "disk"])
+def test_a_refused_copy_does_not_run_after_a_deletion_in_its_other_database(monkeypatch, cause):
+    cluster = Cluster(shards=4)
+    key, _ = two_lists(cluster)
+    assert cluster.nodes[1].commands.router.home[1] != 0
+    copy = "COPY", key, key, "DB", "1"
+    first, second = attempts(cluster, depth=2)
+    send_refused(monkeypatch, cluster, first, copy, cause)
+    first.session.db = 1
+    first.ask("DEL", key)
+    second.ask(*copy)
+    second.session.db = 1
+    second.ask("DEL", key)
+    assert second.ask("EXISTS", key) == b":0\r\n"
+    assert cluster.idle()
+
+
+def test_a_move_to_another_database_does_not_run_if_the_command_before_it_is_refused_meanwhile():
+    cluster = Cluster(shards=4)
+    key, _ = two_lists(cluster)
+    client = Client(cluster, cluster.leader())
+    count(client, 1, depth=2)
+    client.ticket += 1
+    ticket = client.send("MOVE", key, "1")
+    client.session.numbering.refused(spans=False)
+    cluster.run()
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN an earlier command")
     assert cluster.idle()
