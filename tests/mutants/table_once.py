@@ -433,4 +433,15 @@ ONCE_MUTANTS = [
         checks="test",
         test=_FAILED + "test_a_refused_copy_does_not_run_after_a_deletion_in_its_other_database",
     ),
+    Mutant(
+        id="xTT3",
+        what="a pipeline goes on behind a write over several shards that has no room for its receipt",
+        module="quoit.node.dispatcher",
+        function="Dispatcher._reply_once",
+        old=" or reply == _LOG_FULL",
+        new="",
+        checks="test",
+        test=_FAILED
+        + "test_nothing_runs_behind_a_write_over_shards_that_has_no_room_even_for_its_receipt",
+    ),
 ]

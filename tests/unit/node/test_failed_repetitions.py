@@ -264,3 +264,22 @@ def test_a_move_to_another_database_does_not_run_if_the_command_before_it_is_ref
     cluster.run()
     assert client.replies[ticket].startswith(b"-CLUSTERDOWN an earlier command")
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_nothing_runs_behind_a_write_over_shards_that_has_no_room_even_for_its_receipt(
+    monkeypatch, is_forwarded
+):
+    cluster = Cluster(shards=4)
+    union, source = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    other = Client(cluster, 1)
+    other.ask("SADD", source, "x")
+    pipeline = [("SUNIONSTORE", union, source), ("DEL", source)]
+    first, second = attempts(cluster, depth=2)
+    if not is_forwarded:
+        first = Client(cluster, cluster.leader())
+        count(first, 1, depth=2)
+    send_refused(monkeypatch, cluster, first, pipeline[0], "log")
+    assert send_the_rest_twice(first, second, pipeline) == [b":1\r\n", b":1\r\n"]
+    assert other.ask("SCARD", union) == b":1\r\n"
+    assert cluster.idle()
