@@ -31,7 +31,7 @@ class FakeNode:
     greetings  the commands that open a connection
     answers    for the next commands, and then no longer
     greeting   the answer to HELLO
-    once       the answer to CLIENT ONCE
+    once       the answer to CLIENT ONCE, unless that is quiet
     unlucky    the number of connections that will break while they are being opened
     resume     see STAND_STILL
     ended      is set when a connection has ended
@@ -111,7 +111,7 @@ class FakeNode:
             self.greetings.append(command)
             answer = self.greeting if command[0] == b"HELLO" else b"+OK\r\n"
             if command[1:2] == [b"ONCE"]:
-                answer = self.once
+                answer = SILENCE if b"QUIET" in command else self.once
             if self.unlucky:
                 self.unlucky -= 1
                 answer = HANG_UP

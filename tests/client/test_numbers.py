@@ -18,6 +18,8 @@ from quoit.client.numbers import BATCH_MAX, Numbers
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from quoit.gateways.resp.commands.client import _UPGRADE
+from quoit.gateways.resp.own import unknown_command
+from quoit.node.fanout import MOVING
 from quoit.node.services.waiting import Waiting
 from quoit.shard.receipts import Once
 from tests.client import disturbed
@@ -456,3 +458,48 @@ def test_a_write_in_doubt_passes_a_node_that_refuses_the_login(connect: Callable
         node.once = b":1\r\n"
     db = connect("redis://" + ",".join(node.address for node in nodes), protocol=3)
     assert db.incr("n") == 1
+
+
+@pytest.mark.parametrize(
+    "refusal",
+    [
+        b"-NOPERM No permissions to access a key\r\n",
+        b"-NOAUTH Authentication required.\r\n",
+        b"-ERR BY option of SORT denied due to insufficient ACL permissions.\r\n",
+        b"-ERR Protocol error: invalid bulk length\r\n",
+        b"-ERR this node does not know that command\r\n",
+        unknown_command([b"INCRBY"]),
+        MOVING,
+    ],
+)
+def test_a_write_stays_in_doubt_if_its_repetition_is_refused(
+    connect: Callable[..., Any], refusal: bytes
+) -> None:
+    node = FakeNode(refusal, HANG_UP, refusal, b":7\r\n")
+    node.once = b":1\r\n"
+    db = connect(f"redis://{node.address}")
+    with pytest.raises((redis.ResponseError, redis.AuthenticationError)):
+        db.incr("n")
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.incr("n")
+    assert db.incr("n") == 7
+
+
+@pytest.mark.parametrize("denied", ["a pipeline", "a queued command", "EXEC"])
+def test_several_writes_stay_in_doubt_if_the_rights_change_before_their_repetition(
+    connect: Callable[..., Any], denied: str
+) -> None:
+    noperm, aborted = b"NOPERM no\r\n", b"-EXECABORT Transaction discarded because of"
+    queued = [b"+OK\r\n", b"+QUEUED\r\n", b"+QUEUED\r\n"]
+    answers = {
+        "a pipeline": [b":1\r\n", b"-" + noperm],
+        "a queued command": [*queued[:2], b"-" + noperm, aborted + b" previous errors.\r\n"],
+        "EXEC": [*queued, aborted + b": " + noperm],
+    }[denied]
+    node = FakeNode(HANG_UP, *answers)
+    node.once = b":1\r\n"
+    pipeline = connect(f"redis://{node.address}").pipeline(transaction=denied != "a pipeline")
+    pipeline.incr("a")
+    pipeline.incr("b")
+    with pytest.raises(quoit.OutcomeUnknown):
+        pipeline.execute()

@@ -67,6 +67,16 @@ CLIENT_MUTANTS = [
         test=_TEST_NUMBERS + "test_a_write_stays_in_doubt_if_the_next_login_is_refused",
     ),
     Mutant(
+        id="xTCONN1",
+        what="a refused repetition looks like the refusal of a write that may have been applied",
+        module=_RULE,
+        function="Rule._refused",
+        old="_ignores_receipts(error)",
+        new="False",
+        checks="test",
+        test=_TEST_NUMBERS + "test_a_write_stays_in_doubt_if_its_repetition_is_refused",
+    ),
+    Mutant(
         id="xA1c",
         what="a retry around several commands repeats the number of the first one",
         module=_NUMBERS,

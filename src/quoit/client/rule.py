@@ -24,6 +24,12 @@ __all__ = ["CLOSED", "Rule", "forks", "has_subscriber"]
 _PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY ", "DISKFULL")
 """What nodes answer if they did not run a write, or do not know. Earlier attempts may have been applied. The
 same holds for CLUSTERDOWN, but redis-py removes that word from the text."""
+_BEFORE_RECEIPTS = (
+    "NOPERM ", "insufficient ACL permissions", "Protocol error", "unknown command", "this node does not know",
+    "shards are splitting or merging",
+)  # fmt: skip
+"""Parts of other errors that a node sends without looking whether a write has run before. The first attempt
+may have met other rights, other limits or another release."""
 CLOSED = "the connection was closed while a command was being sent"
 forks = 0
 """How often this process and those before it have forked. Asking for the process's id takes longer."""
@@ -44,6 +50,13 @@ def has_subscriber(connection: Any) -> bool:
     return any(
         isinstance(one, (redis.client.PubSub, redis.asyncio.client.PubSub)) for one in owners
     )
+
+
+def _ignores_receipts(error: redis.ResponseError) -> bool:
+    """Whether `error` refuses only this attempt. Other errors are the result of the write."""
+    # redis-py removes NOPERM from the beginning of the text.
+    is_denied = isinstance(error, redis.exceptions.NoPermissionError)
+    return is_denied or any(part in str(error) for part in _BEFORE_RECEIPTS)
 
 
 def _refused(sent: Sent, error: redis.ResponseError, unread: float) -> Exception:
@@ -274,6 +287,8 @@ class Rule(_Connection):
             if numbers.doubt is not None and (is_down or text.startswith(_PROVE_NOTHING)):
                 self.avoid(is_lost=False)
                 return redis.ConnectionError(text)
+            if numbers.doubt is not None and _ignores_receipts(error):
+                return unknown(error)
         return _refused(self._sent, error, self._unread)
 
     def _is_for_nobody(self, name: Any) -> bool:
