@@ -319,6 +319,14 @@ def test_options_for_networks_do_no_harm(connect: Connect, url: str) -> None:
     assert db.set("k", "v") is True
 
 
+@pytest.mark.parametrize("url", ["memory", "directory"], indirect=True)
+def test_options_for_networks_do_no_harm_in_a_local_address(connect: Connect, url: str) -> None:
+    query = "ssl_cert_reqs=none&ssl=true&socket_keepalive=true&db=1"
+    db = connect(f"{url}{'&' if '?' in url else '?'}{query}")
+    assert db.set("k", "v") is True
+    assert connect(url, db=1).get("k") == b"v"
+
+
 def test_a_monitor_sees_what_others_do(connect: Connect, url: str) -> None:
     db = connect(url)
     with db.monitor() as monitor:

@@ -90,12 +90,8 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
         # The pool may open further connections after the process has changed its working directory.
         place = msgspec.structs.replace(place, name=os.path.abspath(place.name))
     if place.kind != places.NODES:
-        return place, {
-            name: value
-            for name, value in options.items()
-            if not name.startswith(("ssl", "socket_keepalive"))
-            and not (name == "wait" and place.kind == places.MEMORY)
-        }
+        place = msgspec.structs.replace(place, options=_local(place.options, place.kind))
+        return place, _local(options, place.kind)
     if "ssl" not in options:
         return place, options
     tls = place.tls or bool(options["ssl"])
@@ -105,6 +101,16 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
         if name != "ssl" and (tls or not name.startswith("ssl_"))
     }
     return msgspec.structs.replace(place, tls=tls), rest
+
+
+def _local(options: dict[str, Any], kind: str) -> dict[str, Any]:
+    """The options that apply to a store of this kind on this machine."""
+    return {
+        name: value
+        for name, value in options.items()
+        if not name.startswith(("ssl", "socket_keepalive"))
+        and not (name == "wait" and kind == places.MEMORY)
+    }
 
 
 def without_unset(options: dict[str, Any]) -> dict[str, Any]:
