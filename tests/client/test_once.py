@@ -373,6 +373,47 @@ def test_a_task_begins_again_if_plain_redis_py_has_replaced_its_connection(
     assert ("without watching" in caplog.text) == (cause == "every reply")
 
 
+@pytest.mark.real
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("watches", [(), ("count",)])
+def test_a_task_keeps_its_watches_if_plain_redis_py_is_closed_meanwhile(
+    tmp_path: Path, is_async: bool, watches: tuple[str, ...]
+) -> None:
+    """Any user of a shared client can close all of its connections. They open again when they are used."""
+    options: Any = {"unix_socket_path": f"{tmp_path}/sock"}
+
+    def queue(tx: Any, count: bytes | None) -> None:
+        if not other.exists("count"):
+            # Without watches, another worker does the same task.
+            assert quoit.once(other, 2 if watches else 1, lambda tx: tx.incr("count"))
+        if watches:
+            tx.multi()
+            tx.set("count", int(count or 0) + 1)
+        else:
+            tx.incr("count")
+
+    def writes(tx: Any) -> None:
+        count = tx.get("count") if watches else None
+        if count is None:
+            tx.connection_pool.disconnect()
+        queue(tx, count)
+
+    async def writes_async(tx: Any) -> None:
+        count = await tx.get("count") if watches else None
+        if count is None:
+            await tx.connection_pool.disconnect()
+        queue(tx, count)
+
+    async def main() -> bool:
+        async with redis.asyncio.Redis(**options) as db:
+            return await quoit.once(db, 1, writes_async, *watches)
+
+    with quoit.connect(f"file:{tmp_path}?idle_s=1") as other, redis.Redis(**options) as db:
+        other.ping()
+        is_done = asyncio.run(main()) if is_async else quoit.once(db, 1, writes, *watches)
+        assert (is_done, other.get("count")) == ((True, b"2") if watches else (False, b"1"))
+
+
 def test_a_task_does_not_give_up_if_it_was_committed_during_its_last_attempt() -> None:
     cluster = SimulatedCluster(nodes=1)
     other, calls = cluster.client(), []

@@ -381,6 +381,17 @@ CLIENT_MUTANTS = [
         "test_a_task_takes_effect_once_if_plain_redis_py_has_closed_its_connection",
     ),
     Mutant(
+        id="xTCONN2",
+        what="a task commits without its WATCH after somebody has closed the client of plain redis-py",
+        module="quoit.client.once",
+        function="_Reads._note_socket",
+        old="is not before",
+        new="not in (before, None)",
+        checks="test",
+        test="tests/client/test_once.py::"
+        "test_a_task_keeps_its_watches_if_plain_redis_py_is_closed_meanwhile",
+    ),
+    Mutant(
         id="xSCONN1",
         what="a task commits on a connection that a health check of plain redis-py has replaced",
         module="quoit.client.once",

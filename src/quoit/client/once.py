@@ -216,16 +216,19 @@ class _Reads:
     has_lost_watch  whether the connection broke during one of them. redis-py then forgets the watched keys
                     and the queued writes. `writes` may have caught the error, or never have awaited it
     has_new_socket  whether the socket was closed or replaced during a watch. Plain redis-py does that
-                    silently after a failed health check, or a read that was cancelled or could not be decoded
+                    silently after a failed health check, after a read that was cancelled or could not be
+                    decoded, and when somebody closes the client
     db              the database of the task's key. The pool gets the connection back in no other one
     selection       the SELECT with which the connection may have left `db`, or ()
     _has_asked      whether the server was asked for `db`. Until then, that is where the connection opens
+    _socket         the connection's socket at the latest look, or None
     """
 
     def __init__(self, tx: Any, attempts: _Attempts) -> None:
         self._tx, self._attempts = tx, attempts
         self._run, self._reset = tx.immediate_execute_command, tx.reset
         self.db = _unwrapped(tx.connection).db or 0
+        self._socket = _socket(tx.connection)
         self.selection: tuple[Any, ...] = ()
         self._has_asked = self._has_watched = self.has_lost_watch = self.has_new_socket = False
 
@@ -279,12 +282,16 @@ class _Reads:
 
     @contextmanager
     def noting_new_socket(self) -> Iterator[None]:
-        connection = _unwrapped(self._tx.connection)
-        was_watching, before = self._tx.watching, _socket(connection)
+        was_watching = self._tx.watching
+        self._note_socket(was_watching)
         try:
             yield
         finally:
-            self.has_new_socket |= was_watching and _socket(connection) is not before
+            self._note_socket(was_watching)
+
+    def _note_socket(self, was_watching: bool) -> None:
+        before, self._socket = self._socket, _socket(self._tx.connection)
+        self.has_new_socket |= was_watching and self._socket is not before
 
     @contextmanager
     def _observing(self, args: tuple[Any, ...]) -> Iterator[None]:
@@ -379,6 +386,7 @@ def _unwrapped(connection: Any) -> Any:
 
 def _socket(connection: Any) -> object:
     """What a connection of either kind sends to, or None if it is closed."""
+    connection = _unwrapped(connection)
     return getattr(connection, "_sock", None) or getattr(connection, "_writer", None)
 
 
