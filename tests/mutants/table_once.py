@@ -340,9 +340,9 @@ ONCE_MUTANTS = [
         id="xST3",
         what="a merge replaces the receipt of a BLMOVE by an older void one",
         module="quoit.shard.receipts",
-        function="_age",
-        old="not holders.holds",
-        new="False",
+        function="Receipts.note",
+        old="elif once.is_again and",
+        new="elif False and",
         checks="test",
         test=_LATE
         + "test_a_merge_keeps_the_receipt_of_a_move_and_not_the_void_one_from_before_the_split",

@@ -25,7 +25,8 @@ __all__ = ["HOLDERS_LEVEL", "UNNAMED", "Holders", "attempt_number"]
 HOLDERS_LEVEL = 9
 """The cluster's level from which nodes number attempts. Older releases would send the list to a client."""
 UNNAMED = 1
-"""Stands for the repetitions of nodes that have not yet heard of that level."""
+"""Stands for repetitions without a number: those of nodes that have not yet heard of that level, and those
+of commands that give nothing back."""
 _MARK = b"@"
 """No reply begins with this."""
 _COUNT_MAX = 255

@@ -278,6 +278,10 @@ class Receipts:
                     holders.release(once.attempt)
                     number, reply = once.number, b""
                 reply = holders.before(reply)
+            elif once.is_again and (holders := self._holders(once, below)[0]).is_void:
+                # Otherwise a merge would prefer a copy of the void receipt.
+                holders.add(UNNAMED)
+                reply = holders.before(reply)
             elif once.place[-2] == BLOCKING_PLACES >> 8 and owner is not None:
                 self._got[key] = number, [owner]
             noted[key] = _head.pack(number, now_ms) + reply
@@ -386,10 +390,10 @@ def _with_reply(receipt: bytes, reply: bytes) -> bytes:
     return receipt[: _head.size] + Holders.split(receipt[_head.size :])[0].before(reply)
 
 
-def _age(receipt: bytes) -> tuple[int, bool, int]:
-    """Of two receipts for one place, the newer one has the greater value. One without holders is final."""
-    holders, _ = Holders.split(receipt[_head.size :])
-    return _number(receipt), not holders.holds, holders.age
+def _age(receipt: bytes) -> tuple[int, int]:
+    """Of two receipts for one place, the newer one has the greater value. Replicas use this when they apply
+    a merge, so it must be the same in all releases."""
+    return _number(receipt), Holders.split(receipt[_head.size :])[0].age
 
 
 def _number(receipt: bytes) -> int:

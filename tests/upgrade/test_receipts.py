@@ -1,0 +1,62 @@
+"""Receipts between nodes of two releases. Replicas merge them when they apply an entry."""
+
+import pytest
+
+from quoit.base.slots import slot_of
+from quoit.shard.holders import HOLDERS_LEVEL
+from tests.upgrade.releases import cluster_of
+
+NEW = 3
+"""The node that runs this code."""
+HALF = 8192
+KEYS = {False: "b", True: "a"}
+"""Whether its slot is in the upper half -> a key."""
+
+
+@pytest.fixture
+def releases(old, new):
+    if old.protocol < HOLDERS_LEVEL:
+        pytest.skip("no void receipts are written beside this release")
+    return {1: old, 2: old, NEW: new}
+
+
+def repeating(cluster, releases, number):
+    """A connection of the client whose next command has the number 1, and was sent before."""
+    client, numbering = cluster.client(number), releases[number].part("node.numbering")
+    client.session.numbering = numbering.Counted(numbering.Claim(b"a-client", 1, again=1), 1)
+    return client
+
+
+def change(cluster, releases, name, *arguments):
+    """Change the shards, and let the new node lead them."""
+    made = getattr(releases[NEW].part("cluster.changes"), name)(*arguments)
+    cluster.members[NEW].cluster.propose(made, lambda outcome: None)
+    cluster.pass_ms(3000)
+    shards = [shard.id for shard in cluster.members[NEW].cluster.state.shards]
+    for shard in shards:
+        cluster.lead(NEW, shard)
+    return shards
+
+
+@pytest.mark.parametrize("is_given", [False, True])
+def test_all_replicas_of_a_merge_keep_the_receipt_of_a_move_and_not_its_void_copy(
+    releases, is_given
+):
+    key = KEYS[is_given]
+    assert (slot_of(key.encode()) >= HALF) == is_given
+    words = "BLMOVE", key, f"{{{key}}}work", "LEFT", "LEFT", "0"
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(NEW)
+    client = repeating(cluster, releases, NEW)
+    ticket = client.send(*words)
+    cluster.run()
+    _, child = change(cluster, releases, "BeginSplit", 0, HALF)
+    cluster.client(NEW).ask("RPUSH", key, "one", "two")
+    cluster.pass_ms(500)
+    assert client.replies[ticket] == b"$3\r\none\r\n"
+    assert change(cluster, releases, "BeginMerge", child) == [0]
+    cluster.check_replicas()
+    for number in releases:
+        cluster.lead(number)
+        assert repeating(cluster, releases, number).ask(*words) == b"$3\r\none\r\n"
