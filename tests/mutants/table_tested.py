@@ -315,6 +315,39 @@ TESTED_MUTANTS = [
         "::test_a_node_whose_peers_have_left_keeps_only_what_no_other_leader_can_have_replaced",
     ),
     Mutant(
+        id="xTST1",
+        what="a damaged node forgets the entry that removed its last peer, and waits for that peer",
+        module="quoit.storage.salvage",
+        function="_Tail.end_doubt",
+        old="others.pop()",
+        new="(others.pop() or others[-1])",
+        checks="test",
+        test="tests/unit/node/test_alone.py"
+        "::test_a_peer_has_left_if_that_is_the_last_entry_before_the_damage",
+    ),
+    Mutant(
+        id="xTST2",
+        what="with write-all, a mended log keeps a removal of the peer that the peer has replaced",
+        module="quoit.storage.salvage",
+        function="_Tail.end_doubt",
+        old="self.sole.is_write_all",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_alone.py"
+        "::test_a_change_that_was_never_chosen_does_not_make_a_node_the_only_voter",
+    ),
+    Mutant(
+        id="xTST3",
+        what="a replaced change of members passes for chosen, because its replacement was chosen",
+        module="quoit.storage.salvage",
+        function="_Tail.take",
+        old="self.end_doubt(self.hard_state.term)",
+        new="pass",
+        checks="test",
+        test="tests/unit/storage/test_recovery.py"
+        "::test_entries_that_another_leader_may_have_replaced_in_a_lost_record_do_not_count",
+    ),
+    Mutant(
         id="xSST2",
         what="a healthy store is said to have lost slots while a split waits for a flush",
         module="quoit.node.services.unserved",
@@ -340,7 +373,7 @@ TESTED_MUTANTS = [
         what="a mended log keeps replaced entries of a shard that got other voters after the last flush",
         module="quoit.storage.salvage",
         function="_Tail.end_doubt",
-        old="others.pop() or others[-1]",
+        old="others.pop()",
         new="self.shared",
         checks="test",
         test="tests/unit/storage/test_recovery.py"

@@ -78,6 +78,7 @@ def _sole(config: NodeConfig, engine: Engine) -> Sole | None:
     own = (config.node_id,)
     places = {place.id: place.replicas for place in first_places(config)}
     sole = Sole(config.node_id, {}, has_peers=len(config.nodes) > 1)
+    sole.is_write_all = config.quorum == "all"
     removed = []
     for key, record in engine.scan(state_key(0), state_key((1 << 32) - 1)):
         shard, state = int.from_bytes(key[1:], "big"), decode_state(record)

@@ -67,6 +67,8 @@ class Sole(msgspec.Struct):
     has_peers: bool = False
     """Whether there are other nodes. One of them could have become a member in an entry that is missing, so
     no loss can be accepted."""
+    is_write_all: bool = False
+    """Whether every voter must accept each write. Then any one of them can elect itself."""
     had_log: bool = False
     """Whether something outside the log proves that it once had a record."""
     accept_loss: bool = False
@@ -184,7 +186,7 @@ def _has_shed_new_shard(found: Found, sole: Sole) -> bool:
 class _Tail:
     """What the readable records say about one shard, in the order in which they were written.
 
-    own      this node
+    sole     what is known about this node
     shared   whether the shard had other voters at `applied`
     applied  the last entry that the engine has
     entries  the entries after it; Invariant: their indexes have no gaps
@@ -196,12 +198,12 @@ class _Tail:
     """
 
     __slots__ = (
-        "applied", "chosen", "entries", "hard_state", "in_doubt", "later", "owed", "own", "proven", "reach",
-        "shared",
+        "applied", "chosen", "entries", "hard_state", "in_doubt", "later", "owed", "proven", "reach",
+        "shared", "sole",
     )  # fmt: skip
 
-    def __init__(self, own: NodeId, applied: tuple[Index, Term], *, shared: bool) -> None:
-        self.own = own
+    def __init__(self, sole: Sole, applied: tuple[Index, Term], *, shared: bool) -> None:
+        self.sole = sole
         self.shared = shared
         self.applied = applied
         self.entries: list[Entry] = []
@@ -230,23 +232,28 @@ class _Tail:
         """Whether the shard has other voters after its entries."""
         return self._other_voters()[-1]
 
-    def _other_voters(self) -> list[bool]:
-        """Whether the shard has other voters before its entries, and after each of them."""
+    def _other_voters(self, *, until_chosen: bool = False) -> list[bool]:
+        """Whether the shard has other voters before its entries, and after each of them. With
+        `until_chosen`, voters stay as long as their removal is not known to be chosen."""
         found = [self.shared]
         for entry in self.entries:
-            is_change = entry.kind == CONFIG
-            found.append(
-                decode_members(entry.data).voters != (self.own,) if is_change else found[-1]
-            )
+            has_others = found[-1]
+            if entry.kind == CONFIG:
+                stay = has_others and until_chosen and entry.index > self.chosen
+                has_others = stay or decode_members(entry.data).voters != (self.sole.node,)
+            found.append(has_others)
         return found
 
     def end_doubt(self, term: Term) -> None:
         """The log went on in `term` behind the missing records. Only the leader of a later term can have
-        replaced entries. Even then, an entry that this node got as the only voter is committed, and so are
-        all before it. The others count as missing."""
+        replaced entries. Even then, an entry after which this node is the only voter stays, and so do all
+        before it. The others count as missing.
+
+        That includes the entry which removes the last other voter, because a majority of two needs this node.
+        With write-all, the other voter can lead without it until that entry is chosen."""
         if self.in_doubt and self.entries and self.entries[-1].term != term:
-            others = self._other_voters()
-            while self.entries and (others.pop() or others[-1]):
+            others = self._other_voters(until_chosen=self.sole.is_write_all)
+            while self.entries and others.pop():
                 self.entries.pop()
         self.in_doubt = False
 
@@ -267,6 +274,8 @@ class _Tail:
             self._end(a if kind == form.LAST else 0)
             self.reach = a
         elif kind == form.CHOSEN:
+            # Behind missing records, this may speak of entries that have replaced these.
+            self.end_doubt(self.hard_state.term)
             self.chosen = a
         elif kind == form.DAMAGED:
             self.owed = a
@@ -294,7 +303,7 @@ class _Salvage:
         self.found = found
         self.sole = sole
         self.tails = {
-            shard: _Tail(sole.node, applied, shared=shard in sole.shared)
+            shard: _Tail(sole, applied, shared=shard in sole.shared)
             for shard, applied in sole.applied.items()
         }
         self.sequence = 0
@@ -342,7 +351,7 @@ class _Salvage:
     def _tail(self, shard: ShardId) -> _Tail:
         tail = self.tails.get(shard)
         if tail is None:
-            tail = self.tails[shard] = _Tail(self.sole.node, (0, 0), shared=False)
+            tail = self.tails[shard] = _Tail(self.sole, (0, 0), shared=False)
             tail.proven = not self.gap  # The lost records may have had all items of the shard.
         return tail
 

@@ -6,7 +6,10 @@ import re
 import pytest
 
 from quoit.base.errors import DataLost
+from quoit.paxos.ballots import round_of
+from quoit.quorum.members import Members
 from quoit.runtime.alone import open_log
+from quoit.storage import log_format as form
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_membership import begin, finish
 from tests.unit.node.test_splitting import split
@@ -158,6 +161,67 @@ def test_a_node_whose_peers_have_left_waits_for_none_of_them(lost):
     cluster.start(1)
     cluster.settle()
     assert Client(cluster, 1).ask("DBSIZE") == b":9\r\n"
+
+
+def kill(cluster):
+    cluster.stop(1)
+    cluster.disks[1].kill()
+    cluster.engines[1] = cluster.engines[1].crash(0)
+
+
+@pytest.mark.only("raft", "paxos")
+@pytest.mark.parametrize("quorum", ["majority", "all"])
+def test_a_peer_has_left_if_that_is_the_last_entry_before_the_damage(quorum, consensus):
+    """The damaged record has no entry, and the log goes on in a later term."""
+    if (consensus, quorum) == ("raft", "all"):
+        pytest.skip("only Paxos has write-all")
+    cluster = Cluster(2, founders=(1, 2), quorum=quorum)
+    if cluster.leader() != 1:
+        cluster.move_leader()
+    cluster.engines[1].flush()
+    finish(cluster, begin(cluster, "remove-replica", 2))
+    cluster.stop(2)
+    cluster.size = 1
+    kill(cluster)
+    cluster.start(1)
+    cluster.settle()
+    assert Client(cluster, 1).ask("SET", "k", "v") == b"+OK\r\n"
+    kill(cluster)
+    cluster.disks[1].flip_at(form.segment_name(2), form.RECORD_HEAD + 5)
+    cluster.start(1)
+    assert not cluster.nodes[1].replicas[0].core.damaged
+    cluster.settle()
+    assert Client(cluster, 1).ask("GET", "k") == b"$1\r\nv\r\n"
+
+
+@pytest.mark.only("paxos")
+def test_a_change_that_was_never_chosen_does_not_make_a_node_the_only_voter():
+    """With write-all, each node can elect itself. The peer has replaced the change in the lost records."""
+    cluster = Cluster(2, founders=(1, 2), quorum="all")
+    if cluster.leader() != 1:
+        cluster.move_leader()
+    cluster.engines[1].flush()
+    cluster.disconnect(1, 2)
+    own, other = (cluster.nodes[number].replicas[0].core for number in (1, 2))
+    index = own.change(Members((1,)), cluster.clock.now_us())
+    other.suspended = True
+    while own.last_index < index + 2:
+        cluster.pass_ms(10)
+    own.suspended, other.suspended = True, False
+    other.round_seen = round_of(own.term)
+    while not other.is_leader:
+        cluster.pass_ms(10)
+    disk, log = cluster.disks[1], cluster.nodes[1].disk.log
+    name, offset = form.segment_name(log._segment), log._offset
+    cluster.connect(1, 2)
+    cluster.pass_ms(200)
+    assert Client(cluster, 1).ask("SET", "k", "v") == b"+OK\r\n"
+    disk.open(name).pwrite(offset, bytes(log._offset - offset))
+    kill(cluster)
+    cluster.start(1)
+    assert cluster.nodes[1].replicas[0].core.damaged
+    cluster.pass_s(2)
+    assert Client(cluster, 1).ask("GET", "k") == b"$1\r\nv\r\n"
 
 
 @pytest.mark.parametrize("damage", ["before the flush", "after the flush"])

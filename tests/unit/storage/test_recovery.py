@@ -362,10 +362,11 @@ def test_entries_that_another_leader_may_have_replaced_in_a_lost_record_do_not_c
     write(log, update(0, [*entries(1, 2), Entry(2, 1, CONFIG, alone)], hard=(1, 2)))
     lost = write(log, update(0, entries(2, 3, term=2), hard=(2, 3)))
     if not is_last:
+        write(log, ShardUpdate(0, HardState(2, 3), [], None, None, chosen=2))
         write(log, update(0, [Entry(3, 2, CONFIG, alone)]))
     disk.kill()
     disk.flip_at(form.segment_name(lost.segment), lost.offset + form.RECORD_HEAD + 5)
-    sole = Sole(1, {0: (1, 1)}, shared={0}, has_peers=has_peers)
+    sole = Sole(1, {0: (1, 1)}, shared={0}, has_peers=has_peers, is_write_all=True)
     assert Log.open(disk, SEGMENT_BYTES, sole)[1].shards[0].damaged
 
 
