@@ -359,6 +359,17 @@ TESTED_MUTANTS = [
         "::test_a_split_that_waits_for_a_flush_is_not_reported",
     ),
     Mutant(
+        id="xTST4",
+        what="a healthy store is said to have lost slots while its election takes long",
+        module="quoit.node.services.unserved",
+        function="Unserved._will_lead",
+        old="return is_alone and",
+        new="return False and",
+        checks="test",
+        test="tests/unit/node/test_unserved.py"
+        "::test_an_election_that_late_turns_put_off_is_not_reported",
+    ),
+    Mutant(
         id="xSST3",
         what="the log of a new shard is forgotten before its split is repeated",
         module="quoit.node.shards",

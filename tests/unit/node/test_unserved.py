@@ -11,6 +11,7 @@ from quoit.base.slots import slot_of
 from quoit.cluster.changes import BeginMerge, BeginSplit
 from quoit.node.disk import Disk
 from quoit.quorum.agreement import TAKE
+from quoit.quorum.members import Members
 from quoit.shard.merging import encode_take
 from quoit.sim.disk import SimDisk
 from quoit.storage.memory import MemoryEngine
@@ -106,6 +107,13 @@ def test_a_node_that_waits_for_a_founder_that_has_left_is_reported(said):
     assert_unserved(cluster, said, LOWER, "0 to 16383")
 
 
+def test_a_change_of_members_that_needs_a_node_that_has_left_is_reported(said):
+    cluster = Cluster(1)
+    cluster.nodes[1].replicas[0].core.change(Members((1, 2)), cluster.clock.now_us())
+    cluster.pass_s(7)
+    assert_unserved(cluster, said, LOWER, "0 to 16383")
+
+
 def test_a_node_that_has_peers_waits_for_them(said):
     cluster = Cluster()
     cluster.stop(2)
@@ -126,6 +134,30 @@ def test_a_slow_election_and_a_hanging_disk_are_not_reported(said):
     cluster.held.clear()
     cluster.pass_ms(15_000, 250)
     assert cluster.nodes[1].serving
+    assert not said
+
+
+def test_an_election_that_late_turns_put_off_is_not_reported(said):
+    cluster = Cluster(1)
+    cluster.settings["election_timeout_us"] = 5_000_000
+    cluster.power_off(1)
+    cluster.start(1)
+    for _ in range(70):
+        cluster.members[1].long_work.was_away(500_000, cluster.clock.now_us())
+        cluster.pass_ms(500, 500)
+    assert cluster.nodes[1].serving
+    assert not said
+
+
+def test_elections_that_a_slow_disk_spoils_are_not_reported(said):
+    cluster = Cluster(1)
+    cluster.power_off(1)
+    cluster.start(1)
+    cluster.held.add(1)
+    for _ in range(12):
+        cluster.pass_ms(700, 50)
+        if 1 in cluster.writes:
+            cluster.persist(1)
     assert not said
 
 

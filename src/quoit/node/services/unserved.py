@@ -16,13 +16,14 @@ from quoit.node.leaders import Leaders
 from quoit.node.service import Service
 from quoit.node.services.peers import Peers
 from quoit.node.shards import Shards
+from quoit.quorum.core import CANDIDATE, FOLLOWER
+from quoit.shard.replica import Replica
 
 __all__ = ["Unserved"]
 
 _EVERY_US = 500_000
 _SPARE_LOOKS = 6
-"""An only voter campaigns within two election time-outs. Then it needs a few log writes until it serves, and
-each of them can cost one look."""
+"""A new leader needs a few log writes until it serves, and each of them can cost one look."""
 _NAMED_RANGES_MAX = 5
 _ADVICE = (
     "this node's data and its log do not fit together, and there is no other node to repair them. Waiting "
@@ -62,12 +63,20 @@ class Unserved(Service):
         others = [one for one in shards.replicas.values() if one.id not in shards.serving]
         stalled = {one.id: one.state.applied_index for one in others}
         hangs = disk.writing_us(now_us) > shards.config.disk_hang_us
-        if stalled != self._stalled or shards.unborn or hangs:
+        if stalled != self._stalled or shards.unborn or hangs or any(map(self._will_lead, others)):
             self._looks = 0
         elif disk.write is None or shards.links.synced != self._synced:
             self._looks += 1
         self._stalled, self._synced = stalled, shards.links.synced
-        return self._looks > _SPARE_LOOKS + 2 * shards.config.election_timeout_us // _EVERY_US
+        return self._looks > _SPARE_LOOKS
+
+    def _will_lead(self, replica: Replica) -> bool:
+        """Whether the replica only waits for its own election. On a slow machine, that can take any time."""
+        core = replica.core
+        is_hindered = core.damaged or core.incomplete or core.suspended or bool(replica.held)
+        is_alone = core.members.voters == (self.shards.config.node_id,)
+        # A pre-candidate waits for others, which an open change of members names.
+        return is_alone and core.role in (FOLLOWER, CANDIDATE) and not is_hindered
 
     def _missing_slots(self) -> list[int]:
         """The slots whose commands no shard runs, and which are not on their way in a merge."""
