@@ -164,6 +164,8 @@ class NodeStatus(msgspec.Struct):
     """Commands, latencies, disk and memory."""
     unserved: str = ""
     """Which slots a node without peers will never serve, and what to do; empty if there are none."""
+    unserved_shards: list[int] = []
+    """The shards to which those slots belong; -1 for slots without a shard."""
 
     @property
     def every_shard(self) -> list[ShardStatus]:

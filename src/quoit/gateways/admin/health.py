@@ -16,6 +16,7 @@ __all__ = [
     "losses",
     "readiness",
     "shard_name",
+    "unserved",
 ]
 
 CATCHING_UP = "still catching up"
@@ -41,7 +42,13 @@ def readiness(status: NodeStatus, stopping: bool) -> dict[str, bool]:
         RECORD_CHECK: status.record is None or bool(status.record.leader),
         "data-are-not-being-rebuilt": not status.rebuilding,
         "no-replica-is-damaged": all(shard.role != "damaged" for shard in status.shards),
+        "every-slot-is-served": not status.unserved_shards,
     }
+
+
+def unserved(status: NodeStatus) -> dict[int, str]:
+    """The shards that will never serve their slots, even if they have a leader, each with a message."""
+    return {one: f"{shard_name(one)} will never serve its slots" for one in status.unserved_shards}
 
 
 def leaderless(status: NodeStatus) -> dict[int, str]:

@@ -33,6 +33,7 @@ _ADVICE = (
 
 class Unserved(Service):
     """text      what cannot be served and what to do, for people; "" if nothing is known to be wrong
+    owners    the shards to which the router gives those slots
     _stalled  shard -> applied index, for the replicas that did not serve at the last look
     _looks    how many looks have found `_stalled` unchanged
     _synced   how far the log was durable at the last look
@@ -44,6 +45,7 @@ class Unserved(Service):
         self.leaders = leaders
         self.trace = trace
         self.text = ""
+        self.owners: list[int] = []
         self._stalled: dict[int, int] = {}
         self._looks = self._synced = self._next_us = 0
 
@@ -105,8 +107,9 @@ class Unserved(Service):
         if text and text != self.text:
             self.trace("slots_unserved", reason=text)
         self.text = text
-        owners = self.shards.router.slot_to_shard
-        self.leaders.give_up(dict.fromkeys([owners[slot] for slot in slots], text))
+        shard_of = self.shards.router.slot_to_shard
+        self.owners = list(dict.fromkeys([shard_of[slot] for slot in slots]))
+        self.leaders.give_up(dict.fromkeys(self.owners, text))
 
 
 def _ranges(slots: list[int]) -> str:

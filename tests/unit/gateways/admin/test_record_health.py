@@ -5,6 +5,8 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from quoit.base.slots import META_SHARD
 from quoit.gateways.admin.metrics import StatusCollector
+from quoit.quorum.agreement import TAKE
+from quoit.shard.merging import encode_take
 from tests.unit.gateways.admin.test_admin import Client, FakeDriver, ask
 from tests.unit.node.harness import Client as RedisClient
 from tests.unit.node.harness import Cluster
@@ -36,6 +38,19 @@ def probe(cluster: Cluster, number: int, *paths: str) -> list[tuple[int, str]]:
 
     ask(questions)
     return found
+
+
+def test_a_node_is_not_ready_if_a_shard_has_a_leader_but_will_never_serve() -> None:
+    """Shard 0 cannot apply its log, because it takes slots that shard 1 has not given."""
+    cluster = Cluster(1, shards=2)
+    replicas = cluster.nodes[1].replicas
+    take = encode_take(cluster.members[1].splitting._estate(replicas[1]))
+    replicas[0].core.propose(take, cluster.clock.now_us(), TAKE)
+    cluster.pass_s(7)
+    ready, health = probe(cluster, 1, "/readyz?verbose", "/healthz/cluster")
+    assert ready[0] == 503
+    assert "[-]every-slot-is-served" in ready[1]
+    assert health == (503, "these accept no writes:\nshard 0 will never serve its slots\n")
 
 
 @pytest.mark.parametrize("number", [3, 4, 5])
