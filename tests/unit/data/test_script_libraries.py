@@ -127,3 +127,27 @@ def test_a_plain_search_in_a_long_string_finds_near_and_far_text(before: int, st
 
 def test_loadstring_returns_only_the_function() -> None:
     assert text_of("local t = {} table.insert(t, loadstring('return 5')) return t[1]()") == "5"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "kind"),
+    [
+        ("_G, 'redis'", "table"),
+        ("_G, 'unpack'", "function"),
+        ("_G, 'ngx'", "nil"),
+        ("redis, 'setresp'", "function"),
+        ("table, 'unpack'", "nil"),
+        ("setmetatable({}, {__index = {a = 1}, __metatable = false}), 'a'", "nil"),
+    ],
+)
+def test_rawget_finds_globals_and_functions_before_their_first_use(
+    arguments: str, kind: str
+) -> None:
+    """Scripts test with it for what may be missing, because reading a missing global is an error."""
+    assert text_of(f"return type(rawget({arguments}))") == kind
+
+
+def test_rawget_gives_a_script_no_library_that_others_share() -> None:
+    shard = Shard()
+    assert shard.run("EVAL", "rawset(rawget(_G, 'math'), 'pi', 7) return math.pi", 0) == b":7\r\n"
+    assert shard.run("EVAL", "return math.pi", 0) == b":3\r\n"

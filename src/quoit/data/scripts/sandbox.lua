@@ -112,7 +112,7 @@ end
 
 local base = {
   _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable, ipairs = ipairs, next = next,
-  rawequal = rawequal, rawget = rawget, rawset = rawset, select = select,
+  rawequal = rawequal, rawset = rawset, select = select,
   setmetatable = setmetatable, tonumber = tonumber, tostring = tostring, type = type,
 }
 
@@ -932,6 +932,21 @@ function world.__index(globals, name)
     value = setmetatable({}, faces[name])
   end
   rawset(globals, name, value)
+  return value
+end
+
+-- Reading a missing global is an error, so scripts use rawget to find out what exists.
+function base.rawget(...)
+  local values, key = ...
+  local value = rawget(...)
+  if value == nil and getmetatable(values) == false then
+    local hidden = debug.getmetatable(values)
+    if behind[hidden] then
+      return rawget(behind[hidden], key)
+    elseif hidden == world and (base[key] or faces[key]) then
+      return values[key]
+    end
+  end
   return value
 end
 
