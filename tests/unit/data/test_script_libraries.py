@@ -151,3 +151,24 @@ def test_rawget_gives_a_script_no_library_that_others_share() -> None:
     shard = Shard()
     assert shard.run("EVAL", "rawset(rawget(_G, 'math'), 'pi', 7) return math.pi", 0) == b":7\r\n"
     assert shard.run("EVAL", "return math.pi", 0) == b":3\r\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "lenient", "strict"),
+    [
+        ("+1", "1", "false"),
+        ("+1.5e2", "150", "false"),
+        ("+.5", "0.5", "false"),
+        ("+0x1f", "31", "false"),
+        ("-.5e1", "-5", "-5"),
+        (".5", "false", "false"),
+        ("+.", "false", "false"),
+        ("++1", "false", "false"),
+    ],
+)
+def test_json_numbers_may_have_the_signs_that_redis_accepts(
+    text: str, lenient: str, strict: str
+) -> None:
+    decode = f"local ok, value = pcall(cjson.decode, '{text}') return ok and value"
+    assert text_of(decode) == lenient
+    assert text_of("cjson.decode_invalid_numbers(false) " + decode) == strict

@@ -301,15 +301,16 @@ function decode_value(text, at, depth)
   if word and sub(text, at, at + #word[1] - 1) == word[1] then
     return word[2], at + #word[1]
   end
-  local _, stop = find(text, '^-?%d+%.?%d*', at)
+  local _, stop = find(text, '^[-+]?%d+%.?%d*', at)
+  stop = stop or select(2, find(text, '^[-+]%.%d+', at))
   if stop then
     local _, longer = find(text, '^[eE][+-]?%d+', stop + 1)
     stop = longer or stop
-    if not settings.invalid_decode and find(text, '^-?0%d', at) then
+    if not settings.invalid_decode and (first == 43 or find(text, '^-?0%d', at)) then
       fail('value', 'invalid number', at)
     end
-    if settings.invalid_decode and find(text, '^-?0[xX]%x', at) then
-      _, stop = find(text, '^-?0[xX]%x+', at)
+    if settings.invalid_decode and find(text, '^[-+]?0[xX]%x', at) then
+      _, stop = find(text, '^[-+]?0[xX]%x+', at)
     end
     return tonumber(sub(text, at, stop)), stop + 1
   end
