@@ -172,3 +172,10 @@ def test_json_numbers_may_have_the_signs_that_redis_accepts(
     decode = f"local ok, value = pcall(cjson.decode, '{text}') return ok and value"
     assert text_of(decode) == lenient
     assert text_of("cjson.decode_invalid_numbers(false) " + decode) == strict
+
+
+def test_insert_takes_a_negative_position() -> None:
+    source = (
+        "local t = {1, 2, 3} table.insert(t, -1, 9) return t[-1] .. tostring(t[1]) .. t[2] .. t[4]"
+    )
+    assert text_of(source) == "9nil13"

@@ -500,8 +500,10 @@ function tables.insert(values, ...)
   if select('#', ...) == 2 then
     local position = tonumber((...))
     -- C goes through all positions down to a negative one, and would take one from 2^31 on for a negative one.
-    if position and not (position >= 0 and position < 2 ^ 31) then
+    if position and not (position >= -1e4 and position < 2 ^ 31) then
       error("bad argument #2 to 'insert' (position out of bounds)", 2)
+    elseif position and position < 0 then
+      check()
     end
     check_length(values)
   end
