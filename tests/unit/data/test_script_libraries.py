@@ -179,3 +179,10 @@ def test_insert_takes_a_negative_position() -> None:
         "local t = {1, 2, 3} table.insert(t, -1, 9) return t[-1] .. tostring(t[1]) .. t[2] .. t[4]"
     )
     assert text_of(source) == "9nil13"
+
+
+def test_json_null_has_the_same_text_as_in_redis() -> None:
+    assert text_of("return cjson.decode('[null]')[1]") == "userdata: (nil)"
+    assert text_of("return select(2, pcall(error, cjson.null)) == cjson.new().null") == "true"
+    assert text_of("return not getmetatable(cjson.null)") == "true"
+    assert Shard().run("EVAL", "error(cjson.null)", 0).startswith(b"-ERR userdata: (nil) script")

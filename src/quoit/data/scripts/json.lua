@@ -6,7 +6,15 @@ local check, null = ...
 local find, format, gsub, byte, char, sub = string.find, string.format, string.gsub, string.byte, string.char, string.sub
 local concat, floor = table.concat, math.floor
 
-null = null or newproxy()
+if not null then
+  null = newproxy(true)
+  local methods = getmetatable(null)
+  methods.__metatable = false
+  function methods.__tostring()
+    return 'userdata: (nil)' -- In Redis it is a null pointer.
+  end
+end
+
 local DEFAULTS = {
   decode_depth = 1000, encode_depth = 1000, precision = 14, invalid_encode = false, invalid_decode = true,
   sparse_convert = false, sparse_ratio = 2, sparse_safe = 10,

@@ -116,9 +116,9 @@ local base = {
   setmetatable = setmetatable, tonumber = tonumber, tostring = tostring, type = type,
 }
 
--- Whether an error is a Python exception (see `located`). The only other userdata, cjson.null, has no metatable.
+-- Whether an error is a Python exception (see `located`). The only other userdata, cjson.null, hides its metatable.
 local function is_exception(problem)
-  return type(problem) == 'userdata' and getmetatable(problem) ~= nil
+  return type(problem) == 'userdata' and getmetatable(problem) ~= false
 end
 
 local function caught(ok, ...)
