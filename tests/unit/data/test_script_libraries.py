@@ -186,3 +186,13 @@ def test_json_null_has_the_same_text_as_in_redis() -> None:
     assert text_of("return select(2, pcall(error, cjson.null)) == cjson.new().null") == "true"
     assert text_of("return not getmetatable(cjson.null)") == "true"
     assert Shard().run("EVAL", "error(cjson.null)", 0).startswith(b"-ERR userdata: (nil) script")
+
+
+@pytest.mark.parametrize("option", ['name="shop"', "name='shop'", "NAME=shop"])
+def test_the_first_line_of_a_library_may_quote_its_name(option: str) -> None:
+    source = f"#!lua {option}\nredis.register_function('f', function() return 1 end)"
+    assert Shard().run("FUNCTION", "LOAD", source) == b"$4\r\nshop\r\n"
+
+
+def test_the_first_line_of_a_script_may_quote_its_flags() -> None:
+    assert Shard().run("EVAL_RO", '#!lua flags="no-writes,allow-oom"\nreturn 1', 0) == b":1\r\n"

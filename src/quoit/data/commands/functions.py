@@ -5,7 +5,13 @@ import msgspec
 from quoit.base import limits
 from quoit.data.commands.dump import LIBRARIES, open_, seal
 from quoit.data.commands.parse import integer_or_none
-from quoit.data.commands.scripting import FLAGS_OF_CALLS, give_way, keys_and_arguments, keys_of_call
+from quoit.data.commands.scripting import (
+    FLAGS_OF_CALLS,
+    first_line,
+    give_way,
+    keys_and_arguments,
+    keys_of_call,
+)
 from quoit.data.deadline import Overdue
 from quoit.data.errors import CommandError
 from quoit.data.glob import Glob
@@ -72,11 +78,11 @@ def _library_name(source: bytes) -> bytes:
     """The name in the first line of a library, as in `#!lua name=mylib`."""
     if source[:2] != b"#!":
         raise CommandError("ERR Missing library metadata")
-    engine, *options = source.split(b"\n", 1)[0][2:].split() or [b""]
+    engine, *options = first_line(source[2:]) or [b""]
     name = None
     for option in options:
         key, _, value = option.partition(b"=")
-        if key != b"name":
+        if key.lower() != b"name":
             raise CommandError(f"ERR Invalid metadata value given: {_plain(option)}")
         if name is not None:
             raise CommandError("ERR Invalid metadata value, name argument was given multiple times")

@@ -4,6 +4,8 @@ A script runs once, on the leader of its keys' shard, and the log stores its eff
 command. Unlike in Redis, a script that fails changes nothing.
 """
 
+import re
+
 from quoit.data.commands.parse import integer
 from quoit.data.errors import CommandError, KeyElsewhere
 from quoit.data.scripts.cache import digest
@@ -12,12 +14,20 @@ from quoit.data.table import COMMANDS, Context, command, numbered_keys, subcomma
 from quoit.data.view import View
 from quoit.wire import resp
 
-__all__ = ["FLAGS_OF_CALLS", "eval_", "give_way", "keys_and_arguments", "keys_of_call"]
+__all__ = [
+    "FLAGS_OF_CALLS",
+    "eval_",
+    "first_line",
+    "give_way",
+    "keys_and_arguments",
+    "keys_of_call",
+]
 
 _NOSCRIPT = "NOSCRIPT No matching script. Please use EVAL."
 FLAGS_OF_CALLS = ("noscript", "stale", "skip_monitor", "no_mandatory_keys")
 _COMPLEXITY = "Depends on the script that is executed"
 _NO_WRITES = "no-writes"
+_QUOTED = re.compile(rb"""^(\w+=)(["'])(.*)\2$""")
 
 _HELP = (
     "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -49,11 +59,16 @@ def keys_and_arguments(args: list[bytes]) -> tuple[list[bytes], list[bytes]]:
     return args[3 : 3 + count], args[3 + count :]
 
 
+def first_line(source: bytes) -> list[bytes]:
+    """The words in the first line of a script or library, without the quotes around values."""
+    return [_QUOTED.sub(rb"\1\3", word) for word in source.split(b"\n", 1)[0].split()]
+
+
 def _shebang(source: bytes) -> tuple[str, ...] | None:
     """The flags in the first line of a script, as in `#!lua flags=no-writes`, or None without such a line."""
     if source[:2] != b"#!":
         return None
-    engine, *options = source.split(b"\n", 1)[0].decode("utf-8", "surrogateescape").split()
+    engine, *options = [word.decode("utf-8", "surrogateescape") for word in first_line(source)]
     if engine != "#!lua":
         raise CommandError(f"ERR Unexpected engine in script shebang: {engine}")
     found: tuple[str, ...] = ()
