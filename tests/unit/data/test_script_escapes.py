@@ -22,11 +22,11 @@ def with_holes(doublings: int) -> str:
 
 
 ENDLESS = [
-    "return ('a'):rep(100):gsub(('a*'):rep(50) .. 'b', 0)",
-    "return string.find(11111111111111, ('1*'):rep(50) .. 'b')",
-    "return string.match(11111111111111, ('1*'):rep(50) .. 'b')",
-    "return string.gmatch(11111111111111, ('1*'):rep(50) .. 'b')()",
-    "return string.gsub(11111111111111, ('1*'):rep(50) .. 'b', '')",
+    "return ('a'):rep(100):gsub('(b?)%1' .. ('a*'):rep(50) .. 'b', 0)",
+    "return string.find(11111111111111, '(b?)%1' .. ('1*'):rep(50) .. 'b')",
+    "return string.match(11111111111111, '(b?)%1' .. ('1*'):rep(50) .. 'b')",
+    "return string.gmatch(11111111111111, '(b?)%1' .. ('1*'):rep(50) .. 'b')()",
+    "return string.gsub(11111111111111, '(b?)%1' .. ('1*'):rep(50) .. 'b', '')",
     "return ('a'):rep(1e5):gsub('()', ('%0'):rep(1e5))",
     with_holes(28) + "table.remove(t, 1)",
     with_holes(28) + "table.insert(t, 1, 1)",
@@ -201,7 +201,7 @@ def test_functions_with_varargs_mean_the_same_as_in_plain_lua(source: str) -> No
 def test_gfind_has_the_same_limits_as_gmatch() -> None:
     shard = Shard()
     shard.scripts.run_us_max = 100
-    reply = shard.run("EVAL", "return ('a'):rep(20):gfind(('a*'):rep(6) .. 'b')()", 0)
+    reply = shard.run("EVAL", "return ('a'):rep(20):gfind('(b?)%1' .. ('a*'):rep(6) .. 'b')()", 0)
     assert b"ran for too long" in reply
 
 
@@ -242,7 +242,7 @@ def test_the_time_limit_includes_passing_many_arguments(
 def test_the_time_limit_ends_slow_searches_in_a_single_character() -> None:
     shard = Shard()
     shard.scripts.run_us_max = 200
-    reply = shard.run("EVAL", "return ('a'):find(('a*'):rep(300) .. 'b')", 0)
+    reply = shard.run("EVAL", "return ('a'):find('(b?)%1' .. ('a*'):rep(300) .. 'b')", 0)
     assert b"ran for too long" in reply
 
 

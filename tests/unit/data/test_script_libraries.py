@@ -196,3 +196,15 @@ def test_the_first_line_of_a_library_may_quote_its_name(option: str) -> None:
 
 def test_the_first_line_of_a_script_may_quote_its_flags() -> None:
     assert Shard().run("EVAL_RO", '#!lua flags="no-writes,allow-oom"\nreturn 1', 0) == b":1\r\n"
+
+
+@pytest.mark.parametrize("pattern", ["(.*):(.*)", "(%w+)@(%w+)", "(.-)=(.-);"])
+def test_a_search_does_not_try_a_failed_repetition_again(pattern: str) -> None:
+    """The clock stands still, so the limit counts instructions."""
+    shard = Shard()
+    shard.scripts.run_us_max = 3000
+    assert shard.run("EVAL", f"return ('x'):rep(5000):match('{pattern}')", 0) == b"$-1\r\n"
+
+
+def test_a_repetition_is_tried_again_if_a_capture_must_recur() -> None:
+    assert text_of("return ('xab=b;' .. (' '):rep(1000)):match('(%a+)=%1;')") == "b"

@@ -78,7 +78,7 @@ ENDLESS = [
     "load(function() return ' ' end)",
     "for i = 1, 1e9 do loadstring('return 1') end",
     "(('a'):rep(30)):find(('a?'):rep(30) .. ('a'):rep(30))",
-    "(('a'):rep(5000)):find('.-.-.-.-b')",
+    "(('a'):rep(5000)):find('(b?)%1.-.-.-.-b')",
     "(('a'):rep(5000)):match('^(a*)*(a*)(a*)(a*)b')",
     "(('a'):rep(5000)):gsub('a*a*a*a*b', '')",
     "for _ in (('a'):rep(5000)):gmatch('a*a*a*a*b') do end",

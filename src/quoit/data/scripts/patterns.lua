@@ -63,6 +63,7 @@ local function compile(pattern, at)
       at = at + 4
     elseif find(two, '^%%%d') then
       item, at = {'back', tonumber(sub(two, 2))}, at + 2
+      items.refers_back = true
     elseif first == '$' and at == #pattern then
       item, at = {'end'}, at + 1
     else
@@ -125,6 +126,9 @@ end
 
 -- Match `items` at `from`. Returns the position after the match or nil, a function that returns a capture by its
 -- number, and the number of captures.
+--
+-- If a repetition has failed with all its lengths, it also fails from every later position of the same run of
+-- characters, unless the pattern refers to a capture. The item remembers that run, so `items` serve only one subject.
 local function match_at(subject, items, from)
   local size = #subject
   local starts, ends, level = {}, {}, 0
@@ -137,6 +141,13 @@ local function match_at(subject, items, from)
       level = number - 1
     end
     return stop
+  end
+
+  local function failed(item, first, last)
+    if not items.refers_back then
+      item.first, item.last = first, last
+    end
+    return nil
   end
 
   function go(number, at)
@@ -152,6 +163,8 @@ local function match_at(subject, items, from)
           return nil
         end
         at = at + 1
+      elseif item.first and item.first <= at and at <= item.last then
+        return nil
       elseif kind == '?' then
         local stop = at <= size and set[byte(subject, at)] and go(number, at + 1)
         if stop then
@@ -168,14 +181,15 @@ local function match_at(subject, items, from)
             return stop
           end
         end
-        return nil
+        return failed(item, at, last)
       elseif kind == '-' then
+        local first = at
         while true do
           local stop = go(number, at)
           if stop then
             return stop
           elseif at > size or not set[byte(subject, at)] then
-            return nil
+            return failed(item, first, at)
           end
           at = at + 1
         end
