@@ -22,7 +22,8 @@ Where it deviates from Redis 7.2, on purpose:
   - XADD removes no more than 500,000 old entries per call. The next calls go on until the limit is reached.
   - ZREMRANGEBYSCORE, ZREMRANGEBYLEX, and ZREMRANGEBYRANK with a last rank like -1001 remove more than about
     70,000 members in several steps, and other clients may see a part of it. Not in a script or a MULTI.
-    After an error, some members may be gone even if it says that nothing was changed. Send the command again.
+    If the shard fails in between, the error is `UNKNOWN`. After any error, some members may be gone.
+    Send the command again.
   - INCRBYFLOAT does not read hexadecimal numbers.
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
@@ -50,6 +51,11 @@ Where it deviates from Redis 7.2, on purpose:
     new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
     changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
   - INFO in a script only has the section `server`, with what is the same on every node.
+  - Scripts cannot call PUBSUB, COMMAND, SLOWLOG, CLUSTER or LOLWUT, nor MEMORY except for MEMORY USAGE.
+  - In a script, `pairs(_G)` and `next` miss globals that the script has not used yet, and `next` finds
+    nothing in a library such as `redis`. `table.insert` refuses positions below -10,000.
+  - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So
+    `(.*),(.*);` needs about a second to find no match in 3,000 bytes with 1,500 commas.
   - If the keys of a script are in several shards, it costs least when KEYS names them all. Otherwise the
     node first runs the script without any effect to find its keys. That takes a few rounds if the names
     contain elements of a list (`'user:' .. id`) or a number that counts up, and one round for each key that
