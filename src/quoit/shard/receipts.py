@@ -259,7 +259,11 @@ class Receipts:
         )
 
     def note(
-        self, ran: list[tuple[Once, bytes, object]], now_ms: int, below: Sequence[Kept], room: int
+        self,
+        ran: list[tuple[Once, bytes, object]],
+        now_ms: int,
+        below: Sequence[Kept] = (),
+        room: int = 2 * REPLY_BYTES_MAX,
     ) -> Kept:
         """The receipts for commands that have run, with their replies and the accounts of their pipelines.
         An account may be None if it is not known. Their entry of the log has `room` bytes left."""

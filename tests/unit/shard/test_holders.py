@@ -23,7 +23,7 @@ def run(receipts, once):
     """The reply from the receipt, or None if the command has run."""
     answer = receipts.answer(once, [], None)
     if answer is None:
-        receipts.apply(receipts.note([(once, REPLY, None)], 1, [], 1024))
+        receipts.apply(receipts.note([(once, REPLY, None)], 1, []))
         return None
     receipts.apply(receipts.amended(once, answer[0], [], 1))
     return answer[0]
