@@ -13,7 +13,7 @@ from quoit.base.slots import META_SHARD
 from quoit.cluster import decide
 from quoit.cluster.changes import Change, EndMerge
 from quoit.cluster.membership import Membership, Request
-from quoit.cluster.messages import NodeReport, OperationRequest, ShardReport
+from quoit.cluster.messages import Load, NodeReport, OperationRequest, ShardReport
 from quoit.cluster.observed import Observed
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.reports import EVERY_US, Reports
@@ -257,11 +257,14 @@ class Rebalancer(Service):
         asked = {
             shard: request for shard, (request, at) in self.asked.items() if now_us - at < _RETRY_US
         }  # fmt: skip
+        # A full node leads no shard, so no plan waits for its report. But it has told all its peers.
+        loads = {node: Load(is_full=True) for node in connected if node in self.shards_here.full}
+        loads |= {node: report.load for node, (report, at) in self.nodes.items() if at > oldest}
         return Observed(
             complete=self.leading and all(id in self.shards or id in silent for id in shards),
             shards=dict(self.shards),
             silent=silent,
-            loads={node: report.load for node, (report, at) in self.nodes.items() if at > oldest},
+            loads=loads,
             connected=connected,
             away_us={node: now_us - since for node, since in self.lost.items()},
             hot_us={node: now_us - since for node, since in self.hot.items() if node in connected},

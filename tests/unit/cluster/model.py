@@ -123,7 +123,7 @@ class Model:
 
     def start(self, own):
         links = SimpleNamespace(connected={})
-        shards = SimpleNamespace(serving={}, replicas={}, unborn={})
+        shards = SimpleNamespace(serving={}, replicas={}, unborn={}, full=())
         membership = SimpleNamespace(operations={}, changes=0)
         reports = Reports(
             SimpleNamespace(node_id=own, longest_tick_us=TICK_US),

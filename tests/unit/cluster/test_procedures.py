@@ -320,3 +320,22 @@ def test_fewer_replicas_are_reached_although_a_drained_node_has_to_remove_the_le
     site.until(lambda: all(len(shard.replicas) == 1 for shard in site.state.shards))
     site.until(lambda: not site.unrest(), seconds=20)
     site.check_whole()
+
+
+def test_a_new_leader_of_the_record_avoids_a_full_node_whose_report_came_too_early():
+    """The leader drops reports until its first tick, and the next one comes up to a second later."""
+    site = Site(size=6, founders=(1, 2, 3, 4, 5, 6), shards=4)
+    cluster = site.cluster
+    site.settings(split=False)
+    site.wait(2)
+    cluster.disks[5].full()
+    site.wait(3.6)
+    cluster.power_off(1)
+    site.until(lambda: any(one.cluster.leads for one in cluster.members.values()))
+    cluster.clock.us += 60_000
+    cluster.nodes[5].tick()
+    cluster.run()
+    site.insist("decommission", "n1")
+    site.until(lambda: site.state.running())
+    assert 5 not in [step.add for step in site.state.running().steps]
+    site.until(lambda: states(site)["n1"] == "removed", seconds=20)
