@@ -168,7 +168,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     if thin := any(not listed.issuperset(shard["replicas"]) for shard in _every_shard(status)):
         text += (
             " Replicas of a removed node have not been replaced yet. That needs as many nodes as "
-            "`replication_factor`, and `rebalance` on."
+            "`replication_factor`, and `rebalance` on. If their job was cancelled, run `quoit ring apply`."
         )
     if full := [peer["name"] for peer in status["peers"] if peer.get("full")]:
         text += f" No room for writes on {', '.join(full)}: free some disk space, or delete keys."

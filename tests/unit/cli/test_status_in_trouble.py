@@ -128,6 +128,8 @@ def test_a_cluster_is_not_healthy_while_a_removed_node_is_a_voter(of_record: boo
     healthy, text = status.sentence(found)
     assert not healthy
     assert "Replicas of a removed node have not been replaced yet" in text
+    # The cluster does not take up a cancelled job by itself.
+    assert "quoit ring apply" in text
 
 
 def test_a_cluster_that_accepts_no_writes_is_not_healthy() -> None:
