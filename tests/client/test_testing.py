@@ -516,3 +516,24 @@ def test_a_loop_that_waits_for_a_cached_value_to_change_ends(
     db.set("a", 1, px=100)
     assert db.get("a") == b"1"
     assert any(db.get("a") is None for _ in range(10_000))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_subscriber_that_polls_lets_no_key_expire_early(
+    quoit_cluster: SimulatedCluster, kind: str
+) -> None:
+    with asyncio.Runner() as runner:
+        db: Any = quoit_cluster.client(2)
+        if kind == "async":
+            db = Plain(quoit_cluster.async_client(2), runner.run)
+        with db.pubsub() as subscriber, quoit_cluster.client(1) as other:
+            subscriber.subscribe("news")
+            assert subscriber.get_message()["type"] == "subscribe"
+            other.set("lock", 1, px=200)
+            for _ in range(30):
+                other.publish("news", "a")
+                assert subscriber.get_message()["data"] == b"a"
+                assert subscriber.get_message() is None
+            assert other.get("lock") == b"1"
+        if kind == "async":
+            db.aclose()

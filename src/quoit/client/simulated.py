@@ -34,8 +34,8 @@ __all__ = ["Connection", "Served", "SimulatedCluster"]
 _SETTLE_S = 10.0
 """How long to wait for a leader. An election takes less than a second."""
 _NOTICED_S = 0.001
-_DELIVERY_S = 0.01
-"""After this time, the messages that a command has caused have arrived."""
+_POLL_S = 0.01
+"""A poll ends after this time even if the nodes are still busy."""
 _WHOLE_S = 10.0
 """A longer `run` simulates only this much time, and moves the clocks forward by the rest."""
 
@@ -48,8 +48,6 @@ class SimulatedCluster:
 
     served      node -> the server of its clients
     losing      whether the reply to the next write gets lost
-    quiet_us    the virtual time from which nothing is on its way to subscribers. One that polls lets time
-                pass until then
     _planned    the number of faults that `after` has scheduled
     _gone       connections whose clients are gone, but whose nodes do not know it yet
     _skipped_s  virtual time for which only the clocks moved
@@ -65,7 +63,6 @@ class SimulatedCluster:
         self._advancing = False
         self._tester: threading.Thread | None = None
         self.losing = False
-        self.quiet_us = 0
         self._planned = 0
         self._gone: deque[tuple[int, Connection]] = deque()
         self._skipped_s = 0.0
@@ -158,6 +155,14 @@ class SimulatedCluster:
             self._advance(min(end_us, queue[0][0]) if queue else end_us)
             return self._world.now_us < end_us
 
+    def poll(self, has_news: Callable[[], bool]) -> None:
+        """Let time pass until there is news, but only while something is on its way. So a thread that polls
+        lets no keys expire."""
+        with self._lock:
+            end_us = self.end_us(_POLL_S)
+            while not (has_news() or self._advancing) and self._is_busy() and self.step(end_us):
+                pass
+
     def end_us(self, seconds: float) -> int:
         """The virtual time `seconds` from now, for `step`."""
         return self._world.now_us + round(seconds * 1e6)
@@ -172,7 +177,6 @@ class SimulatedCluster:
         """Deliver commands to the node."""
         with self._lock:
             self._work(self._world.machines[node].post, connection.data_received, data)
-            self.quiet_us = self.end_us(_DELIVERY_S)
 
     def hang_up(self, node: int, connection: "Connection") -> None:
         """Close a connection whose client is gone, before the next command or when time passes."""
@@ -273,6 +277,14 @@ class SimulatedCluster:
         return self._leader(b"") > 0 and all(
             node is not None and all(replica.core.leader for replica in node.replicas.values())
             for node in nodes
+        )
+
+    def _is_busy(self) -> bool:
+        """Whether a frame is on its way, or a node has work that waits for no timer."""
+        world = self._world
+        awake = [one for one in world.machines.values() if one.node is not None and not one.paused]
+        return any(one.turn_due or one.backlog or one.writing is not None for one in awake) or any(
+            link.last_arrival_us > world.now_us for link in world.network.links.values()
         )
 
     def _wait(self, done: Callable[[], bool], problem: str) -> None:

@@ -72,8 +72,8 @@ class _Channel:
 
     def poll(self) -> bool:
         """Let the messages arrive that are on their way. Returns whether there is news."""
-        quiet_us = self.cluster.quiet_us
-        return self.arrives(quiet_us) if quiet_us > self.end_us(0) else self.has_news()
+        self.cluster.poll(self.has_news)
+        return self.has_news()
 
     def has_news(self) -> bool:
         """Whether there are unread replies, or the node has closed the connection."""
