@@ -537,3 +537,18 @@ def test_a_subscriber_that_polls_lets_no_key_expire_early(
             assert other.get("lock") == b"1"
         if kind == "async":
             db.aclose()
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_few_reads_at_the_leader_take_no_time(quoit_cluster: SimulatedCluster, kind: str) -> None:
+    """Tests compare PTTL before and after a read, to show that it does not renew the key."""
+    leader = quoit_cluster.leader("a")
+    with asyncio.Runner() as runner:
+        db: Any = quoit_cluster.client(leader)
+        if kind == "async":
+            db = Plain(quoit_cluster.async_client(leader), runner.run)
+        for _ in range(5):
+            db.set("a", 1, ex=60)
+            assert len({db.pttl("a") for _ in range(50)}) == 1
+        if kind == "async":
+            db.aclose()

@@ -36,6 +36,8 @@ _SETTLE_S = 10.0
 _NOTICED_S = 0.001
 _POLL_S = 0.01
 """A poll ends after this time even if the nodes are still busy."""
+_AT_ONCE_MAX, _AT_ONCE_S = 100, 0.005
+"""After so many commands in a row that took no time, this much time passes."""
 _WHOLE_S = 10.0
 """A longer `run` simulates only this much time, and moves the clocks forward by the rest."""
 
@@ -48,6 +50,7 @@ class SimulatedCluster:
 
     served      node -> the server of its clients
     losing      whether the reply to the next write gets lost
+    _at_once    how many commands were answered since time last passed
     _planned    the number of faults that `after` has scheduled
     _gone       connections whose clients are gone, but whose nodes do not know it yet
     _skipped_s  virtual time for which only the clocks moved
@@ -63,6 +66,7 @@ class SimulatedCluster:
         self._advancing = False
         self._tester: threading.Thread | None = None
         self.losing = False
+        self._at_once = 0
         self._planned = 0
         self._gone: deque[tuple[int, Connection]] = deque()
         self._skipped_s = 0.0
@@ -162,6 +166,14 @@ class SimulatedCluster:
             end_us = self.end_us(_POLL_S)
             while not (has_news() or self._advancing) and self._is_busy() and self.step(end_us):
                 pass
+
+    def answered_at_once(self) -> None:
+        """Count a command that took no time. A loop of such commands must not wait for ever for news from
+        another node, but a few of them must not change a key's PTTL."""
+        with self._lock:
+            self._at_once += 1
+            if self._at_once >= _AT_ONCE_MAX:
+                self.run(_AT_ONCE_S)
 
     def end_us(self, seconds: float) -> int:
         """The virtual time `seconds` from now, for `step`."""
@@ -353,6 +365,8 @@ class SimulatedCluster:
     def _advance(self, until_us: int) -> None:
         with self._lock:
             passing_us = until_us - self._world.now_us
+            if passing_us > 0:
+                self._at_once = 0
             self._work(self._world.run_until, until_us)
         if self._tester is not None and self._tester is not threading.current_thread():
             _sleep(max(0, passing_us) / 1e6)

@@ -34,9 +34,6 @@ _FOREVER_S = 1000.0
 """The time-out of clients that have none, so that no test hangs for ever."""
 _SLICE_S = 0.01
 """A task that waits lets the other tasks run whenever this much virtual time has passed."""
-_AT_ONCE_S = 50e-6
-"""The time for a command that the node or the cache answers at once. Otherwise a loop of such commands would
-wait for ever for news from another node."""
 
 
 class _Channel:
@@ -66,9 +63,9 @@ class _Channel:
         )
 
     def take_time(self) -> None:
-        """Let some time pass if the node has answered the latest command at once."""
+        """Tell the cluster if the node has answered the latest command at once."""
         if self.pipe.replies and self.sent_us == self.end_us(0):
-            self.cluster.run(_AT_ONCE_S)
+            self.cluster.answered_at_once()
 
     def poll(self) -> bool:
         """Let the messages arrive that are on their way. Returns whether there is news."""
@@ -185,7 +182,7 @@ class SimulatedConnection(NodeConnection, _Simulated):
         super().__init__(**options)
 
     def pass_time(self) -> None:
-        self.cluster.run(_AT_ONCE_S)
+        self.cluster.answered_at_once()
 
 
 class _Stream(asyncio.StreamReader):
