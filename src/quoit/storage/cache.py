@@ -56,10 +56,9 @@ class RecordCache:
         replaced = sum(map(len, filter(None, map(values.get, items))))
         values.update(items)
         new = len(values) - before
-        if new:
-            # Assume that new keys have the average length. This is cheaper than finding out.
-            self.bytes += new * (_OVERHEAD_BYTES + key_bytes // len(items))
-        self.bytes += value_bytes - replaced
+        if new < len(items):
+            key_bytes = sum(map(len, islice(reversed(values), new))) if new else 0
+        self.bytes += new * _OVERHEAD_BYTES + key_bytes + value_bytes - replaced
         if self.bytes > self.bytes_max:
             self._shrink()
 
