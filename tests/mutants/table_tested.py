@@ -445,4 +445,14 @@ TESTED_MUTANTS = [
         test="tests/unit/storage/test_recovery.py"
         "::test_a_mended_log_remembers_what_binds_a_replica_that_had_just_begun_again",
     ),
+    Mutant(
+        id="xUST1",
+        what="large batches add more to the record cache than it evicts",
+        module="quoit.storage.cache",
+        function="RecordCache.update",
+        old="max(added, 0)",
+        new="0",
+        checks="test",
+        test="tests/unit/storage/test_cache.py::test_the_cache_evicts_as_much_as_large_batches_add",
+    ),
 ]

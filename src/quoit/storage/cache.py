@@ -16,7 +16,8 @@ NOTHING = b""
 _OVERHEAD_BYTES = 200
 """Overhead of an entry besides its key and value."""
 _STEPS = 2000
-"""The most keys that the hand visits in one call, so that no caller waits long."""
+"""The most keys that the hand visits in one call, so that no caller waits long. A call that adds much gets
+two more steps for each entry that it may displace, or large batches would add more than the hand evicts."""
 
 
 class RecordCache:
@@ -58,9 +59,10 @@ class RecordCache:
         new = len(values) - before
         if new < len(items):
             key_bytes = sum(map(len, islice(reversed(values), new))) if new else 0
-        self.bytes += new * _OVERHEAD_BYTES + key_bytes + value_bytes - replaced
+        added = new * _OVERHEAD_BYTES + key_bytes + value_bytes - replaced
+        self.bytes += added
         if self.bytes > self.bytes_max:
-            self._shrink()
+            self._shrink(_STEPS + 2 * max(added, 0) // _OVERHEAD_BYTES)
 
     def forget(self, keys: list[bytes]) -> None:
         """Remove keys that were deleted. Otherwise a store whose keys expire would need more memory until the
@@ -74,13 +76,13 @@ class RecordCache:
                 self.bytes -= len(value) + len(key) + _OVERHEAD_BYTES
                 self.used.discard(key)
 
-    def _shrink(self) -> None:
-        """Move the hand until the remaining entries fit."""
+    def _shrink(self, steps: int) -> None:
+        """Move the hand until the remaining entries fit, but by no more than `steps` keys."""
         values, used, ahead = self.values, self.used, self._upcoming
         new = list(islice(reversed(values), len(values) - self._listed))
         ahead.extend(reversed(new))
         self._listed = len(values)
-        for _ in range(_STEPS):
+        for _ in range(steps):
             if self.bytes <= self.bytes_max or not values:
                 return
             if not ahead:

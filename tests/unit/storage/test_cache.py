@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from quoit.storage.buffered import BufferedEngine
 from quoit.storage.cache import _OVERHEAD_BYTES, RecordCache
 from quoit.storage.memory import MemoryEngine
@@ -23,3 +25,13 @@ def test_the_cache_counts_keys_of_different_lengths_exactly() -> None:
         else:
             engine.write([([], {key: rng.choice([b"v", b"value", None]) for key in some})])
         assert engine.cache.bytes == size_of(engine.cache)
+
+
+@pytest.mark.parametrize(("count", "value_bytes"), [(5000, 1), (2, 900_000)])
+def test_the_cache_evicts_as_much_as_large_batches_add(count: int, value_bytes: int) -> None:
+    engine = BufferedEngine(MemoryEngine(), 3_000_000, 1 << 30)
+    engine.write([([], {b"m%d" % number: b"v" for number in range(14_000)})])
+    for batch in range(3):
+        keys = [b"m%d:%d" % (batch, number) for number in range(count)]
+        engine.write([([], dict.fromkeys(keys, bytes(value_bytes)))])
+        assert size_of(engine.cache) <= 3_000_000
