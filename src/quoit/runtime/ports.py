@@ -5,6 +5,7 @@ tens of milliseconds, so when hundreds of clients connect at once, the last one 
 """
 
 import asyncio
+import errno
 import select
 import socket
 from collections.abc import Callable, Sequence
@@ -22,6 +23,7 @@ _STARTING_MAX = 256
 """So many connections are set up at the same time, so that heartbeats do not wait for thousands of them."""
 _PAUSE_S = 0.1
 """How long to accept nothing if the process has run out of descriptors or memory."""
+_NO_IPV6 = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 
 
 class Refused(asyncio.Protocol):
@@ -115,13 +117,18 @@ def listen(factory: Factory, host: str, port: int, sockets: Sockets, backlog: in
 
 
 def bind(host: str, port: int) -> list[socket.socket]:
-    """A listening socket for each address of `host`. Raises OSError or OverflowError, and then none is
-    open."""
+    """A listening socket for each address of `host`. If it has addresses of both families, IPv6 may be turned
+    off on this machine. Raises OSError or OverflowError, and then none is open."""
     found = socket.getaddrinfo(host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+    has_ipv4 = any(info[0] == socket.AF_INET for info in found)
     opened: list[socket.socket] = []
     try:
         for family, address in dict.fromkeys((info[0], info[4]) for info in found):
-            opened.append(socket.create_server(address, family=family))
+            try:
+                opened.append(socket.create_server(address, family=family))
+            except OSError as error:
+                if not (family == socket.AF_INET6 and has_ipv4 and error.errno in _NO_IPV6):
+                    raise
     except BaseException:
         for one in opened:
             one.close()

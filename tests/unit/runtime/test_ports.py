@@ -103,3 +103,30 @@ def test_a_closed_port_is_free_and_a_used_one_is_refused():
                 socket.create_connection(("127.0.0.1", number))
 
     uvloop.run(main())
+
+
+@pytest.mark.parametrize("code", [errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EADDRINUSE])
+def test_a_name_with_two_addresses_works_on_a_machine_without_ipv6(monkeypatch, code):
+    """Containers often have `::1 localhost` in /etc/hosts although IPv6 is turned off."""
+    six = (socket.AF_INET6, socket.SOCK_STREAM, 0, "", ("::1", 0, 0, 0))
+    four = (socket.AF_INET, socket.SOCK_STREAM, 0, "", ("127.0.0.1", 0))
+    addresses = {"localhost": [six, four], "::1": [six]}
+    create = socket.create_server
+
+    def create_server(address, family):
+        if family == socket.AF_INET6:
+            raise OSError(code, "no IPv6")
+        return create(address, family=family)
+
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *_, **__: addresses[host])
+    monkeypatch.setattr(socket, "create_server", create_server)
+    with pytest.raises(OSError, match="no IPv6"):
+        ports.bind("::1", 0)
+    if code == errno.EADDRINUSE:
+        # Clients of that name would reach another program.
+        with pytest.raises(OSError, match="no IPv6"):
+            ports.bind("localhost", 0)
+        return
+    (listening,) = ports.bind("localhost", 0)
+    with listening:
+        assert listening.family == socket.AF_INET
