@@ -15,6 +15,7 @@ from redis.retry import Retry
 import quoit
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
+from quoit.client.testing import MemoryStore
 
 
 def test_a_task_waits_for_the_future_that_queues_its_writes() -> None:
@@ -464,3 +465,24 @@ def test_a_task_takes_effect_once_if_its_pipeline_renames_the_keys(tmp_path: Pat
         assert (done, await db.get("app:count")) == ([True, False], b"1")
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("in_memory", [False, True])
+@pytest.mark.parametrize("watches", [(), ("count",)])
+def test_a_task_gives_up_if_it_closes_its_client_every_time(
+    tmp_path: Path, is_async: bool, in_memory: bool, watches: tuple[str, ...]
+) -> None:
+    store = MemoryStore(f"memory:{tmp_path.name}") if in_memory else SimulatedCluster(nodes=1)
+    db: Any = store.async_client() if is_async else store.client()
+    calls = []
+
+    def writes(tx: Any) -> Any:
+        calls.append(1)
+        assert len(calls) < 50
+        return db.aclose() if is_async else db.close()
+
+    with pytest.raises(redis.ConnectionError, match=r"10 attempts.*nothing was changed"):
+        result = quoit.once(db, 1, writes, *watches)
+        asyncio.run(result)
+    assert (len(calls), store.client().keys()) == (10, [])

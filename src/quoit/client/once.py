@@ -60,8 +60,9 @@ def once(
     called again if one of them changes meanwhile. If a command fails, the others take effect, as in any
     MULTI, and the id counts as done. A write before `tx.multi()` raises ValueError, and so do
     `tx.execute()` and `tx.discard()`. `writes` is also called again if the connection is lost in one of
-    its reads, even if it catches the error. After ten such attempts, this raises redis.ConnectionError. If
-    plain redis-py has silently reconnected in all ten, the last one commits without `watches`, and logs that.
+    its reads, even if it catches the error, or if the client is closed meanwhile. After ten such attempts,
+    this raises redis.ConnectionError. If plain redis-py has silently reconnected in all ten, the last one
+    commits without `watches`, and logs that.
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function, or return
     another awaitable."""
@@ -101,7 +102,7 @@ def commit_if(
                 if reads.has_lost_watch:
                     raise redis.WatchError
                 _begin(tx)
-                with reads.noting_new_socket():
+                with reads.before_commit():
                     reads.find_db(tx.command_stack)
                     if reads.selection:
                         tx.immediate_execute_command("SELECT", reads.db)
@@ -150,7 +151,7 @@ async def commit_if_async(
                 if turns.has_lost_watch:
                     raise redis.WatchError
                 _begin(tx)
-                with turns.noting_new_socket():
+                with turns.before_commit():
                     await turns.find_db_async(tx.command_stack)
                     if turns.selection:
                         await tx.immediate_execute_command("SELECT", turns.db)
@@ -170,9 +171,10 @@ async def commit_if_async(
 
 
 class _Attempts:
-    """Limits the attempts in which a read loses the connection. Conflicts may come any number of times.
+    """Limits the attempts in which a task loses the connection. Conflicts may come any number of times.
 
-    _failure  the first error of a read in the latest attempt, other than an error reply; or None
+    _failure  the first error of a read in the latest attempt, other than an error reply; or one that says
+              that the connection was closed; or None
     _breaks   how many attempts have lost their connection after such a failure
     """
 
@@ -185,9 +187,9 @@ class _Attempts:
         proves that none of them has committed."""
         if self._breaks >= _BREAKS_MAX:
             raise redis.ConnectionError(
-                f"in {self._breaks} attempts, a read from tx failed or was cancelled, and the watched keys "
-                "were lost with its connection; nothing was changed. If the task expects such a failure, "
-                "let it read from the client instead of tx"
+                f"in {self._breaks} attempts, a read from tx failed or was cancelled, or the client was "
+                "closed, and the watched keys were lost with the connection; nothing was changed. If the "
+                "task expects a read to fail, let it read from the client instead of tx"
             ) from self._failure
         self._failure = None
 
@@ -199,7 +201,6 @@ class _Attempts:
         """Plain redis-py has opened another connection, which watches only the task's key. Raise WatchError,
         unless this is the last attempt. A task that causes this every time still gets done."""
         if self._breaks + 1 < _BREAKS_MAX:
-            self.note_failure(redis.ConnectionError("redis-py has replaced the connection"))
             raise redis.WatchError
         _logger.warning(
             "a task commits without watching the keys that it has read, because redis-py has replaced its "
@@ -281,7 +282,20 @@ class _Reads:
         self._reset()
 
     @contextmanager
-    def noting_new_socket(self) -> Iterator[None]:
+    def before_commit(self) -> Iterator[None]:
+        """For the commands between the task and its MULTI. A lost connection counts for the limit of
+        attempts even if no read has failed, because the task may close its client every time."""
+        try:
+            with self._noting_new_socket():
+                yield
+        finally:
+            if self.has_new_socket:
+                self._attempts.note_failure(
+                    redis.ConnectionError("the connection was closed or replaced during the task")
+                )
+
+    @contextmanager
+    def _noting_new_socket(self) -> Iterator[None]:
         was_watching = self._tx.watching
         self._note_socket(was_watching)
         try:
@@ -300,7 +314,7 @@ class _Reads:
         if name == "SELECT":
             self._tx.reset, self.selection = self.reset, args
         try:
-            with self.noting_new_socket():
+            with self._noting_new_socket():
                 yield
         except BaseException as error:
             self.has_lost_watch |= was_watching and not self._tx.watching
