@@ -431,6 +431,31 @@ def test_a_new_connection_uses_the_selected_database(connect: Connect) -> None:
     assert [b"SELECT", b"3"] in second.greetings
 
 
+@pytest.mark.parametrize("words", [("SELECT 3",), (b"select 3",), ("Select", 3)])
+def test_a_new_connection_uses_the_database_however_select_was_spelled(
+    connect: Connect, words: tuple[Any, ...]
+) -> None:
+    first, second = FakeNode(HANG_UP), FakeNode()
+    one = connect(both(first, second)).client()
+    if words[0] != "SELECT 3":
+        first.answers.appendleft(b"+OK\r\n")  # The node knows only capitals as a greeting.
+    one.execute_command(*words)
+    one.get("k")
+    assert [b"SELECT", b"3"] in second.greetings
+
+
+@pytest.mark.parametrize("words", [("WATCH k",), ("Watch", "k"), ("Multi",)])
+def test_a_transaction_ends_with_its_connection_however_it_was_spelled(
+    connect: Connect, words: tuple[Any, ...]
+) -> None:
+    first, second = FakeNode(b"+OK\r\n", HANG_UP), FakeNode()
+    one = connect(both(first, second)).client()
+    one.execute_command(*words)
+    with pytest.raises(redis.WatchError):
+        one.get("k")
+    assert second.names == []
+
+
 def test_hiredis_gets_no_numbers(monkeypatch: pytest.MonkeyPatch) -> None:
     packed: list[Any] = []
     monkeypatch.setattr(hiredis, "pack_command", packed.append)

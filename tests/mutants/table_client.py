@@ -77,6 +77,17 @@ CLIENT_MUTANTS = [
         test=_TEST_NUMBERS + "test_a_write_stays_in_doubt_if_its_repetition_is_refused",
     ),
     Mutant(
+        id="xUCONN1",
+        what="a WATCH is lost silently with its connection",
+        module=_RULE,
+        function="Rule._note",
+        old='case "WATCH":',
+        new='case "watch":',
+        checks="test",
+        test="tests/client/test_careful.py::"
+        "test_a_transaction_ends_with_its_connection_however_it_was_spelled",
+    ),
+    Mutant(
         id="xA1c",
         what="a retry around several commands repeats the number of the first one",
         module=_NUMBERS,

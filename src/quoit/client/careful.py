@@ -43,7 +43,7 @@ from quoit.client import rule
 from quoit.client.careful_async import AsyncCareful
 from quoit.client.duplex import while_reading
 from quoit.client.interrupts import raise_own
-from quoit.client.kinds import OF_CONNECTIONS, READS, Sent, kind_of
+from quoit.client.kinds import READS, Sent, kind_of, state_words
 from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN, AsyncRetry, Retry, async_retry, attach, sync_retry, unknown
 from quoit.client.rule import CLOSED, Rule, has_subscriber
@@ -187,17 +187,17 @@ class Careful(Rule, ConnectionBase):
 
     def send_command(self, *args: Any, **kwargs: Any) -> None:
         name = args[0]
-        if name not in OF_CONNECTIONS:
+        if not (words := state_words(name)):
             self._next = kind_of(name)
             super().send_command(*args, **kwargs)
             if name == "PING" and not self._logs_in and has_subscriber(self):
                 self._listen()
             if self._wait_longer(args):
                 self.update_current_socket_timeout(self.socket_timeout)
-        elif not self._is_for_nobody(name):
+        elif not self._is_for_nobody(words[0]):
             self._next = kind_of(name)
             super().send_command(*args, **kwargs)
-            self._note(name, args)
+            self._note((*words, *args[1:]))
         self._name = name
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:

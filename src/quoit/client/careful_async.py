@@ -13,7 +13,7 @@ import redis.asyncio.retry
 from quoit.client import rule
 from quoit.client.duplex import send_in_parts
 from quoit.client.interrupts import raise_own
-from quoit.client.kinds import OF_CONNECTIONS, Sent, kind_of
+from quoit.client.kinds import Sent, kind_of, state_words
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
 from quoit.client.rule import CLOSED, Rule, has_subscriber
 from quoit.client.versions import AsyncConnectionBase, converted
@@ -175,16 +175,16 @@ class AsyncCareful(Rule, AsyncConnectionBase):
 
     async def send_command(self, *args: Any, **kwargs: Any) -> None:
         name = args[0]
-        if name not in OF_CONNECTIONS:
+        if not (words := state_words(name)):
             self._next = kind_of(name)
             await super().send_command(*args, **kwargs)
             if name == "PING" and not self._logs_in and has_subscriber(self):
                 self._listen()
             self._wait_longer(args)
-        elif not self._is_for_nobody(name):
+        elif not self._is_for_nobody(words[0]):
             self._next = kind_of(name)
             await super().send_command(*args, **kwargs)
-            self._note(name, args)
+            self._note((*words, *args[1:]))
         self._name = name
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:

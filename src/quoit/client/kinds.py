@@ -7,13 +7,13 @@ from typing import Any
 __all__ = [
     "HARMLESS",
     "LISTENING",
-    "OF_CONNECTIONS",
     "READS",
     "SCRIPTS",
     "Sent",
     "depth_of",
     "kind_of",
     "kind_of_pipeline",
+    "state_words",
     "upper",
 ]
 
@@ -39,12 +39,6 @@ LISTENING = (
 )  # fmt: skip
 """After these commands, the server sends messages that are no replies."""
 _STATE_NAMES = ("WATCH", "UNWATCH", "MULTI", "EXEC", "DISCARD", "SELECT", "RESET", *LISTENING)
-OF_CONNECTIONS = frozenset(
-    spelling
-    for name in _STATE_NAMES
-    for text in (name, name.lower())
-    for spelling in (text, text.encode())
-)
 """Commands that begin or end something that lasts as long as the connection."""
 
 
@@ -64,9 +58,17 @@ HARMLESS = (Sent.READS, Sent.STATE)
 
 
 @functools.lru_cache(1024)
+def state_words(name: Any) -> tuple[str, ...]:
+    """The words of `name` in capitals, if the command begins or ends something that lasts as long as the
+    connection; otherwise (). redis-py accepts "SELECT 1" as one name."""
+    words = tuple(upper(name).split())
+    return words if words and words[0] in _STATE_NAMES else ()
+
+
+@functools.lru_cache(1024)
 def kind_of(name: Any) -> Sent:
     """The kind of a single command. redis-py passes "CLIENT INFO" as one name."""
-    if name in OF_CONNECTIONS and upper(name) != "EXEC":
+    if (words := state_words(name)) and words[0] != "EXEC":
         return Sent.STATE
     return Sent.READS if upper(name).partition(" ")[0] in READS else Sent.ATOMIC
 

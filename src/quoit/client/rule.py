@@ -291,7 +291,7 @@ class Rule(_Connection):
                 return unknown(error)
         return _refused(self._sent, error, self._unread)
 
-    def _is_for_nobody(self, name: Any) -> bool:
+    def _is_for_nobody(self, name: str) -> bool:
         """Whether `name` needs no server, because it ends what ended with its connection. Raises WatchError
         if the command belongs to a transaction that was lost in this way."""
         # A pipeline that ends sends UNWATCH without taking the retry policy, which would check this.
@@ -299,7 +299,7 @@ class Rule(_Connection):
             self._start_anew()
         if self.is_connected:
             return False
-        name, bound = upper(name), self._bound
+        bound = self._bound
         if name in ("WATCH", "UNWATCH", "EXEC", "DISCARD", "RESET"):
             self._bound = self._multi = False
         if name == "UNWATCH" or (bound and name == "DISCARD"):
@@ -310,13 +310,13 @@ class Rule(_Connection):
             raise _lost_transaction()
         return False
 
-    def _note(self, name: Any, words: tuple[Any, ...]) -> None:
-        """Remember what a command of OF_CONNECTIONS changes."""
+    def _note(self, words: tuple[Any, ...]) -> None:
+        """Remember what a command changes in its connection. Its first word is in capitals."""
         self._before = self._bound, self._multi, self.db
         if not self._bound:
             self._pooled = self._stopped = False
             self._outer = id(sys.exc_info()[1])
-        match upper(name):
+        match words[0]:
             case "WATCH":
                 self._bound = True
             case "MULTI":
