@@ -77,6 +77,17 @@ CLIENT_MUTANTS = [
         test=_TEST_NUMBERS + "test_a_write_stays_in_doubt_if_its_repetition_is_refused",
     ),
     Mutant(
+        id="xUCONN2",
+        what="the commands of a repeated transaction run one by one if its MULTI is denied",
+        module="quoit.gateways.resp.gate",
+        function="run_checked",
+        old="connection.finish()",
+        new="pass",
+        checks="test",
+        test="tests/users/test_revocation.py::"
+        "test_a_repeated_transaction_does_not_run_piece_by_piece_without_the_right_to_multi",
+    ),
+    Mutant(
         id="xUCONN1",
         what="a WATCH is lost silently with its connection",
         module=_RULE,

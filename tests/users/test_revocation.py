@@ -332,3 +332,17 @@ def test_a_change_waits_for_a_change_of_users_that_is_tried_again(
     late.proposal.end("there is no leader")
     assert admin.take(1) in (1, b"OK")
     assert b"late" in admin("ACL USERS")
+
+
+def test_a_repeated_transaction_does_not_run_piece_by_piece_without_the_right_to_multi(cluster):
+    cluster.add("shop", "+@all ~*")
+    commands = ["MULTI", *(f"INCR {key}" for key in "abcd"), "EXEC"]
+    first = cluster.line(1, "shop")
+    first.send("CLIENT ONCE 12345678 1", *commands)
+    assert [first.take() for _ in range(7)][-1] == [1, 1, 1, 1]
+    cluster.add("shop", "-multi")
+    second = cluster.line(1, "shop")
+    second.send("CLIENT ONCE 12345678 1 AGAIN 6 0", *commands)
+    assert [second.take(), second.take()][-1].startswith("NOPERM")
+    cluster.run(1)
+    assert cluster.line()("MGET a b c d") == [b"1"] * 4

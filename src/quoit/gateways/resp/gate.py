@@ -51,6 +51,10 @@ def run_checked(
         _note_refusal(connection)
         gateway.count_rejected(spec.name)
         reply = gateway.count_error(refusal)
+        once = connection.session.once(ticket, write=True) if spec.name == "MULTI" else None
+        if once is not None and once.is_again:
+            # Its commands would run one by one, although the transaction may have been applied.
+            connection.finish()
     elif (
         connection.subscriptions and connection.session.proto == 2 and spec.name not in _SUBSCRIBED
     ):
