@@ -19,17 +19,19 @@ _BLOCKING_COUNT = 8
 class Numbering:
     """How the commands of one session get their numbers.
 
-    in_doubt  whether a command of the present pipeline has an unknown outcome. The client sends the pipeline
-              again, so its later commands must not run: the earlier one could then see or undo their changes
-    has_refused  whether one was refused. If the replies are lost, it runs when the pipeline comes again,
-              unless its shard has the receipt of a later one. That of a write over several shards may be
-              elsewhere, so none may follow. If the refused one uses several shards, nothing may
+    A refused command has no receipt. If the replies are lost, it runs when its pipeline comes again, unless
+    its shard has the receipt of a later command. It cannot see the receipts in other shards. So nothing runs
+    behind it, except that deletions have to get through on a full disk.
+
+    last_ticket  no command of the present pipeline may run after the one with this ticket
+    found_disk_full  whether a command got DISKFULL. Another may follow if each of the two uses one shard
     """
 
-    __slots__ = ("has_refused", "in_doubt")
+    __slots__ = ("found_disk_full", "last_ticket")
 
     def __init__(self) -> None:
-        self.has_refused = self.in_doubt = False
+        self.last_ticket = 1 << 62
+        self.found_disk_full = False
 
     def once(self, ticket: int, *, write: bool, blocks: bool = False) -> Once | None:
         """What makes the command with this ticket recognizable, if the client counts its commands. `blocks`
@@ -40,10 +42,14 @@ class Numbering:
         """What makes a write recognizable that is forwarded with this request id."""
         return None
 
-    def refused(self, *, spans: bool) -> None:
-        """A command was refused. `spans` says whether it uses several shards."""
-        self.has_refused = True
-        self.in_doubt = self.in_doubt or spans
+    def stop_after(self, ticket: int) -> None:
+        """The command with this ticket was refused. Earlier ones that still wait may run."""
+        self.last_ticket = min(self.last_ticket, ticket)
+
+    def stop(self) -> None:
+        """A command has an unknown outcome, so the client sends the whole pipeline again. If a later command
+        ran now, the repetition could see or undo its changes."""
+        self.last_ticket = -1
 
     def has_lost_watch(self, ticket: int) -> bool:
         """Whether the EXEC with this ticket may only be answered from its receipt, because the versions of

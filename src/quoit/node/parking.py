@@ -39,6 +39,10 @@ _AGAIN_US_MAX = FORGET_MS * 250
 _AFTER_DOUBT = (
     b"-CLUSTERDOWN an earlier command of this pipeline failed or may have run; this one did not\r\n"
 )
+_AFTER_DISK_FULL = (
+    b"-DISKFULL an earlier command of this pipeline found a disk full; this one did not run\r\n"
+)
+"""Programs would take CLUSTERDOWN for an error that passes by itself."""
 
 
 def starts_alone(router: Router, item: Item) -> bool:
@@ -46,6 +50,12 @@ def starts_alone(router: Router, item: Item) -> bool:
     if item.spec is EXEC:
         return flushes_scripts(router, item.args)
     return item.spec in _ALONE or begins_script(item)
+
+
+def _refusal_behind(owner: Pipeline) -> bytes:
+    """The reply to a command that must not run because of an earlier one."""
+    is_full = owner.numbering is not None and owner.numbering.found_disk_full
+    return _AFTER_DISK_FULL if is_full else _AFTER_DOUBT
 
 
 class OldReads(Protocol):
@@ -186,7 +196,9 @@ class Parking:
             owner.sent()
             commands.counters["refused"] += 1
             commands.answer(
-                shard, item, _AFTER_DOUBT if is_doubtful else commands.leaders.refusal(shard)
+                shard,
+                item,
+                _refusal_behind(owner) if is_doubtful else commands.leaders.refusal(shard),
             )
         if holds and owner.under_way:
             owner.hold()

@@ -103,10 +103,12 @@ def may_lose_home(router: Router, transaction: Transaction) -> bool:
 
 
 def may_span(router: Router, item: Item) -> bool:
-    """Whether the item may change another shard than the one that gets its receipt. As in `may_spread`,
-    scripts count only with the keys that they name."""
+    """Whether the item may use another shard than the one that gets its receipt. Any script may."""
     if item.spec is BLOCKED:
         return len(router.shards_of(item.db, item.args.spec, item.args.args)) > 1
+    specs = [spec for _, spec, _ in item.args.commands] if item.spec is EXEC else [item.spec]
+    if len(router.all_shards) > 1 and any(spec.group == "scripting" for spec in specs):
+        return True
     return item.spec is SPANNING or may_spread(router, item)
 
 

@@ -169,7 +169,8 @@ class Session(Pipeline):
         once, numbering = item.once, self.numbering
         if once is None or numbering is None or not once.is_kept:
             return False
-        return numbering.in_doubt or (numbering.has_refused and may_span(router, item))
+        is_behind = item.origin.place(item.ticket) > numbering.last_ticket
+        return is_behind or (numbering.found_disk_full and may_span(router, item))
 
     @property
     def owner(self) -> Account:

@@ -140,7 +140,7 @@ def test_a_write_without_room_does_not_revive_a_key_that_its_pipeline_deletes_ov
         tickets = [first.send(*command) for command in pipeline]
         cluster.run()
         assert first.replies[tickets[0]].startswith(b"-DISKFULL")
-        assert first.replies[tickets[1]].startswith(b"-CLUSTERDOWN an earlier command")
+        assert first.replies[tickets[1]].startswith(b"-DISKFULL an earlier command")
         assert Client(cluster, 1).ask("DEL", far, key) == b":0\r\n"
     assert [second.ask(*command) for command in pipeline] == [b"+OK\r\n", b":1\r\n"]
     assert cluster.idle()
@@ -171,9 +171,9 @@ def test_a_command_without_room_does_not_run_after_later_ones_when_its_pipeline_
         else:
             patch.setattr(intents, "_renumbered", no_room)
         assert first.ask(*pipeline[0]).startswith(b"-DISKFULL")
-        assert first.ask(*pipeline[1]) == b":1\r\n"
-    assert second.ask(*pipeline[0]).startswith(b"-UNKNOWN")
-    assert other.ask("SCARD", union) == b":1\r\n"
+        assert first.ask(*pipeline[1]).startswith(b"-DISKFULL an earlier command")
+    assert [second.ask(*command) for command in pipeline] == [b":1\r\n", b":1\r\n"]
+    assert other.ask("SMEMBERS", union) == b"*1\r\n$1\r\nx\r\n"
     assert cluster.idle()
 
 
@@ -260,16 +260,14 @@ def test_a_move_to_another_database_does_not_run_if_the_command_before_it_is_ref
     count(client, 1, depth=2)
     client.ticket += 1
     ticket = client.send("MOVE", key, "1")
-    client.session.numbering.refused(spans=False)
+    client.session.numbering.stop_after(ticket - 1)
     cluster.run()
     assert client.replies[ticket].startswith(b"-CLUSTERDOWN an earlier command")
     assert cluster.idle()
 
 
 @pytest.mark.parametrize("is_forwarded", [False, True])
-def test_nothing_runs_behind_a_write_over_shards_that_has_no_room_even_for_its_receipt(
-    monkeypatch, is_forwarded
-):
+def test_nothing_runs_behind_a_write_over_shards_that_finds_the_log_full(monkeypatch, is_forwarded):
     cluster = Cluster(shards=4)
     union, source = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
     other = Client(cluster, 1)
@@ -283,3 +281,70 @@ def test_nothing_runs_behind_a_write_over_shards_that_has_no_room_even_for_its_r
     assert send_the_rest_twice(first, second, pipeline) == [b":1\r\n", b":1\r\n"]
     assert other.ask("SCARD", union) == b":1\r\n"
     assert cluster.idle()
+
+
+PUSH_UNNAMED = "return redis.call('RPUSH', ARGV[1], 'script')"
+
+
+@pytest.mark.parametrize("cause", ["busy", "leader", "disk", "log"])
+@pytest.mark.parametrize("is_in_multi", [False, True])
+def test_a_refused_script_does_not_revive_an_unnamed_key_of_another_shard(
+    monkeypatch, cause, is_in_multi
+):
+    cluster = Cluster(shards=4)
+    near, far = two_lists(cluster)
+    script = "EVAL", PUSH_UNNAMED, "1", near, far
+    first, second = attempts(cluster, depth=2)
+    with monkeypatch.context() as patch:
+        if is_in_multi:
+            line = f"EVAL return(redis.call('RPUSH',ARGV[1],1)) 1 {near} {far}"
+            patch.setattr(first, "ask", lambda *words: first.transact(line))
+        send_refused(monkeypatch, cluster, first, script, cause)
+    send_the_rest_twice(first, second, [script, ("DEL", far)])
+    assert Client(cluster, 1).ask("EXISTS", far) == b":0\r\n"
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("cause", ["busy", "leader", "log"])
+def test_a_refused_deletion_does_not_run_after_a_script_that_does_not_name_its_key(
+    monkeypatch, cause
+):
+    cluster = Cluster(shards=4)
+    near, far = two_lists(cluster)
+    pipeline = [("DEL", near), ("EVAL", PUSH_UNNAMED, "1", far, near)]
+    first, second = attempts(cluster, depth=2)
+    if first.number == cluster.leader(another_leaders_shard(cluster)):
+        first = Client(cluster, cluster.followers()[1])
+        count(first, 1, depth=2)
+    send_refused(monkeypatch, cluster, first, pipeline[0], cause)
+    send_the_rest_twice(first, second, pipeline)
+    assert Client(cluster, 1).ask("LRANGE", near, "0", "-1") == b"*1\r\n$6\r\nscript\r\n"
+    assert cluster.idle()
+
+
+def test_deletions_in_one_shard_run_behind_a_write_in_one_shard_that_found_the_disk_full(
+    monkeypatch,
+):
+    cluster = Cluster(shards=4)
+    near, far = two_lists(cluster)
+    client, _ = attempts(cluster, depth=4)
+    monkeypatch.setattr(cluster.nodes[cluster.leader()].commands, "has_room", False)
+    assert client.ask("RPUSH", near, "more").startswith(b"-DISKFULL")
+    assert client.ask("DEL", near) == b":1\r\n"
+    assert client.ask("RPUSH", near, "more").startswith(b"-DISKFULL")
+    assert client.ask("DEL", far) == b":1\r\n"
+
+
+@pytest.mark.parametrize("last", [("DEL", "x"), ("DEL", "x", "y", "z")])
+def test_a_refusal_does_not_stop_earlier_commands_that_wait_for_a_leader(monkeypatch, last):
+    cluster = Cluster(shards=4)
+    key = key_in(cluster, 0)
+    client, _ = attempts(cluster, depth=3)
+    tickets = [client.send("INCR", key)]
+    cluster.stop(cluster.leader())
+    tickets.append(client.send("INCR", key))
+    with monkeypatch.context() as patch:
+        patch.setattr(Dispatcher, "full", lambda self: True)
+        assert client.ask(*last).startswith(b"-BUSY")
+    cluster.pass_s(2)
+    assert [client.replies[ticket] for ticket in tickets] == [b":1\r\n", b":2\r\n"]
