@@ -176,6 +176,7 @@ def test_votes_of_another_term_do_not_count() -> None:
     raft = cluster.core(1)
     cluster.campaign(1)
     cluster.deliver((2, 1, PreVoteReply(1, True)))
+    cluster.persist(1)
     cluster.campaign(1)
     cluster.deliver((2, 1, PreVoteReply(2, True)))
     assert (raft.role, raft.term) == (CANDIDATE, 2)

@@ -25,6 +25,7 @@ from quoit.node.links import Links
 from quoit.node.service import Service
 from quoit.node.services.room import Room
 from quoit.node.shards import Shards
+from quoit.quorum.core import CANDIDATE
 from quoit.shard.replica import Replica
 
 __all__ = ["Leadership"]
@@ -76,8 +77,10 @@ class Leadership(Service):
         if connected:
             self._campaign(now_us)
 
-    def _campaign(self, now_us: int) -> None:
+    def _campaign(self, now_us: int, *, anew: bool = True) -> None:
         for replica in self.shards.replicas.values():
+            if replica.core.role == CANDIDATE and not anew:
+                continue
             if self.preferred(replica) == self.config.node_id:
                 replica.core.campaign_soon(now_us + self.config.tick_us)
 
@@ -115,7 +118,8 @@ class Leadership(Service):
             for replica in self.shards.replicas.values():
                 replica.core.suspended = suspended
             if not suspended:
-                self._campaign(now_us)
+                # A candidate's requests for votes have waited for the disk, and leave only now.
+                self._campaign(now_us, anew=False)
         self.disk.look_for_room(self.shards.replicas, now_us)
         has_room = self.disk.has_room
         self.commands.can_delete = self.disk.can_delete

@@ -281,7 +281,7 @@ class Disk:
         self.write_marks, self.write_after = [], []
         for replica, index, term, hard_state in marks:
             if hard_state is not None:
-                replica.core.promised(hard_state)
+                replica.core.promised(hard_state, took_us)
             if index:
                 replica.core.persisted(index, term)
         for shard, peer, message in after:

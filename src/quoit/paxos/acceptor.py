@@ -106,6 +106,10 @@ def on_beat(core: Core, sender: NodeId, message: Beat, now_us: int) -> None:
         core.send_beat(sender, reply)
     else:
         core.send_after_persist(sender, reply)
+        is_slow = now_us - core.promised_us >= core.config.election_timeout_us
+        if round_number and is_slow and core.config.quorum == "all":
+            # The leader was elected without this promise, and must not give up before it is written.
+            core.send(sender, BeatReply(0, 0, 0, 0, not core.damaged))
 
 
 def on_snapshot(core: Core, sender: NodeId, message: TakeSnapshot, now_us: int) -> None:

@@ -22,6 +22,7 @@ class Core(SharedCore):
     proposed.
 
     now_us          the time of the newest input
+    promised_us     when the replica promised `term`
     round_seen      the greatest known round; this replica's next ballot is above it
     keeps_promises  while `damaged`: the replica lacks entries, but has forgotten no promise
 
@@ -40,7 +41,8 @@ class Core(SharedCore):
     Candidate
     asked_us        when the pre-phase began
     refused         whether a replica has refused in the pre-phase
-    votes           the answers so far
+    willing         the replicas that have said in the pre-phase that they would promise
+    votes           the answers so far to `prepare`
     prepare, asked  the request for promises, and the peers that got it
 
     Leader
@@ -52,13 +54,13 @@ class Core(SharedCore):
 
     __slots__ = (
         "asked", "asked_us", "config_pending", "contact", "electors", "groups", "harmless", "keeps_promises",
-        "leaving", "looked_at", "members_promise", "now_us", "prepare", "promises_durable", "promises_handed",
-        "refused", "round_seen", "votes",
+        "leaving", "looked_at", "members_promise", "now_us", "prepare", "promised_us", "promises_durable",
+        "promises_handed", "refused", "round_seen", "votes", "willing",
     )  # fmt: skip
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
         """Use the members from the engine's state record."""
-        self.now_us = now_us
+        self.now_us = self.promised_us = now_us
         self.round_seen = round_of(self.term)
         self.promises_handed = self.promises_durable = self.members_promise = 0
         self.looked_at: tuple[Index, Index, Term] = (0, 0, 0)
@@ -66,6 +68,7 @@ class Core(SharedCore):
         self.keeps_promises = False
         self.asked_us = 0
         self.refused = False
+        self.willing: dict[NodeId, None] = {}
         self.votes: dict[NodeId, Promise] = {}
         self.prepare = Prepare(0, 0, 0, 0, False)
         self.asked: dict[NodeId, None] = {}
@@ -149,6 +152,7 @@ class Core(SharedCore):
         invariant(term >= self.term, "a promise is never withdrawn", term=term, now=self.term)
         if term > self.term:
             self.term = term
+            self.promised_us = self.now_us
             self.round_seen = max(self.round_seen, round_of(term))
             self.hard_dirty = True
             self.wake()

@@ -108,7 +108,8 @@ class Beat(msgspec.Struct, frozen=True, array_like=True, tag=27, gc=False):
 
 class BeatReply(msgspec.Struct, frozen=True, array_like=True, tag=28, gc=False):
     """The sender of this reply follows the leader that sent the round. It knows that the entry (commit,
-    commit_term) is chosen."""
+    commit_term) is chosen. Ballot 0 says only that the sender is alive, and has not yet written its promise.
+    Older releases ignore that."""
 
     term: Term
     round: int

@@ -201,6 +201,8 @@ def hand_over(core: Core) -> None:
 
 def on_beat_reply(core: Core, sender: NodeId, message: BeatReply, now_us: int) -> None:
     """The follower is alive. If its log is behind, an Accept or its reply may have been lost: send again."""
+    if core.role == LEADER and not message.term:
+        core.works(sender, now_us)  # The follower is still writing its promise (acceptor.on_beat).
     follower = heard(core, sender, message.term, message.round, message.voting, now_us)
     if follower is None:
         return

@@ -215,8 +215,8 @@ class Agreement(Protocol):
         Ready with entries, in order."""
         ...
 
-    def promised(self, hard_state: HardState) -> None:
-        """`hard_state` is durable."""
+    def promised(self, hard_state: HardState, took_us: int = 0) -> None:
+        """`hard_state` is durable, after a log write of `took_us`."""
         ...
 
     def works(self, peer: NodeId, now_us: int) -> None:

@@ -16,7 +16,8 @@ __all__ = ["CANDIDATE", "FOLLOWER", "LEADER", "PRE_CANDIDATE", "Core"]
 class Core(SharedCore):
     """The state of one replica (figure 2 of the Raft paper), in addition to that in quorum/core.py.
 
-    votes           candidate: the answers so far
+    pre_votes       pre-candidate: the answers so far
+    votes           the answers so far to its candidacy in `term`
     configs         (index, members): the newest committed change, then those that are not committed.
                     `members`, `peers` and `quorum` come from the last of them
     counted         leader: the progress of the followers that have a vote
@@ -24,10 +25,19 @@ class Core(SharedCore):
     transfer_sent   leader: the follower that shall take over was told to campaign
     """
 
-    __slots__ = ("change_finished", "configs", "counted", "quorum", "transfer_sent", "votes")
+    __slots__ = (
+        "change_finished",
+        "configs",
+        "counted",
+        "pre_votes",
+        "quorum",
+        "transfer_sent",
+        "votes",
+    )
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
         """Use the newest members in the log."""
+        self.pre_votes: dict[NodeId, bool] = {}
         self.votes: dict[NodeId, bool] = {}
         self.counted: list[Progress] = []
         self.change_finished = True
@@ -99,6 +109,11 @@ class Core(SharedCore):
         self.vote = vote
         self.hard_dirty = True
         self.wake()
+
+    @property
+    def is_promising(self) -> bool:
+        """Whether a vote is still being written. No election waits for a term without one."""
+        return bool(self.vote) and self.durable_term < self.term
 
     def become_follower(self, term: Term, leader: NodeId, now_us: int) -> None:
         """Follow `leader` (0: unknown) in `term`."""

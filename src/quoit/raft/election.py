@@ -17,7 +17,7 @@ __all__ = [
 
 
 def _may_campaign(core: Core) -> bool:
-    if core.damaged or core.incomplete or core.suspended:
+    if core.damaged or core.incomplete or core.suspended or core.is_promising:
         return False
     # A replica that is being removed may be the only one with the entry that removes it. Then it has to
     # lead until that entry is committed (thesis section 4.2.2).
@@ -33,7 +33,7 @@ def pre_campaign(core: Core, now_us: int) -> None:
     if not _may_campaign(core):
         return
     core.role = PRE_CANDIDATE
-    core.votes = {core.id: True} if core.id in core.members.voters else {}
+    core.pre_votes = {core.id: True} if core.id in core.members.voters else {}
     core.trace("pre_candidate", node=core.id, term=core.term)
     if core.alone:
         _campaign(core, now_us, transfer=False)
@@ -48,10 +48,8 @@ def _voters(core: Core) -> list[NodeId]:
 
 
 def _campaign(core: Core, now_us: int, *, transfer: bool) -> None:
-    core.role = CANDIDATE
-    core.leader = 0
+    core.begin_candidacy(now_us)
     core.promise(core.term + 1, core.id)
-    core.reset_election(now_us)
     core.votes = {core.id: True} if core.id in core.members.voters else {}
     core.trace("candidate", node=core.id, term=core.term)
     if core.alone:
@@ -115,6 +113,7 @@ def on_pre_vote(core: Core, sender: NodeId, message: PreVote, now_us: int) -> No
     """Say whether this replica would vote for the sender. Its state does not change, not even the term."""
     granted = (
         message.term > core.term
+        and not core.is_promising
         and not refuses_votes(core, now_us)
         and _up_to_date(core, message.last_index, message.last_term)
     )
@@ -131,8 +130,8 @@ def on_pre_vote_reply(core: Core, sender: NodeId, message: PreVoteReply, now_us:
         return
     if sender not in core.members.voters:
         return
-    core.votes[sender] = message.granted
-    if vote_result(core.votes, len(core.members.voters)) is VoteResult.WON:
+    core.pre_votes[sender] = message.granted
+    if vote_result(core.pre_votes, len(core.members.voters)) is VoteResult.WON:
         _campaign(core, now_us, transfer=False)
 
 
@@ -162,7 +161,7 @@ def on_request_vote_reply(
     if message.term > core.term:
         core.become_follower(message.term, 0, now_us)
         return
-    if core.role != CANDIDATE or message.term != core.term:
+    if message.term != core.term or not core.counts_vote(message.granted, now_us):
         return
     if sender not in core.members.voters:
         return

@@ -13,6 +13,7 @@ counted.
 from collections.abc import Callable
 from typing import Any
 
+from quoit.base import limits
 from quoit.base.check import invariant
 from quoit.base.errors import NotLeader
 from quoit.base.ids import Index, NodeId, Term
@@ -114,7 +115,7 @@ class Raft(Core):
             if self.role == LEADER:
                 replication.maybe_commit(self)
 
-    def promised(self, hard_state: HardState) -> None:
+    def promised(self, hard_state: HardState, took_us: int = 0) -> None:
         """`hard_state` is durable."""
         self.durable_term = max(self.durable_term, hard_state.term)
         if self.may_apply:
@@ -123,6 +124,10 @@ class Raft(Core):
             # It needs no other vote, so it leads at the next tick (election.own_vote).
             self.election_us = self.waiting_us
             self.woken()
+        elif self.role == CANDIDATE and 2 * took_us >= self.config.election_timeout_us:
+            # Nobody knew of this candidate for so long that it probably has a rival. The two would help each
+            # other into the next term before voters with equally slow disks can decide between them.
+            self.election_us += min(2 * took_us, limits.LONG_WORK_US)
 
     def transfer(self, to: NodeId, now_us: int) -> None:
         """Leader: hand the leadership over to `to`. The lease ends at once and for the rest of the term."""
