@@ -227,6 +227,10 @@ class Network:
             self.world.hit("straggler")
             self.world.after(self._random_delay_us(50_000), self._arrive, link, -1, payload)
 
+    def tail_us(self) -> int:
+        """The mean delay of the slowest frames (Options.tail_share); 0 if there are none."""
+        return _TAIL * (self.latency_us + self.jitter_us) if self.tail_share else 0
+
     def _random_delay_us(self, mean_us: int) -> int:
         return int(self.rng.expovariate(1.0) * mean_us)
 
