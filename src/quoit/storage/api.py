@@ -37,9 +37,9 @@ class Engine(Protocol):
         ...
 
     def settle(self, records: int) -> bool:
-        """Move up to `records` buffered records into the store, or fewer if they are large. Repeat the call
-        until it returns True. Then everything that was buffered at the first call is in the store, and
-        `flush` makes it durable."""
+        """Move up to `records` buffered records into the store, or fewer if they are large, or more if many
+        were added since the last call. Repeat the call until it returns True. Then everything that was
+        buffered at the first call is in the store, and `flush` makes it durable."""
         ...
 
     def get(self, key: bytes) -> bytes | None:

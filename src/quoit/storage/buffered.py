@@ -94,6 +94,7 @@ class BufferedEngine:
     _frozen               the items that `settle` is moving, or None; _moving iterates over them. The next
                           _moving_data of them are not records of the node
     _seen_bytes           what _buffered_bytes was at the last call of `settle`
+    _seen_records         the same for the number of items in _data
     _data_keys, _frozen_keys  ordered views of _data and _frozen
     _index_start          the engine has no index entry below this key
     """
@@ -101,7 +102,7 @@ class BufferedEngine:
     __slots__ = (
         "_buffer_bytes", "_buffered_bytes", "_cached", "_data", "_data_keys", "_deletions", "_dropped",
         "_engine", "_frozen", "_frozen_keys", "_index", "_index_start", "_moving", "_moving_data", "_rest",
-        "_seen_bytes", "_use", "ahead", "cache", "hits", "misses", "unused",
+        "_seen_bytes", "_seen_records", "_use", "ahead", "cache", "hits", "misses", "unused",
     )  # fmt: skip
 
     def __init__(self, engine: Engine, cache_bytes: int, buffer_bytes: int) -> None:
@@ -115,7 +116,7 @@ class BufferedEngine:
         self._index: Items = {}
         self._index_start = _INDEX_LOW
         self._rest: Items = {}
-        self._buffered_bytes = self._seen_bytes = 0
+        self._buffered_bytes = self._seen_bytes = self._seen_records = 0
         self._deletions = 0
         self._dropped: list[bytes] = []
         self._frozen: Items | None = None
@@ -278,7 +279,9 @@ class BufferedEngine:
             self._freeze()
         piece: Items = {}
         room = _PIECE_BYTES + self._buffered_bytes - self._seen_bytes
-        self._seen_bytes = self._buffered_bytes
+        # Otherwise large batches would add more than is moved, and each flush would have more than the last.
+        records = max(records, 2 * (len(self._data) - self._seen_records))
+        self._seen_bytes, self._seen_records = self._buffered_bytes, len(self._data)
         while room > 0 and (count := min(records - len(piece), self._moving_data, _STEP_RECORDS)):
             step = dict(islice(self._moving, count))
             self._moving_data -= count
@@ -313,7 +316,7 @@ class BufferedEngine:
         self._moving_data = len(frozen)
         frozen.update(self._rest)
         self._rest = {}
-        self._buffered_bytes = self._seen_bytes = self._deletions = 0
+        self._buffered_bytes = self._seen_bytes = self._seen_records = self._deletions = 0
         self._frozen = frozen
         self._frozen_keys = SortedLayer(frozen)
         self._moving = iter(frozen.items())

@@ -1,5 +1,6 @@
 """Fresh writes and hot records in front of an engine."""
 
+import itertools
 import random
 
 import pytest
@@ -236,3 +237,21 @@ def test_settling_keeps_up_with_large_writes():
         engine.write(pages(4000 + written, 1000))
         written += 1000
     assert written <= 4000
+
+
+def test_the_buffer_does_not_grow_from_flush_to_flush_if_each_turn_writes_many_records():
+    _, engine = made()
+    numbers = itertools.count()
+
+    def write():
+        engine.write([([], {b"m%d" % next(numbers): b"v" for _ in range(100)})])
+
+    turns = []
+    for _ in range(8):
+        write()
+    for _ in range(3):
+        turns.append(0)
+        while not engine.settle(20):
+            write()
+            turns[-1] += 1
+    assert max(turns) <= 8
