@@ -24,7 +24,6 @@ blocking command sends the next one at once, so these commands have places of th
 import struct
 from collections import deque
 from collections.abc import Iterable, Sequence
-from itertools import islice
 
 import msgspec
 
@@ -44,8 +43,9 @@ REPLY_BYTES_MAX = 64 * 1024
 LARGE_BYTES_MAX = 32 * 1024 * 1024
 """Above this size, a shard drops its oldest large replies. It still knows that these commands have run."""
 _LARGE = 1024
-_FORGOTTEN_MAX = 1000
-"""How many receipts one entry of the log deletes at most, and how many large replies."""
+_FORGOTTEN_MAX = 2000
+"""How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
+batch adds (limits.BATCH_COMMANDS_MAX)."""
 _TOO_LARGE = b"-UNKNOWN this was applied, but its reply was too large to be kept and is lost\r\n"
 _TOO_OLD = b"-UNKNOWN this was applied long ago, and its reply is lost\r\n"
 OVERTAKEN = (
@@ -305,24 +305,24 @@ class Receipts:
 
     def outdated(self, now_ms: int, now_us: int, below: list[Kept]) -> Kept:
         """The deletions of receipts that nobody needs any more, and of large replies if there are too many.
-        The next entry of the log must contain them. `now_us` is the node's monotonic clock."""
+        The next entry of the log must contain them. `now_us` is the node's monotonic clock. This leaves out
+        the places that the batches in flight change, because they may have newer receipts there."""
         old: Kept = {}
         if self._large_bytes > LARGE_BYTES_MAX:
-            self._drop_large(old)
+            self._drop_large(old, set().union(*below))
         if now_ms >= self._next_ms:
             self._next_ms = now_ms + 1000
             before_ms = self._forget_before(now_ms, now_us)
-            for count, (key, receipt) in enumerate(self._applied.items(), 1):
+            in_flight, most = set().union(*below), len(old) + _FORGOTTEN_MAX
+            for key, receipt in self._applied.items():
                 if _head.unpack_from(receipt)[1] > before_ms:
                     break
-                old[key] = None
-                if count == _FORGOTTEN_MAX:
+                if key not in in_flight:
+                    old[key] = None
+                if len(old) == most:
                     self._next_ms = now_ms
                     break
-        # The batches in flight may have newer receipts in the same places.
-        return {
-            key: receipt for key, receipt in old.items() if not any(key in kept for kept in below)
-        }
+        return old
 
     def without_replies(self, before_ms: int) -> Kept:
         """Some of the receipts from before this time without their replies, which may contain deleted values.
@@ -335,13 +335,14 @@ class Receipts:
                 old[key] = _with_reply(receipt, _TOO_OLD)
         return old
 
-    def _drop_large(self, old: Kept) -> None:
+    def _drop_large(self, old: Kept, in_flight: set[bytes]) -> None:
         left = self._large_bytes
-        for key, size in islice(self._large.items(), _FORGOTTEN_MAX):
-            if left <= LARGE_BYTES_MAX:
+        for key, size in self._large.items():
+            if left <= LARGE_BYTES_MAX or len(old) == _FORGOTTEN_MAX:
                 return
             left -= size
-            old[key] = _with_reply(self._applied[key], _TOO_LARGE)
+            if key not in in_flight:
+                old[key] = _with_reply(self._applied[key], _TOO_LARGE)
 
     def _forget_before(self, now_ms: int, now_us: int) -> int:
         """Receipts up to this stamp have been here for FORGET_MS, whatever the clocks of the nodes say."""

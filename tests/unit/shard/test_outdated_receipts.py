@@ -1,0 +1,35 @@
+"""A leader drops receipts at least as fast as its batches add them."""
+
+from quoit.base import limits
+from quoit.shard import receipts
+from quoit.shard.receipts import FIRST_PLACE, FORGET_MS, Once, Receipts
+from quoit.storage.memory import MemoryEngine
+
+BATCHES = 4
+
+
+def filled(reply):
+    """Receipts from many full batches, each of another session."""
+    kept = Receipts(MemoryEngine(), 0)
+    names = (number.to_bytes(8, "big") for number in range(3 * BATCHES * limits.BATCH_COMMANDS_MAX))
+    kept.outdated(0, 0, [])
+    kept.apply(kept.note([(Once(name + FIRST_PLACE, 1), reply, None) for name in names], 0))
+    return kept
+
+
+def dropped_in_flight(kept, now_ms):
+    """How many receipts each of several batches drops, before any of them is applied."""
+    below = []
+    for _ in range(BATCHES):
+        below.append(kept.outdated(now_ms, now_ms * 1000, below))
+    assert len(set().union(*below)) == sum(map(len, below))
+    return [len(batch) for batch in below]
+
+
+def test_each_batch_in_flight_deletes_as_many_old_receipts_as_it_can_add():
+    assert min(dropped_in_flight(filled(b"+OK\r\n"), FORGET_MS)) >= limits.BATCH_COMMANDS_MAX
+
+
+def test_each_batch_in_flight_drops_as_many_large_replies_as_it_can_add(monkeypatch):
+    monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 1024 * 1024)
+    assert min(dropped_in_flight(filled(bytes(1100)), 1)) >= limits.BATCH_COMMANDS_MAX
