@@ -812,3 +812,16 @@ def test_expired_keys_do_not_pile_up_in_a_program_that_sends_only_long_pipelines
             pipeline.set(f"{batch}:{number}", 1, ex=60)
         pipeline.execute()
     assert db.dbsize() == 3000
+
+
+def test_a_flush_leaves_nothing_of_keys_that_would_have_expired(name: str) -> None:
+    db = quoit.connect(f"memory:{name}")
+    db.set("kept", 1, ex=3600)
+    data = store_named(name).engine.data
+    before = set(data)
+    db.select(1)
+    db.set("string", 1, ex=3600)
+    db.hset("hash", "field", 1)
+    db.hexpire("hash", 3600, "field")
+    db.flushdb()
+    assert set(data) == before

@@ -23,6 +23,8 @@ from quoit.base.errors import QuoitError
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.signals import uninterrupted
 from quoit.cluster.member import Member
+from quoit.data.effects import index_keys
+from quoit.data.keys import MAIN
 from quoit.gateways.resp.connection import RespConnection
 from quoit.gateways.resp.gateway import Host, RespGateway, RespSettings
 from quoit.node.config import NodeConfig, PeerAddress
@@ -130,6 +132,14 @@ class _Engine(MemoryEngine):
         self.unfinished = groups
         MemoryEngine.write(self, groups)
         self.unfinished = []
+
+    def _delete_range(self, low: bytes, high: bytes) -> None:
+        """Delete the keys' entries of the expiry index, too. The node sweeps only a few of them with each
+        call, and a program may write and flush many more."""
+        if low.startswith(MAIN):
+            entries = index_keys(dict(self.scan(low, high)))
+            MemoryEngine.write(self, [([], dict.fromkeys(entries))])
+        super()._delete_range(low, high)
 
     def repaired(self) -> "_Engine":
         """An engine with the same data, in which the write under way is complete. Do not use this one any
