@@ -825,3 +825,12 @@ def test_a_flush_leaves_nothing_of_keys_that_would_have_expired(name: str) -> No
     db.hexpire("hash", 3600, "field")
     db.flushdb()
     assert set(data) == before
+
+
+def test_the_log_does_not_grow_with_the_number_of_transactions(name: str) -> None:
+    db = quoit.connect(f"memory:{name}")
+    for _ in range(100):
+        db.pipeline().set("k", bytes(100_000)).incr("count").execute()
+    (replica,) = store_named(name).node.replicas.values()
+    assert replica.core.last_index - replica.core.first_index < 20
+    assert db.get("count") == b"100"

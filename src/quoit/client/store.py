@@ -51,6 +51,8 @@ _BUGS = (
 """What a bug in a command usually raises. RecursionError and MemoryError, for example, are none."""
 _EXPIRY_S = 0.1
 """How often a waiting subscriber looks for keys that have expired."""
+_LOG_BYTES = 1024 * 1024
+"""The node forgets the entries of its log after so many bytes. Nobody reads them once they are applied."""
 
 
 def _worked_us() -> int:
@@ -190,7 +192,7 @@ class Store:
         """Start a node with the data in the engine."""
         config = NodeConfig(
             node_id=1, cluster_id="memory", nodes=(PeerAddress(1, "n1"),), shards=1, replication_factor=1,
-            meta_shard=False,
+            meta_shard=False, flush_log_bytes=_LOG_BYTES, log_tail_entries=0,
         )  # fmt: skip
         log = cast(Log, VolatileLog())
         rng = random.Random()
@@ -422,6 +424,11 @@ class Store:
                 node.on_engine_flushed(effects.flush_engine)
                 self.kicked = True
             if effects.write is not None:
+                # The write itself is empty, so the node would never find its log long.
+                sizes = [
+                    len(one.data) for update in effects.write.updates for one in update.entries
+                ]
+                node.disk.compaction.logged(sum(sizes))
                 node.on_persisted(effects.write)
             elif not (self.kicked or effects.more):
                 return
