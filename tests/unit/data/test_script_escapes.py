@@ -426,3 +426,21 @@ def test_the_long_arguments_of_a_script_leave_the_variables_of_libraries_alone()
     assert shard.run("FCALL", "next", 0) == b":1\r\n"
     assert shard.run("EVAL", "return #ARGV", 0, b"a" * 20_000_000) == b":1\r\n"
     assert shard.run("FCALL", "next", 0) == b":2\r\n"
+
+
+def test_the_time_limit_ends_an_insert_at_a_negative_position() -> None:
+    """Lua can rebuild a nearly full table for each empty position that it passes."""
+    shard = Shard()
+    shard.scripts.run_us_max = 10
+    assert shard.run("EVAL", "table.insert({}, -10, 1)", 0) == b"$-1\r\n"
+    assert b"ran for too long" in shard.run("EVAL", "table.insert({}, -1e4, 1)", 0)
+
+
+@pytest.mark.parametrize("position", ["-0.5", "-1", "-1.5", "'-2'", "-3", "-5"])
+def test_an_insert_at_a_negative_position_moves_the_same_as_in_plain_lua(position: str) -> None:
+    from lupa import lua51
+
+    source = f"""{SHOW} local t = {{1, 2, [0] = 'a', [-1] = 'b', [-3] = 'c', [-6] = 'd'}}
+        return show(table.insert(t, {position}, 'new')) .. show(unpack(t, -7, 4))"""
+    text = lua51.LuaRuntime(encoding=None).execute(source.encode())
+    assert Shard().run("EVAL", source, 0) == b"$%d\r\n%b\r\n" % (len(text), text)

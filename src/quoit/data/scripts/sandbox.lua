@@ -496,16 +496,27 @@ function tables.maxn(values)
   return last
 end
 
+-- The positions below zero are mostly empty, and Lua may rebuild a nearly full table each time it stores nil at an
+-- empty one. So move these elements here, where the hook runs.
+local function insert_below_zero(values, position, value)
+  table.insert(values, 0, rawget(values, -1))
+  for place = -1, position + 1, -1 do
+    rawset(values, place, rawget(values, place - 1))
+  end
+  rawset(values, position, value)
+end
+
 function tables.insert(values, ...)
   if select('#', ...) == 2 then
     local position = tonumber((...))
-    -- C goes through all positions down to a negative one, and would take one from 2^31 on for a negative one.
+    -- All positions down to a negative one have to move, and C would take one from 2^31 on for a negative one.
     if position and not (position >= -1e4 and position < 2 ^ 31) then
       error("bad argument #2 to 'insert' (position out of bounds)", 2)
-    elseif position and position < 0 then
-      check()
     end
     check_length(values)
+    if position and position <= -1 and type(values) == 'table' then
+      return insert_below_zero(values, modf(position), (select(2, ...)))
+    end
   end
   return table.insert(values, ...)
 end
