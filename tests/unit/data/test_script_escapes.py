@@ -315,7 +315,7 @@ def test_a_scripts_own_error_about_memory_keeps_its_text():
 )
 def test_the_time_limit_ends_loops_in_c_that_call_a_slow_function_in_c(loop: str) -> None:
     """The iterator of gmatch can search again in each call, and `next` can pass a million empty places."""
-    source = f"""local one, t = setmetatable({{}}, {{__lt = rawget}}), {{}}
+    source = f"""local one, t = setmetatable({{}}, {{__lt = coroutine.running}}), {{}}
         for i = 1, 1000 do t[i] = one end
         local _ = {loop}"""
     shard = Shard()
