@@ -3,6 +3,7 @@
 import pytest
 from tests.unit.data.conftest import Shard
 
+from quoit.data.commands import scripting
 from quoit.data.scripts import interpreter
 
 
@@ -208,3 +209,14 @@ def test_a_search_does_not_try_a_failed_repetition_again(pattern: str) -> None:
 
 def test_a_repetition_is_tried_again_if_a_capture_must_recur() -> None:
     assert text_of("return ('xab=b;' .. (' '):rep(1000)):match('(%a+)=%1;')") == "b"
+
+
+def test_the_first_line_of_a_script_may_have_any_kind_of_space() -> None:
+    source = "#!lua\N{NO-BREAK SPACE}flags=no-writes\nreturn 1".encode()
+    assert Shard().run("EVAL_RO", source, 0) == b":1\r\n"
+
+
+def test_repeated_flags_do_not_pile_up() -> None:
+    """Copying the earlier flags for each further option would take quadratic time."""
+    line = b"#!lua" + b" flags=no-writes flags='allow-oom'" * 100
+    assert sorted(scripting._shebang(line) or ()) == ["allow-oom", "no-writes"]

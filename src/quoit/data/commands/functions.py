@@ -78,7 +78,7 @@ def _library_name(source: bytes) -> bytes:
     """The name in the first line of a library, as in `#!lua name=mylib`."""
     if source[:2] != b"#!":
         raise CommandError("ERR Missing library metadata")
-    engine, *options = first_line(source[2:]) or [b""]
+    engine, *options = first_line(source[2:]).split() or [b""]
     name = None
     for option in options:
         key, _, value = option.partition(b"=")

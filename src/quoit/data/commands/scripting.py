@@ -27,7 +27,7 @@ _NOSCRIPT = "NOSCRIPT No matching script. Please use EVAL."
 FLAGS_OF_CALLS = ("noscript", "stale", "skip_monitor", "no_mandatory_keys")
 _COMPLEXITY = "Depends on the script that is executed"
 _NO_WRITES = "no-writes"
-_QUOTED = re.compile(rb"""^(\w+=)(["'])(.*)\2$""")
+_QUOTED = re.compile(rb"""(?<!\S)(\w++=)(["'])(\S*)\2(?!\S)""")
 
 _HELP = (
     "SCRIPT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
@@ -59,28 +59,27 @@ def keys_and_arguments(args: list[bytes]) -> tuple[list[bytes], list[bytes]]:
     return args[3 : 3 + count], args[3 + count :]
 
 
-def first_line(source: bytes) -> list[bytes]:
-    """The words in the first line of a script or library, without the quotes around values."""
-    return [_QUOTED.sub(rb"\1\3", word) for word in source.split(b"\n", 1)[0].split()]
+def first_line(source: bytes) -> bytes:
+    """The first line of a script or library, without the quotes around values."""
+    return _QUOTED.sub(lambda found: found[1] + found[3], source.split(b"\n", 1)[0])
 
 
-def _shebang(source: bytes) -> tuple[str, ...] | None:
+def _shebang(source: bytes) -> set[str] | None:
     """The flags in the first line of a script, as in `#!lua flags=no-writes`, or None without such a line."""
     if source[:2] != b"#!":
         return None
-    engine, *options = [word.decode("utf-8", "surrogateescape") for word in first_line(source)]
+    engine, *options = first_line(source).decode("utf-8", "surrogateescape").split()
     if engine != "#!lua":
         raise CommandError(f"ERR Unexpected engine in script shebang: {engine}")
-    found: tuple[str, ...] = ()
+    found: set[str] = set()
     for option in options:
         name, _, value = option.partition("=")
         if name != "flags":
             raise CommandError(f"ERR Unknown lua shebang option: {option}")
-        flags = tuple(value.split(",")) if value else ()
-        for flag in flags:
+        for flag in value.split(",") if value else ():
             if flag not in FLAGS:
                 raise CommandError(f"ERR Unexpected flag in script shebang: {flag}")
-        found += flags
+            found.add(flag)
     return found
 
 
