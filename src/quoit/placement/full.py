@@ -1,7 +1,8 @@
 """Corrects a placement that gives missing replicas to nodes whose disks are full.
 
 Such a node takes no copy, so the shard would have too few replicas until somebody frees space. Balance
-matters less than that, but the rule for zones still holds. A complete shard can wait for the full node.
+matters less than that, but the rule for zones still holds. A complete shard can wait for the full node,
+unless it still has a replica on a node that is dead or leaves.
 """
 
 from collections import Counter
@@ -47,10 +48,10 @@ def avoid_full(
 
     result = []
     for old, new in zip(before, placed, strict=True):
-        is_short = sum(node in zone_of for node in old) < len(new)
+        is_urgent = len(old) < len(new) or any(node not in zone_of for node in old)
         chosen = list(new)
         for place, node in enumerate(new):
-            if is_short and node in full and node not in old:
+            if is_urgent and node in full and node not in old:
                 chosen[place] = substitute(node, old, chosen)
                 held[chosen[place]] += 1
         result.append(tuple(chosen))

@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import BeginSplit, SetNode, SetState
+from quoit.cluster.changes import BeginSplit, SetNode, SetSettings, SetState
 from quoit.cluster.decide import begin_plan, decide, preview
 from quoit.cluster.messages import Load
 from quoit.cluster.observed import fingerprint
@@ -35,6 +35,15 @@ def test_a_missing_replica_does_not_go_to_a_full_node_if_another_has_room(on, fu
     assert full not in nodes and well in nodes and meta == well
     found = preview(state, seen)
     assert found.copies_min <= found.copies and found.bytes_min <= found.bytes
+
+
+@pytest.mark.parametrize("how", ["dead", "decommissioning"])
+def test_a_replica_that_needs_no_replacement_goes_without_waiting_for_a_full_node(how):
+    """The steps of a shard run in their order, so a move for the balance would hold up the removal."""
+    state = record(nodes=4, shards=6)
+    state = after(state, SetSettings(replace(state.settings, replication_factor=2)))
+    state, seen = without_node_3(state, 4, how)
+    assert {(step.add, step.remove) for step in preview(state, seen).steps} == {(0, 3)}
 
 
 @pytest.mark.parametrize(("full", "well"), [(4, 5), (5, 4)])
