@@ -28,3 +28,20 @@ def test_a_large_entry_does_not_remove_small_ones_early(shard: Shard) -> None:
     shard.batch(*[[b"XADD", b"s", b"*", b"f", b"v"]] * 50)
     shard.run("XADD", "s", "MAXLEN", "~", KEPT, "*", "f", bytes(5000))
     assert int(shard.run("XLEN", "s")[1:]) > KEPT
+
+
+@pytest.mark.parametrize(
+    ("fields", "are_shared", "node_entries"),
+    [(40, True, 10), (3, False, 35)],
+    ids=["same", "other"],
+)
+def test_a_limit_that_allows_a_node_of_entries_with_long_names_keeps_the_stream_short(
+    shard: Shard, fields: int, are_shared: bool, node_entries: int
+) -> None:
+    options = ("MAXLEN", "~", KEPT, "LIMIT", node_entries)
+    lengths = []
+    for number in range(120):
+        names = [b"%015d%015d" % (0 if are_shared else number, at) for at in range(fields)]
+        shard.run("XADD", "s", *options, "*", *(part for name in names for part in (name, "ab")))
+        lengths.append(int(shard.run("XLEN", "s")[1:]))
+    assert KEPT <= min(lengths[KEPT:]) <= max(lengths) <= KEPT + node_entries

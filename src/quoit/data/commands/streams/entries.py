@@ -1,6 +1,6 @@
 """Commands that add and remove the entries of a stream."""
 
-from itertools import accumulate, islice, takewhile
+from itertools import islice
 
 import msgspec
 
@@ -20,8 +20,8 @@ NODE_ENTRIES = 100
 _NODE_BYTES = 4096
 """Redis stores at most this many entries and bytes in a node, and with `~` it removes only whole nodes. We
 round in a similar way, so that streams get about the same lengths."""
-_ENTRY_HEAD_BYTES, _VALUE_HEAD_BYTES = 8, 2
-"""What an entry and each of its values take in such a node, besides the values themselves."""
+_ENTRY_HEAD_BYTES, _STRING_HEAD_BYTES = 8, 2
+"""What an entry and each of its names and values take in such a node, besides their own bytes."""
 _TRIM_DEFAULT = 100 * NODE_ENTRIES
 """The most entries that a command with `~` and without LIMIT removes."""
 _ADD_TRIMS_MAX = 500_000
@@ -48,10 +48,13 @@ class _Trim(msgspec.Struct):
         else:
             return 0
         if self.nearly:
-            count = min(count, self.limit or count)
+            is_limited = 0 < self.limit < count
+            count = self.limit if is_limited else count
             if 0 < count < len(stream):
-                if added and count < min(NODE_ENTRIES, _NODE_BYTES // _entry_bytes(added)):
-                    # So few entries like the new one fill no node. This spares most XADDs the old pages.
+                # Spare most XADDs the old pages: wait if so few entries like the new one fill no node. They
+                # usually share their names. But at LIMIT, too low a guess of their size would wait for ever.
+                strings = added and (added if is_limited else added[1::2])
+                if strings and count < min(NODE_ENTRIES, _NODE_BYTES // _entry_bytes(strings)):
                     return 0
                 count -= count % _first_node_entries(stream)
         count = min(count, most)
@@ -59,17 +62,24 @@ class _Trim(msgspec.Struct):
         return count
 
 
-def _entry_bytes(fields: list[bytes]) -> int:
-    """About what an entry takes in a node of Redis. The entries of a node share the names of their fields."""
-    values = fields[1::2]
-    return _ENTRY_HEAD_BYTES + _VALUE_HEAD_BYTES * len(values) + sum(map(len, values))
+def _entry_bytes(strings: list[bytes]) -> int:
+    """About what an entry with these names and values takes in a node of Redis."""
+    return _ENTRY_HEAD_BYTES + _STRING_HEAD_BYTES * len(strings) + sum(map(len, strings))
 
 
 def _first_node_entries(stream: Stream) -> int:
-    """How many of the oldest entries fit into a node of Redis, but at least one."""
-    oldest = islice(stream.walk(ZERO_ID, MAX_ID), NODE_ENTRIES)
-    totals = accumulate(_entry_bytes(fields) for _, fields in oldest)
-    return max(len(list(takewhile(lambda total: total <= _NODE_BYTES, totals))), 1)
+    """How many of the oldest entries fit into a node of Redis, but at least one. An entry stores no names if
+    it has those of the node's first one, but it begins a new node unless there is room for them."""
+    count = size = 0
+    shared: list[bytes] = []
+    for _, fields in islice(stream.walk(ZERO_ID, MAX_ID), NODE_ENTRIES):
+        if count and size + sum(map(len, fields)) >= _NODE_BYTES:
+            break
+        names = fields[::2]
+        size += _entry_bytes(fields[1::2] if names == shared else fields)
+        shared = shared or names
+        count += 1
+    return count
 
 
 def _parse_trimming(args: list[bytes], adding: bool) -> tuple[int, _Trim, bool]:
