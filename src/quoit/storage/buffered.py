@@ -30,6 +30,8 @@ _DATA = (ord("m"), ord("s"), ord("t"))
 _INDEX = 0x78
 _INDEX_LOW, _INDEX_HIGH = b"x", b"y"
 _RECORDS_MAX = 100_000
+_REST_MAX = 50_000
+"""Receipts and the node's own records move into the engine all at once, and the node waits for that."""
 _DELETIONS_MAX = 10_000
 _PIECE_BYTES = 512 * 1024
 """One call of `settle` moves about this many bytes more than were written since the last one."""
@@ -88,7 +90,8 @@ class BufferedEngine:
     ahead         misses that `get_many` fetched together
     unused        those of them that its callers did not consume
 
-    _data, _index, _rest  buffered items: users' data, the expiry index ("x"), the node's own records
+    _data, _index, _rest  buffered items: users' data, the expiry index ("x"), the node's own records and
+                          receipts
     _deletions            how many of the writes in _data were deletions
     _dropped              generations whose pages were deleted, as in storage.api.dropped_range
     _frozen               the items that `settle` is moving, or None; _moving iterates over them. The next
@@ -271,7 +274,8 @@ class BufferedEngine:
     @property
     def full(self) -> bool:
         """See Engine."""
-        return len(self._data) > _RECORDS_MAX or self._buffered_bytes > self._buffer_bytes
+        has_many = len(self._data) > _RECORDS_MAX or len(self._rest) > _REST_MAX
+        return has_many or self._buffered_bytes > self._buffer_bytes
 
     def settle(self, records: int) -> bool:
         """See Engine."""

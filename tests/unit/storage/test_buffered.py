@@ -255,3 +255,12 @@ def test_the_buffer_does_not_grow_from_flush_to_flush_if_each_turn_writes_many_r
             write()
             turns[-1] += 1
     assert max(turns) <= 8
+
+
+def test_receipts_fill_the_buffer_because_they_all_move_at_once():
+    """Short connections that count in one key leave a receipt with each write."""
+    _, engine = made()
+    engine.write([([], {b"ma": b"1"}), ([], {b"r%d" % number: b"v" for number in range(50_001)})])
+    assert engine.full
+    settle(engine)
+    assert not engine.full
