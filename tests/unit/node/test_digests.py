@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base.errors import Diverged
+from quoit.node.services import digests
 from quoit.node.services.digests import DigestReply
 from quoit.shard.state import state_key
 from tests.unit.node.harness import Client, Cluster
@@ -170,3 +171,25 @@ def test_a_replica_that_applies_the_entry_again_after_a_crash_is_not_convicted()
     cluster.pass_ms(2 * INTERVAL_MS)
     assert counted(cluster, "digests_compared") >= compared + 3
     assert counted(cluster, "digests_differ") == 0
+
+
+def test_a_digest_may_take_longer_than_the_interval(monkeypatch):
+    monkeypatch.setattr(digests, "_RECORDS_PER_TICK", 30)
+    cluster = a_cluster()
+    wrong = cluster.follower()
+    corrupt(cluster, wrong)
+    with pytest.raises(Diverged, match=f"remove-replica 0 {wrong}"):
+        cluster.pass_ms(4 * INTERVAL_MS)
+
+
+def test_a_long_digest_is_followed_by_a_pause_of_the_same_length(monkeypatch):
+    """Slower followers can finish meanwhile, and the engine can remove its old files."""
+    monkeypatch.setattr(digests, "_RECORDS_PER_TICK", 30)
+    cluster = a_cluster(1)
+    while not counted(cluster, "digests_compared") and cluster.clock.us < 3_000_000:
+        cluster.pass_ms(10)
+    index = cluster.nodes[1].replicas[0].core.last_index
+    cluster.pass_ms(300)
+    assert cluster.nodes[1].replicas[0].core.last_index == index
+    cluster.pass_ms(500)
+    assert counted(cluster, "digests_compared") == 2

@@ -68,6 +68,7 @@ class _Running(msgspec.Struct):
     index: int
     pairs: Iterator[tuple[bytes, bytes]]
     hash: "blake2b"
+    begun_us: int
 
 
 class Digests(Service):
@@ -112,16 +113,16 @@ class Digests(Service):
             if replica.frozen is not None:
                 index, pairs = replica.frozen
                 replica.frozen = None
-                self.running[shard] = _Running(index, pairs, blake2b(digest_size=16))
+                self.running[shard] = _Running(index, pairs, blake2b(digest_size=16), now_us)
         for shard, running in list(self.running.items()):
-            self._continue(shard, running)
+            self._continue(shard, running, now_us)
 
     def _begin(self, now_us: int) -> None:
         interval = self.config.digest_interval_us
         self.look_us = now_us + min(interval // 10, _LOOK_US_MAX)
         for shard, replica in self.shards.serving.items():
             due = self.next_us.setdefault(shard, now_us + interval)
-            if now_us >= due and replica.core.takes_proposals():
+            if now_us >= due and shard not in self.running and replica.core.takes_proposals():
                 self.next_us[shard] = now_us + interval
                 # Digests that are still missing from the last comparison will not come any more.
                 self.found = {key: found for key, found in self.found.items() if key[0] != shard}
@@ -131,7 +132,7 @@ class Digests(Service):
                     if peer != self.config.node_id:
                         self.links.send(peer, self.number, DigestAsk(shard, index))
 
-    def _continue(self, shard: int, running: _Running) -> None:
+    def _continue(self, shard: int, running: _Running, now_us: int) -> None:
         count = size = 0
         for key, value in islice(running.pairs, _RECORDS_PER_TICK):
             count += 1
@@ -143,6 +144,9 @@ class Digests(Service):
         if count == _RECORDS_PER_TICK:
             return
         del self.running[shard]
+        if shard in self.next_us:
+            # Pause for as long as it took. Slower replicas can finish, and the engine can remove old files.
+            self.next_us[shard] = max(self.next_us[shard], 2 * now_us - running.begun_us)
         replica = self.shards.replicas.get(shard)
         if replica is None:
             return
