@@ -64,6 +64,19 @@ def test_a_digest_reads_few_large_values_in_each_tick(monkeypatch):
     assert client.node.counters["digests_compared"] == 1
 
 
+@pytest.mark.parametrize("unit, most", [("BYTES", 2 * len(VALUE)), ("RECORDS", 2)])
+def test_the_digests_of_many_shards_share_a_tick(monkeypatch, unit, most):
+    monkeypatch.setattr(digests, "_RECORDS_PER_TICK", 1)
+    monkeypatch.setattr(digests, f"_ALL_{unit}_PER_TICK", most)
+    client = filled(shards=8, digest_interval_us=5_000_000)
+    client.cluster.pass_ms(
+        4900, tick_ms=50
+    )  # The leaders sample their records for the first reports.
+    counts = Reads(client.cluster, monkeypatch).in_ticks(150)
+    assert (max(counts), sum(counts)) == (2, KEYS)
+    assert client.node.counters["digests_compared"] == 8
+
+
 def test_a_split_counts_few_large_values_in_each_tick(monkeypatch):
     client = filled()
     reads = Reads(client.cluster, monkeypatch)

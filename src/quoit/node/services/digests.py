@@ -34,6 +34,9 @@ __all__ = ["Digests"]
 _RECORDS_PER_TICK = 400
 _BYTES_PER_TICK = 4 << 20
 """A tick ends earlier if the values are large. All replicas of a shard compute at the same time."""
+_ALL_RECORDS_PER_TICK = 16 * _RECORDS_PER_TICK
+_ALL_BYTES_PER_TICK = 4 * _BYTES_PER_TICK
+"""The same for all digests of a node together, because those of all shards begin at the same time."""
 _LOOK_US_MAX = 1_000_000
 
 
@@ -70,11 +73,23 @@ class _Running(msgspec.Struct):
     hash: "blake2b"
     begun_us: int
 
+    def step(self) -> tuple[int, int]:
+        """Add the records of one tick. Returns their number and size."""
+        count = size = 0
+        for key, value in islice(self.pairs, _RECORDS_PER_TICK):
+            count += 1
+            self.hash.update(len(key).to_bytes(4, "big") + key)
+            self.hash.update(len(value).to_bytes(4, "big") + value)
+            size += len(key) + len(value)
+            if size >= _BYTES_PER_TICK:
+                break
+        return count, size
+
 
 class Digests(Service):
     """The work of leaders and followers on one node.
 
-    running  shard -> the digest that is being computed
+    running  shard -> the digest that is being computed; the one whose turn is next comes first
     found    (shard, index) -> node -> digest, for shards that this node leads
     next_us  shard -> when to compare the data next, for shards that this node leads
     look_us  when to look next whether a comparison is due
@@ -114,8 +129,8 @@ class Digests(Service):
                 index, pairs = replica.frozen
                 replica.frozen = None
                 self.running[shard] = _Running(index, pairs, blake2b(digest_size=16), now_us)
-        for shard, running in list(self.running.items()):
-            self._continue(shard, running, now_us)
+        if self.running:
+            self._continue(now_us)
 
     def _begin(self, now_us: int) -> None:
         interval = self.config.digest_interval_us
@@ -132,18 +147,22 @@ class Digests(Service):
                     if peer != self.config.node_id:
                         self.links.send(peer, self.number, DigestAsk(shard, index))
 
-    def _continue(self, shard: int, running: _Running, now_us: int) -> None:
-        count = size = 0
-        for key, value in islice(running.pairs, _RECORDS_PER_TICK):
-            count += 1
-            running.hash.update(len(key).to_bytes(4, "big") + key)
-            running.hash.update(len(value).to_bytes(4, "big") + value)
-            size += len(key) + len(value)
-            if size >= _BYTES_PER_TICK:
+    def _continue(self, now_us: int) -> None:
+        """Let the running digests read their next records, in turn, as far as one tick allows."""
+        records, room = _ALL_RECORDS_PER_TICK, _ALL_BYTES_PER_TICK
+        for shard in list(self.running):
+            if records <= 0 or room <= 0:
                 return
-        if count == _RECORDS_PER_TICK:
-            return
-        del self.running[shard]
+            running = self.running.pop(shard)
+            count, size = running.step()
+            records -= count
+            room -= size
+            if count == _RECORDS_PER_TICK or size >= _BYTES_PER_TICK:
+                self.running[shard] = running
+            else:
+                self._finish(shard, running, now_us)
+
+    def _finish(self, shard: int, running: _Running, now_us: int) -> None:
         if shard in self.next_us:
             # Pause for as long as it took. Slower replicas can finish, and the engine can remove old files.
             self.next_us[shard] = max(self.next_us[shard], 2 * now_us - running.begun_us)
