@@ -12,7 +12,7 @@ import pytest
 
 from quoit.base.errors import BadRequest, InvariantViolated, NotLeader
 from quoit.paxos.ballots import ballot
-from quoit.paxos.messages import Accept, Accepted, Ask, AskReply, Beat, Prepare, Promise
+from quoit.paxos.messages import Accept, Accepted, Ask, AskReply, Beat, Prepare, Promise, TakeOver
 from quoit.paxos.paxos import FOLLOWER, LEADER, Paxos
 from quoit.quorum.agreement import CONFIG, EFFECTS, EMPTY, Entry, HardState
 from quoit.quorum.config import CoreConfig
@@ -381,6 +381,28 @@ def test_a_removed_leader_has_no_lease_once_the_change_is_chosen() -> None:
     cluster.settle()
     assert core.commit_index == index and core.can_serve()
     assert not core.lease_valid(cluster.now_us)
+
+
+@pytest.mark.parametrize(("quorum", "old", "new"), [("all", 3, (1, 2)), ("majority", 2, (2,))])
+def test_a_leader_serves_once_it_learns_that_the_replica_it_waits_for_was_removed(
+    quorum: str, old: int, new: tuple[int, ...]
+) -> None:
+    """The remaining voters have accepted its first entry by then, so no further acceptance will come."""
+    cluster = Cluster(old, protocol="paxos", quorum=quorum)
+    cluster.elect(1)
+    cluster.lost = lambda message: isinstance(message[2], Beat | TakeOver)
+    index = cluster.change(1, Members(new))
+    cluster.settle()
+    assert (cluster.core(1).commit_index, cluster.core(2).commit_index) == (index, index - 1)
+    cluster.lost = lambda message: isinstance(message[2], Accept) and message[1] not in new
+    cluster.now_us += 3 * T
+    core = cluster.elect(2, 1, 2)
+    assert not core.can_serve()
+    cluster.now_us = core.heartbeat_us
+    cluster.tick(2)
+    cluster.settle(1, 2)
+    assert core.members.voters == new
+    assert core.can_serve()
 
 
 # FPX 3: only quorums of the two phases have to meet

@@ -250,4 +250,15 @@ PAXOS_MUTANTS = [
         test="tests/agreement/test_paxos.py"
         "::test_a_candidate_sees_a_change_behind_entries_that_are_only_on_the_disk",
     ),
+    Mutant(
+        id="xVA1",
+        what="a new leader does not count its acceptances again when replicas are removed",
+        module="quoit.paxos.paxos",
+        function="Paxos._reconfigure",
+        old="replication.maybe_choose(self)",
+        new="pass",
+        checks="test",
+        test="tests/agreement/test_paxos.py"
+        "::test_a_leader_serves_once_it_learns_that_the_replica_it_waits_for_was_removed",
+    ),
 ]
