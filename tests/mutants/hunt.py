@@ -23,6 +23,7 @@ from tests.mutants.table_disk import DISK_MUTANTS
 from tests.mutants.table_expiry import EXPIRY_MUTANTS
 from tests.mutants.table_feed import FEED_MUTANTS
 from tests.mutants.table_history import HISTORY_MUTANTS
+from tests.mutants.table_late_votes import LATE_VOTE_MUTANTS
 from tests.mutants.table_load import LOAD_MUTANTS
 from tests.mutants.table_locks import LOCK_MUTANTS
 from tests.mutants.table_members import MEMBER_MUTANTS
@@ -47,7 +48,7 @@ MUTANTS = [
     *GENERAL_MUTANTS, *PAXOS_MUTANTS, *TRANSACTION_MUTANTS, *SPLITTING_MUTANTS, *MEMBER_MUTANTS,
     *EXPIRY_MUTANTS, *FEED_MUTANTS, *DATA_MUTANTS, *REPLICA_MUTANTS, *LOAD_MUTANTS,
     *USER_MUTANTS, *OLD_READ_MUTANTS, *OBSERVER_MUTANTS,
-    *CONTRACT_MUTANTS, *SILENCE_MUTANTS,
+    *CONTRACT_MUTANTS, *SILENCE_MUTANTS, *LATE_VOTE_MUTANTS,
     *LOCK_MUTANTS, *COMMAND_MUTANTS, *WAITING_MUTANTS, *RECORD_MUTANTS, *DISK_MUTANTS, *CLIENT_MUTANTS,
     *ONCE_MUTANTS, *SQL_MUTANTS, *HISTORY_MUTANTS, *TESTED_MUTANTS,
 ]  # fmt: skip

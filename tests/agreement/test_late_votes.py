@@ -1,0 +1,142 @@
+"""Votes and promises count after the time-out, but only once, and for the candidacy that asked for them."""
+
+import pytest
+
+from quoit.paxos.messages import Accept, AskReply, BeatReply, Prepare, Promise
+from quoit.quorum.core import CANDIDATE, FOLLOWER, PRE_CANDIDATE
+from quoit.quorum.members import Members
+from quoit.raft.messages import PreVoteReply, RequestVoteReply
+
+from .cluster import Cluster, T
+
+BOTH = pytest.mark.parametrize("protocol", ["raft", "paxos"])
+
+
+def late_votes(cluster, number, *among):
+    """A replica becomes a candidate, and its time runs out before a vote arrives. Returns the votes."""
+    late = []
+
+    def is_held(message):
+        if is_vote := isinstance(message[2], RequestVoteReply | Promise):
+            late.append(message)
+        return is_vote
+
+    cluster.lost = is_held
+    cluster.campaign(number)
+    cluster.settle(*among)
+    assert cluster.core(number).role == CANDIDATE
+    cluster.lost = lambda message: False
+    cluster.campaign(number)
+    cluster.bus.clear()
+    return late
+
+
+def deliver(cluster, messages):
+    for message in messages:
+        cluster.deliver(message)
+
+
+@BOTH
+@pytest.mark.parametrize("suspended", [False, True])
+def test_a_late_vote_elects(protocol, suspended):
+    cluster = Cluster(3, protocol=protocol)
+    core = cluster.core(1)
+    votes = late_votes(cluster, 1)
+    core.suspended = suspended
+    cluster.campaign(1)
+    cluster.deliver(votes[0])
+    cluster.settle()
+    assert core.can_serve()
+
+
+@BOTH
+def test_a_pre_vote_does_not_add_to_late_votes(protocol):
+    cluster = Cluster(5, protocol=protocol)
+    core = cluster.core(1)
+    [vote, _] = late_votes(cluster, 1, 1, 2, 3)
+    if protocol == "raft":
+        cluster.deliver((4, 1, PreVoteReply(core.term + 1, True)))
+    else:
+        cluster.deliver((4, 1, AskReply(core.next_ballot(), True)))
+    cluster.deliver(vote)
+    assert core.role == PRE_CANDIDATE
+
+
+@BOTH
+def test_late_votes_do_not_count_for_the_next_candidacy(protocol):
+    cluster = Cluster(3, protocol=protocol)
+    votes = late_votes(cluster, 1)
+    late_votes(cluster, 1)
+    deliver(cluster, votes)
+    assert not cluster.core(1).is_leader
+
+
+@BOTH
+@pytest.mark.parametrize("since", ["leads", "stepped down", "restarted"])
+def test_late_votes_begin_no_second_leadership_in_a_term(protocol, since):
+    """That one would have a lease after a transfer, or put other entries where a crash has lost some."""
+    cluster = Cluster(3, protocol=protocol)
+    votes = late_votes(cluster, 1)
+    deliver(cluster, votes)
+    assert cluster.core(1).is_leader
+    if since == "stepped down":
+        cluster.now_us += 3 * T
+        cluster.tick(1)
+    elif since == "restarted":
+        cluster.crash(1)
+        cluster.start(1)
+    core = cluster.core(1)
+    last = core.last_index
+    deliver(cluster, votes)
+    assert (core.is_leader, core.last_index) == (since == "leads", last)
+
+
+def test_a_change_in_a_late_promise_counts_after_another_pre_phase():
+    """The pre-phase knows only the members in the candidate's own log."""
+    cluster = Cluster(5, protocol="paxos", voters=3)
+    cluster.elect(3)
+    cluster.change(3, Members((3, 4, 5)))
+    cluster.settle(2, 3)
+    cluster.now_us += 3 * T
+    [promise] = late_votes(cluster, 1, 1, 2)
+    for _ in range(2):
+        cluster.deliver(promise)
+        assert not cluster.core(1).is_leader
+        cluster.campaign(1)
+    assert {to for _, to, body in cluster.bus if isinstance(body, Prepare)} == {4, 5}
+
+
+@BOTH
+def test_a_replica_that_writes_its_vote_neither_campaigns_nor_encourages_others(protocol):
+    cluster = Cluster(3, protocol=protocol)
+    cluster.campaign(1)
+    while not cluster.replicas[2].writes:
+        cluster.deliver(cluster.bus.pop(0))
+        cluster.persist(1)
+    cluster.campaign(2)
+    assert cluster.core(2).role == FOLLOWER
+    cluster.bus.clear()
+    cluster.campaign(1)
+    deliver(cluster, [message for message in cluster.bus if message[1] == 2])
+    cluster.persist(2)
+    [answer] = [body for _, _, body in cluster.bus if isinstance(body, PreVoteReply | AskReply)]
+    assert not answer.granted
+
+
+def test_a_promise_that_is_being_written_keeps_a_write_all_leader_but_confirms_nothing():
+    cluster = Cluster(2, protocol="paxos", quorum="all")
+    core = cluster.core(1)
+    cluster.lost = lambda message: isinstance(message[2], Prepare | Accept)
+    cluster.campaign(1)
+    cluster.settle()
+    replies = []
+    for _ in range(4):
+        cluster.now_us += T
+        cluster.tick(1)
+        while cluster.bus:
+            message = cluster.bus.pop(0)
+            replies += [message[2]] if isinstance(message[2], BeatReply) else []
+            cluster.deliver(message)
+    assert core.is_leader
+    assert {reply.term for reply in replies} == {0}
+    assert core.progress[2].round == 0
