@@ -2,7 +2,7 @@
 
 import pytest
 
-from quoit.paxos.messages import Accept, AskReply, BeatReply, Prepare, Promise
+from quoit.paxos.messages import Accept, AskReply, Beat, BeatReply, Prepare, Promise
 from quoit.quorum.core import CANDIDATE, FOLLOWER, PRE_CANDIDATE
 from quoit.quorum.members import Members
 from quoit.raft.messages import PreVoteReply, RequestVoteReply
@@ -140,3 +140,23 @@ def test_a_promise_that_is_being_written_keeps_a_write_all_leader_but_confirms_n
     assert core.is_leader
     assert {reply.term for reply in replies} == {0}
     assert core.progress[2].round == 0
+
+
+def test_a_write_all_leader_also_waits_for_the_voter_that_an_open_change_adds():
+    cluster = Cluster(2, protocol="paxos", voters=1, quorum="all")
+    core = cluster.elect(1)
+    cluster.settle()
+    cluster.change(1, Members((1, 2)))
+    cluster.settle()
+    cluster.start(2)
+    cluster.lost = lambda message: isinstance(message[2], Prepare | Accept | Beat)
+    cluster.elect(1)
+    cluster.lost = lambda message: False
+    for _ in range(4):
+        cluster.now_us += T
+        cluster.tick(1)
+        while cluster.bus:
+            cluster.deliver(cluster.bus.pop(0))
+    assert core.is_leader
+    cluster.run(T)
+    assert core.can_serve()

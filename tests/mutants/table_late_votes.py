@@ -126,4 +126,14 @@ LATE_VOTE_MUTANTS = [
         checks="test",
         test=_WRITES,
     ),
+    Mutant(
+        id="xVA13",
+        what="a leader does not wait for the voter that an open change adds",
+        module=_CORE,
+        function="SharedCore.works",
+        old="self.is_voter(peer)",
+        new="peer in self.members.voters",
+        checks="test",
+        test=_TESTS + "test_a_write_all_leader_also_waits_for_the_voter_that_an_open_change_adds",
+    ),
 ]

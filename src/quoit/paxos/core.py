@@ -136,6 +136,10 @@ class Core(SharedCore):
             for voters, sizes in self.groups
         )
 
+    def is_voter(self, peer: NodeId) -> bool:
+        """Whether `peer` is a voter of any group."""
+        return any(peer in voters for voters, _ in self.groups)
+
     @property
     def alone(self) -> bool:
         """Whether there is no other voter."""
