@@ -217,6 +217,27 @@ def test_a_removed_replica_does_not_campaign_but_does_before_that_is_committed()
     assert cluster.bus == []
 
 
+def test_a_removed_replica_campaigns_although_it_has_forgotten_that_it_was_a_voter() -> None:
+    """A restart forgets what is committed. The other voter needs this replica's vote, and cannot get it."""
+    cluster = Cluster(2, voters=1)
+    cluster.elect(1)
+    cluster.start(2)
+    for members in (Members((1,), (2,)), TWO):
+        cluster.run(T)
+        cluster.change(1, members)
+    cluster.run(T)
+    cluster.change(1, Members((1,)))
+    cluster.deliver(cluster.bus.pop())
+    cluster.persist(2)
+    cluster.bus.clear()
+    for number in (1, 2):
+        cluster.crash(number)
+        cluster.start(number)
+    assert (cluster.core(1).members, cluster.core(2).members) == (TWO, Members((1,)))
+    cluster.run(10 * T)
+    assert cluster.leader().id == 1
+
+
 def test_a_learner_does_not_campaign() -> None:
     cluster = Cluster(3)
     raft = cluster.core(1)

@@ -63,7 +63,7 @@ CASES = [
     ),
     without(
         "raft/member_leader_removed", "a-removed-replica-never-campaigns",
-        "quoit.raft.election", "_may_campaign", "len(core.configs) > 1 and", "False and",
+        "quoit.raft.election", "_may_campaign", "in core.configs)", "in core.configs[-1:])",
     ),
     without(
         "raft/member_two_three_one", "reads-wait-for-who-was-removed",

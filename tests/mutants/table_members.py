@@ -151,4 +151,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_conditions.py::"
         "test_an_empty_node_is_removed_although_the_job_waits_for_a_full_one",
     ),
+    Mutant(
+        id="xVA14",
+        what="a replica that is being removed campaigns only if it knows that its promotion is committed",
+        module="quoit.raft.election",
+        function="_may_campaign",
+        old="in core.configs)",
+        new="in (core.configs[0], core.configs[-1]))",
+        checks="test",
+        test="tests/agreement/test_raft_members.py::"
+        "test_a_removed_replica_campaigns_although_it_has_forgotten_that_it_was_a_voter",
+    ),
 ]

@@ -20,10 +20,9 @@ def _may_campaign(core: Core) -> bool:
     if core.damaged or core.incomplete or core.suspended or core.is_promising:
         return False
     # A replica that is being removed may be the only one with the entry that removes it. Then it has to
-    # lead until that entry is committed (thesis section 4.2.2).
-    return core.id in core.members.voters or (
-        len(core.configs) > 1 and core.id in core.configs[0][1].voters
-    )
+    # lead until that entry is committed (thesis section 4.2.2). After a restart, it may not even know that
+    # the change which made it a voter is committed.
+    return any(core.id in members.voters for _, members in core.configs)
 
 
 def pre_campaign(core: Core, now_us: int) -> None:
