@@ -348,6 +348,16 @@ TESTED_MUTANTS = [
         "::test_entries_that_another_leader_may_have_replaced_in_a_lost_record_do_not_count",
     ),
     Mutant(
+        id="xWST1",
+        what="a mended log forgets that the removal of the last peer was chosen",
+        module="quoit.storage.salvage",
+        function="salvage",
+        old="(chosen := tail.known_chosen()) > scan.base",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_alone.py::test_a_mended_log_remembers_that_the_peer_has_left",
+    ),
+    Mutant(
         id="xSST2",
         what="a healthy store is said to have lost slots while a split waits for a flush",
         module="quoit.node.services.unserved",

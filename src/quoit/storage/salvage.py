@@ -112,11 +112,13 @@ def salvage(disk: Disk, mark: Mark, found: Found, sole: Sole) -> Found:
         scan = scans[shard] = ShardScan()
         scan.hard_state = tail.hard_state
         scan.base, _ = scan.compacted = tail.applied
-        scan.chosen = min(max(tail.chosen, scan.base), tail.last)
+        scan.chosen = scan.base
         unproven += [
             (form.ENTRY, entry.kind, shard, entry.index, entry.term, entry.data, 0)
             for entry in tail.entries
         ]
+        if (chosen := tail.known_chosen()) > scan.base:
+            unproven.append((form.CHOSEN, 0, shard, chosen, 0, b"", 0))
     mended = (
         f"the log was damaged, and up to {sole.lost} of the newest changes were given up"
         if sole.lost
@@ -227,6 +229,13 @@ class _Tail:
         """Go on with these effects instead of the later entries."""
         for data in effects:
             self.entries.append(Entry(self.last + 1, self.later[-1].term, EFFECTS, data))
+
+    def known_chosen(self) -> Index:
+        """The index up to which the entries are chosen. Paxos waits for a removed voter unless they include
+        its removal. That was chosen if there are no other nodes, even if only a lost record said so."""
+        changes = [entry.index for entry in self.entries if entry.kind == CONFIG]
+        removal = changes[-1] if changes and not self.sole.has_peers else 0
+        return max(min(self.chosen, self.last), removal)
 
     def has_voters(self) -> bool:
         """Whether the shard has other voters after its entries."""

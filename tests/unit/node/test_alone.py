@@ -195,6 +195,30 @@ def test_a_peer_has_left_if_that_is_the_last_entry_before_the_damage(quorum, con
 
 
 @pytest.mark.only("paxos")
+@pytest.mark.parametrize(("record", "nodes"), [("first", 1), ("first", 2), ("last", 1)])
+def test_a_mended_log_remembers_that_the_peer_has_left(record, nodes):
+    """`quoit repair` mends the log, and another process starts the node. Only the last record says that the
+    peer's removal was chosen."""
+    cluster = Cluster(2, founders=(1, 2))
+    if cluster.leader() != 1:
+        cluster.move_leader()
+    assert Client(cluster, 1).ask("SET", "k", "v") == b"+OK\r\n"
+    cluster.engines[1].flush()
+    finish(cluster, begin(cluster, "remove-replica", 2))
+    end = cluster.nodes[1].disk.log._offset
+    cluster.stop(2)
+    cluster.size = nodes
+    kill(cluster)
+    cluster.disks[1].flip_at(form.segment_name(1), 5 if record == "first" else end - 1)
+    cluster.start(1)
+    assert not cluster.nodes[1].replicas[0].core.damaged
+    kill(cluster)
+    cluster.start(1)
+    cluster.settle()
+    assert Client(cluster, 1).ask("GET", "k") == b"$1\r\nv\r\n"
+
+
+@pytest.mark.only("paxos")
 def test_a_change_that_was_never_chosen_does_not_make_a_node_the_only_voter():
     """With write-all, each node can elect itself. The peer has replaced the change in the lost records."""
     cluster = Cluster(2, founders=(1, 2), quorum="all")
