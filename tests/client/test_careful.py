@@ -112,7 +112,7 @@ def test_a_write_that_was_refused_as_a_whole_is_retried_if_the_caller_wants_that
     assert db.pipeline().incr("n").execute() == [2]
 
 
-@pytest.mark.parametrize("name", ["EVAL", "EVALSHA", "FCALL", "eval"])
+@pytest.mark.parametrize("name", ["EVAL", "EVALSHA", "FCALL", "eval", "FCALL limit"])
 def test_a_script_that_returns_an_error_is_not_retried(connect: Connect, name: str) -> None:
     """Its writes stay. Only an error that servers raise themselves proves that it has not run."""
     node = FakeNode(b"-READONLY this is a replica\r\n", b"-LIMIT too many requests\r\n")

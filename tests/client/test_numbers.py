@@ -503,3 +503,16 @@ def test_several_writes_stay_in_doubt_if_the_rights_change_before_their_repetiti
     pipeline.incr("b")
     with pytest.raises(quoit.OutcomeUnknown):
         pipeline.execute()
+
+
+@pytest.mark.parametrize("end", ["EXEC", "exec", b"EXEC", "DISCARD"])
+def test_a_pipeline_of_several_transactions_is_recognized_as_a_whole(
+    db: Any, losses: Losses, end: str | bytes
+) -> None:
+    db.ping()
+    pipeline = db.pipeline(transaction=False)
+    for name in ("MULTI", "INCR m", end, "INCR n", "MULTI", "INCR n", "EXEC"):
+        pipeline.execute_command(name)
+    losses.left = 1
+    assert pipeline.execute()[-1] == [2]
+    assert int(db.get("n")) == 2

@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from quoit.client.patience import seconds
+from quoit.client.patience import seconds, seconds_of_pipeline
 
 
 @pytest.mark.parametrize(
@@ -14,6 +14,9 @@ from quoit.client.patience import seconds
         (("BLPOP", "a", "b", 5), 5),
         (("blpop", "a", "0"), math.inf),
         ((b"BLMPOP", b"1.5", 1, "a", "LEFT"), 1.5),
+        (("Blpop", "a", 5), 5),
+        (("BLPOP a 0",), math.inf),
+        ((b"xread block 500", "STREAMS", "s", "$"), 0.5),
         (("BLPOP", "a", "x"), 0),
         (("BLPOP", "a", -20), 0),
         (("BLPOP", "a", "nan"), 0),
@@ -29,3 +32,15 @@ from quoit.client.patience import seconds
 )
 def test_the_time_of_a_command(words: tuple[object, ...], found: float) -> None:
     assert seconds(words) == found
+
+
+@pytest.mark.parametrize(
+    ("commands", "found"),
+    [
+        (["GET a", "Blpop a 5", "BLPOP b 2"], 7),
+        (["multi", "BLPOP a 5", "exec"], 0),
+        (["MULTI", "INCR n", "EXEC", "BLPOP a 5"], 5),
+    ],
+)
+def test_the_time_of_a_pipeline(commands: list[str], found: float) -> None:
+    assert seconds_of_pipeline(commands, [(one,) for one in commands]) == found

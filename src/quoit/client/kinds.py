@@ -11,10 +11,11 @@ __all__ = [
     "SCRIPTS",
     "Sent",
     "depth_of",
+    "is_transaction",
     "kind_of",
     "kind_of_pipeline",
+    "name_of",
     "state_words",
-    "upper",
 ]
 
 _NAMES = """
@@ -40,6 +41,8 @@ LISTENING = (
 """After these commands, the server sends messages that are no replies."""
 _STATE_NAMES = ("WATCH", "UNWATCH", "MULTI", "EXEC", "DISCARD", "SELECT", "RESET", *LISTENING)
 """Commands that begin or end something that lasts as long as the connection."""
+_ENDINGS = frozenset(("EXEC", "DISCARD", "RESET"))
+"""Commands that end a MULTI."""
 
 
 class Sent(enum.Enum):
@@ -58,33 +61,49 @@ HARMLESS = (Sent.READS, Sent.STATE)
 
 
 @functools.lru_cache(1024)
+def name_of(name: Any) -> str:
+    """The first word of `name` in capitals. Compare only this, because programs spell names in many ways."""
+    return next(iter(_upper(name).split(maxsplit=1)), "")
+
+
+@functools.lru_cache(1024)
 def state_words(name: Any) -> tuple[str, ...]:
     """The words of `name` in capitals, if the command begins or ends something that lasts as long as the
     connection; otherwise (). redis-py accepts "SELECT 1" as one name."""
-    words = tuple(upper(name).split())
-    return words if words and words[0] in _STATE_NAMES else ()
+    return tuple(_upper(name).split()) if name_of(name) in _STATE_NAMES else ()
 
 
 @functools.lru_cache(1024)
 def kind_of(name: Any) -> Sent:
     """The kind of a single command. redis-py passes "CLIENT INFO" as one name."""
-    if (words := state_words(name)) and words[0] != "EXEC":
+    name = name_of(name)
+    if name in _STATE_NAMES and name != "EXEC":
         return Sent.STATE
-    return Sent.READS if upper(name).partition(" ")[0] in READS else Sent.ATOMIC
+    return Sent.READS if name in READS else Sent.ATOMIC
 
 
-def upper(name: Any) -> str:
+def _upper(name: Any) -> str:
     """The name of a command as text, in capitals."""
-    return (name.decode() if isinstance(name, bytes) else str(name)).upper()
+    return (name.decode(errors="replace") if isinstance(name, bytes) else str(name)).upper()
+
+
+def is_transaction(names: list[Any]) -> bool:
+    """Whether these commands are one transaction and nothing else."""
+    return (
+        len(names) > 1
+        and name_of(names[0]) == "MULTI"
+        and name_of(names[-1]) == "EXEC"
+        and _ENDINGS.isdisjoint(map(name_of, names[1:-1]))
+    )
 
 
 def kind_of_pipeline(names: list[Any]) -> Sent:
     """The kind of several commands that are sent together."""
-    transaction = names[:1] == ["MULTI"] and names[-1:] == ["EXEC"]
+    transaction = is_transaction(names)
     inner = names[1:-1] if transaction else names
     if all(kind_of(name) in HARMLESS for name in inner):
         return Sent.READS
-    return Sent.ATOMIC if transaction and "EXEC" not in inner else Sent.PIPELINE
+    return Sent.ATOMIC if transaction else Sent.PIPELINE
 
 
 def depth_of(names: list[Any]) -> int:

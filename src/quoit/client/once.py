@@ -12,7 +12,7 @@ from typing import Any, NoReturn, overload
 import redis
 import redis.asyncio
 
-from quoit.client.kinds import HARMLESS, kind_of, upper
+from quoit.client.kinds import HARMLESS, kind_of, name_of
 from quoit.client.rule import Rule
 
 __all__ = ["Writes", "commit_if", "commit_if_async", "once"]
@@ -309,7 +309,7 @@ class _Reads:
 
     @contextmanager
     def _observing(self, args: tuple[Any, ...]) -> Iterator[None]:
-        name, was_watching, selection = _name(args), self._tx.watching, self.selection
+        name, was_watching, selection = name_of(args[0]), self._tx.watching, self.selection
         self._has_watched |= name == "WATCH"
         if name == "SELECT":
             self._tx.reset, self.selection = self.reset, args
@@ -404,14 +404,9 @@ def _socket(connection: Any) -> object:
     return getattr(connection, "_sock", None) or getattr(connection, "_writer", None)
 
 
-def _name(args: tuple[Any, ...]) -> str:
-    """The name of a command in capitals. redis-py accepts "SELECT 1" as one word."""
-    return upper(args[0]).partition(" ")[0]
-
-
 def _has_select(commands: list[Any]) -> bool:
     """Whether there is a SELECT among `commands`, which are pairs of words and options."""
-    return any(_name(args) == "SELECT" for args, _ in commands)
+    return any(name_of(args[0]) == "SELECT" for args, _ in commands)
 
 
 def _refuse_late(*args: Any, **options: Any) -> NoReturn:

@@ -3,18 +3,14 @@
 import math
 from typing import Any
 
+from quoit.client.kinds import is_transaction, name_of
+
 __all__ = ["seconds", "seconds_of_pipeline"]
 
 _LAST = ("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX")
 _FIRST = ("BLMPOP", "BZMPOP")
 _STREAMS = ("XREAD", "XREADGROUP")
-_NAMES = (*_LAST, *_FIRST, *_STREAMS, "SQL.BEGIN")
-_BLOCKING = {
-    form: name
-    for name in _NAMES
-    for form in (name, name.lower(), name.encode(), name.lower().encode())
-}
-"""The forms in which programs write the names."""
+_BLOCKING = frozenset((*_LAST, *_FIRST, *_STREAMS, "SQL.BEGIN"))
 _OPTION_WORDS = {"COUNT": 2, "GROUP": 3}
 _FOREVER_S = 1e6
 """Sockets do not accept time-outs of any length."""
@@ -23,9 +19,11 @@ _FOREVER_S = 1e6
 def seconds(words: tuple[Any, ...]) -> float:
     """The time that the server may take for a command besides the usual one: 0 if it does not block, and
     infinity if it waits for ever."""
-    name = _BLOCKING.get(words[0])
-    if name is None:
+    name = name_of(words[0])
+    if name not in _BLOCKING:
         return 0.0
+    # redis-py accepts "BLPOP queue 0" as one name.
+    words = (*words[0].split(), *words[1:])
     try:
         if name == "SQL.BEGIN":
             # It never waits for ever.
@@ -49,7 +47,7 @@ def seconds(words: tuple[Any, ...]) -> float:
 
 def seconds_of_pipeline(names: list[Any], commands: list[Any]) -> float:
     """Like `seconds`, for the commands with these names together. Nothing blocks in a transaction."""
-    if names[:1] == ["MULTI"] or _BLOCKING.keys().isdisjoint(names):
+    if _BLOCKING.isdisjoint(map(name_of, names)) or is_transaction(names):
         return 0.0
     total_s = sum(seconds(tuple(command)) for command in commands)
     return math.inf if total_s > _FOREVER_S else total_s

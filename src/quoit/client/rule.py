@@ -14,7 +14,15 @@ import redis.asyncio.client
 
 from quoit.client.deadline import Deadline
 from quoit.client.errors import OutcomeUnknown
-from quoit.client.kinds import HARMLESS, LISTENING, SCRIPTS, Sent, depth_of, kind_of_pipeline, upper
+from quoit.client.kinds import (
+    HARMLESS,
+    LISTENING,
+    SCRIPTS,
+    Sent,
+    depth_of,
+    kind_of_pipeline,
+    name_of,
+)
 from quoit.client.numbers import Numbers
 from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
@@ -239,7 +247,7 @@ class Rule(_Connection):
             depth = 0
         if replies > 1:
             # A pipeline after a WATCH ends with EXEC.
-            self._bound = self._multi = self._multi and self._names[-1] != "EXEC"
+            self._bound = self._multi = self._multi and name_of(self._names[-1]) != "EXEC"
         self.numbers.begin(replies, depth, watched=watched)
 
     def _with_batch(self, command: Any) -> Any:
@@ -270,7 +278,7 @@ class Rule(_Connection):
         """The exception to raise for an error reply."""
         text, numbers = str(error), self.numbers
         is_down = isinstance(error, redis.exceptions.ClusterDownError)
-        name = upper(self._name)
+        name = name_of(self._name)
         is_result = name in SCRIPTS and type(error) is redis.ResponseError
         if self._sent is Sent.ATOMIC and self._unread == 0 and not is_result:
             # This is the reply to a single write or to EXEC, so nothing was changed.
