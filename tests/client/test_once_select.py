@@ -173,3 +173,14 @@ def test_a_task_may_select_without_the_right_to_client_info(worker: Worker) -> N
     assert worker.deliver(1, select)
     assert not worker.deliver(1, select)
     assert worker.count() == 1
+
+
+@pytest.mark.parametrize("name", ["UNWATCH", "unwatch", b"UNWATCH", "RESET"])
+def test_a_task_that_is_overtaken_counts_once_however_it_has_ended_its_watch(
+    worker: Worker, name: str | bytes
+) -> None:
+    def overtake(tx: Any) -> None:
+        Worker(worker.store, None).deliver(1)
+
+    assert not worker.deliver(1, lambda tx: tx.execute_command(name), overtake)
+    assert worker.count(db=0) == 1

@@ -99,6 +99,17 @@ CLIENT_MUTANTS = [
         "test_a_transaction_ends_with_its_connection_however_it_was_spelled",
     ),
     Mutant(
+        id="xWCLIENT1",
+        what="a task commits after an UNWATCH that redis-py has not noticed",
+        module="quoit.client.once",
+        function="_Reads.may_have_unwatched",
+        old=" or self._may_differ",
+        new="",
+        checks="test",
+        test="tests/client/test_once_select.py::"
+        "test_a_task_that_is_overtaken_counts_once_however_it_has_ended_its_watch",
+    ),
+    Mutant(
         id="xA1c",
         what="a retry around several commands repeats the number of the first one",
         module=_NUMBERS,

@@ -222,6 +222,7 @@ class _Reads:
     db              the database of the task's key. The pool gets the connection back in no other one
     selection       the SELECT with which the connection may have left `db`, or ()
     _has_asked      whether the server was asked for `db`. Until then, that is where the connection opens
+    _may_differ     whether one of the commands may have changed which keys are watched
     _socket         the connection's socket at the latest look, or None
     """
 
@@ -231,7 +232,7 @@ class _Reads:
         self.db = _unwrapped(tx.connection).db or 0
         self._socket = _socket(tx.connection)
         self.selection: tuple[Any, ...] = ()
-        self._has_asked = self._has_watched = self.has_lost_watch = self.has_new_socket = False
+        self._has_asked = self._may_differ = self.has_lost_watch = self.has_new_socket = False
 
     def run(self, *args: Any, **options: Any) -> Any:
         self.find_db([(args, options)])
@@ -261,7 +262,7 @@ class _Reads:
         may_ping = getattr(connection, "health_check_interval", 0) and not isinstance(
             connection, Rule
         )
-        return not self._tx.watching or self._has_watched or self.has_new_socket or bool(may_ping)
+        return not self._tx.watching or self._may_differ or self.has_new_socket or bool(may_ping)
 
     def select_again(self) -> None:
         """Call this when the connection is back in `db`. It lets the queued writes run in the database that
@@ -310,7 +311,8 @@ class _Reads:
     @contextmanager
     def _observing(self, args: tuple[Any, ...]) -> Iterator[None]:
         name, was_watching, selection = name_of(args[0]), self._tx.watching, self.selection
-        self._has_watched |= name == "WATCH"
+        # redis-py notices the end of a watch only in one spelling.
+        self._may_differ |= name in ("WATCH", "UNWATCH", "DISCARD", "RESET")
         if name == "SELECT":
             self._tx.reset, self.selection = self.reset, args
         try:
