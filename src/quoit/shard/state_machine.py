@@ -384,8 +384,10 @@ class StateMachine:
         if effects.receipts:
             self.receipts.apply(effects.receipts)
         if self.wanted:
-            items = effects.items
-            self.woken += [key for key in items if key in self.wanted and items[key] is not None]
+            # Deletions count, too, because they end an XREADGROUP.
+            self.woken += [key for key in effects.items if key in self.wanted]
+            for low, high in effects.ranges:
+                self.woken += [key for key in self.wanted if low <= key < high]
         if self.changes is not None:
             self.changes.append(effects)
 

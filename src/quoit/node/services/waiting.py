@@ -79,6 +79,8 @@ _ALL = b""
 """The kind of those that take nothing away, or have stepped aside. They all look at once."""
 _REFUSALS = (b"-BUSY", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
+_ENDED_BY_TYPE = (*MOVING, "XREADGROUP")
+"""These commands end if a key gets another type. The others wait on."""
 
 
 class Want(msgspec.Struct, frozen=True, array_like=True, tag=1):
@@ -300,7 +302,9 @@ class Waiting(Service):
             or (reply == UNKNOWN and wait.spec.name == "SQL.BEGIN")
             # Another client has written something else into the key since.
             or (
-                reply.startswith(b"-WRONGTYPE") and wait.has_waited and wait.spec.name not in MOVING
+                reply.startswith(b"-WRONGTYPE")
+                and wait.has_waited
+                and wait.spec.name not in _ENDED_BY_TYPE
             )
         ):
             self._finish(wait, reply, took=reply[:1] != b"-")
@@ -375,8 +379,10 @@ class Waiting(Service):
             self._idle.append(wait.owner)
         self.commands.take_back()
         self.commands.answer(wait.shard, wait.item, reply)
+        # The next ones may be about to get something, too, or the same error.
+        has_changed = took or reply.startswith((b"-NOGROUP", b"-WRONGTYPE"))
         for line in wait.lines:
-            if line.kind != _ALL and (took or line.version is None):
+            if line.kind != _ALL and (has_changed or line.version is None):
                 self._wake(line)
 
     def _note_gone(self, session: Session) -> None:
