@@ -297,3 +297,12 @@ def test_a_wait_for_a_message_in_memory_ends_although_the_program_has_frozen_tim
             patch.setattr(runner.get_loop(), "time", time.monotonic)
             patch.setattr(time, "monotonic", frozen)
             assert subscriber.get_message(timeout=0.01) is None
+
+
+def test_a_consumer_learns_that_its_stream_in_memory_has_expired() -> None:
+    """No other client calls the store meanwhile."""
+    db = quoit.connect("memory:")
+    db.xgroup_create("s", "g", mkstream=True)
+    db.pexpire("s", 50)
+    with pytest.raises(redis.ResponseError, match="NOGROUP"):
+        db.xreadgroup("g", "c", {"s": ">"}, block=int(PATIENCE_S * 1000))

@@ -50,7 +50,7 @@ _BUGS = (
 )
 """What a bug in a command usually raises. RecursionError and MemoryError, for example, are none."""
 _EXPIRY_S = 0.1
-"""How often a waiting subscriber looks for keys that have expired."""
+"""How often a waiting subscriber or consumer looks for keys that have expired."""
 _LOG_BYTES = 1024 * 1024
 """The node forgets the entries of its log after so many bytes. Nobody reads them once they are applied."""
 
@@ -331,19 +331,23 @@ class Store:
 
     def pass_time(self, connection: RespConnection) -> float:
         """End the connection's blocking command if its time is over. There is no thread that does it, so the
-        one that waits has to. Likewise, a subscriber lets keys expire if that causes notifications. Returns
-        the seconds until the next call."""
+        one that waits has to. Likewise, a subscriber lets keys expire if that causes notifications, and a
+        consumer because its stream may be among them. Returns the seconds until the next call."""
         if connection.subscriptions and self.member.notices.chosen.flags:
             uninterrupted(lambda: self.feed(connection, b""))
             return _EXPIRY_S
         wait = self.member.waiting.of.get(connection.session)
+        is_consumer = wait is not None and wait.spec.name == "XREADGROUP"
+        if is_consumer:
+            self.tick(connection)
+        # Another client may turn the notifications on while a subscriber sleeps.
+        most_s = _EXPIRY_S if is_consumer or connection.subscriptions else math.inf
         if wait is None or not wait.deadline_us:
-            # Another client may turn the notifications on while a subscriber sleeps.
-            return _EXPIRY_S if connection.subscriptions else math.inf
+            return most_s
         left_us = wait.deadline_us - self.clock.now_us()
         if left_us <= 0:
             uninterrupted(self._end_waits)
-        return max(left_us, 0) / 1e6 + 1e-3
+        return min(max(left_us, 0) / 1e6 + 1e-3, most_s)
 
     def tick(self, connection: RespConnection) -> None:
         """Let keys expire if it is time to look for them. This is for clients that send no commands."""
