@@ -9,7 +9,7 @@ from quoit.node.dispatcher import Dispatcher
 from quoit.node.search import TOO_LATE
 from quoit.node.services import coordinator
 from quoit.shard import intents
-from quoit.shard.receipts import OVERTAKEN
+from quoit.shard.receipts import OVERTAKEN, UNCHANGED
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldReads, another_leaders_shard, key_in
 from tests.unit.node.test_receipts import count
@@ -348,3 +348,20 @@ def test_a_refusal_does_not_stop_earlier_commands_that_wait_for_a_leader(monkeyp
         assert client.ask(*last).startswith(b"-BUSY")
     cluster.pass_s(2)
     assert [client.replies[ticket] for ticket in tickets] == [b":1\r\n", b":2\r\n"]
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_repeated_pipeline_gets_its_replies_after_a_write_was_too_large_for_the_disk(
+    monkeypatch, is_forwarded
+):
+    """The write does not run again, because it would then come after the deletion."""
+    cluster = Cluster()
+    pipeline = [("SET", "k", "x" * 50_000), ("DEL", "k")]
+    first, second = attempts(cluster, is_forwarded, depth=2)
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            cluster.nodes[cluster.leader()].commands, "entry_bytes_max", lambda ends: 10_000
+        )
+        assert [first.ask(*command)[:9] for command in pipeline] == [b"-DISKFULL", b":0\r\n"]
+    assert [second.ask(*command) for command in pipeline] == [UNCHANGED, b":0\r\n"]
+    assert Client(cluster, 1).ask("GET", "k") == NIL
