@@ -27,6 +27,8 @@ Where it deviates from Redis 7.2, on purpose:
   - INCRBYFLOAT does not read hexadecimal numbers.
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
+  - If a key gets another type while a command waits for it, BLMOVE and BRPOPLPUSH end with WRONGTYPE. Others,
+    except XREADGROUP, wait on, but get nothing from the keys that they name after that one.
   - LCS is refused if its table would exceed 32 MiB.
   - A Lua script that fails changes nothing. Redis keeps what the script wrote before it failed.
   - If a script's own error begins with BUSY, CLUSTERDOWN, DISKFULL, LOADING or `UNKNOWN maybe applied`, it
