@@ -183,17 +183,20 @@ class Forwarder:
     arrived   (peer, commands) that wait for a later turn, because there were too many for this one
     _room     how many more commands of peers this turn may run
     next_id   the id of the next request. Ids are never reused, not even after a restart
+    _by_shard  shard -> the ids that were in `sent` while `next_id` was `_by_shard_id`. Some may have left it
     """
 
     __slots__ = (
-        "_room", "arrived", "forget_us", "network", "next_id", "older", "origins", "patience_us", "sent",
-        "shortened",
+        "_by_shard", "_by_shard_id", "_room", "arrived", "forget_us", "network", "next_id", "older",
+        "origins", "patience_us", "sent", "shortened",
     )  # fmt: skip
 
     def __init__(self, network: Network, first_id: int) -> None:
         self.network = network
         self.sent: dict[int, Sent] = {}
         self.next_id = first_id
+        self._by_shard: dict[int, list[int]] = {}
+        self._by_shard_id = first_id
         self.origins: dict[tuple[int, int], RemoteOrigin] = {}
         self.older: dict[tuple[int, int], RemoteOrigin] = {}
         self.forget_us = 0
@@ -437,15 +440,21 @@ class Forwarder:
         """Send reads again that the previous leader has not answered. Wait two more election time-outs for
         the other commands, not longer, because later commands of their sessions have to wait, too. A leader
         that handed over its leadership replies at once, and one that is cut off never will."""
-        older = [
-            request
-            for request, sent in self.sent.items()
-            if sent.shard == shard and sent.peer != leader
-        ]
+        older = [request for request, sent in self._sent_for(shard) if sent.peer != leader]
         others = self._retry(older)
         if leader and others:
             grace_us = 2 * self.network.config.election_timeout_us
             self.shortened.append((now_us + grace_us, others))
+
+    def _sent_for(self, shard: int) -> list[tuple[int, Sent]]:
+        """The shard's items of `sent`, oldest first. Hundreds of shards may change their leaders in one turn,
+        and they share a single pass over all commands."""
+        if self._by_shard_id != self.next_id:
+            self._by_shard_id, self._by_shard = self.next_id, {}
+            for request, sent in self.sent.items():
+                self._by_shard.setdefault(sent.shard, []).append(request)
+        requests = self._by_shard.get(shard, ())
+        return [(request, self.sent[request]) for request in requests if request in self.sent]
 
     def works(self, now_us: int) -> None:
         """A node is busy with one long command, and replies to the others afterwards."""
@@ -512,9 +521,10 @@ class Forwarder:
         """Send the reads among `requests` again, except those with a later write of their session in progress
         or a later command of it answered. Return the requests that were not sent again."""
         last_write: dict[tuple[int, Any], int] = {}
-        for request, sent in self.sent.items():
-            if sent.item.spec.write:
-                last_write[sent.shard, sent.item.origin.owner] = request
+        for shard in dict.fromkeys(self.sent[one].shard for one in requests if one in self.sent):
+            for request, sent in self._sent_for(shard):
+                if sent.item.spec.write:
+                    last_write[shard, sent.item.origin.owner] = request
         others = []
         for request in requests:
             command = self.sent.get(request)

@@ -507,3 +507,28 @@ def test_a_refused_command_is_not_sent_again_and_again_while_its_leader_is_busy(
     cluster.pass_ms(50)
     assert client.replies[ticket] == b"$-1\r\n"
     assert cluster.idle()
+
+
+def test_a_hand_over_of_many_shards_does_not_go_through_all_commands_for_each_of_them():
+    class Counting(dict):
+        passes = 0
+
+        def items(self):
+            self.passes += 1
+            return super().items()
+
+    cluster = Cluster(shards=48)
+    cluster.pass_ms(500)
+    client, leaving = Client(cluster, 1), cluster.nodes[3]
+    assert len(leaving.serving) > 10
+    sent = client.node.commands.forwarder.sent = Counting()
+    only(cluster, "replies")
+    tickets = [client.send("INCR", f"n{number}") for number in range(200)]
+    cluster.run()
+    leaving.begin_stop()
+    cluster.run()
+    assert not leaving.serving and sent.passes <= 2
+
+    cluster.edit = None
+    cluster.pass_s(5)
+    assert [client.replies[ticket] for ticket in tickets] == [b":1\r\n"] * 200
