@@ -157,20 +157,21 @@ class StateMachine:
         """Those of the records that belong to a slot."""
         return self._scan(shard_ranges(self.state.slot_low, self.state.slot_high))
 
-    def recount(self, records: int) -> None:
+    def recount(self, records: int) -> bool:
         """Correct the counts after a part of the data was lost, a few records at a time. Only a shard without
         other replicas can do that, because the counts are a part of their common state. A shard that has
-        given its slots away would find nothing to count."""
+        given its slots away would find nothing to count. Returns whether there was anything to do."""
         if self.is_counted or len(self.core.members.everyone) > 1 or self.state.given is not None:
-            return
+            return False
         if self.census is None:
             self.census = Census(self.slot_records())
         if not self.census.done:
             self.census.step(records, limits.BATCH_BYTES_MAX)
-            return
+            return True
         self.state.counts = self.census.total()
         self.census = None
         self.is_counted = True
+        return True
 
     def given_records(self) -> Iterator[tuple[bytes, bytes]]:
         """The records of the slots that the shard has given away."""

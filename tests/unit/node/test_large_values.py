@@ -104,3 +104,20 @@ def test_few_large_values_expire_in_each_tick():
         before, size = size, int(client.ask("DBSIZE")[1:])
         assert before - size <= 3
     assert not size
+
+
+@pytest.mark.parametrize("reason", ["splits", "lost keys"])
+def test_the_counts_of_many_shards_share_a_tick(monkeypatch, reason):
+    monkeypatch.setattr(splitting, "_RECORDS_PER_TICK", 1)
+    client = filled(shards=8)
+    client.cluster.pass_s(3)  # The leaders sample their records for the first reports.
+    reads = Reads(client.cluster, monkeypatch)
+    for shard, replica in client.node.serving.items():
+        if reason == "splits":
+            client.cluster.members[1].splitting.begin(shard, 0, shard + 8, 0)
+        else:
+            replica.is_counted, replica.state.counts = False, {}
+    assert max(reads.in_ticks(5)) == 4
+    client.cluster.pass_s(1)
+    assert len(client.node.serving) == (16 if reason == "splits" else 8)
+    assert client.ask("DBSIZE") == b":%d\r\n" % KEYS

@@ -34,6 +34,8 @@ __all__ = ["Splitting"]
 
 _RECORDS_PER_TICK = 2000
 _BYTES_PER_TICK = 16 << 20
+_COUNTS_PER_TICK = 4
+"""So many shards count their keys at a time. The others wait until these are done."""
 _LOCK_US = 300_000
 """If the shard cannot be locked in this time, its commands go on, and it is tried again after `_PAUSE_US`."""
 _LOCK_US_MAX = 1_200_000
@@ -108,6 +110,7 @@ class Splitting(Service):
     """splits  shard -> the split that is under way
     next_lock  the number of the next request for a lock
     offer_us   when to repeat the offers of shards that have given their slots away
+    counts     how many shards have counted keys in the latest tick
     """
 
     number = 12
@@ -131,6 +134,7 @@ class Splitting(Service):
         # Numbers of transactions are smaller.
         self.next_lock = 1 << 62
         self.offer_us = 0
+        self.counts = 0
 
     def begin(self, shard: int, at: int, child: int, epoch: int) -> str:
         """Split a shard that this node leads and whose slots have this epoch. Returns why that is not
@@ -231,14 +235,15 @@ class Splitting(Service):
     @property
     def in_a_hurry(self) -> bool:
         """Each tick counts some keys, or looks whether the next step is possible."""
-        return bool(self.splits)
+        return bool(self.splits or self.counts)
 
     def tick(self, now_us: int) -> None:
         if now_us >= self.offer_us:
             self._offer(now_us)
+        self.counts = 0
         for served in self.shards.serving.values():
-            if not served.is_counted:
-                served.recount(_RECORDS_PER_TICK)
+            if not served.is_counted and self.counts < _COUNTS_PER_TICK:
+                self.counts += served.recount(_RECORDS_PER_TICK)
         for shard, split in list(self.splits.items()):
             replica = self.shards.serving.get(shard)
             if (
@@ -277,10 +282,13 @@ class Splitting(Service):
             split.unflushed.discard(peer)
 
     def _count(self, replica: Replica, split: Running, now_us: int) -> None:
-        if replica.census is None:
-            # It is new, or the last one was spoilt by FLUSHDB.
-            replica.census = Census(replica.slot_records())
-        if not replica.census.done:
+        if replica.census is None or not replica.census.done:
+            if self.counts >= _COUNTS_PER_TICK:
+                return
+            self.counts += 1
+            if replica.census is None:
+                # It is new, or the last one was spoilt by FLUSHDB.
+                replica.census = Census(replica.slot_records())
             replica.census.step(_RECORDS_PER_TICK, _BYTES_PER_TICK)
         elif now_us >= split.since_us and not replica.core.members.learners:
             split.phase = FLUSHING
