@@ -85,3 +85,10 @@ def test_commands_that_lack_a_leader_wait_for_it_together_beside_a_stalled_clien
     has_room_behind = cluster.nodes[1].commands.has_room_behind
     assert other.session.waiting and has_room_behind(other.session)
     assert not has_room_behind(stalled.session)
+
+
+def test_a_pipeline_of_commands_for_all_shards_does_not_fill_the_node() -> None:
+    host = Host(Cluster(size=1, shards=16, pending_commands_min=40, pending_commands_max=200))
+    client = host.client()
+    assert client.raw(encode("DBSIZE") * 30) == b":0\r\n" * 30
+    assert host.cluster.idle() and client.transport.reading
