@@ -33,7 +33,8 @@ _ALONE = (SPANNING, MOMENT, BLOCKED, FOLLOW, ASIDE)
 """These commands start only when all earlier ones of their pipeline are answered. Consecutive ASIDE
 commands start together."""
 _LISTED_KEYS_MAX = 1000
-"""ASIDE commands that start together may list this many keys in all, because nothing delays their replies."""
+"""ASIDE commands that start together may list this many keys in all, because nothing delays their replies.
+Each shard that they ask counts as a key, because the node refuses commands if too many parts wait."""
 _AGAIN_US_MAX = FORGET_MS * 250
 """How long a command may wait until it is sent again. Its receipt lives much longer."""
 _AFTER_DOUBT = (

@@ -92,3 +92,11 @@ def test_a_pipeline_of_commands_for_all_shards_does_not_fill_the_node() -> None:
     client = host.client()
     assert client.raw(encode("DBSIZE") * 30) == b":0\r\n" * 30
     assert host.cluster.idle() and client.transport.reading
+
+
+def test_a_pipeline_of_info_does_not_fill_the_node() -> None:
+    host = Host(Cluster(size=1, shards=64, pending_commands_max=1_200))
+    client = host.client()
+    client.run("SET", "a", 1)
+    assert client.raw(encode("INFO", "keyspace") * 25).count(b"db0:keys=1,") == 25
+    assert host.cluster.idle()

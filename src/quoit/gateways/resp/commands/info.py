@@ -290,7 +290,9 @@ def info(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes 
         # Monitoring tools must get an answer even while a shard has no leader.
         return answer(_NO_LEADER)
     counts = AskCounts(connection, answer)
-    connection.host.commands.submit_aside(connection.session, ticket, counts.start)
+    connection.host.commands.submit_aside(
+        connection.session, ticket, counts.start, len(status.shards)
+    )
     return None
 
 
