@@ -13,7 +13,7 @@ from quoit.base import limits
 from quoit.base.check import invariant, violation
 from quoit.data.deletions import Deletions
 from quoit.data.effects import Effects, decode_effects, index_keys
-from quoit.data.keys import shard_ranges
+from quoit.data.keys import MAIN, shard_ranges
 from quoit.data.scripts.library import libraries_range
 from quoit.data.view import View
 from quoit.placement.shard_map import ShardRange
@@ -388,7 +388,8 @@ class StateMachine:
             # Deletions count, too, because they end an XREADGROUP.
             self.woken += [key for key in effects.items if key in self.wanted]
             for low, high in effects.ranges:
-                self.woken += [key for key in self.wanted if low <= key < high]
+                if low.startswith(MAIN):  # Only a flush; each deleted collection has a range, too.
+                    self.woken += [key for key in self.wanted if low <= key < high]
         if self.changes is not None:
             self.changes.append(effects)
 

@@ -71,7 +71,7 @@ def _shebang(source: bytes) -> set[str] | None:
     engine, *options = first_line(source).decode("utf-8", "surrogateescape").split()
     if engine != "#!lua":
         raise CommandError(f"ERR Unexpected engine in script shebang: {engine}")
-    found: set[str] = set()
+    named: set[str] = set()
     for option in options:
         name, _, value = option.partition("=")
         if name != "flags":
@@ -79,8 +79,8 @@ def _shebang(source: bytes) -> set[str] | None:
         for flag in value.split(",") if value else ():
             if flag not in FLAGS:
                 raise CommandError(f"ERR Unexpected flag in script shebang: {flag}")
-            found.add(flag)
-    return found
+            named.add(flag)
+    return named
 
 
 def _body(source: bytes) -> bytes:
