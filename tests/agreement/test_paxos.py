@@ -12,7 +12,17 @@ import pytest
 
 from quoit.base.errors import BadRequest, InvariantViolated, NotLeader
 from quoit.paxos.ballots import ballot
-from quoit.paxos.messages import Accept, Accepted, Ask, AskReply, Beat, Prepare, Promise, TakeOver
+from quoit.paxos.messages import (
+    Accept,
+    Accepted,
+    Ask,
+    AskReply,
+    Beat,
+    BeatReply,
+    Prepare,
+    Promise,
+    TakeOver,
+)
 from quoit.paxos.paxos import FOLLOWER, LEADER, Paxos
 from quoit.quorum.agreement import CONFIG, EFFECTS, EMPTY, Entry, HardState
 from quoit.quorum.config import CoreConfig
@@ -403,6 +413,51 @@ def test_a_leader_serves_once_it_learns_that_the_replica_it_waits_for_was_remove
     cluster.settle(1, 2)
     assert core.members.voters == new
     assert core.can_serve()
+
+
+def needs_a_removed_replica(quorum: str) -> Cluster:
+    """Replica 1 knows that its removal is chosen, and has compacted it. Replica 2 does not know it, and has
+    lost the first entry of its leadership, which replica 1 has."""
+    cluster = Cluster(2, protocol="paxos", quorum=quorum)
+    cluster.elect(1)
+    cluster.lost = lambda message: isinstance(message[2], Beat | TakeOver)
+    index = cluster.change(1, Members((2,)))
+    cluster.settle()
+    cluster.now_us += 3 * T
+    cluster.campaign(2)
+    while cluster.bus:
+        cluster.deliver(cluster.bus.pop(0))
+        cluster.persist(1)
+        if not cluster.core(2).is_leader:
+            cluster.persist(2)
+    cluster.crash(2)
+    cluster.flush(1)
+    cluster.compact(1, index)
+    cluster.start(2)
+    cluster.drain(2)
+    cluster.lost = lambda message: False
+    assert cluster.core(2).commit_index < index == cluster.core(1).log.compacted_index
+    assert cluster.core(2).last_index < cluster.core(1).last_index
+    return cluster
+
+
+@pytest.mark.parametrize("quorum", MODES)
+def test_a_removed_replica_tells_a_candidate_what_it_has_compacted(quorum: str) -> None:
+    """Until then it can neither promise, because it cannot send its newer log, nor lead."""
+    cluster = needs_a_removed_replica(quorum)
+    cluster.run(10 * T)
+    assert cluster.leader().id == 2
+
+
+def test_a_candidate_that_learns_of_a_chosen_entry_adopts_the_ballot_and_begins_anew() -> None:
+    """An older leader may lack the entry, and promises so far were for the earlier members."""
+    for rounds in (0, 5):
+        cluster = needs_a_removed_replica("majority")
+        core = cluster.core(2)
+        cluster.campaign(2)
+        term, index = core.term + ballot(rounds, 0), core.last_index
+        cluster.deliver((1, 2, BeatReply(term, 0, index, core.term_at(index), True)))
+        assert (core.role, core.term, core.commit_index) == (FOLLOWER, term, index)
 
 
 # FPX 3: only quorums of the two phases have to meet

@@ -261,4 +261,15 @@ PAXOS_MUTANTS = [
         test="tests/agreement/test_paxos.py"
         "::test_a_leader_serves_once_it_learns_that_the_replica_it_waits_for_was_removed",
     ),
+    Mutant(
+        id="xXA1",
+        what="a candidate learns what is chosen, and still follows older leaders that may lack it",
+        module="quoit.paxos.replication",
+        function="_learn_as_candidate",
+        old="max(core.term, message.term)",
+        new="core.term",
+        checks="test",
+        test="tests/agreement/test_paxos.py"
+        "::test_a_candidate_that_learns_of_a_chosen_entry_adopts_the_ballot_and_begins_anew",
+    ),
 ]

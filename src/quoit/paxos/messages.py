@@ -109,7 +109,8 @@ class Beat(msgspec.Struct, frozen=True, array_like=True, tag=27, gc=False):
 class BeatReply(msgspec.Struct, frozen=True, array_like=True, tag=28, gc=False):
     """The sender of this reply follows the leader that sent the round. It knows that the entry (commit,
     commit_term) is chosen. Ballot 0 says only that the sender is alive, and has not yet written its promise.
-    Older releases ignore that."""
+    Older releases ignore that. Round 0 answers no round: the receiver's ballot is over, or it has asked for a
+    promise without knowing that the entry is chosen (election.on_ask)."""
 
     term: Term
     round: int

@@ -3,7 +3,7 @@ Accepts are pipelined. If a follower lacks earlier entries, the leader goes back
 (quorum/progress.py)."""
 
 from quoit.base.ids import Index, NodeId, Term
-from quoit.paxos.core import LEADER, Core
+from quoit.paxos.core import LEADER, PRE_CANDIDATE, Core
 from quoit.paxos.messages import Accept, Accepted, BeatReply, TakeOver, TakeSnapshotReply
 from quoit.quorum import snapshot
 from quoit.quorum.agreement import EMPTY, Entry
@@ -203,6 +203,9 @@ def on_beat_reply(core: Core, sender: NodeId, message: BeatReply, now_us: int) -
     """The follower is alive. If its log is behind, an Accept or its reply may have been lost: send again."""
     if core.role == LEADER and not message.term:
         core.works(sender, now_us)  # The follower is still writing its promise (acceptor.on_beat).
+    if core.role == PRE_CANDIDATE and message.commit > core.commit_index:
+        _learn_as_candidate(core, message, now_us)
+        return
     follower = heard(core, sender, message.term, message.round, message.voting, now_us)
     if follower is None:
         return
@@ -232,6 +235,15 @@ def on_beat_reply(core: Core, sender: NodeId, message: BeatReply, now_us: int) -
         # heals only beyond their index. If no client writes, empty entries bring it there.
         for _ in range(follower.more_empties()):
             append(core, b"", EMPTY, now_us)
+
+
+def _learn_as_candidate(core: Core, message: BeatReply, now_us: int) -> None:
+    """A replica that was asked for its promise knows more chosen entries (election.on_ask). They may change
+    the members, so the candidacy ends. Leaders below the sender's ballot may lack them, so this replica must
+    follow none of those any more."""
+    if core.log.term(message.commit) == message.commit_term:
+        core.become_follower(max(core.term, message.term), 0, now_us)
+        core.commit_to(message.commit)
 
 
 def on_snapshot_reply(core: Core, sender: NodeId, message: TakeSnapshotReply, now_us: int) -> None:
