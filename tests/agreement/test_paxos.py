@@ -577,6 +577,19 @@ def test_a_damaged_replica_counts_again_once_the_others_brought_it_past_what_it_
     assert max(cluster.committed) >= index, "two of three, one of them healed, are enough"
 
 
+def test_with_write_all_the_other_one_of_two_voters_heals_a_damaged_leader() -> None:
+    cluster = Cluster(2, protocol="paxos", quorum="all")
+    cluster.elect(1)
+    index, _ = cluster.propose(1, b"a")
+    cluster.settle()
+    cluster.forget(1, 1)
+    cluster.start(1)
+    cluster.run(10 * T)
+    assert cluster.leader().id == 2
+    assert not cluster.core(1).damaged
+    assert held(cluster, 1, index) == cluster.committed[index]
+
+
 def test_a_write_behind_entries_that_are_only_on_the_disk_stops_reads():
     """With write-all, a replica that has started again reads nothing before it has applied such a write."""
     entries = [
