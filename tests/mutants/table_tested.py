@@ -168,6 +168,16 @@ TESTED_MUTANTS = [
         test="tests/unit/node/test_merging.py::test_keys_are_counted_right_after_a_merge_during_a_recount",
     ),
     Mutant(
+        id="xyd1",
+        what="a count goes on to add the keys that a flush has deleted",
+        module="quoit.shard.splitting",
+        function="Census.note",
+        old="self._flushed |= flushed",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_census.py::test_flushed_data_do_not_decide_where_a_shard_is_cut",
+    ),
+    Mutant(
         id="xZ15c",
         what="a shard that has lost keys gives its wrong counts to its neighbour",
         module="quoit.node.services.splitting",

@@ -62,18 +62,20 @@ class Census:
     It reads the data as they were when it began, a few records at a time, and adds what batches change
     meanwhile.
 
-    counts  slot -> counts (data/tally.py)
-    sizes   slot -> bytes of keys, records and pages. Changes of pages are left out
+    counts  (database, slot) -> counts (data/tally.py)
+    sizes   (database, slot) -> bytes of keys, records and pages. Changes of pages are left out
     done    all records were read
+    _flushed  the databases that were flushed since the beginning, so that their old records do not count
     """
 
-    __slots__ = ("_pairs", "counts", "done", "sizes")
+    __slots__ = ("_flushed", "_pairs", "counts", "done", "sizes")
 
     def __init__(self, pairs: Iterator[tuple[bytes, bytes]]) -> None:
         """`pairs` are the shard's data now. Writes must not affect the iterator."""
         self._pairs = pairs
-        self.counts: dict[int, dict[int, int]] = {}
-        self.sizes: dict[int, int] = {}
+        self._flushed: set[int] = set()
+        self.counts: dict[tuple[int, int], dict[int, int]] = {}
+        self.sizes: dict[tuple[int, int], int] = {}
         self.done = False
 
     def step(self, records: int, bytes_max: int = 0) -> None:
@@ -81,33 +83,35 @@ class Census:
         seen = size = 0
         for physical, raw in islice(self._pairs, records):
             seen += 1
-            self._add(physical, raw, 1)
+            if physical[1] not in self._flushed:
+                self._add(physical, raw, 1)
             size += len(physical) + len(raw)
             if 0 < bytes_max <= size:
                 return
         self.done = seen < records
 
-    def note(self, effects: Effects, get: Callable[[bytes], bytes | None]) -> bool:
-        """Add what a batch changes. `get` reads the engine, which has all earlier batches but not this one.
-        Returns False if the census must begin again, because the batch deletes whole ranges."""
-        if effects.ranges:
-            return False
+    def note(self, effects: Effects, get: Callable[[bytes], bytes | None]) -> None:
+        """Add what a batch changes. `get` reads the engine, which has only the earlier batches."""
+        flushed = {low[1] for low, _ in effects.ranges}
+        if flushed:
+            self._flushed |= flushed
+            self.counts = {at: counts for at, counts in self.counts.items() if at[0] not in flushed}
+            self.sizes = {at: size for at, size in self.sizes.items() if at[0] not in flushed}
         for physical, raw in effects.items.items():
             if physical[0] == _MAIN_BYTE:
-                old = get(physical)
+                old = None if physical[1] in flushed else get(physical)
                 if old is not None:
                     self._add(physical, old, -1)
                 if raw is not None:
                     self._add(physical, raw, 1)
-        return True
 
     def _add(self, physical: bytes, raw: bytes, sign: int) -> None:
-        slot = int.from_bytes(physical[2:4], "big")
-        self.sizes[slot] = self.sizes.get(slot, 0) + sign * (len(physical) + len(raw))
+        db = physical[1]
+        at = (db, int.from_bytes(physical[2:4], "big"))
+        self.sizes[at] = self.sizes.get(at, 0) + sign * (len(physical) + len(raw))
         if physical[0] != _MAIN_BYTE:
             return
-        counts = self.counts.setdefault(slot, {})
-        db = physical[1]
+        counts = self.counts.setdefault(at, {})
         counts[db] = counts.get(db, 0) + sign
         if raw[0] & EXPIRES:
             counts[EXPIRING + db] = counts.get(EXPIRING + db, 0) + sign
@@ -116,7 +120,7 @@ class Census:
     def total(self, first: int = 0) -> dict[int, int]:
         """The counts of all slots from `first` on."""
         total: dict[int, int] = {}
-        for slot, counts in self.counts.items():
+        for (_, slot), counts in self.counts.items():
             if slot >= first:
                 for kind, count in counts.items():
                     total[kind] = total.get(kind, 0) + count
@@ -125,12 +129,15 @@ class Census:
     def middle(self, low: int, high: int) -> int:
         """The slot at which a shard with the slots from `low` to `high` should be cut, so that each half has
         about the same amount of data."""
-        half = sum(self.sizes.values()) // 2
+        sizes: dict[int, int] = {}
+        for (_, slot), size in self.sizes.items():
+            sizes[slot] = sizes.get(slot, 0) + size
+        half = sum(sizes.values()) // 2
         below = 0
         for slot in range(low, high):
-            below += self.sizes.get(slot, 0)
+            below += sizes.get(slot, 0)
             if below >= half and half:
                 # Cut before or after this slot, whichever is closer to the middle.
-                before = below - self.sizes.get(slot, 0)
+                before = below - sizes.get(slot, 0)
                 return slot if slot > low and half - before < below - half else slot + 1
         return (low + high + 1) // 2

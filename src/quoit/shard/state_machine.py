@@ -235,8 +235,8 @@ class StateMachine:
                     # Both need the records that the effects replace.
                     self.engine.write(groups)
                     groups.clear()
-                    if self.census is not None and not self.census.note(effects, self.engine.get):
-                        self.census = None
+                    if self.census is not None:
+                        self.census.note(effects, self.engine.get)
                     groups.append(([], effects.outdated_index(self.engine.get)))
                 self._update_state(effects)
                 groups.extend(effects.groups())

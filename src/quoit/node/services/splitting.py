@@ -287,7 +287,6 @@ class Splitting(Service):
                 return
             self.counts += 1
             if replica.census is None:
-                # It is new, or the last one was spoilt by FLUSHDB.
                 replica.census = Census(replica.slot_records())
             replica.census.step(_RECORDS_PER_TICK, _BYTES_PER_TICK)
         elif now_us >= split.since_us and not replica.core.members.learners:

@@ -1,0 +1,87 @@
+"""A shard counts its keys, for a split or after a loss, while clients flush its databases."""
+
+import pytest
+
+from quoit.base.slots import home_slot, slot_of
+from quoit.node.services import splitting
+from quoit.shard.splitting import Census
+from tests.unit.node.harness import Client, Cluster
+
+KEYS = 40
+
+
+@pytest.fixture(autouse=True)
+def small_steps(monkeypatch):
+    monkeypatch.setattr(splitting, "_RECORDS_PER_TICK", 2)
+
+
+def client_of(cluster, db):
+    client = Client(cluster, 1)
+    client.session.db = db
+    return client
+
+
+def fill(client, prefix="k"):
+    for number in range(KEYS):
+        client.send("SET", f"{prefix}{number}", "v", "EX", "1000")
+    client.cluster.run()
+
+
+def assert_counts_are_right(cluster):
+    for replica in cluster.nodes[1].serving.values():
+        census = Census(replica.slot_records())
+        census.step(1 << 30)
+        assert replica.state.counts == census.total()
+
+
+@pytest.mark.parametrize("kept_db, flushed_db", [(0, 1), (1, 0)])
+@pytest.mark.parametrize("reason", ["split", "lost keys"])
+def test_a_database_that_is_flushed_often_does_not_hold_up_the_count(reason, kept_db, flushed_db):
+    cluster = Cluster(size=1)
+    fill(client_of(cluster, kept_db))
+    cache = client_of(cluster, flushed_db)
+    fill(cache)
+    replica = cluster.nodes[1].serving[0]
+    if reason == "split":
+        cluster.members[1].splitting.begin(0, 0, 1, 0)
+    else:
+        replica.is_counted = False
+        replica.state.counts[kept_db] += 5
+    for _ in range(15):
+        cluster.pass_ms(50)
+        # The same batch writes a key that existed before the flush.
+        cache.send("FLUSHDB")
+        cache.ask("SET", "k1", "v", "EX", "500")
+    assert replica.is_counted and not cluster.members[1].splitting.splits
+    assert len(cluster.nodes[1].serving) == (2 if reason == "split" else 1)
+    assert_counts_are_right(cluster)
+
+
+def test_four_shards_that_are_flushed_often_do_not_hold_up_a_fifth():
+    cluster = Cluster(size=1, shards=5)
+    shard_of = cluster.nodes[1].commands.router.slot_to_shard
+    dbs = {shard_of[home_slot(db)]: db for db in range(1, 16)}
+    caches = [client_of(cluster, dbs[shard]) for shard in range(4)]
+    for prefix in "abcde":
+        fill(client_of(cluster, 0), prefix)
+    for shard in range(5):
+        cluster.members[1].splitting.begin(shard, 0, shard + 5, 0)
+    for _ in range(30):
+        for cache in caches:
+            cache.ask("SET", "k", "v")
+            cache.ask("FLUSHDB")
+        cluster.pass_ms(50)
+    assert 9 in cluster.nodes[1].serving
+    assert_counts_are_right(cluster)
+
+
+def test_flushed_data_do_not_decide_where_a_shard_is_cut():
+    cluster = Cluster(size=1)
+    client = client_of(cluster, 0)
+    fill(client, "{old}")
+    cluster.members[1].splitting.begin(0, 0, 1, 0)
+    cluster.pass_ms(100)
+    client.ask("FLUSHDB")
+    client.ask("MSET", "a", "v", "d", "v")
+    cluster.pass_ms(500)
+    assert slot_of(b"d") < cluster.nodes[1].serving[1].state.slot_low <= slot_of(b"a")
