@@ -178,6 +178,16 @@ TESTED_MUTANTS = [
         test="tests/unit/node/test_census.py::test_flushed_data_do_not_decide_where_a_shard_is_cut",
     ),
     Mutant(
+        id="xyd2",
+        what="a flush subtracts the wrong counts from the corrected ones",
+        module="quoit.node.services.splitting",
+        function="Splitting.tick",
+        old="not any(batch.effects.ranges for batch in served.inflight)",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_census.py::test_a_count_does_not_end_while_a_flush_is_on_its_way",
+    ),
+    Mutant(
         id="xZ15c",
         what="a shard that has lost keys gives its wrong counts to its neighbour",
         module="quoit.node.services.splitting",

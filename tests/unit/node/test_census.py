@@ -85,3 +85,20 @@ def test_flushed_data_do_not_decide_where_a_shard_is_cut():
     client.ask("MSET", "a", "v", "d", "v")
     cluster.pass_ms(500)
     assert slot_of(b"d") < cluster.nodes[1].serving[1].state.slot_low <= slot_of(b"a")
+
+
+def test_a_count_does_not_end_while_a_flush_is_on_its_way():
+    """The flush subtracts the number of keys that the shard believed to have."""
+    cluster = Cluster(size=1)
+    client = client_of(cluster, 0)
+    fill(client)
+    replica = cluster.nodes[1].serving[0]
+    replica.is_counted = False
+    replica.state.counts[0] += 5
+    cluster.held.add(1)
+    client.ask("FLUSHDB")
+    cluster.pass_ms(300)
+    cluster.held.clear()
+    cluster.pass_ms(300)
+    assert replica.is_counted
+    assert client.ask("DBSIZE") == b":0\r\n"

@@ -242,7 +242,10 @@ class Splitting(Service):
             self._offer(now_us)
         self.counts = 0
         for served in self.shards.serving.values():
-            if not served.is_counted and self.counts < _COUNTS_PER_TICK:
+            if served.is_counted or self.counts >= _COUNTS_PER_TICK:
+                continue
+            # A flush that is on its way will subtract the wrong counts, so these must stay until then.
+            if not any(batch.effects.ranges for batch in served.inflight):
                 self.counts += served.recount(_RECORDS_PER_TICK)
         for shard, split in list(self.splits.items()):
             replica = self.shards.serving.get(shard)
