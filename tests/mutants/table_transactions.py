@@ -282,6 +282,16 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_spanning_merges.py::test_a_read_sees_one_moment_although_a_shard_splits_before_its_second_round",
     ),
     Mutant(
+        id="xYT1",
+        what="long reads over several shards all run in one turn",
+        module="quoit.node.moment",
+        function="Moments.run_soon",
+        old="not self._dispatcher.scripts.must_pause()",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_long_reads.py::test_long_reads_whose_records_arrive_together_run_in_different_turns",
+    ),
+    Mutant(
         id="xSP3",
         what="SCRIPT FLUSH overtakes a script of its own pipeline",
         module="quoit.node.fanout",

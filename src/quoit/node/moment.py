@@ -6,6 +6,7 @@ commands on these records. If keys keep changing, the commands run as a transact
 (services/coordinator.py).
 """
 
+from collections import deque
 from collections.abc import Callable
 from typing import Protocol
 
@@ -16,7 +17,7 @@ from quoit.data.deletions import ABSENT
 from quoit.data.errors import KeyElsewhere
 from quoit.data.keys import physical_key
 from quoit.data.record import STRING, encode_record
-from quoit.data.scripts.cache import ScriptCache
+from quoit.data.scripts.cache import TURN_US, ScriptCache
 from quoit.data.table import INTERNAL, Spec, keys_of
 from quoit.node.config import NodeConfig
 from quoit.node.listing import Listing
@@ -72,16 +73,18 @@ class Dispatcher(Protocol):
 class Moments:
     """The reads of one node.
 
-    idle  pipelines that no round uses at the moment. Each round has a pipeline of its own, because its parts
-          must not wait for the client's other commands
+    idle     pipelines that no round uses at the moment. Each round has a pipeline of its own, because its
+             parts must not wait for the client's other commands
+    _paused  the reads that have their records and wait for a tick, oldest first
     """
 
-    __slots__ = ("_dispatcher", "_next_pipeline", "idle")
+    __slots__ = ("_dispatcher", "_next_pipeline", "_paused", "idle")
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
         self._next_pipeline = _FIRST_PIPELINE
         self.idle: list[Pipeline] = []
+        self._paused: deque[Callable[[], None]] = deque()
 
     def begin(self, shard: int, item: Item) -> None:
         """Run an item with the spec MOMENT. `shard` is one of those that it uses."""
@@ -101,6 +104,27 @@ class Moments:
         for number, (shard, db, args) in enumerate(requests):
             item = Item(waiting, number, INTERNAL[args[0]], args, db, 2)
             self._dispatcher.dispatch(shard, item, False)
+
+    def run_soon(self, read: Callable[[], None]) -> None:
+        """Run a read now, unless long commands have already kept the node from sending heartbeats. The
+        records of many reads can arrive together."""
+        if not self._dispatcher.scripts.must_pause():
+            read()
+            return
+        if not self._paused:
+            self._dispatcher.repeat(self._resume)
+        self._paused.append(read)
+
+    def _resume(self) -> None:
+        """Run paused reads for a while. They get time of their own, or other commands could starve them."""
+        scripts = self._dispatcher.scripts
+        until_us = scripts.spent_us + TURN_US
+        while self._paused and scripts.spent_us <= until_us:
+            # It stays in the queue meanwhile, so that a read that it begins does not ask for a second tick.
+            self._paused[0]()
+            self._paused.popleft()
+        if self._paused:
+            self._dispatcher.repeat(self._resume)
 
 
 class _Round(Origin):
@@ -193,15 +217,18 @@ class _Read:
             # A part may have run as a transaction, which does not know the versions of missing keys.
             self.ask(SHOW)
         elif [msgspec.msgpack.decode(reply) for reply in self.replies] == self.versions:
-            try:
-                self._finish(self._run())
-            except KeyElsewhere as elsewhere:
-                self.item.args.more = elsewhere.keys
-                self._lock()
+            self.moments.run_soon(self._complete)
         elif self.attempts < _ATTEMPTS_MAX:
             self.attempts += 1
             self.ask(SHOW)
         else:
+            self._lock()
+
+    def _complete(self) -> None:
+        try:
+            self._finish(self._run())
+        except KeyElsewhere as elsewhere:
+            self.item.args.more = elsewhere.keys
             self._lock()
 
     def _lock(self) -> None:
