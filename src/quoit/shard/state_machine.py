@@ -13,7 +13,7 @@ from quoit.base import limits
 from quoit.base.check import invariant, violation
 from quoit.data.deletions import Deletions
 from quoit.data.effects import Effects, decode_effects, index_keys
-from quoit.data.keys import MAIN, shard_ranges
+from quoit.data.keys import shard_ranges
 from quoit.data.scripts.library import libraries_range
 from quoit.data.view import View
 from quoit.placement.shard_map import ShardRange
@@ -385,11 +385,12 @@ class StateMachine:
         if effects.receipts:
             self.receipts.apply(effects.receipts)
         if self.wanted:
-            # Deletions count, too, because they end an XREADGROUP.
-            self.woken += [key for key in effects.items if key in self.wanted]
+            # Deletions end an XREADGROUP. They come last, or a pop that they wake could pass an earlier one.
+            items = effects.items
+            wanted = [key for key in items if key in self.wanted]
+            self.woken += sorted(wanted, key=lambda key: items[key] is None)
             for low, high in effects.ranges:
-                if low.startswith(MAIN):  # Only a flush; each deleted collection has a range, too.
-                    self.woken += [key for key in self.wanted if low <= key < high]
+                self.woken += [key for key in self.wanted if low <= key < high]
         if self.changes is not None:
             self.changes.append(effects)
 

@@ -80,3 +80,12 @@ def test_a_flush_ends_no_other_wait_and_wakes_nobody_in_other_databases():
     other.ask("XADD", "s", "2-1", "k", "v")
     assert popper.replies == {1: pair("q", "a")}
     assert b"2-1" in reader.replies[1]
+
+
+def test_a_deletion_does_not_let_a_later_pop_pass_an_earlier_one():
+    cluster = Cluster()
+    other, first, second = (Client(cluster, cluster.follower()) for _ in range(3))
+    first.ask("BLPOP", "a", "0")
+    second.ask("BLPOP", "a", "b", "0")
+    other.transact("RPUSH b 1", "DEL b", "RPUSH a x")
+    assert (list(first.replies.values()), second.replies) == ([b"*2\r\n$1\r\na\r\n$1\r\nx\r\n"], {})
