@@ -341,7 +341,8 @@ class Node:
         write = self.disk.next_write()
         frames, urgent = self.links.drain()
         replies, commands.replies = commands.replies, []
-        more = more or bool(self.due) or (bool(commands.parked) and self._must_end())
+        more = more or bool(self.due)
+        more = more or (bool(commands.parked) and (commands.parking.wants_turn or self._must_end()))
         flush = self.disk.next_flush(self.replicas)
         # The heartbeats go out now. What comes in before the next turn has time of its own, or it might never
         # get any beside many long commands.

@@ -88,7 +88,7 @@ class Parking:
     """See the module's docstring.
 
     pipelines   those that have commands waiting here (a dict used as an ordered set)
-    wants_turn  whether a read that accepts old data can go on after this turn
+    wants_turn  whether a read that accepts old data, or a command's next part, can go on after this turn
     """
 
     __slots__ = ("_commands", "pipelines", "wants_turn")

@@ -100,3 +100,22 @@ def test_a_pipeline_of_info_does_not_fill_the_node() -> None:
     client.run("SET", "a", 1)
     assert client.raw(encode("INFO", "keyspace") * 25).count(b"db0:keys=1,") == 25
     assert host.cluster.idle()
+
+
+@pytest.mark.parametrize("command", ["WATCH", "SCAN", "RANDOMKEY"])
+def test_a_command_that_asks_one_shard_after_the_other_waits_for_no_tick(command: str) -> None:
+    cluster = Cluster(size=1, shards=16)
+    client, node = NodeClient(cluster, 1), cluster.nodes[1]
+    if command == "WATCH":
+        ticket = client.send_watch(*"abcdefgh")
+    else:
+        ticket = client.send(command, *["0"] * (command == "SCAN"))
+    client.send("GET", "a")
+    # The driver runs another turn only if the node asks for one, or a client has got a reply.
+    for _ in range(100):
+        effects = node.end_turn()
+        if effects.replies or not effects.more:
+            break
+    assert [number for _, number, _ in effects.replies] == [ticket]
+    cluster.run()
+    assert cluster.idle() and not node.end_turn().more
