@@ -370,6 +370,17 @@ DISK_MUTANTS = [
         test=_TEST_FULL_DISK + "test_the_engine_is_flushed_while_the_disk_still_has_room_for_it",
     ),
     Mutant(
+        id="xYS1",
+        what="only the log says that a replica has become its shard's only voter",
+        module=_DISK,
+        function="Disk.save_members",
+        old="self._owes_members = True",
+        new="pass",
+        checks="test",
+        test=_TEST_ALONE
+        + "test_a_node_that_has_become_the_only_voter_soon_needs_no_log_to_know_that",
+    ),
+    Mutant(
         id="xE8d",
         what="a follower takes entries for which its disk has no room",
         module=_DISK,

@@ -27,6 +27,8 @@ Message = tuple[int, int, CoreMessage]
 _ROOM_RETRY_US = 1_000_000
 _COMPACT_US = 10_000_000
 """The least time between two flushes that only prepare a compaction of deleted data."""
+_MEMBERS_US = 1_000_000
+"""The least time between two flushes that only save the members of shards."""
 _SEGMENTS_KEPT = 4
 _HISTORY_SHARE = 4
 """The history takes at most this part of the room that the node does not need."""
@@ -42,6 +44,8 @@ class Disk:
     can_delete   whether it has at least room for commands that only delete
     is_ample     whether the log certainly has room for everything that one log write can contain
     _compact_us  when the engine may be flushed again only because much was deleted
+    _owes_members  whether a shard has lost its other voters, and no flush was asked for since
+    _members_us  when the engine may be flushed again only because of that
     _claimed     how many bytes of the room for the log belong to entries that are not in a log write yet
     _most_free   the most free space that the disk has had since the start
     _growth      how many bytes the log's next segment can have besides those that are reserved for it
@@ -56,7 +60,9 @@ class Disk:
         "_flush_us",
         "_growth",
         "_listeners",
+        "_members_us",
         "_most_free",
+        "_owes_members",
         "_removes",
         "_retired",
         "_slowest_us",
@@ -112,6 +118,8 @@ class Disk:
         self._ask_for_room_us = 0
         self._flush_us = 0
         self._compact_us = 0
+        self._owes_members = False
+        self._members_us = 0
         self._claimed = 0
         self._growth = 0
         self._most_free = 0
@@ -206,7 +214,8 @@ class Disk:
         """Find out whether the disk has room. The engine cannot do without it: its data have to be written
         before the log can be shortened, and it gives the room of deleted data back only after it has written
         what is left. So new writes must end before the disk is full, and the engine is flushed early. It is
-        also flushed soon after much was deleted, because the runtime then compacts it."""
+        also flushed soon after much was deleted, because the runtime then compacts it, and after
+        `save_members`."""
         keep = self.compaction.unflushed_bytes + limits.DISK_RESERVE_BYTES
         keep += self.engine.reserve_bytes
         free = self.log.free_bytes(keep)
@@ -228,6 +237,10 @@ class Disk:
         compaction = self.compaction
         if now_us >= self._compact_us and self.engine.wants_compaction:
             self._compact_us = now_us + _COMPACT_US
+            compaction.want_flush()
+        if self._owes_members and now_us >= self._members_us:
+            self._owes_members = False
+            self._members_us = now_us + _MEMBERS_US
             compaction.want_flush()
         if free >= 2 * keep or compaction.settling or compaction.flushing:
             return
@@ -335,6 +348,14 @@ class Disk:
     def when_flushed(self, done: Callable[[int], None]) -> None:
         """Flush the engine soon. Call `done(now_us)` when all that it holds now is durable."""
         self._waiting.append((self.compaction.want_flush(), done))
+
+    def save_members(self, replica: Replica) -> None:
+        """Flush the engine soon if the replica has become its shard's only voter. Until then, only the log
+        says so, and after damage to the log the replica could wait for ever for voters that have left."""
+        state = replica.state
+        is_alone = state.members is not None and state.members.voters == (self.links.own,)
+        if is_alone and state.config_index > self.compaction.started.get(replica.id, 0):
+            self._owes_members = True
 
     def next_flush(self, replicas: dict[int, Replica]) -> int:
         """The number of a flush to start now, or 0."""

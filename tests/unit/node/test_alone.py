@@ -120,6 +120,12 @@ def test_one_bad_block_in_the_log_costs_at_most_what_the_node_names(seed):
     check_one_bad_block(seed)
 
 
+def flush_for_the_last_time(cluster):
+    """Flush the first node's engine, and let none of its later flushes finish."""
+    cluster.engines[1].flush()
+    cluster.still.add(1)
+
+
 def test_a_node_waits_for_its_peers_if_nothing_says_that_they_have_left():
     """It knows no other node, but its engine knows another voter, which may have everything."""
     cluster = Cluster(2, founders=(1, 2))
@@ -142,7 +148,7 @@ def test_a_node_whose_peers_have_left_waits_for_none_of_them(lost):
     cluster = Cluster(2, founders=(1, 2))
     if cluster.leader() != 1:
         cluster.move_leader()
-    cluster.engines[1].flush()
+    flush_for_the_last_time(cluster)
     begin(cluster, "remove-replica", 2)
     cluster.pass_ms(1_000)
     for number in range(9):
@@ -178,7 +184,7 @@ def test_a_peer_has_left_if_that_is_the_last_entry_before_the_damage(quorum, con
     cluster = Cluster(2, founders=(1, 2), quorum=quorum)
     if cluster.leader() != 1:
         cluster.move_leader()
-    cluster.engines[1].flush()
+    flush_for_the_last_time(cluster)
     finish(cluster, begin(cluster, "remove-replica", 2))
     cluster.stop(2)
     cluster.size = 1
@@ -203,7 +209,7 @@ def test_a_mended_log_remembers_that_the_peer_has_left(record, nodes):
     if cluster.leader() != 1:
         cluster.move_leader()
     assert Client(cluster, 1).ask("SET", "k", "v") == b"+OK\r\n"
-    cluster.engines[1].flush()
+    flush_for_the_last_time(cluster)
     finish(cluster, begin(cluster, "remove-replica", 2))
     end = cluster.nodes[1].disk.log._offset
     cluster.stop(2)
@@ -256,7 +262,7 @@ def test_a_node_that_has_become_the_only_voter_since_its_last_flush_mends_its_lo
         cluster.move_leader()
     for number in range(20):
         assert Client(cluster, 1).ask("SET", f"k{number}", "v" * 1_000) == b"+OK\r\n"
-    cluster.engines[1].flush()
+    flush_for_the_last_time(cluster)
     begin(cluster, "remove-replica", 2)
     cluster.pass_ms(1_000)
     for number in range(20, 40):
@@ -280,7 +286,7 @@ def test_a_node_whose_shard_had_another_voter_only_since_its_last_flush_mends_it
     cluster = Cluster(2, founders=(1,))
     for number in range(20):
         assert Client(cluster, 1).ask("SET", f"k{number}", "v" * 1_000) == b"+OK\r\n"
-    cluster.engines[1].flush()
+    flush_for_the_last_time(cluster)
     finish(cluster, begin(cluster, "add-replica", 2))
     finish(cluster, begin(cluster, "remove-replica", 2))
     for number in range(20, 40):
@@ -297,6 +303,51 @@ def test_a_node_whose_shard_had_another_voter_only_since_its_last_flush_mends_it
     assert not cluster.nodes[1].replicas[0].core.damaged
     cluster.settle()
     assert Client(cluster, 1).ask("DBSIZE") == b":40\r\n"
+
+
+def pair(**settings):
+    """Two nodes with flushed engines, of which the first leads all shards."""
+    cluster = Cluster(2, founders=(1, 2), **settings)
+    for shard in cluster.nodes[1].replicas:
+        if cluster.leader(shard) != 1:
+            finish(cluster, begin(cluster, "leader", 1, shard=shard))
+    cluster.engines[1].flush()
+    return cluster
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_node_that_has_become_the_only_voter_soon_needs_no_log_to_know_that(restarts):
+    """The damaged record says that the peer has left. If the node stops before the flush, it makes up for
+    that after its start."""
+    cluster = pair()
+    assert Client(cluster, 1).ask("SET", "k", "v") == b"+OK\r\n"
+    offset = cluster.nodes[1].disk.log._offset
+    if restarts:
+        cluster.still.add(1)
+    finish(cluster, begin(cluster, "remove-replica", 2))
+    if restarts:
+        kill(cluster)
+        cluster.still.clear()
+        cluster.start(1)
+    cluster.pass_s(1)
+    kill(cluster)
+    cluster.disks[1].flip_at(form.segment_name(1), offset + form.RECORD_HEAD + 3)
+    cluster.start(1)
+    cluster.settle()
+    assert Client(cluster, 1).ask("GET", "k") == b"$1\r\nv\r\n"
+
+
+def test_shards_that_lose_their_other_voters_one_by_one_share_flushes():
+    cluster = pair(shards=8)
+    node = cluster.nodes[1]
+    before = node.counters["flushes"]
+    for replica in node.replicas.values():
+        assert replica.core.change(Members((1,)), cluster.clock.now_us())
+        cluster.pass_ms(50)
+    cluster.pass_s(3)
+    assert node.counters["flushes"] - before == 2
+    for shard, replica in node.replicas.items():
+        assert node.disk.compaction.durable[shard] >= replica.state.config_index > 0
 
 
 def test_a_store_whose_data_are_older_than_a_split_serves_all_slots_after_the_repair():
