@@ -486,3 +486,19 @@ def test_a_task_gives_up_if_it_closes_its_client_every_time(
         result = quoit.once(db, 1, writes, *watches)
         asyncio.run(result)
     assert (len(calls), store.client().keys()) == (10, [])
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("name", ["DISCARD", "discard", b"EXEC", "RESET"])
+def test_a_task_cannot_queue_the_end_of_its_transaction(name: str | bytes, is_async: bool) -> None:
+    url = f"memory:{uuid.uuid4().hex}"
+
+    def writes(tx: Any) -> None:
+        tx.incr("a").execute_command(name).incr("b")
+
+    with pytest.raises(ValueError, match="nothing was changed"):
+        if is_async:
+            asyncio.run(quoit.once(quoit.connect_async(url), 1, writes))
+        else:
+            quoit.once(quoit.connect(url), 1, writes)
+    assert quoit.connect(url).keys() == []

@@ -110,6 +110,16 @@ CLIENT_MUTANTS = [
         "test_a_task_that_is_overtaken_counts_once_however_it_has_ended_its_watch",
     ),
     Mutant(
+        id="xYCLIENT1",
+        what="a task counts as done although a queued DISCARD has dropped some of its writes",
+        module="quoit.client.once",
+        function="_check_queued",
+        old="in ENDINGS:",
+        new="in ():",
+        checks="test",
+        test="tests/client/test_once.py::test_a_task_cannot_queue_the_end_of_its_transaction",
+    ),
+    Mutant(
         id="xA1c",
         what="a retry around several commands repeats the number of the first one",
         module=_NUMBERS,

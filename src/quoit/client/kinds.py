@@ -5,6 +5,7 @@ import functools
 from typing import Any
 
 __all__ = [
+    "ENDINGS",
     "HARMLESS",
     "LISTENING",
     "READS",
@@ -41,7 +42,7 @@ LISTENING = (
 """After these commands, the server sends messages that are no replies."""
 _STATE_NAMES = ("WATCH", "UNWATCH", "MULTI", "EXEC", "DISCARD", "SELECT", "RESET", *LISTENING)
 """Commands that begin or end something that lasts as long as the connection."""
-_ENDINGS = frozenset(("EXEC", "DISCARD", "RESET"))
+ENDINGS = frozenset(("EXEC", "DISCARD", "RESET"))
 """Commands that end a MULTI."""
 
 
@@ -93,7 +94,7 @@ def is_transaction(names: list[Any]) -> bool:
         len(names) > 1
         and name_of(names[0]) == "MULTI"
         and name_of(names[-1]) == "EXEC"
-        and _ENDINGS.isdisjoint(map(name_of, names[1:-1]))
+        and ENDINGS.isdisjoint(map(name_of, names[1:-1]))
     )
 
 

@@ -12,7 +12,7 @@ from typing import Any, NoReturn, overload
 import redis
 import redis.asyncio
 
-from quoit.client.kinds import HARMLESS, kind_of, name_of
+from quoit.client.kinds import ENDINGS, HARMLESS, kind_of, name_of
 from quoit.client.rule import Rule
 
 __all__ = ["Writes", "commit_if", "commit_if_async", "once"]
@@ -434,8 +434,16 @@ def _guarded(tx: Any, run: Callable[..., Any]) -> Iterator[None]:
 
     tx.immediate_execute_command, tx.execute, tx.discard = read, execute, discard
     yield
+    _check_queued(tx.command_stack)
     # After an exception the guards stay, because other parts of a `gather` may still use the pipeline.
     del tx.immediate_execute_command, tx.execute, tx.discard
+
+
+def _check_queued(commands: list[Any]) -> None:
+    """Raise ValueError if one of `commands` ends the transaction. The task's key would be set outside it."""
+    for args, _ in commands:
+        if (name := name_of(args[0])) in ENDINGS:
+            raise ValueError(f"{name} would end the task's transaction early; nothing was changed")
 
 
 def _check_finished(result: object) -> None:
