@@ -590,6 +590,25 @@ def test_with_write_all_the_other_one_of_two_voters_heals_a_damaged_leader() -> 
     assert held(cluster, 1, index) == cluster.committed[index]
 
 
+@pytest.mark.parametrize("voters", [3, 5])
+def test_with_write_all_the_log_stays_short_while_a_damaged_voter_cannot_heal(voters: int) -> None:
+    """It needs all the others, and one of them is away. It lost more entries than the others have."""
+    cluster = Cluster(voters, protocol="paxos", quorum="all")
+    cluster.elect(1)
+    for _ in range(100):
+        cluster.propose(1, b"a")
+    cluster.settle(1)
+    cluster.crash(3)
+    cluster.forget(1, 100)
+    cluster.start(1)
+    cluster.run(20 * T)
+    assert cluster.core(2).last_index < 20
+    cluster.start(3)
+    cluster.run(10 * T)
+    assert cluster.leader()
+    assert not cluster.core(1).damaged
+
+
 def test_a_write_behind_entries_that_are_only_on_the_disk_stops_reads():
     """With write-all, a replica that has started again reads nothing before it has applied such a write."""
     entries = [

@@ -230,6 +230,9 @@ def on_beat_reply(core: Core, sender: NodeId, message: BeatReply, now_us: int) -
         # is always probed, because only Accepts tell it how far it has to come.
         _probe(core, sender, follower, now_us)
     caught_up = follower.match_index == last == core.stable_index
+    if core.config.quorum == "all" and _heal(core, sender, follower) < last:
+        # The follower cannot heal while another voter is away or damaged, however long the log grows.
+        return
     if caught_up and not follower.voting and not core.transfer_to:
         # The follower has the whole log, but it may once have accepted entries that nobody else has. It
         # heals only beyond their index. If no client writes, empty entries bring it there.
