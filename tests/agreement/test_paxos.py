@@ -590,6 +590,47 @@ def test_with_write_all_the_other_one_of_two_voters_heals_a_damaged_leader() -> 
     assert held(cluster, 1, index) == cluster.committed[index]
 
 
+@pytest.mark.parametrize(
+    ("voters", "changes"),
+    [
+        pytest.param(3, [Members((1, 2))], id="removal"),
+        pytest.param(1, [Members((1,), (2,)), Members((1, 2))], id="promotion"),
+    ],
+)
+def test_with_write_all_a_leader_that_lost_a_change_of_members_is_healed(
+    voters: int, changes: list[Members]
+) -> None:
+    cluster = Cluster(3, protocol="paxos", voters=voters, quorum="all")
+    cluster.elect(1)
+    cluster.run(T)
+    if voters == 1:
+        cluster.start(2)
+    for members in changes:
+        cluster.change(1, members)
+        cluster.run(T)
+    cluster.crash(3)
+    cluster.forget(1, 1)
+    cluster.start(1)
+    cluster.run(10 * T)
+    assert cluster.leader().id == 2
+    assert not cluster.core(1).damaged
+
+
+def test_with_write_all_a_new_learner_does_not_keep_the_sound_voter_from_leading() -> None:
+    """A replica that its node has just created counts as damaged, too."""
+    cluster = Cluster(3, protocol="paxos", voters=2, quorum="all")
+    leader = cluster.elect(1)
+    index = cluster.change(1, Members((1, 2), (3,)))
+    cluster.run(T)
+    cluster.replicas[3].disk.damaged = (index, leader.term)
+    cluster.start(3)
+    cluster.forget(1, 1)
+    cluster.start(1)
+    cluster.run(10 * T)
+    assert cluster.leader().id == 2
+    assert not cluster.core(1).damaged
+
+
 @pytest.mark.parametrize("voters", [3, 5])
 def test_with_write_all_the_log_stays_short_while_a_damaged_voter_cannot_heal(voters: int) -> None:
     """It needs all the others, and one of them is away. It lost more entries than the others have."""
