@@ -188,6 +188,16 @@ TESTED_MUTANTS = [
         test="tests/unit/node/test_census.py::test_a_count_does_not_end_while_a_flush_is_on_its_way",
     ),
     Mutant(
+        id="xzd1",
+        what="a merge makes the node forget which keys and pages were lost",
+        module="quoit.shard.state_machine",
+        function="StateMachine._clearing",
+        old="self.view.is_counted or giver.given is None",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_merging.py::test_lost_keys_and_pages_still_get_an_error_after_a_merge",
+    ),
+    Mutant(
         id="xZ15c",
         what="a shard that has lost keys gives its wrong counts to its neighbour",
         module="quoit.node.services.splitting",

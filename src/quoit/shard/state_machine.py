@@ -350,15 +350,24 @@ class StateMachine:
             for kind in {**state.counts, **take.counts}
         }
         records: dict[bytes, bytes | None] = dict(take.records)
-        groups.append(
-            (shard_ranges(take.slot_low, take.slot_high), {**records, **index_keys(records)})
-        )
+        groups.append(self._clearing(take))
+        groups.append(([], {**records, **index_keys(records)}))
         receipts = self.receipts.merge(take.receipts)
         groups.append(([], receipts))
         self.receipts.apply(receipts)
         self.deletions.reset(state.seq)
         self._go_on()
         self.take_slots(state.slot_low, take.slot_high)
+
+    def _clearing(self, take: Take) -> Group:
+        """What deletes the data that this node has in the slots of `take`."""
+        ranges = shard_ranges(take.slot_low, take.slot_high)
+        giver = decode_state(self.engine.get(state_key(take.giver)))
+        if self.view.is_counted or giver.given is None:
+            return ranges, {}
+        # This node has lost keys, so the giver's records may lack them, too. If the ranges were deleted, the
+        # engine would forget the loss (runtime/lost.py), and reads would get nil instead of an error.
+        return [], dict.fromkeys([key for key, _ in self._scan(ranges)])
 
     def take_slots(self, slot_low: int, slot_high: int) -> None:
         """The shard has these slots from now on."""

@@ -3,8 +3,13 @@
 import pytest
 
 from quoit.base import limits
+from quoit.base.slots import slot_of
+from quoit.data.keys import physical_key, shard_ranges
+from quoit.data.scripts.library import libraries_range
 from quoit.node.services.snapshot_sending import SnapshotChunk
 from quoit.node.services.splitting import Splitting
+from quoit.runtime.lost import Loss, LossyEngine, marks_of
+from quoit.shard.state import state_key
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.letters import letters
 from tests.unit.node.test_membership import begin, move
@@ -436,3 +441,38 @@ def test_a_shard_that_has_lost_keys_gives_the_right_counts_away(offers, pause_ms
     cluster.members[1].splitting.offer_us = 0
     cluster.pass_ms(300)
     assert Client(cluster, 1).ask("DBSIZE") == b":%d\r\n" % len(keys())
+
+
+def restart_without(cluster, gone):
+    """Node 1 starts with an engine from which damage has taken these engine keys."""
+    cluster.stop(1)
+    engine = cluster.engines[1]
+    marks = {marks_of(1) + state_key(shard): engine.get(state_key(shard)) for shard in (0, 1)}
+    engine.write([([], {**dict.fromkeys(gone), **marks})])
+    gaps = [(key, key + b"\0") for key in gone]
+    cluster.engines[1] = LossyEngine(engine, 0, 1 << 20, [Loss(1, gaps, None)])
+    cluster.start(1)
+    cluster.engines[1] = engine  # The harness flushes only this kind.
+    cluster.settle()
+
+
+def test_lost_keys_and_pages_still_get_an_error_after_a_merge():
+    cluster = Cluster(1, replication_factor=1)
+    assert slot_of(b"a") >= HALF
+    client = Client(cluster, 1)
+    client.ask("FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() end)")
+    client.ask("MSET", "{a}lost", "v", "{a}kept", "v")
+    client.ask("RPUSH", "{a}list", *keys(1000))
+    split(cluster)
+    page, _ = list(cluster.engines[1].scan(*shard_ranges(HALF, 16383)[1]))[-1]
+    restart_without(cluster, [physical_key(0, b"{a}lost"), page])
+    client = Client(cluster, 1)
+    assert client.ask("GET", "{a}lost")[:5] == b"-LOST"
+    merge(cluster)
+    end(cluster, 1)
+    assert list(cluster.nodes[1].serving) == [0]
+    assert client.ask("GET", "{a}lost")[:5] == b"-LOST"
+    assert client.ask("LRANGE", "{a}list", "0", "-1")[:5] == b"-LOST"
+    assert client.ask("GET", "{a}kept") == b"$1\r\nv\r\n"
+    assert client.ask("DBSIZE") == b":2\r\n"
+    assert not any(cluster.nodes[1].disk.engine.scan(*libraries_range(HALF)))
