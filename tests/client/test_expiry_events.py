@@ -51,3 +51,17 @@ def test_notifications_may_be_turned_on_while_a_subscriber_waits() -> None:
             assert (await asyncio.wait_for(message, 60))["data"] == b"session"
 
     asyncio.run(main())
+
+
+def test_a_subscriber_hears_that_a_tracked_key_has_expired() -> None:
+    """Notifications are off, and no other client calls the store meanwhile."""
+    reader = quoit.connect("memory:", protocol=2, single_connection_client=True)
+    with reader, quoit.connect("memory:", protocol=2) as other, other.pubsub() as listener:
+        listener_id = other.client_id()  # The subscriber gets this connection.
+        listener.subscribe("__redis__:invalidate")
+        assert listener.get_message(timeout=30)["type"] == "subscribe"
+        reader.client_tracking_on(clientid=listener_id)
+        while reader.get("session") is None:
+            other.set("session", "1", px=200)
+            listener.get_message()  # The read of the missing key was tracked as well.
+        assert listener.get_message(timeout=30)["data"] == [b"session"]

@@ -331,17 +331,19 @@ class Store:
 
     def pass_time(self, connection: RespConnection) -> float:
         """End the connection's blocking command if its time is over. There is no thread that does it, so the
-        one that waits has to. Likewise, a subscriber lets keys expire if that causes notifications, and a
-        consumer because its stream may be among them. Returns the seconds until the next call."""
+        one that waits has to. Likewise, a subscriber lets keys expire if that causes notifications or
+        messages for a cache, and a consumer because its stream may be among them. Returns the seconds until
+        the next call."""
         if connection.subscriptions and self.member.notices.chosen.flags:
             uninterrupted(lambda: self.feed(connection, b""))
             return _EXPIRY_S
         wait = self.member.waiting.of.get(connection.session)
         is_consumer = wait is not None and wait.spec.name == "XREADGROUP"
-        if is_consumer:
+        listens = wait is None or bool(connection.subscriptions)
+        if is_consumer or (listens and self.member.tracking.caches):
             self.tick(connection)
-        # Another client may turn the notifications on while a subscriber sleeps.
-        most_s = _EXPIRY_S if is_consumer or connection.subscriptions else math.inf
+        # Another client may turn notifications or tracking on while a listener sleeps.
+        most_s = _EXPIRY_S if is_consumer or listens else math.inf
         if wait is None or not wait.deadline_us:
             return most_s
         left_us = wait.deadline_us - self.clock.now_us()
