@@ -502,3 +502,27 @@ def test_a_task_cannot_queue_the_end_of_its_transaction(name: str | bytes, is_as
         else:
             quoit.once(quoit.connect(url), 1, writes)
     assert quoit.connect(url).keys() == []
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("drops", [False, True])
+def test_a_task_that_drops_its_queued_writes_logs_that(
+    drops: bool, is_async: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    url = f"memory:{uuid.uuid4().hex}"
+
+    def writes(tx: Any) -> None:
+        with tx:
+            if drops:
+                tx.incr("a")
+
+    async def writes_async(tx: Any) -> None:
+        async with tx:
+            if drops:
+                tx.incr("a")
+
+    if is_async:
+        assert asyncio.run(quoit.once(quoit.connect_async(url), 1, writes_async))
+    else:
+        assert quoit.once(quoit.connect(url), 1, writes)
+    assert ("has dropped" in caplog.text) == drops

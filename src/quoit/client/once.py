@@ -224,6 +224,7 @@ class _Reads:
     _has_asked      whether the server was asked for `db`. Until then, that is where the connection opens
     _may_differ     whether one of the commands may have changed which keys are watched
     _socket         the connection's socket at the latest look, or None
+    _queued         the pipeline's list of commands. `tx.reset()` replaces it, and leaves this one as it is
     """
 
     def __init__(self, tx: Any, attempts: _Attempts) -> None:
@@ -231,6 +232,7 @@ class _Reads:
         self._run, self._reset = tx.immediate_execute_command, tx.reset
         self.db = _unwrapped(tx.connection).db or 0
         self._socket = _socket(tx.connection)
+        self._queued = tx.command_stack
         self.selection: tuple[Any, ...] = ()
         self._has_asked = self._may_differ = self.has_lost_watch = self.has_new_socket = False
 
@@ -286,6 +288,12 @@ class _Reads:
     def before_commit(self) -> Iterator[None]:
         """For the commands between the task and its MULTI. A lost connection counts for the limit of
         attempts even if no read has failed, because the task may close its client every time."""
+        if self._queued and self._queued is not self._tx.command_stack:
+            # The task may mean to do that, so it is no error.
+            _logger.warning(
+                "a task has dropped its queued writes, by tx.reset() or at the end of `with tx`; it will "
+                "count as done without them"
+            )
         try:
             with self._noting_new_socket():
                 yield
