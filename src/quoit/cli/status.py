@@ -53,7 +53,9 @@ def status(
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}
         print_json("Status", {**found, **facts})
     else:
-        _show(found, text, [*_full_disks(admin), *security_lines(admin, found)])
+        _show(
+            found, text, [*_silent_nodes(found), *_full_disks(admin), *security_lines(admin, found)]
+        )
     if check and not good:
         raise typer.Exit(UNHEALTHY)
 
@@ -246,6 +248,20 @@ def _disk_text(status: dict[str, Any]) -> str:
     return (
         f"disk of {status['node_name']}: {size(machine['used'])} used, {size(machine['free'])} free"
     )
+
+
+def _silent_nodes(status: dict[str, Any]) -> list[str]:
+    """A line of advice for each unreachable node. Empty while a shard has no leader, because a replacement
+    needs one; the summary then names the nodes to bring back."""
+    if not all(shard["leader"] for shard in _every_shard(status)):
+        return []
+    return [
+        f"{peer['name']} does not answer. Check its process and network, and start it with the same data. "
+        "If those are lost, join a new node (`quoit node token`), and then run "
+        f"`quoit node decommission {peer['name']}`."
+        for peer in _voting(status)
+        if peer.get("state") == "unreachable"
+    ]
 
 
 def _full_disks(admin: str) -> list[str]:

@@ -138,3 +138,26 @@ def test_a_cluster_that_accepts_no_writes_is_not_healthy() -> None:
     found["shards"][0]["replicas"].append(3)
     healthy, text = status.sentence(found)
     assert "accept no writes" in text and not healthy
+
+
+@pytest.mark.parametrize("state", ["down", "frozen"])
+def test_status_says_what_to_do_about_a_node_that_does_not_answer(
+    state: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def warnings(found: dict[str, Any]) -> str:
+        shown: list[str] = []
+        monkeypatch.setattr(status, "fetch_status", lambda _: found)
+        monkeypatch.setattr(status, "_show", lambda _found, _text, lines: shown.extend(lines))
+        assert status.main([]) == 0
+        return "\n".join(shown)
+
+    monkeypatch.setattr(status, "_full_disks", lambda _: [])
+    monkeypatch.setattr(status, "security_lines", lambda *_: [])
+    said = warnings(_status("live", state, "live"))
+    assert said.startswith("n2 does not answer.")
+    assert "`quoit node decommission n2`" in said
+    assert not warnings(_status("live", "live", "live"))
+    # Without a quorum no node can be replaced, and the summary names those that must return.
+    assert not warnings(_status("live", state, state, leader=0))
+    found = _status("live", state, "live")
+    assert not warnings({**found, "record": {"leader": 0, "replicas": [1, 2]}})
