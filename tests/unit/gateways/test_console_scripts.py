@@ -243,6 +243,14 @@ def test_no_promise_about_writes_counts_as_held_while_keys_are_lost(tab):
     assert promise == ["No acknowledged write is lost", "bad"] and "has lost keys" in headline
 
 
+def test_no_shard_can_lose_a_replica_while_another_one_has_a_full_disk(tab):
+    healthy, full = large_frame(4, 2), large_frame(4, 2)
+    for node in full.nodes:
+        node.may_stop = node.id > 2
+    script = "for (const f of given) say(promises(prepare(f)).at(-1)[1]);"
+    assert tab(script, [healthy, full]) == ["good", "warn"]
+
+
 def test_slots_whose_new_shard_is_not_known_yet_are_no_outage_while_all_nodes_answer(tab):
     """A node sees this just after a split."""
     frame = frame_at(60)

@@ -132,7 +132,7 @@ function truth(f) {
     level: away || risk || tight || !f.record ? 'warn' : 'ok', say,
     brief: away.trim() || record.trim() || tight.trim() || 'A replica is catching up.',
     rest: live + may + record + tight + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
-    advice: away && risk ? `Start ${names(f.silent)} again${safe.length ? '' : ' before you stop another node'}.`
+    advice: away && risk ? `Start ${names(f.silent)} again with ${verb(f.silent.length, 'its', 'their')} data${safe.length ? '' : ' before you stop another node'}.`
       : tight ? `Free some disk space on ${names(full)}.` : risk ? 'Wait until all replicas have caught up.'
         : single && voters.length < 3 && !f.all ? 'With three nodes, the cluster goes on when one fails.' : '',
   };
@@ -142,15 +142,17 @@ function truth(f) {
 export function promises(f) {
   const stuck = f.shards.filter((s) => s.stuck).length, tight = f.shards.filter((s) => s.tight).length;
   const one = f.shards.every((s) => s.voters.length === 1);
+  const needed = f.nodes.filter((n) => n.up && !n.may_stop);
   return [
     ['No acknowledged write is lost', f.has_lost ? 'bad' : 'good', f.has_lost ? 'a disk was damaged' : stuck ? 'shards stop rather than guess'
       : `each is on ${one ? 'the one disk' : `the disks of ${f.all ? 'all replicas' : 'a majority'}`} before the reply`],
     ['Reads see the newest write', 'good', 'where that cannot be proved, they are refused, unless the client allows old data'],
     !one && ['Replicas are equal', f.differed ? 'bad' : 'good',
       f.digests ? `${count(f.digests, 'comparison')}, ${f.differed || 'none'} differed` : 'not compared yet'],
-    ['Every key can be read and written', stuck || f.has_lost ? 'bad' : tight ? 'warn' : 'good',
+    ['Every key can be read and written', stuck || f.has_lost ? 'bad' : tight || needed.length ? 'warn' : 'good',
       stuck ? `not those of ${count(stuck, 'shard')}` : f.has_lost ? 'lost keys cannot be read'
-        : tight ? `${count(tight, 'shard')} would stop with the next loss` : 'each shard can lose a replica'],
+        : tight ? `${count(tight, 'shard')} would stop with the next loss`
+          : needed.length ? `writes would stop without ${names(needed, 'or')}` : 'each shard can lose a replica'],
   ].filter(Boolean);
 }
 
