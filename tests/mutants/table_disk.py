@@ -26,6 +26,7 @@ _TEST_KEPT_FILE = "tests/unit/storage/test_kept_file.py::"
 _TEST_DAMAGE_ALONE = "tests/unit/runtime/test_damage_alone.py::"
 _TEST_QUARANTINE = "tests/unit/runtime/test_quarantine.py::"
 _TEST_ALONE = "tests/unit/node/test_alone.py::"
+_TEST_REMOVED_PEERS = "tests/unit/runtime/test_removed_peers.py::"
 _TEST_SALVAGE = "tests/unit/runtime/test_salvage.py::"
 _TEST_LEFT_OUT = "tests/unit/runtime/test_left_out_tables.py::"
 _TEST_REPAIR = "tests/unit/cli/test_repair.py::"
@@ -379,6 +380,17 @@ DISK_MUTANTS = [
         checks="test",
         test=_TEST_ALONE
         + "test_a_node_that_has_become_the_only_voter_soon_needs_no_log_to_know_that",
+    ),
+    Mutant(
+        id="xZS1",
+        what="the last node counts on a removed peer that its settings still name",
+        module="quoit.runtime.nodes_file",
+        function="without_removed",
+        old="if node.id not in gone",
+        new="if True",
+        checks="test",
+        test=_TEST_REMOVED_PEERS
+        + "test_the_last_node_does_not_count_on_a_removed_one_to_repair_its_log",
     ),
     Mutant(
         id="xE8d",

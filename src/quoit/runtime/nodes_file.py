@@ -11,6 +11,7 @@ import msgspec
 
 from quoit.base.errors import BadRequest, Corruption
 from quoit.base.seams import Disk
+from quoit.cluster.state import REMOVED, ClusterState
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.storage.kept_file import KeptFile
 
@@ -21,6 +22,7 @@ __all__ = [
     "config_of",
     "read_view",
     "view_of",
+    "without_removed",
     "write_view",
 ]
 
@@ -95,6 +97,16 @@ def completed(config: NodeConfig, view: ClusterView | None) -> NodeConfig:
         founders=view.founders,
         founder_zones=view.founder_zones,
     )
+
+
+def without_removed(config: NodeConfig, view: ClusterView, record: ClusterState) -> NodeConfig:
+    """The settings without the peers that the cluster has removed since the settings were written. The last
+    node of a cluster must not count on them to repair its log (alone.py). Either file may be older than a
+    peer's return, so both have to agree."""
+    gone = {node.id for node in record.nodes if node.state == REMOVED}
+    gone -= {config.node_id, *(node.id for node in view.nodes)}
+    nodes = tuple(node for node in config.nodes if node.id not in gone)
+    return msgspec.structs.replace(config, nodes=nodes)
 
 
 def _updated(given: PeerAddress, known: PeerAddress | None, own: int) -> PeerAddress:

@@ -23,7 +23,14 @@ from quoit.runtime.alone import open_log
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.manifest import check_manifest
-from quoit.runtime.nodes_file import NODES_FILE, completed, read_view, view_of, write_view
+from quoit.runtime.nodes_file import (
+    NODES_FILE,
+    completed,
+    read_view,
+    view_of,
+    without_removed,
+    write_view,
+)
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.record_file import RECORD_FILE, read_record
@@ -89,7 +96,8 @@ class DataDirectory:
         for file in (IDENTITY_FILE, NODES_FILE, RECORD_FILE):
             if reason := file.replaced(self.files):
                 logger.warning("copy_used", file=file.name, reason=reason)
-        node = completed(self._options.node, read_view(self.files))
+        view = read_view(self.files)
+        node = completed(self._options.node, view)
         identity = Identity(
             node.cluster_id,
             node.node_id,
@@ -115,9 +123,11 @@ class DataDirectory:
         marks = read_peer_marks(self.files) or PeerMarks()
         if marks.refused:
             raise BadRequest(f"the cluster refused this node: {marks.refused}")
+        record = read_record(self.files)
+        if view is not None and record is not None:
+            self._options.node = node = without_removed(node, view, record)
         with _unless_full(is_new=is_new):
             write_view(self.files, view_of(node, node.nodes))
-        record = read_record(self.files)
         RECORD_FILE.mend(self.files)
         alone = min(len(node.nodes), node.replication_factor) < 2
         # Build 6bffdb3 leaves the old entry in the expiry index when a key gets another time or none.
