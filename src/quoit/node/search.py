@@ -5,6 +5,10 @@ these from all shards at once, without locks, and runs the commands again. When 
 it knows all keys. So a script that reads N keys in a loop takes a few rounds and not N (shard/guesses.py).
 Other clients may change the records meanwhile. This does no harm, because the commands run once more when the
 keys are locked.
+
+Of the keys that a round wants, only the first one is certainly needed: the others are guesses, or the
+commands have used them because they took that one for missing. So only its shard may delay the search for
+lack of a leader, and only its loss (runtime/lost.py) may fail the search.
 """
 
 from collections.abc import Callable
@@ -35,6 +39,7 @@ class Search:
     item      an EXEC
     reader    the internal command that reads the records
     until_us  when to give up
+    is_led    whether a shard has a leader that this node can reach
     later     calls a function at the node's next tick
     found     called once when `keys` and `patterns` are complete. `failed` is called with an error instead
     keys      what the commands use
@@ -42,12 +47,13 @@ class Search:
               database is locked, so the search ends there
     bytes     shard -> size of what it has shown
     names     shard -> size of the names that it was asked for
+    most      (shard, database) -> how many keys a round reads there, if one of its keys is lost
     ended     whether `found` or `failed` was called
     """
 
     __slots__ = (
-        "borrowed", "bytes", "clock", "ended", "failed", "found", "item", "keys", "later", "moments",
-        "names", "patterns", "reader", "router", "until_us",
+        "borrowed", "bytes", "clock", "ended", "failed", "found", "is_led", "item", "keys", "later",
+        "moments", "most", "names", "patterns", "reader", "router", "until_us",
     )  # fmt: skip
 
     def __init__(
@@ -55,6 +61,7 @@ class Search:
         moments: Moments,
         clock: Clock,
         router: Router,
+        is_led: Callable[[int], bool],
         borrowed: Borrowed,
         item: Item,
         until_us: int,
@@ -66,6 +73,7 @@ class Search:
         self.moments = moments
         self.clock = clock
         self.router = router
+        self.is_led = is_led
         self.borrowed = borrowed
         self.item = item
         self.until_us = until_us
@@ -77,6 +85,7 @@ class Search:
         self.patterns: list[tuple[int, bytes | None]] = []
         self.bytes: dict[int, int] = {}
         self.names: dict[int, int] = {}
+        self.most: dict[tuple[int, int], int] = {}
         self.ended = False
 
     def go_on(self) -> None:
@@ -98,11 +107,9 @@ class Search:
             self.ended = True
             self.found(self)
             return
-        parts: dict[tuple[int, int], list[bytes]] = {}
-        for db, key in missing:
-            shard = self.router.shard(db, key)
-            parts.setdefault((shard, db), []).append(key)
-            self.names[shard] = self.names.get(shard, 0) + len(key)
+        parts = self._divide(missing)
+        for (shard, _), keys in parts.items():
+            self.names[shard] = self.names.get(shard, 0) + sum(map(len, keys))
         if max(self.names.values()) > limits.LENT_BYTES_MAX:
             # The names must fit into one frame, now and when the keys are locked.
             self._read_less()
@@ -110,17 +117,35 @@ class Search:
         requests = [(shard, db, [self.reader, *keys]) for (shard, db), keys in parts.items()]
         self.moments.ask(requests, partial(self._answered, parts))
 
+    def _divide(self, missing: list[Key]) -> dict[tuple[int, int], list[bytes]]:
+        """(shard, database) -> the keys to read there now. The first key stays the first one."""
+        wanted: dict[tuple[int, int], list[bytes]] = {}
+        for db, key in missing:
+            wanted.setdefault((self.router.shard(db, key), db), []).append(key)
+        parts = {}
+        for number, (place, keys) in enumerate(wanted.items()):
+            most = self.most.get(place, len(keys))
+            if number == 0 or (most and self.is_led(place[0])):
+                parts[place] = keys[: max(most, 1)]
+        return parts
+
     def _answered(self, parts: dict[tuple[int, int], list[bytes]], replies: list[bytes]) -> None:
         if self.ended:
             return
-        errors = [reply for reply in replies if reply[:1] == b"-"]
+        errors = []
+        for number, ((place, keys), reply) in enumerate(zip(parts.items(), replies, strict=True)):
+            if reply.startswith(b"-LOST") and (number or len(keys) > 1):
+                # The error does not say which key is lost.
+                self.most[place] = len(keys) // 2
+            elif reply[:1] == b"-":
+                errors.append(reply)
         too_much = any(error.startswith(b"-ERR too much") for error in errors)
         if errors and not too_much:
             self._fail(errors[0])
             return
         for ((shard, db), keys), reply in zip(parts.items(), replies, strict=True):
             self.bytes[shard] = self.bytes.get(shard, 0) + len(reply)
-            if not errors:
+            if not errors and reply[:1] != b"-":
                 now_ms = self.clock.now_us() // 1000
                 self.borrowed.add([(db, key) for key in keys], decode_lent(reply), now_ms)
         if too_much or max(self.bytes.values()) > limits.LENT_BYTES_MAX:
