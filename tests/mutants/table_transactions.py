@@ -292,6 +292,16 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_long_reads.py::test_long_reads_whose_records_arrive_together_run_in_different_turns",
     ),
     Mutant(
+        id="xZT1",
+        what="paused reads use up the time of transactions that hold locks",
+        module="quoit.node.moment",
+        function="Moments._resume",
+        old="scripts.spent_us = spent_us",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_long_reads.py::test_paused_reads_do_not_hold_up_a_transaction_that_has_its_locks",
+    ),
+    Mutant(
         id="xSP3",
         what="SCRIPT FLUSH overtakes a script of its own pipeline",
         module="quoit.node.fanout",

@@ -17,7 +17,7 @@ from quoit.data.deletions import ABSENT
 from quoit.data.errors import KeyElsewhere
 from quoit.data.keys import physical_key
 from quoit.data.record import STRING, encode_record
-from quoit.data.scripts.cache import TURN_US, ScriptCache
+from quoit.data.scripts.cache import ScriptCache
 from quoit.data.table import INTERNAL, Spec, keys_of
 from quoit.node.config import NodeConfig
 from quoit.node.listing import Listing
@@ -116,13 +116,15 @@ class Moments:
         self._paused.append(read)
 
     def _resume(self) -> None:
-        """Run paused reads for a while. They get time of their own, or other commands could starve them."""
+        """Run paused reads for a while. They get time of their own. Otherwise other commands could starve
+        them, and they could starve the transactions that go on at the same tick and hold locks."""
         scripts = self._dispatcher.scripts
-        until_us = scripts.spent_us + TURN_US
-        while self._paused and scripts.spent_us <= until_us:
+        spent_us, scripts.spent_us = scripts.spent_us, 0
+        while self._paused and not scripts.must_pause():
             # It stays in the queue meanwhile, so that a read that it begins does not ask for a second tick.
             self._paused[0]()
             self._paused.popleft()
+        scripts.spent_us = spent_us
         if self._paused:
             self._dispatcher.repeat(self._resume)
 

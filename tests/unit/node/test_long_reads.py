@@ -5,6 +5,7 @@ from collections import Counter
 import pytest
 
 from quoit.data.scripts.cache import TURN_US
+from quoit.node.services.coordinator import Coordinator
 from quoit.shard.borrowed import Borrowed
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
@@ -69,3 +70,34 @@ def test_a_paused_read_sees_the_keys_as_they_were_when_it_read_them(cluster, run
     cluster.run()
     cluster.pass_s(1)
     assert {client.replies[1] for client in clients} == {b"*2\r\n$1\r\nv\r\n$1\r\nv\r\n"}
+
+
+def test_paused_reads_do_not_hold_up_a_transaction_that_has_its_locks(monkeypatch):
+    cluster = Cluster(size=1, shards=2)
+    scripts, run = cluster.nodes[1].commands.scripts, Borrowed.run
+    keys = [key_in(cluster, shard, "other") for shard in range(2)]
+    begin_reads(cluster, 0)
+
+    def slow(*args):
+        scripts.spent_us += TURN_US + 1
+        return run(*args)
+
+    monkeypatch.setattr(Borrowed, "run", slow)
+    readers = [Client(cluster, 1) for _ in range(20)]
+    for reader in readers:
+        reader.send("SINTERCARD", "2", key_in(cluster, 0), key_in(cluster, 1))
+    cluster.run()
+    # The last lock arrives in a turn that has no time left.
+    granted = Coordinator._granted
+
+    def late(coordinator, message, running):
+        if message.shard == 1:
+            scripts.spent_us = TURN_US + 1
+        granted(coordinator, message, running)
+
+    monkeypatch.setattr(Coordinator, "_granted", late)
+    writer = Client(cluster, 1)
+    assert writer.ask("MSET", keys[0], "v", keys[1], "v") is None
+    cluster.pass_ms(30)
+    assert writer.replies == {1: b"+OK\r\n"}
+    assert not all(reader.replies for reader in readers)
