@@ -72,10 +72,24 @@ def test_a_paused_read_sees_the_keys_as_they_were_when_it_read_them(cluster, run
     assert {client.replies[1] for client in clients} == {b"*2\r\n$1\r\nv\r\n$1\r\nv\r\n"}
 
 
+def pause_transaction(cluster, monkeypatch):
+    """Returns the client of an MSET whose last lock has arrived in a turn without time for it."""
+    granted = Coordinator._granted
+
+    def late(coordinator, message, running):
+        if message.shard == 1:
+            coordinator.commands.scripts.spent_us = TURN_US + 1
+        granted(coordinator, message, running)
+
+    monkeypatch.setattr(Coordinator, "_granted", late)
+    writer, keys = Client(cluster, 1), [key_in(cluster, shard, "other") for shard in range(2)]
+    assert writer.ask("MSET", keys[0], "v", keys[1], "v") is None
+    return writer
+
+
 def test_paused_reads_do_not_hold_up_a_transaction_that_has_its_locks(monkeypatch):
     cluster = Cluster(size=1, shards=2)
     scripts, run = cluster.nodes[1].commands.scripts, Borrowed.run
-    keys = [key_in(cluster, shard, "other") for shard in range(2)]
     begin_reads(cluster, 0)
 
     def slow(*args):
@@ -87,17 +101,16 @@ def test_paused_reads_do_not_hold_up_a_transaction_that_has_its_locks(monkeypatc
     for reader in readers:
         reader.send("SINTERCARD", "2", key_in(cluster, 0), key_in(cluster, 1))
     cluster.run()
-    # The last lock arrives in a turn that has no time left.
-    granted = Coordinator._granted
-
-    def late(coordinator, message, running):
-        if message.shard == 1:
-            scripts.spent_us = TURN_US + 1
-        granted(coordinator, message, running)
-
-    monkeypatch.setattr(Coordinator, "_granted", late)
-    writer = Client(cluster, 1)
-    assert writer.ask("MSET", keys[0], "v", keys[1], "v") is None
+    writer = pause_transaction(cluster, monkeypatch)
     cluster.pass_ms(30)
     assert writer.replies == {1: b"+OK\r\n"}
     assert not all(reader.replies for reader in readers)
+
+
+def test_a_paused_transaction_goes_on_although_a_long_read_precedes_every_tick(monkeypatch):
+    cluster = Cluster(size=1, shards=2)
+    writer = pause_transaction(cluster, monkeypatch)
+    for _ in range(3):
+        writer.node.commands.scripts.spent_us = TURN_US + 1
+        cluster.pass_ms(10)
+    assert writer.replies == {1: b"+OK\r\n"}

@@ -55,7 +55,8 @@ class ScriptCache:
     """The scripts of one node, the clock that limits their run time, and the time that they see.
 
     run_us_max  how long a script may run
-    spent_us    how long scripts and other long commands have run since the node's turn began or ended
+    spent_us    how long scripts and other long commands have run since the node's turn began or ended,
+                or since a tick began to resume commands
     used_us     how long the earlier scripts of the running transaction have run, which share one limit
     called      libraries whose functions have run in the current batch
     interpreter  the node's Lua runtime (interpreter.py), or None before the first script
