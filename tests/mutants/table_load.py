@@ -197,4 +197,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_pause.py"
         "::test_the_pipelines_that_have_waited_do_not_all_run_in_one_pass_of_the_event_loop",
     ),
+    Mutant(
+        id="xZLOAD1",
+        what="the next part of a SCAN waits for a leader for ever, and the writes behind it run much later",
+        module="quoit.node.parking",
+        function="Parking._release",
+        old="(waiting[0][3] and waiting[-1][3])",
+        new="waiting[-1][3]",
+        checks="test",
+        test="tests/unit/node/test_parking.py"
+        "::test_the_later_parts_of_a_command_do_not_wait_for_ever_for_a_leader",
+    ),
 ]

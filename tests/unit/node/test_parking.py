@@ -4,6 +4,7 @@ import pytest
 
 from quoit.base.slots import slot_of
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 
 OK = b"+OK\r\n"
 DOWN = b"-CLUSTERDOWN shard 0 has no leader; nothing was changed, try again\r\n"
@@ -320,3 +321,21 @@ def test_a_storm_leaves_nothing_behind():
         assert not client.session.waiting
     assert cluster.idle()
     assert sum(node.counters["writes_repeated"] for node in cluster.nodes.values()) > 0
+
+
+@pytest.mark.parametrize("command", ["SCAN 0", "RANDOMKEY"])
+def test_the_later_parts_of_a_command_do_not_wait_for_ever_for_a_leader(command):
+    """The writes behind it would run whenever the leader returns, long after their client has given up."""
+    cluster = Cluster(shards=12, replication_factor=1, leader_wait_us=300_000)
+    cluster.pass_ms(300)
+    client = Client(cluster, cluster.leader(0))
+    lost = next(shard for shard in range(12) if shard not in client.node.serving)
+    key = key_in(cluster, lost)
+    cluster.stop(cluster.leader(lost))
+    client.send("GET", key)
+    for _ in range(3):
+        client.send(*command.split())
+    write = client.send("SET", key, "old")
+    cluster.pass_ms(1_500)
+    assert len(client.replies) == 5 and client.replies[write].startswith(b"-CLUSTERDOWN")
+    assert cluster.idle()
