@@ -194,6 +194,9 @@ class _Gather(_FanOut):
     def ask(self) -> None:
         """Send the command to all shards that it concerns."""
         if self.session.given_up:
+            # The gateway keeps the connection until each command has a reply.
+            self.parts = [MOVING]
+            self._finish()
             return
         router, session, spec = self.dispatcher.router, self.session, self.spec
         changes = _changes_libraries(spec, self.args)

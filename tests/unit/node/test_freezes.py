@@ -8,6 +8,7 @@ from quoit.node.frames import Frame, encode_frame
 from quoit.node.services.participant import End
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.test_splitting import split_before_arrival
 
 NOTHING = b"$-1\r\n"
 FREEZE_US = 8_000_000
@@ -170,4 +171,15 @@ def test_commands_that_wait_for_a_later_turn_end_with_their_connection(monkeypat
     newer.send("SET", "key", "new")
     cluster.run()
     assert newer.ask("GET", "key") == b"$3\r\nnew\r\n"
+    assert cluster.idle()
+
+
+def test_a_command_for_all_shards_that_is_given_up_during_a_split_gets_a_reply():
+    """The gateway closes the connection of a client that has hung up only after its last reply."""
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    ticket = client.send("DBSIZE")
+    client.session.given_up = True
+    split_before_arrival(cluster, client)
+    assert client.replies[ticket].startswith(b"-")
     assert cluster.idle()
