@@ -27,6 +27,7 @@ from quoit.paxos.paxos import FOLLOWER, LEADER, Paxos
 from quoit.quorum.agreement import CONFIG, EFFECTS, EMPTY, Entry, HardState
 from quoit.quorum.config import CoreConfig
 from quoit.quorum.members import MODES, Members, encode_members, quorums
+from quoit.quorum.progress import EMPTIES_MAX
 from tests.mutants.patch import Mutant, applied
 
 from .cluster import Cluster, Message, T
@@ -643,11 +644,41 @@ def test_with_write_all_the_log_stays_short_while_a_damaged_voter_cannot_heal(vo
     cluster.forget(1, 100)
     cluster.start(1)
     cluster.run(20 * T)
-    assert cluster.core(2).last_index < 20
+    assert cluster.core(2).last_index < 3 * EMPTIES_MAX
     cluster.start(3)
     cluster.run(10 * T)
     assert cluster.leader()
     assert not cluster.core(1).damaged
+
+
+@pytest.mark.parametrize("quorum", MODES)
+def test_the_log_stays_short_while_a_damaged_voter_waits_for_a_full_one(quorum: str) -> None:
+    """The full one answers heartbeats, so the leader stays in office."""
+    cluster = Cluster(3, protocol="paxos", quorum=quorum)
+    leader = cluster.elect(1)
+    cluster.lost = lambda message: message[1] == 2 and bool(getattr(message[2], "entries", ()))
+    cluster.propose(1, b"a")
+    cluster.settle()
+    cluster.forget(3, 1)
+    cluster.start(3)
+    cluster.run(4 * T)
+    assert leader.last_index < 3 * EMPTIES_MAX
+    cluster.lost = lambda message: False
+    cluster.run(10 * T)
+    assert not cluster.core(3).damaged
+
+
+def test_with_write_all_a_replica_that_began_again_heals_beside_a_damaged_one() -> None:
+    """It has forgotten no promise, so it needs only empty entries. The damaged one needs it."""
+    cluster = Cluster(5, protocol="paxos", quorum="all")
+    leader = cluster.elect(1)
+    cluster.replicas[2].disk.damaged = (leader.last_index + 3, leader.term)
+    cluster.start(2)
+    cluster.core(2).keeps_promises = True
+    cluster.forget(3, 1)
+    cluster.start(3)
+    cluster.run(10 * T)
+    assert not any(core.damaged for core in cluster.alive())
 
 
 def test_a_write_behind_entries_that_are_only_on_the_disk_stops_reads():
