@@ -139,6 +139,9 @@ class Search:
                 self.most[place] = len(keys) // 2
             elif reply[:1] == b"-":
                 errors.append(reply)
+            elif place in self.most and len(keys) >= self.most[place]:
+                # The commands may have passed the lost key, and need many others.
+                self.most[place] = 2 * len(keys)
         too_much = any(error.startswith(b"-ERR too much") for error in errors)
         if errors and not too_much:
             self._fail(errors[0])

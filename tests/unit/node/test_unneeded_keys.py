@@ -86,3 +86,19 @@ def test_a_script_waits_for_the_leader_of_a_shard_that_it_needs():
     cluster.connect(client.number, away)
     cluster.pass_ms(100)
     assert client.replies[client.ticket] == b":4\r\n"
+
+
+def test_a_lost_guess_does_not_slow_down_the_rest_of_the_search(monkeypatch):
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    keys = [f"job:{number}" for number in range(10)] + [f"price:{number}" for number in range(400)]
+    fill(client, "names", keys, None)
+    lose(cluster, "job:10")
+    search, rounds = Borrowed.search, []
+    monkeypatch.setattr(Borrowed, "search", lambda *args: rounds.append(None) or search(*args))
+    script = (
+        "local s = 0 for i = 0, 9 do s = s + redis.call('GET', 'job:' .. i) end "
+        "for i = 0, 399 do s = s + redis.call('GET', 'price:' .. i) end return s"
+    )
+    assert client.ask("EVAL", script, "0") == b":410\r\n"
+    assert len(rounds) <= 30
