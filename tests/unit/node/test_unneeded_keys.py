@@ -102,3 +102,29 @@ def test_a_lost_guess_does_not_slow_down_the_rest_of_the_search(monkeypatch):
     )
     assert client.ask("EVAL", script, "0") == b":410\r\n"
     assert len(rounds) <= 30
+
+
+def unless_cached(cluster, client, otherwise):
+    """Returns the reply of a script that evaluates `otherwise` only if one of three keys is missing."""
+    keys = [key_in(cluster, 1, name) for name in "abc"]
+    client.ask("MSET", *[word for key in keys for word in (key, "1")])
+    script = (
+        "for _, k in ipairs(ARGV) do "
+        f"if not redis.call('GET', k) then return {otherwise} end end return #ARGV"
+    )
+    return client.ask("EVAL", script, "1", key_in(cluster, 0), *keys)
+
+
+@pytest.mark.parametrize("call", ["'KEYS', 'x*'", "'DBSIZE'"])
+def test_a_branch_that_is_not_taken_does_not_lock_the_database(call):
+    cluster = Cluster(shards=3, replication_factor=1)
+    client = Client(cluster, cluster.leader(0))
+    cluster.power_off(cluster.leader(2))
+    assert unless_cached(cluster, client, f"redis.call({call})") == b":3\r\n"
+
+
+def test_a_lost_key_before_keys_in_a_branch_that_is_not_taken_does_not_fail_a_script():
+    cluster = Cluster(size=1, shards=2)
+    lose(cluster, "fallback")
+    otherwise = "redis.call('GET', 'fallback') or redis.call('KEYS', 'x*')"
+    assert unless_cached(cluster, Client(cluster, 1), otherwise) == b":3\r\n"
