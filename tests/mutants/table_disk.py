@@ -393,6 +393,17 @@ DISK_MUTANTS = [
         + "test_the_last_node_does_not_count_on_a_removed_one_to_repair_its_log",
     ),
     Mutant(
+        id="xAAS1",
+        what="a member that has lost nodes.json takes itself for the only founder",
+        module="quoit.runtime.nodes_file",
+        function="read_view",
+        old="return _decode(copy)",
+        new="return None",
+        checks="test",
+        test="tests/unit/runtime/test_missing_nodes_file.py::"
+        "test_a_member_that_starts_without_peers_does_not_become_the_only_founder",
+    ),
+    Mutant(
         id="xE8d",
         what="a follower takes entries for which its disk has no room",
         module=_DISK,

@@ -13,6 +13,8 @@ from quoit.base.errors import BadRequest, Corruption
 from quoit.base.seams import Disk
 from quoit.cluster.state import REMOVED, ClusterState
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.record_file import RECORD_FILE
+from quoit.storage.identity import IDENTITY_FILE
 from quoit.storage.kept_file import KeptFile
 
 __all__ = [
@@ -134,7 +136,13 @@ NODES_FILE = KeptFile("nodes.json", _decode)
 
 
 def read_view(disk: Disk) -> ClusterView | None:
-    """The view in the directory, or None if there is none yet. Raises Corruption if it cannot be read."""
+    """The view in the directory, or None if there is none yet. Raises Corruption if it cannot be read.
+
+    Once the node has been a part of a cluster, the copy counts instead of a missing file. Otherwise a member
+    that starts without a list of peers would take itself for the only founder, and lead all shards alone."""
+    copy = NODES_FILE.left_behind(disk)
+    if copy is not None and {IDENTITY_FILE.name, RECORD_FILE.name} <= set(disk.list()):
+        return _decode(copy)
     return NODES_FILE.read(disk)
 
 

@@ -67,3 +67,10 @@ def test_a_peer_counts_unless_both_files_say_that_it_has_left(
     """Either file may be older than the peer's return to the cluster."""
     leave_behind(tmp_path, state, is_known=is_known)
     assert open_with_both(tmp_path) == [1, 2]
+
+
+def test_the_last_node_knows_that_it_is_alone_from_the_copy_of_its_list(tmp_path: Path) -> None:
+    leave_behind(tmp_path, REMOVED, is_known=False)
+    (tmp_path / "n1" / "nodes.json").unlink()
+    with pytest.raises(DataLost, match="quoit repair"):
+        open_with_both(tmp_path)
