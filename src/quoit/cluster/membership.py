@@ -24,6 +24,7 @@ from quoit.node.links import Links
 from quoit.node.service import Service, reader
 from quoit.node.services.liveness import Liveness
 from quoit.node.services.room import Room
+from quoit.node.services.snapshot_receiving import IncomingSnapshots
 from quoit.node.shards import Shards
 from quoit.quorum.members import Members, quorums
 from quoit.shard.replica import Replica
@@ -165,6 +166,7 @@ class Membership(Service):
         cluster: ClusterRecord,
         liveness: Liveness,
         room: Room,
+        incoming: IncomingSnapshots,
         trace: Trace,
         first_id: int,
     ) -> None:
@@ -176,6 +178,7 @@ class Membership(Service):
         self.cluster = cluster
         self.liveness = liveness
         self.room = room
+        self.incoming = incoming
         self.trace = trace
         self.next_id = first_id
         self.operations: dict[int, Operation] = {}
@@ -520,7 +523,9 @@ class Membership(Service):
         replica = self.shards.replicas.get(message.shard)
         applied = -1 if replica is None else replica.state.applied_index
         disk = self.shards.disk
-        is_blocked = not disk.has_room or disk.writing_us(now_us) > self.config.disk_hang_us
+        # A node that only waits for its first copy writes nothing to the log.
+        waited_us = max(disk.writing_us(now_us), self.incoming.flushing_us(message.shard, now_us))
+        is_blocked = not disk.has_room or waited_us > self.config.disk_hang_us
         reply = ReplicaReply(message.shard, message.operation, applied, is_blocked)
         self.links.send(peer, self.number, reply)
 

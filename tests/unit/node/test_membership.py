@@ -365,6 +365,18 @@ def test_a_node_that_can_store_nothing_gets_no_replica_and_another_one_can_have_
     finish(cluster, begin(cluster, "add-replica", 5))
 
 
+def test_a_disk_that_hangs_while_it_flushes_its_copy_does_not_block_other_operations(cluster):
+    """A replica that waits for its snapshot writes nothing to the log."""
+    cluster.still = {4}
+    operation = begin(cluster, "add-replica", 4)
+    cluster.pass_s(25)
+    assert operation.state == "running"
+    cluster.pass_s(10)
+    assert operation.reason == "node 4 can store nothing: its disk is full or hangs"
+    cluster.still = set()
+    finish(cluster, begin(cluster, "add-replica", 4))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_learner", [False, True])
 def test_a_silent_node_whose_connections_last_does_not_block_other_operations(cluster, is_learner):
