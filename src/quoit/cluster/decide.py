@@ -20,7 +20,7 @@ from quoit.cluster.changes import (
     Progress,
     SetState,
 )
-from quoit.cluster.messages import OperationRequest, ShardReport
+from quoit.cluster.messages import UNCOMMITTED, OperationRequest, ShardReport
 from quoit.cluster.observed import (
     Observed,
     copied,
@@ -393,7 +393,7 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
     busy = set(under_way)
     leaving = {node.id for node in state.nodes if node.state == DECOMMISSIONING}
     outdated = 0
-    for step in sorted(left, key=lambda step: _turn(state, seen, step)):
+    for step in sorted(left, key=lambda step: (_is_stalled(seen, step), _turn(state, seen, step))):
         if step.shard in busy:
             continue
         busy.add(step.shard)  # its later steps wait for this one
@@ -434,6 +434,13 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         out.requests.append(request)
         pairs.add(request.pair)
         count += 1
+
+
+def _is_stalled(seen: Observed, step: Step) -> bool:
+    """Whether the step's shard committed nothing for its last operation. The next one may take half a minute
+    to fail, too, so other shards go first."""
+    report = seen.shards.get(step.shard)
+    return report is not None and report.failure[1] == UNCOMMITTED
 
 
 def _turn(state: ClusterState, seen: Observed, step: Step) -> int:

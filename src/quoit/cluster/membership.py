@@ -15,6 +15,7 @@ import msgspec
 
 from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.seams import Clock, Trace
+from quoit.cluster.messages import UNCOMMITTED
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.state import OBSERVERS_LEVEL
 from quoit.detector.peer import PeerState
@@ -36,7 +37,7 @@ STEP_WORDS = {"learn": "gets the data", "vote": "votes", "lead": "leads", "leave
 KINDS = ("add-replica", "remove-replica", "move", "leader")
 _AWAY_US = 30_000_000
 """How long a step waits for a node that is not connected, does not answer, can store nothing, or shall lead
-and does not keep up."""
+and does not keep up. It waits as long for a change of members to be committed."""
 _QUERY_US = 100_000
 _HANDOVERS_MAX = 5
 
@@ -81,6 +82,8 @@ class Operation(msgspec.Struct):
     next: int = 0
     since_us: int = 0
     """When the current step began, or when its node could last take part."""
+    unhindered_us: int = 0
+    """When the operation last did not have to wait for a change of members to be committed."""
     queried_us: int = 0
     holds: int | None = None
     """The applied index that the step's node reported last; -1 if it has no replica."""
@@ -295,7 +298,9 @@ class Membership(Service):
         self.changes += 1
         now = self.clock.now_us()
         term = self._leading_replica(request.shard).core.term
-        operation = Operation(self.next_id, request, plan.steps, term, since_us=now)
+        operation = Operation(
+            self.next_id, request, plan.steps, term, since_us=now, unhindered_us=now
+        )
         self.operations[request.shard] = operation
         self.trace("operation_begins", shard=request.shard, kind=request.kind)
         if plan.against:
@@ -336,7 +341,7 @@ class Membership(Service):
             if not self._finished(step, members):
                 break
             operation.step += 1
-            operation.since_us = now_us
+            operation.since_us = operation.unhindered_us = now_us
             operation.waits_for = ""
             operation.holds = None
             operation.is_blocked = False
@@ -344,12 +349,20 @@ class Membership(Service):
             self._end(operation, "done")
             return
         if replica.core.members != members:
-            operation.waits_for = "agreement on the change"
+            self._wait_for_agreement(operation, "agreement on the change", now_us)
             return
         try:
             self._begin_step(operation, replica, members, now_us)
+            operation.unhindered_us = now_us
         except (BadRequest, NotLeader) as error:
-            operation.waits_for = str(error)
+            self._wait_for_agreement(operation, str(error), now_us)
+
+    def _wait_for_agreement(self, operation: Operation, why: str, now_us: int) -> None:
+        """The core takes no further change yet. If the quorum needs a disk that hangs, that can last for
+        ever, and no plan is made for any shard while an operation runs."""
+        operation.waits_for = why
+        if now_us - operation.unhindered_us > _AWAY_US:
+            self._end(operation, "failed", UNCOMMITTED)
 
     def _finished(self, step: Step, members: Members) -> bool:
         what, node = step

@@ -5,7 +5,10 @@ import msgspec
 from quoit.node.services.snapshots import Copy
 from quoit.quorum.members import Members
 
-__all__ = ["Load", "NodeReport", "OperationRequest", "ShardReport"]
+__all__ = ["UNCOMMITTED", "Load", "NodeReport", "OperationRequest", "ShardReport"]
+
+UNCOMMITTED = "too few replicas have stored the change of members; it may still take effect"
+"""The failure of an operation on a shard that has a leader, but commits nothing."""
 
 
 class OperationRequest(msgspec.Struct, frozen=True, array_like=True, tag=140):

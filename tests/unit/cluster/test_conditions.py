@@ -5,7 +5,7 @@ import pytest
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import BeginSplit, SetNode, SetSettings, SetState
 from quoit.cluster.decide import begin_plan, decide, preview
-from quoit.cluster.messages import Load
+from quoit.cluster.messages import UNCOMMITTED, Load
 from quoit.cluster.observed import fingerprint
 from tests.unit.cluster.test_decide import after, look, record, replace, seen_as
 
@@ -119,3 +119,14 @@ def test_an_empty_node_is_removed_although_the_job_waits_for_a_full_one():
 def test_a_node_stays_while_the_job_moves_or_the_node_has_replicas(how):
     state, seen = waiting_for_a_full_node()
     assert decide(state, replace(seen, **how)).change is None
+
+
+def test_a_shard_that_commits_nothing_waits_for_the_others():
+    """A few that fail after half a minute, again and again, would leave no time for the rest."""
+    state = after(record(nodes=4, shards=8, rebalance_moves=1), SetState(3, "dead"))
+    seen = look(state)
+    state = after(state, begin_plan(state, seen))
+    first, second, *_ = (step.shard for step in state.running().steps)
+    for failure, shard in (("node 4 does not answer", first), (UNCOMMITTED, second)):
+        requests = decide(state, seen_as(seen, first, failure=(1, failure))).requests
+        assert [one.shard for one in requests if one.shard != META_SHARD] == [shard]

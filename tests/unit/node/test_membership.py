@@ -377,6 +377,21 @@ def test_a_disk_that_hangs_while_it_flushes_its_copy_does_not_block_other_operat
     finish(cluster, begin(cluster, "add-replica", 4))
 
 
+def test_an_operation_ends_if_its_change_of_members_cannot_be_committed(cluster):
+    """The leader stays, because a follower whose disk hangs still replies."""
+    hangs, dead = (node for node in cluster.followers() if node <= 3)
+    cluster.stop(dead)
+    cluster.held = {hangs}
+    operation = begin(cluster, "move", 4, dead)
+    cluster.pass_s(25)
+    assert operation.state == "running"
+    cluster.pass_s(10)
+    assert operation.state == "failed" and "may still take effect" in operation.reason
+    cluster.held = set()
+    cluster.pass_s(1)
+    finish(cluster, begin(cluster, "move", 4, dead))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_learner", [False, True])
 def test_a_silent_node_whose_connections_last_does_not_block_other_operations(cluster, is_learner):
