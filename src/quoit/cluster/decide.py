@@ -527,7 +527,7 @@ def _place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
     factor = state.settings.replication_factor
     voters = report.members.voters
     target = _meta_target(nodes, min(factor, len(nodes)), voters)
-    full, away = seen.full, {node.id for node in nodes} - seen.connected
+    full, away = seen.blocked, {node.id for node in nodes} - seen.connected
     (target,) = avoid_full([voters], [target], nodes, full, away)
     add = sorted((node for node in target if node not in voters), key=lambda node: node in full)
     remove = sorted(

@@ -11,6 +11,7 @@ from quoit.placement.shard_map import ShardRange
 from quoit.quorum.members import Members
 
 __all__ = [
+    "HANGS_US",
     "Observed",
     "copied",
     "current_shards",
@@ -19,6 +20,10 @@ __all__ = [
     "members_now",
     "request_for",
 ]  # fmt: skip
+
+HANGS_US = 10_000_000
+"""A plan does not count on a disk whose log write takes longer than this. A shorter stall is no reason to
+give up the balance."""
 
 
 class Observed(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,9 +72,11 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
         return {shard: seen.bytes for shard, seen in self.shards.items()}
 
     @property
-    def full(self) -> frozenset[int]:
-        """The nodes whose disks are full."""
-        return frozenset(node for node, load in self.loads.items() if load.is_full)
+    def blocked(self) -> frozenset[int]:
+        """The nodes that can take no copy, because their disks are full or hang."""
+        return frozenset(
+            node for node, load in self.loads.items() if load.is_full or load.sync_us > HANGS_US
+        )
 
     def under_way(self) -> dict[int, OperationRequest]:
         """Shard -> its running or requested operation."""

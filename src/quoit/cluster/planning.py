@@ -44,7 +44,7 @@ def preview(state: ClusterState, seen: Observed) -> Plan:
         if node.state == DECOMMISSIONING and node.id in seen.connected
     ]
     away = {node.id for node in nodes} - seen.connected
-    planned = plan(before, nodes, min(factor, len(nodes)), seen.sizes, leaving, seen.full, away)
+    planned = plan(before, nodes, min(factor, len(nodes)), seen.sizes, leaving, seen.blocked, away)
     return _with_learners(_without_losses(planned, factor), state, seen)
 
 

@@ -9,10 +9,12 @@ from itertools import islice
 
 from quoit.cluster.membership import Membership
 from quoit.cluster.messages import Load, NodeReport, OperationRequest, ShardReport
+from quoit.cluster.observed import HANGS_US
 from quoit.data.tally import keys_of_databases
 from quoit.node.config import NodeConfig
 from quoit.node.disk import Disk
 from quoit.node.service import Service
+from quoit.node.services.snapshot_receiving import IncomingSnapshots
 from quoit.node.services.snapshots import Snapshots
 from quoit.node.shards import Shards
 from quoit.shard.replica import Replica
@@ -53,12 +55,14 @@ class Reports(Service):
         shards: Shards,
         membership: Membership,
         snapshots: Snapshots,
+        incoming: IncomingSnapshots,
     ) -> None:
         self.config = config
         self.disk = disk
         self.shards = shards
         self.membership = membership
         self.snapshots = snapshots
+        self.incoming = incoming
         self.samples: dict[int, Sample] = {}
         self.epochs: dict[int, int] = {}
         self.ops: dict[int, tuple[int, int]] = {}
@@ -77,7 +81,12 @@ class Reports(Service):
     def measure(self, now_us: int) -> None:
         """Measure the load and rates of the last second."""
         is_full = not self.disk.has_room
-        self.load = Load(self.disk.take_slowest_us(now_us), self.lag_us, is_full)
+        sync_us = self.disk.take_slowest_us(now_us)
+        for shard in self.incoming.incoming:
+            # A node that only waits for its first copy has no log write that could show a hang.
+            if (flushing_us := self.incoming.flushing_us(shard, now_us)) > HANGS_US:
+                sync_us = max(sync_us, flushing_us)
+        self.load = Load(sync_us, self.lag_us, is_full)
         self.lag_us = 0
         left = _SAMPLES_AT_ONCE
         serving = self.shards.serving

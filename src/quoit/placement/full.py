@@ -2,7 +2,7 @@
 
 Such a node takes no copy, so the shard would have too few replicas until somebody frees space. Balance
 matters less than that, but the rule for zones still holds. A complete shard can wait for the full node,
-unless it still has a replica on a node that is dead or leaves.
+unless it still has a replica on a node that is dead or leaves. Callers count a disk that hangs as full.
 """
 
 from collections import Counter

@@ -131,6 +131,7 @@ class Model:
             shards,
             membership,
             SimpleNamespace(costs=list, job=0),
+            SimpleNamespace(incoming={}),
         )
         self.rebalancer = ModelRebalancer(
             own,

@@ -130,3 +130,12 @@ def test_a_shard_that_commits_nothing_waits_for_the_others():
     for failure, shard in (("node 4 does not answer", first), (UNCOMMITTED, second)):
         requests = decide(state, seen_as(seen, first, failure=(1, failure))).requests
         assert [one.shard for one in requests if one.shard != META_SHARD] == [shard]
+
+
+@pytest.mark.parametrize(("hangs", "well"), [(4, 5), (5, 4)])
+def test_a_missing_replica_does_not_go_to_a_node_whose_disk_hangs(hangs, well):
+    state, seen = without_node_3(record(nodes=5, shards=8, on=4), hangs)
+    nodes, meta = replacements(state, replace(seen, loads={hangs: Load(sync_us=60_000_000)}))
+    assert hangs not in nodes and well in nodes and meta == well
+    slow = replace(seen, loads={hangs: Load(sync_us=2_000_000)})
+    assert preview(state, slow) == preview(state, replace(seen, loads={}))

@@ -373,6 +373,7 @@ def test_a_disk_that_hangs_while_it_flushes_its_copy_does_not_block_other_operat
     assert operation.state == "running"
     cluster.pass_s(10)
     assert operation.reason == "node 4 can store nothing: its disk is full or hangs"
+    assert cluster.members[4].rebalancer.reports.load.sync_us > 30_000_000
     cluster.still = set()
     finish(cluster, begin(cluster, "add-replica", 4))
 
