@@ -85,16 +85,6 @@ def run() -> None:
     sys.exit(dispatch(sys.argv[1:]))
 
 
-def _version(as_json: bool) -> int:
-    from quoit.base.version import VERSION
-
-    if as_json:
-        print(f'{{"version": "{VERSION}"}}')
-    else:
-        print(f"quoit {VERSION}")
-    return 0
-
-
 def _take_ca(argv: list[str]) -> list[str]:
     """The words without `--ca FILE`, which every command accepts. It becomes QUOIT_CA."""
     end = argv.index("--") if "--" in argv else len(argv)
@@ -118,7 +108,9 @@ def dispatch(argv: list[str]) -> int:
         return 0
     name, rest = words[0], words[1:]
     if name in ("--version", "-V", "version"):
-        return _version(as_json or "--json" in rest)
+        from quoit.cli.version import show_version
+
+        return show_version(as_json or "--json" in rest)
     if name not in COMMANDS:
         near = did_you_mean(name, COMMANDS)
         print(f"quoit: there is no command {name!r}.{near}", file=sys.stderr)
