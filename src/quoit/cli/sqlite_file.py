@@ -13,6 +13,10 @@ from quoit.client.sql.transfer import PAGE_BYTES
 __all__ = ["MAGIC", "Unsuitable", "steady"]
 
 MAGIC = b"SQLite format 3\0"
+_LAST_WRITER = slice(96, 100)
+"""Where the header has the version of the SQLite that has written the file last."""
+_ANY_SCHEMA = "writable_schema = on"
+"""With this PRAGMA, SQLite skips the parts of a schema that it cannot parse."""
 _CANNOT_WRITE = ("SQLITE_CANTOPEN", "SQLITE_READONLY")
 
 
@@ -31,19 +35,19 @@ def steady(path: Path) -> Iterator[IO[bytes]]:
     with ExitStack() as stack:
         # Closing any descriptor of a file ends SQLite's locks on it, so this one stays open as long.
         file = stack.enter_context(path.open("rb", buffering=0))
-        if (head := file.read(len(MAGIC))) != MAGIC:
+        if not (head := file.read(_LAST_WRITER.stop)).startswith(MAGIC):
             raise Unsuitable("it is not a SQLite file" if head else "it is empty")
         path = path.resolve()
         try:
             try:
-                source = _reading(stack, f"{path.as_uri()}?mode=ro")
+                source = _reading(stack, f"{path.as_uri()}?mode=ro", head)
             except sqlite3.OperationalError as error:
                 if not error.sqlite_errorname.startswith(_CANNOT_WRITE):
                     raise
                 # SQLite has to undo the work of a crashed program, or to index a WAL in a read-only place.
                 path = _copy_with_journals(path, _temporary(stack))
                 file = stack.enter_context(path.open("rb", buffering=0))
-                source = _reading(stack, path.as_uri())
+                source = _reading(stack, path.as_uri(), head)
             if (
                 _pragma(source, "page_size") != PAGE_BYTES
                 or _pragma(source, "journal_mode") == "wal"
@@ -62,10 +66,16 @@ def _temporary(stack: ExitStack) -> Path:
     return Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="quoit-")), "db")
 
 
-def _reading(stack: ExitStack, address: str) -> sqlite3.Connection:
-    """A connection whose transaction has begun to read."""
+def _reading(stack: ExitStack, address: str, head: bytes) -> sqlite3.Connection:
+    """A connection whose transaction has begun to read the file that begins with `head`."""
     connection = stack.enter_context(closing(sqlite3.connect(address, uri=True)))
     connection.execute("begin")
+    # This refuses a truncated file, which _ANY_SCHEMA would let pass.
+    _pragma(connection, "schema_version")
+    major, minor, patch = sqlite3.sqlite_version_info
+    if int.from_bytes(head[_LAST_WRITER]) > major * 1_000_000 + minor * 1000 + patch:
+        # The driver's SQLite is usually newer than Python's, so even an export may have unknown syntax.
+        connection.execute(f"pragma {_ANY_SCHEMA}")
     connection.execute("select count(*) from sqlite_master").fetchall()
     return connection
 
@@ -94,6 +104,7 @@ def _convert(source: sqlite3.Connection, path: Path) -> None:
     with closing(sqlite3.connect(path, isolation_level=None)) as copy:
         copy.execute("pragma synchronous = off")
         source.backup(copy)
+        copy.execute(f"pragma {_ANY_SCHEMA}")
         _pragma(copy, "journal_mode = delete")
         if _pragma(copy, "page_size") == PAGE_BYTES:
             return

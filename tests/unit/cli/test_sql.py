@@ -61,6 +61,27 @@ def test_an_import_keeps_the_rowids_when_it_changes_the_size_of_pages(sql, tmp_p
         assert copy.execute("select rowid, x from t").fetchall() == [(2, "Ada")]
 
 
+@pytest.mark.parametrize("pragma", ["page_size = 4096", "page_size = 8192", "journal_mode = wal"])
+def test_a_file_of_a_newer_sqlite_may_have_syntax_that_pythons_lacks(sql, tmp_path, pragma):
+    file, view = tmp_path / "in.db", "CREATE VIEW v AS SELECT FROM THE FUTURE"
+    with make(file, pragma) as source:
+        source.executescript(f"""
+            create view v as select 1; create table u(x); create index i on u(x);
+            insert into u(rowid, x) values (7, 'Ada');
+            pragma writable_schema = on; update sqlite_master set sql = '{view}' where name = 'v'""")
+    assert sql("import", "shop", file) == 2
+    content = bytearray(file.read_bytes())
+    content[96:100] = (9_000_000).to_bytes(4)
+    file.write_bytes(content[: len(content) // 2])
+    assert sql("import", "shop", file) == 2
+    file.write_bytes(content)
+    assert sql("import", "shop", file) == sql("export", "shop", tmp_path / "out.db") == 0
+    with closing(sqlite3.connect(tmp_path / "out.db")) as copy:
+        copy.execute("pragma writable_schema = on")
+        assert copy.execute("select sql from sqlite_master where name = 'v'").fetchone() == (view,)
+        assert copy.execute("select rowid from u indexed by i where x = 'Ada'").fetchall() == [(7,)]
+
+
 def test_nothing_is_overwritten_unasked_or_by_a_bad_file(sql, tmp_path, quoit_memory):
     client, good, bad = quoit_memory.client(), tmp_path / "good.db", tmp_path / "bad.db"
     with make(good):
