@@ -183,3 +183,24 @@ def test_the_test_runner_of_django_prints_no_password() -> None:
     shown = DatabaseCreation(SimpleNamespace(alias="default"))._get_database_display_str
     for setting in ("redis://ada:secret@a,b/{shop}test", "redis://a/{shop}test?password=secret"):
         assert shown(2, setting) == "'default' ('{shop}test')"
+
+
+_DJANGO_JSON = """
+import django, quoit, quoit.sql
+from django.conf import settings
+database = {"ENGINE": "quoit.client.sql.django", "NAME": "memory:/shop", "OPTIONS": {"timeout": 0}}
+settings.configure(DATABASES={"default": database}, INSTALLED_APPS=["django.contrib.contenttypes"])
+django.setup()
+from django.contrib.contenttypes.models import ContentType
+from django.db.models.functions import JSONObject
+
+writer = quoit.sql.connect(quoit.connect("memory:"), "shop")
+writer.executescript("create table django_content_type(model); insert into django_content_type values(1)")
+writer.execute("begin immediate")
+assert list(ContentType.objects.values_list(JSONObject(a="model"))) == [({"a": 1},)]
+"""
+
+
+@pytest.mark.long
+def test_django_reads_json_while_another_process_writes() -> None:
+    _run(_DJANGO_JSON)

@@ -11,7 +11,7 @@ from contextlib import closing
 from typing import Any, Self
 
 from django.db import Error
-from django.db.backends.sqlite3 import base, client, operations
+from django.db.backends.sqlite3 import base, client, features, operations
 from django.db.backends.sqlite3._functions import register
 from django.utils.asyncio import async_unsafe
 
@@ -57,6 +57,13 @@ class _Client(client.DatabaseClient):  # type: ignore[misc]
         return [cls.executable_name, "sql", "shell", name, *parameters], {"QUOIT_URL": url}
 
 
+class _Features(features.DatabaseFeatures):  # type: ignore[misc]
+    """`connection.features`."""
+
+    # Django would try JSON in an atomic block, which waits for the writer's lock, and keep any error as a no.
+    supports_json_field = True
+
+
 class _Operations(operations.DatabaseOperations):  # type: ignore[misc]
     """`connection.ops`."""
 
@@ -74,6 +81,7 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     Database = dbapi
     client_class = _Client
     creation_class = DatabaseCreation
+    features_class = _Features
     ops_class = _Operations
     transaction_mode: str | None
 
