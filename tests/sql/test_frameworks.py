@@ -204,3 +204,13 @@ assert list(ContentType.objects.values_list(JSONObject(a="model"))) == [({"a": 1
 @pytest.mark.long
 def test_django_reads_json_while_another_process_writes() -> None:
     _run(_DJANGO_JSON)
+
+
+def _creation(name: str, test_name: str | None = None) -> DatabaseCreation:
+    settings = {"NAME": name, "TEST": {"NAME": test_name}}
+    return DatabaseCreation(SimpleNamespace(settings_dict=settings))
+
+
+@pytest.mark.parametrize(("name", "clone"), [("shop", "{shop}_1"), ("{shop}test", "{shop}test_1")])
+def test_the_clones_for_parallel_tests_keep_the_hash_tag(name: str, clone: str) -> None:
+    assert _creation(f"file:x/{name}").get_test_db_clone_settings("1")["NAME"] == f"file:x/{clone}"

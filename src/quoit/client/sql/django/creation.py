@@ -25,8 +25,7 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
         if "/" in chosen:
             return chosen
         name = split(settings["NAME"])[1]
-        has_tag = hash_tag(name.encode()) != name.encode()
-        own = f"test_{name}" if has_tag else f"{{{name}}}test"
+        own = f"test_{name}" if _has_tag(name) else f"{{{name}}}test"
         return renamed(settings["NAME"], chosen or own)
 
     def _get_database_display_str(self, verbosity: int, database_name: str) -> str:
@@ -54,8 +53,9 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
 
     def get_test_db_clone_settings(self, suffix: str) -> dict[str, Any]:
         settings = self.connection.settings_dict
-        name = f"{split(settings['NAME'])[1]}_{suffix}"
-        return {**settings, "NAME": renamed(settings["NAME"], name)}
+        name = split(settings["NAME"])[1]
+        tagged = name if _has_tag(name) else f"{{{name}}}"
+        return {**settings, "NAME": renamed(settings["NAME"], f"{tagged}_{suffix}")}
 
     def _clone_test_db(self, suffix: str, verbosity: int, keepdb: bool = False) -> None:
         store, name = split(self.connection.settings_dict["NAME"])
@@ -69,3 +69,7 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
 
     def test_db_signature(self) -> tuple[str, str]:
         return self.connection.settings_dict["NAME"], self._get_test_db_name()
+
+
+def _has_tag(name: str) -> bool:
+    return hash_tag(name.encode()) != name.encode()
