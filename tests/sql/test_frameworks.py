@@ -214,3 +214,10 @@ def _creation(name: str, test_name: str | None = None) -> DatabaseCreation:
 @pytest.mark.parametrize(("name", "clone"), [("shop", "{shop}_1"), ("{shop}test", "{shop}test_1")])
 def test_the_clones_for_parallel_tests_keep_the_hash_tag(name: str, clone: str) -> None:
     assert _creation(f"file:x/{name}").get_test_db_clone_settings("1")["NAME"] == f"file:x/{clone}"
+
+
+@pytest.mark.parametrize("query", ["", "?wait=3"])
+def test_each_worker_of_pytest_django_gets_a_database_in_the_same_store(query: str) -> None:
+    name = f"redis://a,b/shop{query}"
+    found = _creation(name, f"test_{name}_gw0")._get_test_db_name()
+    assert found == f"redis://a,b/{{shop}}test_gw0{query}"

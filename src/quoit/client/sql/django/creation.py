@@ -22,11 +22,12 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
     def _get_test_db_name(self) -> str:
         settings = self.connection.settings_dict
         chosen = str(settings["TEST"]["NAME"] or "")
-        if "/" in chosen:
-            return chosen
         name = split(settings["NAME"])[1]
         own = f"test_{name}" if _has_tag(name) else f"{{{name}}}test"
-        return renamed(settings["NAME"], chosen or own)
+        # With xdist or tox, pytest-django chooses the whole NAME between `test_` and a suffix.
+        if chosen.startswith(made_up := f"test_{settings['NAME']}"):
+            return renamed(settings["NAME"], own + chosen.removeprefix(made_up))
+        return chosen if "/" in chosen else renamed(settings["NAME"], chosen or own)
 
     def _get_database_display_str(self, verbosity: int, database_name: str) -> str:
         # The address of the store may contain a password.
