@@ -30,6 +30,7 @@ from quoit.cli.shared import (
     warn_if_address,
 )
 from quoit.cli.sqlite_file import MAGIC, Unsuitable, steady
+from quoit.client.errors import OutcomeUnknown
 from quoit.client.sql.transfer import ANY_VERSION, PIECE_BYTES, download, upload
 from quoit.runtime.paths import expanded
 
@@ -82,7 +83,13 @@ def shell(
                 fail(FAILED, "FAILED", str(error))
             raise typer.Exit(FAILED) from None  # The shell has printed it.
         if connection.in_transaction:
-            fail(FAILED, "FAILED", "the last transaction has no COMMIT, and was rolled back")
+            try:
+                # This cannot succeed, but its error tells whether a COMMIT has got no answer.
+                connection.execute("BEGIN")
+            except OutcomeUnknown as error:
+                fail(FAILED, "MAYBE_APPLIED", str(error))
+            except sqlite3.Error:
+                fail(FAILED, "FAILED", "the last transaction has no COMMIT, and was rolled back")
 
 
 @app.command(name="import")

@@ -12,7 +12,9 @@ from contextlib import closing, suppress
 import pytest
 
 from quoit.cli.main import dispatch
+from quoit.client.errors import OutcomeUnknown
 from quoit.client.sql import transfer
+from quoit.client.sql.remote import Remote
 from quoit.client.sql.transfer import ANY_VERSION, PAGE_BYTES, download, upload
 
 
@@ -388,3 +390,19 @@ def test_a_directory_without_a_store_gets_a_warning(command, capsys, monkeypatch
     with pytest.raises(SystemExit):
         dispatch(["sql", command, "shop", f"{tmp_path}/db", "--url", f"file:{tmp_path}/tpyo"])
     assert "there is no store in" in capsys.readouterr().err
+
+
+def test_the_shell_does_not_call_a_commit_without_an_answer_rolled_back(sql, capsys, monkeypatch):
+    pytest.importorskip("apsw")
+    commit = Remote.commit
+
+    def without_an_answer(*arguments):
+        commit(*arguments)
+        raise OutcomeUnknown("maybe applied")
+
+    monkeypatch.setattr(Remote, "commit", without_an_answer)
+    # As in a terminal, the shell goes on after the error.
+    monkeypatch.setattr(sys, "stdin", io.StringIO(".bail off\nbegin; create table t(x); commit;\n"))
+    assert sql("shell", "shop") == 1
+    assert "outcome of the commit is unknown" in capsys.readouterr().err.splitlines()[-1]
+    assert sql("shell", "shop", "select * from t") == 0
