@@ -70,4 +70,15 @@ OLD_READ_MUTANTS = [
         scenario=_SCENARIO,
         options={"shards": 4},
     ),
+    Mutant(
+        id="xBAE1",
+        what="an XREAD of keys that are named like streams of changes counts only for the first",
+        module=_OLD_READS,
+        function="OldReads._note_answer",
+        old="item.args.args.words",
+        new="list(args.args)",
+        checks="test",
+        test="tests/unit/node/test_old_reads.py::"
+        "test_a_client_reads_what_xread_has_shown_of_streams_that_are_named_like_changes",
+    ),
 ]

@@ -8,7 +8,9 @@ from quoit.data.commands.keyspace import COUNTS
 from quoit.node.services.freshness import Freshness
 from quoit.node.session import BY_SETTING
 from quoit.quorum.members import Members
+from quoit.wire.handshake import PROTOCOL
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_feed import Consumer
 from tests.unit.node.test_splitting import HALF, split
 
 NIL = b"$-1\r\n"
@@ -319,3 +321,37 @@ def test_counting_the_keys_for_info_holds_up_no_read(cluster):
     cluster.run()
     assert client.replies[0][:1] == b"*"
     assert at_once(client, "GET", "a") == ONE
+
+
+@pytest.mark.parametrize("has_news", [False, True])
+def test_a_consumer_of_changes_holds_up_no_read(has_news):
+    cluster = Cluster(meta_shard=True, sealed=PROTOCOL)
+    while any(member.cluster.state.level < PROTOCOL for member in cluster.members.values()):
+        cluster.pass_s(1)
+    writer = Client(cluster, cluster.leader())
+    writer.ask("SET", "a", "1")
+    client = reader(cluster, age_ms=3_600_000)
+    consumer = Consumer(cluster, client.number, "$")
+    consumer.read()
+    consumer.send("BLOCK", "1000")
+    if has_news:
+        cluster.pass_ms(100)
+        writer.ask("SET", "b", "2")
+        assert consumer.take()
+    isolate(cluster, client.number)
+    consumer.take()
+    cluster.pass_s(2)
+    assert at_once(client, "GET", "a") == ONE
+
+
+def test_a_client_reads_what_xread_has_shown_of_streams_that_are_named_like_changes(cluster):
+    names = ["__keyspace@0__:{s}1", "__keyspace@0__:{t}2"]
+    client, writer = reader(cluster), Client(cluster, cluster.leader())
+    cluster.edit = without_entries_for(client.number)
+    for name in names:
+        writer.ask("XADD", name, "1", "field", "value")
+    assert client.ask("XREAD", "STREAMS", *names, "0", "0").startswith(b"*2")
+    ticket = client.send("XLEN", names[1])
+    cluster.edit = None
+    cluster.pass_ms(600)
+    assert client.replies[ticket] == b":1\r\n"

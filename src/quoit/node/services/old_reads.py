@@ -20,6 +20,7 @@ from quoit.data.commands.keyspace import WITHIN
 from quoit.data.table import COMMANDS, Spec, keys_of
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
+from quoit.node.parking import FOLLOW
 from quoit.node.services.freshness import Age, Freshness
 from quoit.node.session import BY_SETTING, Session
 from quoit.quorum.members import quorums
@@ -220,8 +221,11 @@ class OldReads:
             # It is a part of a command on all keys, or of SCRIPT or FUNCTION, which show no key.
             inner = COMMANDS.get(args[3].upper(), spec)
             commands = [] if inner.group == "scripting" else [(inner, args[3:])]
+        elif type(args) is Blocked:
+            # A stream of changes promises nothing about later reads, but a key may have the same name.
+            commands = [(args.spec, item.args.args.words if args.spec is FOLLOW else args.args)]
         else:
-            commands = [(args.spec, args.args) if type(args) is Blocked else (spec, args)]
+            commands = [(spec, args)]
         for spec, args in commands:
             if not (spec.write or spec.first_key or spec.name.encode() in COMMANDS):
                 continue  # The gateway counts the keys for INFO.
