@@ -355,3 +355,17 @@ def test_a_client_reads_what_xread_has_shown_of_streams_that_are_named_like_chan
     cluster.edit = None
     cluster.pass_ms(600)
     assert client.replies[ticket] == b":1\r\n"
+
+
+def test_a_read_at_the_leader_does_not_wait_for_a_tick(cluster):
+    client = reader(cluster, cluster.leader())
+    client.ask("SET", "a", "2")
+    client.ask("GET", "a")
+    ticket = client.send("GET", "a")
+    replies = []
+    while True:
+        effects = client.node.end_turn()
+        replies += effects.replies
+        if not effects.more:
+            break
+    assert replies == [(client.session, ticket, TWO)]

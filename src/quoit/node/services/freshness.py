@@ -244,6 +244,9 @@ class Freshness(Service):
             self._answer(peer, message, now_us)
         elif message.life == self.life and self.until_us:
             self._note(message)
+            if peer == self.links.own:
+                # This is in the middle of a turn, and reads that wait for the proof need the next one.
+                self.commands.parking.wants_turn = True
 
     def _note(self, proof: Reached) -> None:
         age = self.age_of(proof.shard)
