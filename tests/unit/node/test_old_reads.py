@@ -344,6 +344,25 @@ def test_a_consumer_of_changes_holds_up_no_read(has_news):
     assert at_once(client, "GET", "a") == ONE
 
 
+def test_a_client_reads_a_change_that_its_node_has_delivered():
+    cluster = Cluster(meta_shard=True, sealed=PROTOCOL)
+    while any(member.cluster.state.level < PROTOCOL for member in cluster.members.values()):
+        cluster.pass_s(1)
+    writer = Client(cluster, cluster.leader())
+    writer.ask("SET", "a", "0")
+    client = reader(cluster, age_ms=3_600_000)
+    consumer = Consumer(cluster, client.number, "$")
+    consumer.send("BLOCK", "7000")
+    cluster.pass_ms(100)
+    cluster.edit = without_entries_for(client.number)
+    writer.ask("SET", "a", "1")
+    assert consumer.take()
+    ticket = client.send("GET", "a")
+    cluster.edit = None
+    cluster.pass_ms(600)
+    assert client.replies[ticket] == ONE
+
+
 def test_a_client_reads_what_xread_has_shown_of_streams_that_are_named_like_changes(cluster):
     names = ["__keyspace@0__:{s}1", "__keyspace@0__:{t}2"]
     client, writer = reader(cluster), Client(cluster, cluster.leader())

@@ -380,6 +380,7 @@ class Feed(Service):
             read.stalled_us and now_us - read.stalled_us >= self.commands.config.leader_wait_us
         )
         if changes:
+            self.commands.old_reads.changed([one.key for one in changes if one.key is not None])
             self._end(read, _reply(item, changes))
         elif is_late and self.commands.level < HISTORY_LEVEL:
             self._end(read, resp.error(_NO_LEVEL))

@@ -222,7 +222,7 @@ class OldReads:
             inner = COMMANDS.get(args[3].upper(), spec)
             commands = [] if inner.group == "scripting" else [(inner, args[3:])]
         elif type(args) is Blocked:
-            # A stream of changes promises nothing about later reads, but a key may have the same name.
+            # A stream of changes reports its keys to `changed`, but a key may have the same name.
             commands = [(args.spec, item.args.args.words if args.spec is FOLLOW else args.args)]
         else:
             commands = [(spec, args)]
@@ -236,8 +236,8 @@ class OldReads:
                 times[slot] = max(times.get(slot, _NEVER), at_us)
 
     def changed(self, keys: list[bytes] | None) -> None:
-        """A client that tracks prefixes is told that these keys, or all, have changed. It may read them
-        through another connection, and keep the values until the next change."""
+        """A client that tracks prefixes or follows changes is told that these keys, or all, have changed. It
+        may read them through another connection, and keep the values until the next change."""
         if self.freshness.until_us:
             slots = [_ALL] if keys is None else map(slot_of, keys)
             self.shown.update(dict.fromkeys(slots, self.freshness.stamp()))
