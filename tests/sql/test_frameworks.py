@@ -221,3 +221,30 @@ def test_each_worker_of_pytest_django_gets_a_database_in_the_same_store(query: s
     name = f"redis://a,b/shop{query}"
     found = _creation(name, f"test_{name}_gw0")._get_test_db_name()
     assert found == f"redis://a,b/{{shop}}test_gw0{query}"
+
+
+_DJANGO_CACHES = """
+import django
+from django.conf import settings
+from django.core import checks
+REDIS = "django.core.cache.backends.redis.RedisCache"
+settings.configure(
+    DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": "redis://127.0.0.1,127.0.0.2/shop"}},
+    CACHES={
+        "default": {"BACKEND": REDIS, "LOCATION": ["redis://127.0.0.2,127.0.0.3"]},
+        "text": {"BACKEND": REDIS, "LOCATION": "redis://127.0.0.1:7379/0,redis://127.0.0.3"},
+        "numbered": {"BACKEND": REDIS, "LOCATION": ["redis://127.0.0.1,127.0.0.2/1"]},
+        "option": {"BACKEND": REDIS, "LOCATION": "redis://127.0.0.1", "OPTIONS": {"db": "1"}},
+        "elsewhere": {"BACKEND": REDIS, "LOCATION": "redis://127.0.0.1:6379"},
+        "socket": {"BACKEND": REDIS, "LOCATION": "unix:///redis.sock"},
+        "local": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
+    },
+)
+django.setup()
+found = checks.run_checks(tags=["database"], databases=["default"])
+assert [one.msg.split("'")[1] for one in found] == ["default", "text"], found
+"""
+
+
+def test_django_warns_of_a_cache_that_would_delete_the_database() -> None:
+    _run(_DJANGO_CACHES)

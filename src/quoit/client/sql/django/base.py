@@ -18,6 +18,7 @@ from django.utils.asyncio import async_unsafe
 from quoit.client.sql import dbapi
 from quoit.client.sql.django.address import split
 from quoit.client.sql.django.creation import DatabaseCreation
+from quoit.client.sql.django.validation import DatabaseValidation
 from quoit.client.sql.tasks import Queued
 
 __all__ = ["DatabaseWrapper"]
@@ -83,6 +84,7 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     creation_class = DatabaseCreation
     features_class = _Features
     ops_class = _Operations
+    validation_class = DatabaseValidation
     transaction_mode: str | None
 
     @property

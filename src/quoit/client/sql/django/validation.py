@@ -1,0 +1,51 @@
+"""Django's system checks of the settings, which `migrate` and `check --database` run."""
+
+from contextlib import suppress
+from typing import Any
+
+from django.conf import settings
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+from django.db.backends.base.validation import BaseDatabaseValidation
+
+from quoit.client.place import NODES, parse
+from quoit.client.sql.django.address import split
+
+__all__ = ["DatabaseValidation"]
+
+
+class DatabaseValidation(BaseDatabaseValidation):  # type: ignore[misc]
+    """`connection.validation`."""
+
+    def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
+        """A warning for each cache whose `clear()` would delete the SQL database."""
+        try:
+            own = _places(split(self.connection.settings_dict["NAME"])[0])
+        except ImproperlyConfigured:
+            return []  # Connecting reports it.
+        return [
+            checks.Warning(
+                f"clear() of the cache {alias!r} would delete the database {self.connection.alias!r}, "
+                "because it sends FLUSHDB",
+                hint="Give the cache another database number, as in redis://host1,host2,host3/1.",
+                id="quoit.W001",
+            )
+            for alias, cache in settings.CACHES.items()
+            if "redis" in str(cache.get("BACKEND")).lower() and own & _cache_places(cache)
+        ]
+
+
+def _cache_places(cache: dict[str, Any]) -> set[tuple[object, str]]:
+    location = cache.get("LOCATION") or []
+    urls = location.replace(";", ",").split(",") if isinstance(location, str) else location
+    db = cache.get("OPTIONS", {}).get("db", 0)
+    return {place for url in urls for place in _places(str(url), db)}
+
+
+def _places(url: str, db: object = 0) -> set[tuple[object, str]]:
+    """(node or store, database number) for all that the address names. `db` counts if it names no number."""
+    with suppress(ValueError):
+        place = parse(url)
+        stores = place.hosts if place.kind == NODES else [(place.kind, place.name)]
+        return {(store, str(place.options.get("db", db))) for store in stores}
+    return set()
