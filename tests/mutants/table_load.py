@@ -208,4 +208,15 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_parking.py"
         "::test_the_later_parts_of_a_command_do_not_wait_for_ever_for_a_leader",
     ),
+    Mutant(
+        id="xBALOAD1",
+        what="a SCAN that waits for a leader sees later writes of its pipeline",
+        module="quoit.node.fanout",
+        function="_LeaderWait.ask",
+        old="self.session.hold()",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_cluster_port.py"
+        "::test_later_commands_do_not_change_a_scan_that_waits_for_a_leader",
+    ),
 ]

@@ -9,7 +9,7 @@ from typing import Protocol
 
 from quoit.base.seams import Clock, Rng
 from quoit.data.commands.functions import CHANGES_LIBRARIES, FUNCTION_ALL
-from quoit.data.commands.keyspace import scan_count, within
+from quoit.data.commands.keyspace import WITHIN, scan_count, within
 from quoit.data.errors import SLOTS_MOVED
 from quoit.data.keys import cursor_slot, parse_cursor
 from quoit.data.own_keys import OwnPage
@@ -24,7 +24,8 @@ from quoit.shard.replica import Replica
 from quoit.wire import resp
 
 __all__ = [
-    "MOVED", "MOVING", "Dispatcher", "begins_script", "fan_out", "holds_pipeline", "led_here",
+    "MOVED", "MOVING", "NO_LEADER", "Dispatcher", "await_leader", "begins_script", "fan_out",
+    "holds_pipeline", "leaderless", "led_here", "probe",
 ]  # fmt: skip
 
 
@@ -33,6 +34,8 @@ MOVED = resp.error(SLOTS_MOVED)
 slots now must be asked."""
 _OLDER_RELEASE = b"-EXECABORT this node does not know one of the commands"
 MOVING = b"-TRYAGAIN shards are splitting or merging; nothing was changed, try again\r\n"
+NO_LEADER = b"-CLUSTERDOWN"
+"""How the reply to a `probe` begins if no leader has answered in time."""
 _REPEATED = ("DBSIZE", "FUNCTION", "KEYS", "SCRIPT")
 """Later commands of the client wait for the reply to these, because they run again after MOVED."""
 _OWN_PAGE_KEYS = 1000
@@ -85,19 +88,28 @@ class Leaders(Protocol):
         ...
 
 
-def led_here(
-    dispatcher: Leaders, shards: list[int], may_wait: Callable[[], bool]
-) -> list[int] | None:
-    """Those of the shards for which this node answers a client with `led_only`. None while a shard has no
-    leader and there is time to wait: its next leader may have answered already, without the shard's keys.
+def leaderless(dispatcher: Leaders, shards: list[int]) -> int | None:
+    """One of the shards for whose leader a client with `led_only` has to wait, or None. The next leader may
+    have answered that client already, without the shard's keys."""
+    if len(dispatcher.router.all_shards) == 1:
+        return None
+    return next((shard for shard in shards if not dispatcher.leader_of(shard)), None)
+
+
+def led_here(dispatcher: Leaders, shards: list[int]) -> list[int]:
+    """Those of the shards for which this node answers a client with `led_only`.
 
     If there is only one shard, the client knows one master and asks that, even if it no longer leads."""
     if len(dispatcher.router.all_shards) == 1:
         return shards
-    leaders = {shard: dispatcher.leader_of(shard) for shard in shards}
-    if not all(leaders.values()) and may_wait():
-        return None
-    return [shard for shard in shards if leaders[shard] in (0, dispatcher.config.node_id)]
+    own = dispatcher.config.node_id
+    return [shard for shard in shards if dispatcher.leader_of(shard) in (0, own)]
+
+
+def probe(router: Router, shard: int) -> list[bytes]:
+    """A cheap read that only serves to wait for the shard's leader, as long as any other command would."""
+    low, high = next((low, high) for one, low, high in router.ranges() if one == shard)
+    return [b"WITHIN", b"%d" % low, b"%d" % high, b"DBSIZE"]
 
 
 def _changes_libraries(spec: Spec, args: list[bytes]) -> bool:
@@ -163,6 +175,39 @@ class _FanOut(Origin):
         self.dispatcher.repeat(again)
 
 
+class _LeaderWait(_FanOut):
+    """See `await_leader`. The probe has the command's place in its pipeline. If the command waited outside of
+    that, it would count as under way, and the earlier ones that are parked could neither run nor end."""
+
+    __slots__ = ("then",)
+
+    def __init__(
+        self, dispatcher: Dispatcher, session: Session, ticket: int, then: Callable[[], None]
+    ) -> None:
+        super().__init__(dispatcher, session, ticket, WITHIN)
+        self.then = then
+
+    def ask(self, shard: int) -> None:
+        """Send the probe."""
+        self._send(shard, Item(self, 0, WITHIN, probe(self.dispatcher.router, shard), 0, 2))
+        self.session.hold()
+
+    def deliver(self, ticket: int, reply: bytes) -> None:
+        self._received(ticket)
+        if reply.startswith(NO_LEADER):
+            self.dispatcher.reply(self.session, self.ticket, reply)
+        else:
+            self._ask_again(self.then)
+
+
+def await_leader(
+    dispatcher: Dispatcher, session: Session, ticket: int, shard: int, then: Callable[[], None]
+) -> None:
+    """Call `then` at a tick after the shard has got a leader, or refuse the command with this ticket if it
+    gets none. The client's later commands wait, so that this one cannot see them."""
+    _LeaderWait(dispatcher, session, ticket, then).ask(shard)
+
+
 class _Gather(_FanOut):
     """Combines the replies to all parts of a command.
 
@@ -207,11 +252,11 @@ class _Gather(_FanOut):
         everywhere = spec.name in ("FUNCTION", "SCRIPT")
         shards = router.all_shards if everywhere else router.database(self.db)
         if session.led_only and not (everywhere or spec.write):
-            led = led_here(self.dispatcher, shards, self._may_repeat)
-            if led is None:
-                self._ask_again(self.ask)
+            missing = leaderless(self.dispatcher, shards)
+            if missing is not None and self._may_repeat():
+                await_leader(self.dispatcher, session, self.ticket, missing, self.ask)
                 return
-            shards = led
+            shards = led_here(self.dispatcher, shards)
         self.slots = slots = {shard: (low, high) for shard, low, high in router.ranges()}
         self.shards = [shard for shard in shards if not self._has_run(slots[shard][0])]
         self.parts = [b""] * len(self.shards)
@@ -302,6 +347,8 @@ class _Gather(_FanOut):
 def holds_pipeline(item: Item) -> bool:
     """Whether the item is a part of a command for whose reply the later ones of its client have to wait."""
     origin = item.origin
+    if type(origin) is _LeaderWait:
+        return True
     return type(origin) is _Gather and origin.spec.name in _REPEATED
 
 

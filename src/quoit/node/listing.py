@@ -13,7 +13,7 @@ from quoit.base.seams import Clock
 from quoit.data.commands.keyspace import within
 from quoit.data.table import COMMANDS
 from quoit.node.config import NodeConfig
-from quoit.node.fanout import MOVED, MOVING, led_here
+from quoit.node.fanout import MOVED, MOVING, NO_LEADER, leaderless, led_here, probe
 from quoit.node.router import Router
 from quoit.shard.items import Item
 from quoit.wire import resp
@@ -75,11 +75,11 @@ class Listing:
         router, db = self.dispatcher.router, self.item.db
         shards = router.database(db)
         if self.item.origin.led_only:
-            led = led_here(self.dispatcher, shards, self._may_repeat)
-            if led is None:
-                self.dispatcher.repeat(self.begin)
+            missing = leaderless(self.dispatcher, shards)
+            if missing is not None and self._may_repeat():
+                self.ask_shards([(missing, 0, probe(router, missing))], self._probed)
                 return
-            shards = led
+            shards = led_here(self.dispatcher, shards)
         self.cursors = {
             place: b"%d" % (0 if db else place[1] << 32)
             for place in router.ranges()
@@ -91,6 +91,12 @@ class Listing:
             self._ask()
         else:
             self._finish(resp.bulk_array([]))
+
+    def _probed(self, replies: list[bytes]) -> None:
+        if replies[0].startswith(NO_LEADER):
+            self._finish(replies[0])
+        else:
+            self.dispatcher.repeat(self.begin)
 
     def _ask(self) -> None:
         db = self.item.db

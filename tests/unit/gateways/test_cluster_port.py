@@ -177,6 +177,25 @@ def test_nothing_is_counted_while_a_shard_has_no_leader() -> None:
     assert sorted(reply.count(b"$") for reply in replies) == [1, 61]
 
 
+@pytest.mark.parametrize("command", ["DBSIZE", "SCAN 0", "KEYS *"])
+def test_commands_on_all_keys_that_wait_for_a_leader_do_not_starve_their_pipeline(
+    command: str,
+) -> None:
+    """Programs share a connection. Its writes must not run long after they have given up."""
+    cluster = Cluster(shards=2)
+    client = ClusterClient(cluster)
+    node = cluster.follower(0)
+    for other in set(cluster.nodes) - {node}:
+        cluster.disconnect(node, other)
+    cluster.pass_s(1)
+    for _ in range(3):
+        client.send(node, *command.split())
+        client.send(node, "SET", "b", "1")
+        cluster.pass_s(4)
+        assert [reply[:12] for reply in client.replies(node).splitlines()] == [b"-CLUSTERDOWN"] * 2
+    assert cluster.idle()
+
+
 @pytest.mark.parametrize("later", [("SET", "b", "1"), ("SELECT", "1")], ids=["SET", "SELECT"])
 def test_later_commands_do_not_change_a_scan_that_waits_for_a_leader(later: tuple[str]) -> None:
     cluster = Cluster(shards=2)
@@ -220,6 +239,7 @@ def test_a_scan_that_ends_at_a_tick_begins_no_turn_in_it(monkeypatch: pytest.Mon
     commands.leader_of = lambda shard: 0
     client.send(node, "SCAN", 0)
     client.send(node, "SET", "b", "1")
+    cluster.run()
     commands.leader_of = lambda shard: cluster.follower(0)
     monkeypatch.setattr(Host, "kick", lambda _: pytest.fail("a driver would run a turn at once"))
     commands.tick(cluster.clock.now_us())

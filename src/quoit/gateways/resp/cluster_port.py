@@ -14,9 +14,8 @@ shard whose leader changes between two answers would keep its keys. RANDOMKEY ch
 clients ask a single node.
 """
 
-from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import TYPE_CHECKING, cast
 from zlib import crc32
 
 from quoit.base.limits import SLOTS
@@ -26,6 +25,7 @@ from quoit.data.slow_log import SlowLog
 from quoit.data.table import COMMANDS, Spec, keys_of
 from quoit.gateways.resp.slot_map import is_online, port_of
 from quoit.gateways.resp.splice import elements
+from quoit.node.fanout import Dispatcher, await_leader, leaderless, led_here
 from quoit.node.router import Router
 from quoit.node.session import Session
 from quoit.wire import resp
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from quoit.gateways.resp.connection import RespConnection
     from quoit.gateways.resp.gateway import Commands, Host, RespGateway, Teller
 
-__all__ = ["ClusterCommands", "ClusterHost", "NodeCommands", "Shares"]
+__all__ = ["ClusterCommands", "ClusterHost", "Shares"]
 
 Share = tuple[tuple[int, int], ...]
 """The first and last slots of some ranges, in order."""
@@ -46,23 +46,11 @@ _POSITION = (1 << _POSITION_BITS) - 1
 _SHARES_MAX = 127
 _ALL_SLOTS: Share = ((0, SLOTS - 1),)
 _WAIT_MS = 5000
-"""How long a SCAN waits for a leader."""
+"""After this time, a SCAN waits for no further leader."""
 _SCAN = COMMANDS[b"SCAN"]
 _NO_LEADER = b"-CLUSTERDOWN a shard has no leader, so its keys cannot be listed now; try again\r\n"
 _NO_LIBRARY = b"-ERR Library not found\r\n"
 _ANYWHERE = ("0.0.0.0", "::")
-
-
-class NodeCommands(Protocol):
-    """What this port uses of a node's commands, besides `Commands`."""
-
-    def leader_of(self, shard: int) -> int:
-        """The shard's leader as far as this node knows, or 0."""
-        ...
-
-    def repeat(self, ask: Callable[[], None]) -> None:
-        """Call `ask` at the next tick."""
-        ...
 
 
 class Shares:
@@ -127,7 +115,7 @@ class ClusterCommands:
         self._host = host
         self._gateway = gateway
         self._inner = host.commands
-        self._node = cast(NodeCommands, host.commands)
+        self._node = cast(Dispatcher, host.commands)
         self._own = host.member.status().node_id
         self._shares = Shares()
         self.room = self._inner.room
@@ -210,17 +198,13 @@ class ClusterCommands:
 
     # SCAN
 
-    def _led(self) -> Share | None:
-        """The slots that this node leads, or None while a shard has no leader. See `led_here`."""
+    def _led(self) -> Share:
+        """The slots that this node leads."""
+        router = self._inner.router
+        shards = frozenset(led_here(self._node, router.all_shards))
         led: list[tuple[int, int]] = []
-        ranges = self._inner.router.ranges()
-        if len(ranges) == 1:
-            return (ranges[0][1:],)
-        for shard, low, high in ranges:
-            leader = self._node.leader_of(shard)
-            if not leader:
-                return None
-            if leader == self._own:
+        for shard, low, high in router.ranges():
+            if shard in shards:
                 if led and led[-1][1] == low - 1:
                     low = led.pop()[0]
                 led.append((low, high))
@@ -234,16 +218,14 @@ class ClusterCommands:
         if session.db or parse_cursor(args[1]) is None:
             return self._inner.submit(session, ticket, _SCAN, args)
         cursor = int(args[1])
-        share = self._shares.get(cursor >> _POSITION_BITS) if cursor else self._led()
-        if share is None:
+        missing = None if cursor else leaderless(self._node, self._inner.router.all_shards)
+        if missing is not None:
             if self.wall_ms >= until_ms:
                 return _NO_LEADER
-            # The client's later commands wait, so that this one cannot see them.
-            session.sent()
-            session.hold()
             again = partial(self._scan_again, session, ticket, args, session.rights, until_ms)
-            self._node.repeat(again)
+            await_leader(self._node, session, ticket, missing, again)
             return None
+        share = self._shares.get(cursor >> _POSITION_BITS) if cursor else self._led()
         position = _following(share, cursor & _POSITION)
         if position is None:
             return _page(0, [])
@@ -260,7 +242,6 @@ class ClusterCommands:
         self, session: Session, ticket: int, args: list[bytes], rights: bytes, until_ms: int
     ) -> None:
         """Try again to begin a SCAN that waits for a leader, and was sent with these `rights`."""
-        session.came_back()
         if session.closed:
             return
         # Only a SCAN of database 0 waits, but the client may have changed its database or user since.
