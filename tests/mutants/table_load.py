@@ -219,4 +219,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_cluster_port.py"
         "::test_later_commands_do_not_change_a_scan_that_waits_for_a_leader",
     ),
+    Mutant(
+        id="xBALOAD2",
+        what="writes fill the memory while a flush hangs",
+        module="quoit.node.disk",
+        function="Disk._hand_out",
+        old="self.compaction.is_overrun(self.engine)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_stuck_flush.py"
+        "::test_writes_wait_for_a_flush_that_has_fallen_behind_and_go_on_at_its_end",
+    ),
 ]

@@ -68,6 +68,8 @@ __all__ = [
     "USER_PASSWORDS_MAX",
     "USER_RULES_MAX",
     "USER_SELECTORS_MAX",
+    "WRITTEN_IN_FLUSH_BYTES_MAX",
+    "WRITTEN_IN_FLUSH_RECORDS_MAX",
 ]
 
 SLOTS = 16384
@@ -177,6 +179,9 @@ LOG_FOR_COPY_BYTES_MAX = 2 * 1024 * 1024 * 1024
 LOG_SEGMENTS_MAX = 64
 # Each start ends a segment, however small it is. A node that starts with more of them shortens its log.
 LOG_FILES_MAX = 256
+# What is written during a flush of the engine stays in memory. Beyond these, the log waits for the flush.
+WRITTEN_IN_FLUSH_BYTES_MAX = 256 * 1024 * 1024
+WRITTEN_IN_FLUSH_RECORDS_MAX = 1_000_000
 
 # A node refuses new writes while its disk has less free space than this besides what the engine has to write.
 DISK_RESERVE_BYTES = 16 * 1024 * 1024

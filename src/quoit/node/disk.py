@@ -2,6 +2,10 @@
 
 One log write at a time serves all shards (group commit): while one is under way, updates gather for the next.
 What may be said only once something is durable waits here, too.
+
+If the engine's flush falls far behind, a log write begins only when the flush has ended. The node then
+behaves as if that write hung: it acknowledges nothing, so leaders stop sending, and it hands its leaderships
+over.
 """
 
 from collections.abc import Callable
@@ -37,6 +41,7 @@ _HISTORY_SHARE = 4
 class Disk:
     """updates  for the next log write; marks and after: what to tell the cores and the peers behind it
     write    the log write that is not durable yet, or None; write_marks and write_after belong to it
+    is_withheld  whether `write` waits for the engine's flush, so that the runtime has not got it yet
     stuck    shards that hold old segments, because entries of theirs can be neither applied nor removed
     ends_segment  whether the log should begin a new segment, and has not done so yet
     _removes     whether a write is wanted even without updates, because it removes old segments
@@ -79,6 +84,7 @@ class Disk:
         "engine",
         "has_room",
         "is_ample",
+        "is_withheld",
         "links",
         "log",
         "marks",
@@ -111,7 +117,7 @@ class Disk:
         self.write_marks: list[Mark] = []
         self.write_after: list[Message] = []
         self.stuck: list[int] = []
-        self.ends_segment = self._removes = False
+        self.ends_segment = self._removes = self.is_withheld = False
         self.has_room = self.can_delete = self.is_ample = True
         self._started_us = self._submitted_us = 0
         self._slowest_us = 0
@@ -166,7 +172,7 @@ class Disk:
     def next_write(self) -> Write | None:
         """The log write to start now, if there is something to write and nothing under way."""
         if self.write is not None:
-            return None
+            return self._hand_out() if self.is_withheld else None
         self._claimed = 0
         # On a small disk, entries may have counted on the rest of the present segment.
         ends = self.ends_segment and self.has_room and (self.is_ample or not self.updates)
@@ -189,7 +195,12 @@ class Disk:
         size = len(write.data)
         self.counters["log_bytes"] += size
         self.compaction.logged(size)
-        return write
+        return self._hand_out()
+
+    def _hand_out(self) -> Write | None:
+        """The prepared log write, unless it has to wait for the engine's flush."""
+        self.is_withheld = self.compaction.is_overrun(self.engine)
+        return None if self.is_withheld else self.write
 
     def _move_stuck(self, updates: list[ShardUpdate]) -> list[ShardUpdate]:
         """Write the entries of stuck shards again. Otherwise a shard without a quorum would keep the segments

@@ -232,6 +232,10 @@ class Node:
         """The engine's flush that `end_turn` asked for is done."""
         self.disk.flushed(number, self.replicas)
 
+    def on_flush_lacks_room(self) -> None:
+        """That flush has found the disk full, and will be tried again."""
+        self.disk.compaction.lacks_room = True
+
     # Time
 
     def tick(self) -> None:
@@ -444,7 +448,7 @@ class Node:
         links, commands = self.links, self.commands
         if links.frames or links.overtaking or commands.replies or commands.parked:
             return True
-        if commands.forwarder.arrived:
+        if commands.forwarder.arrived or self.disk.is_withheld:
             return True
         return bool(self.disk.updates or self.due or self.beating or links.to_self)
 

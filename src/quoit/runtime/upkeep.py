@@ -22,6 +22,7 @@ _FLUSH_AGAIN_S = 1.0
 
 class Upkeep:
     """flushed  is called with the token of each flush that has succeeded
+    lacks_room  is called if a flush has to wait for room on the disk
     fail     is called with a message and the error if the engine can no longer be used
     _compacting  the newest compaction
     _compacts_again  whether something was deleted since it began
@@ -34,9 +35,11 @@ class Upkeep:
         executor: Executor,
         runner: Runner,
         flushed: Callable[[int], None],
+        lacks_room: Callable[[], None],
         fail: Callable[[str, BaseException], None],
     ) -> None:
         self.flushed = flushed
+        self.lacks_room = lacks_room
         self.fail = fail
         self._engine = engine
         self._executor = executor
@@ -56,6 +59,7 @@ class Upkeep:
         if isinstance(error, DiskFull):
             # Until there is room, the log keeps what the engine has only in memory.
             self._loop.call_later(_FLUSH_AGAIN_S, self._runner.run, self.flush, token)
+            self.lacks_room()
         elif error is not None:
             self.fail(f"the engine could not flush: {error}", error)
         else:

@@ -97,6 +97,11 @@ class SimEngine:
         """Always False, because this engine buffers nothing."""
         return False
 
+    @property
+    def buffered_records(self) -> int:
+        """Always 0, because this engine buffers nothing."""
+        return 0
+
     def settle(self, records: int) -> bool:
         """Do nothing, because this engine buffers nothing."""
         return True

@@ -36,6 +36,11 @@ class Engine(Protocol):
         """Whether so much is buffered that the node should call `settle` and then `flush`."""
         ...
 
+    @property
+    def buffered_records(self) -> int:
+        """How many records wait in memory for the next round of `settle`."""
+        ...
+
     def settle(self, records: int) -> bool:
         """Move up to `records` buffered records into the store, or fewer if they are large, or more if many
         were added since the last call. Repeat the call until it returns True. Then everything that was

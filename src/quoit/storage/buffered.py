@@ -277,6 +277,11 @@ class BufferedEngine:
         has_many = len(self._data) > _RECORDS_MAX or len(self._rest) > _REST_MAX
         return has_many or self._buffered_bytes > self._buffer_bytes
 
+    @property
+    def buffered_records(self) -> int:
+        """See Engine."""
+        return len(self._data) + len(self._index) + len(self._rest)
+
     def settle(self, records: int) -> bool:
         """See Engine."""
         if self._frozen is None:

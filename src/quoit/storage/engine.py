@@ -279,6 +279,11 @@ class RocksEngine:
         """Nothing is buffered."""
         return False
 
+    @property
+    def buffered_records(self) -> int:
+        """Nothing is buffered."""
+        return 0
+
     def settle(self, records: int) -> bool:
         """Nothing is buffered."""
         return True

@@ -165,6 +165,11 @@ class MemoryEngine:
         """Nothing is buffered."""
         return False
 
+    @property
+    def buffered_records(self) -> int:
+        """Nothing is buffered."""
+        return 0
+
     def settle(self, records: int) -> bool:
         """Nothing is buffered."""
         return True

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 import uvloop
 
+from quoit.base import limits
 from quoit.base.errors import BadRequest, DiskFault, DiskFull, InvariantViolated, PeerFault
 from quoit.cli.ports import choose
 from quoit.cluster.record import RecordMessage, VersionMessage
@@ -31,6 +32,7 @@ from quoit.runtime.options import NodeOptions
 from quoit.runtime.record_file import write_record
 from quoit.runtime.seams import RealClock
 from quoit.runtime.upgraded_file import read_upgraded
+from quoit.storage.engine import RocksEngine
 from quoit.storage.memory import MemoryEngine
 from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import PROTOCOL
@@ -556,6 +558,37 @@ def test_a_node_on_a_full_disk_flushes_later_and_starts_again(tmp_path, monkeypa
             await again.start()
             assert await Client(again).ask("GET", "a") == b"$1\r\n1\r\n"
             await again.stop(grace_s=0)
+
+    run(main)
+
+
+def test_many_small_records_wait_for_a_flush_unless_it_needs_them_to_make_room(
+    tmp_path, monkeypatch
+):
+    begun, go_on = threading.Event(), threading.Event()
+
+    def full():
+        begun.set()
+        assert go_on.wait(60)
+        raise DiskFull("no room")
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocksdb"))
+        await driver.start()
+        client = Client(driver)
+        await client.ask("SET", "a", "1")
+        with monkeypatch.context() as patch:
+            patch.setattr(limits, "WRITTEN_IN_FLUSH_RECORDS_MAX", 50)
+            patch.setattr(RocksEngine, "flush", lambda _: full())
+            driver.node.disk.compaction.want_flush()
+            await until(begun.is_set)
+            await client.ask("MSET", *(word for n in range(60) for word in (f"{{a}}{n}", "v")))
+            reply = client.send("DEL", "a")
+            await until(lambda: driver.node.disk.is_withheld)
+            assert not reply.done()
+            go_on.set()
+            assert await asyncio.wait_for(reply, 60) == b":1\r\n"
+        await driver.stop(grace_s=0)
 
     run(main)
 

@@ -1,0 +1,80 @@
+"""What is written during a flush of the engine stays in memory, so a flush that hangs must stop writes."""
+
+import pytest
+
+from quoit.base import limits
+from tests.unit.node.harness import Client, Cluster
+
+OK = b"+OK\r\n"
+BYTES_MAX = 10_000
+VALUE = "v" * 1000
+
+
+@pytest.fixture(autouse=True)
+def _small_limit(monkeypatch):
+    monkeypatch.setattr(limits, "WRITTEN_IN_FLUSH_BYTES_MAX", BYTES_MAX)
+
+
+def stall(cluster, number):
+    cluster.still = {number}
+    cluster.nodes[number].disk.compaction.want_flush()
+    cluster.run()
+
+
+def test_writes_wait_for_a_flush_that_has_fallen_behind_and_go_on_at_its_end():
+    cluster = Cluster(1)
+    client = Client(cluster, 1)
+    stall(cluster, 1)
+    replies = [client.ask("SET", f"k{number}", VALUE) for number in range(20)]
+    assert 5 <= replies.count(OK) <= 10
+    assert Client(cluster, 1).ask("STRLEN", "k0") == b":1000\r\n"
+    cluster.still = set()
+    cluster.run()
+    assert list(client.replies.values()) == [OK] * 20
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("leads", [True, False])
+def test_a_cluster_goes_on_without_the_node_whose_flush_hangs(leads):
+    cluster = Cluster()
+    slow = cluster.leader() if leads else cluster.follower()
+    node = cluster.nodes[slow]
+    client = Client(cluster, slow % 3 + 1)
+    stall(cluster, slow)
+    for _ in range(40):
+        client.send("APPEND", "k", VALUE)
+        cluster.pass_ms(50, 50)
+    assert cluster.leader() != slow
+    assert list(client.replies.values()) == [b":%d\r\n" % (1000 * n) for n in range(1, 41)]
+    assert node.disk.compaction.logged_bytes < 2 * BYTES_MAX
+    cluster.still = set()
+    cluster.pass_s(1)
+    assert len({one.replicas[0].state.applied_index for one in cluster.nodes.values()}) == 1
+
+
+def test_a_follower_whose_flush_hangs_takes_only_so_many_entries_into_memory():
+    cluster = Cluster()
+    slow = cluster.follower()
+    client = Client(cluster, cluster.leader())
+    stall(cluster, slow)
+    for number in range(400):
+        assert client.ask("SET", f"k{number}", VALUE) == OK
+        if not number % 4:
+            cluster.pass_ms(50, 50)
+    assert cluster.nodes[slow].replicas[0].core.last_index < 300
+
+
+def test_a_follower_takes_a_snapshot_only_after_its_flush():
+    """The engine has no memory for the chunks either, and would block the whole node."""
+    cluster = Cluster(flush_log_bytes=3_000, log_tail_entries=2, log_tail_bytes=2_000)
+    slow = cluster.follower()
+    node = cluster.nodes[slow]
+    client = Client(cluster, cluster.leader())
+    stall(cluster, slow)
+    for number in range(120):
+        client.ask("SET", f"k{number}", VALUE)
+    cluster.pass_s(2)
+    assert not node.replicas[0].state.incomplete
+    cluster.still = set()
+    cluster.pass_s(5)
+    assert len({one.replicas[0].state.applied_index for one in cluster.nodes.values()}) == 1
