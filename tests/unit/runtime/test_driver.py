@@ -593,6 +593,31 @@ def test_many_small_records_wait_for_a_flush_unless_it_needs_them_to_make_room(
     run(main)
 
 
+def test_a_long_flush_does_not_hide_that_the_directory_was_moved(tmp_path, monkeypatch):
+    begun, go_on = threading.Event(), threading.Event()
+
+    def flush(engine):
+        begun.set()
+        assert go_on.wait(60)
+
+    async def main():
+        monkeypatch.setattr(driver_module, "_WATCH_S", 0.001)
+        monkeypatch.setattr(MemoryEngine, "flush", flush)
+        driver = Driver(options(tmp_path))
+        await driver.start()
+        await driver.serve_directory(RespGateway(RespSettings()))
+        driver.node.disk.compaction.want_flush()
+        await until(begun.is_set)
+        (tmp_path / "n1").rename(tmp_path / "moved")
+        try:
+            assert "was deleted or moved" in await asyncio.wait_for(driver.failed, 30)
+        finally:
+            go_on.set()
+            await driver.stop(grace_s=0)
+
+    run(main)
+
+
 def test_the_real_clock_runs_forwards():
     clock = RealClock()
     before_s = time.time()
