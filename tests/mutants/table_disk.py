@@ -404,6 +404,17 @@ DISK_MUTANTS = [
         "test_a_member_that_starts_without_peers_does_not_become_the_only_founder",
     ),
     Mutant(
+        id="xBAM1",
+        what="a member that has lost nodes.json and its copy begins a cluster of its own",
+        module="quoit.runtime.former_peers",
+        function="check_founders",
+        old="len(config.nodes) > 1 and not invents_shard",
+        new="not invents_shard",
+        checks="test",
+        test="tests/unit/runtime/test_former_peers.py::"
+        "test_a_member_does_not_begin_a_cluster_of_its_own",
+    ),
+    Mutant(
         id="xE8d",
         what="a follower takes entries for which its disk has no room",
         module=_DISK,

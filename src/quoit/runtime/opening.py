@@ -22,6 +22,7 @@ from quoit.cluster.state import ClusterState
 from quoit.runtime.alone import open_log
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.former_peers import check_founders
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.nodes_file import (
     NODES_FILE,
@@ -98,6 +99,8 @@ class DataDirectory:
                 logger.warning("copy_used", file=file.name, reason=reason)
         view = read_view(self.files)
         node = completed(self._options.node, view)
+        if view is None:
+            check_founders(self.lock.place, node)
         identity = Identity(
             node.cluster_id,
             node.node_id,
