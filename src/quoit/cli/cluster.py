@@ -259,7 +259,9 @@ class LocalCluster:
             self._save()
 
     def _has_joined(self, node: dict[str, Any]) -> bool:
-        return (Path(node["data"]) / "nodes.json").exists()
+        from quoit.runtime.nodes_file import view_file
+
+        return view_file(node["data"]) is not None
 
     def _save(self) -> None:
         partial = self.file.with_suffix(".new")

@@ -16,7 +16,7 @@ from quoit.cli.config import STRIDE, ServeConfig, is_exposed
 from quoit.gateways.admin.access import is_loopback
 from quoit.runtime.directory import check_unused
 from quoit.runtime.disk import RealDisk
-from quoit.runtime.nodes_file import ClusterView, read_view
+from quoit.runtime.nodes_file import ClusterView, read_view, view_file
 from quoit.runtime.ports import Sockets, bind
 
 __all__ = [
@@ -40,7 +40,7 @@ class Unusable(QuoitError):
 
 def known_cluster(data_dir: str | Path) -> ClusterView | None:
     """The cluster to which the node with this data directory belongs, or None if the directory is new."""
-    if not (Path(data_dir) / "nodes.json").exists():
+    if view_file(data_dir) is None:
         return None
     return read_view(RealDisk(str(data_dir)))
 

@@ -51,7 +51,8 @@ def repair(
     Without --accept-loss, no acknowledged write is given up: the command only says what is missing.
     A node with peers needs no repair. Start it, and the others bring it up to date."""
     directory = Path(expanded(str(directory)))
-    if not os.path.exists(directory / "nodes.json"):
+    owned = _view_file(directory)
+    if owned is None:
         fail(
             NOT_FOUND,
             "NO_DIRECTORY",
@@ -59,7 +60,7 @@ def repair(
             as_json=json,
         )
     try:
-        with _for_owner(directory):
+        with _for_owner(directory, owned):
             text = _repair(directory, accept_loss, stop_at_gap)
     except DataLost as error:
         fail(CONFLICT, "DATA_LOST", str(error), as_json=json)
@@ -71,10 +72,20 @@ def repair(
         print(text)
 
 
+def _view_file(directory: Path) -> Path | None:
+    from quoit.runtime.nodes_file import view_file
+
+    try:
+        return view_file(directory)
+    except (QuoitError, OSError):
+        return None
+
+
 @contextmanager
-def _for_owner(directory: Path) -> Iterator[None]:
-    """Afterwards, give the files that root has made to the node's user. The node could not open them."""
-    owner = (directory / "nodes.json").stat()
+def _for_owner(directory: Path, owned: Path) -> Iterator[None]:
+    """Afterwards, give the files that root has made to the node's user, who has the file `owned`. The node
+    could not open them."""
+    owner = owned.stat()
     try:
         yield
     finally:

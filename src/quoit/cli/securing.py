@@ -31,6 +31,7 @@ from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.encryption import write_ca
+from quoit.runtime.nodes_file import view_file
 from quoit.runtime.options import NodeOptions, TlsOptions
 from quoit.runtime.record_file import read_record
 from quoit.storage.small_file import replace_file
@@ -171,7 +172,7 @@ def _stored(path: Path) -> str:
 
 def plain_is_off(data_dir: str | Path) -> bool:
     """Whether the copy of the cluster's record in this directory has the setting `plain` off."""
-    if not Path(data_dir, "nodes.json").exists():
+    if view_file(data_dir) is None:
         return False
     with suppress(QuoitError):  # The node reports that when it opens the directory.
         record = read_record(RealDisk(str(data_dir)))

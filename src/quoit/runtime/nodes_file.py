@@ -5,6 +5,7 @@ The directory's identity (storage/identity.py) never changes, but this file grow
 """
 
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -13,6 +14,7 @@ from quoit.base.errors import BadRequest, Corruption
 from quoit.base.seams import Disk
 from quoit.cluster.state import REMOVED, ClusterState
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import RECORD_FILE
 from quoit.storage.identity import IDENTITY_FILE
 from quoit.storage.kept_file import KeptFile
@@ -23,6 +25,7 @@ __all__ = [
     "completed",
     "config_of",
     "read_view",
+    "view_file",
     "view_of",
     "without_removed",
     "write_view",
@@ -136,14 +139,27 @@ NODES_FILE = KeptFile("nodes.json", _decode)
 
 
 def read_view(disk: Disk) -> ClusterView | None:
-    """The view in the directory, or None if there is none yet. Raises Corruption if it cannot be read.
-
-    Once the node has been a part of a cluster, the copy counts instead of a missing file. Otherwise a member
-    that starts without a list of peers would take itself for the only founder, and lead all shards alone."""
-    copy = NODES_FILE.left_behind(disk)
-    if copy is not None and {IDENTITY_FILE.name, RECORD_FILE.name} <= set(disk.list()):
+    """The view in the directory, or None if there is none yet. Raises Corruption if it cannot be read."""
+    if copy := _copy_that_counts(disk):
         return _decode(copy)
     return NODES_FILE.read(disk)
+
+
+def view_file(directory: str | Path) -> Path | None:
+    """The file that has the directory's view, or None if `read_view` would find none. Does not create the
+    directory."""
+    file, copy = Path(directory, NODES_FILE.name), Path(directory, f"{NODES_FILE.name}.copy")
+    if file.exists():
+        return file
+    return copy if copy.exists() and _copy_that_counts(RealDisk(str(directory))) else None
+
+
+def _copy_that_counts(disk: Disk) -> bytes | None:
+    """Once the node has been a part of a cluster, the copy counts instead of a missing file. Otherwise a
+    member that starts without a list of peers would take itself for the only founder."""
+    copy = NODES_FILE.left_behind(disk)
+    is_member = copy is not None and {IDENTITY_FILE.name, RECORD_FILE.name} <= set(disk.list())
+    return copy if is_member else None
 
 
 def write_view(disk: Disk, view: ClusterView) -> None:

@@ -9,10 +9,14 @@ import pytest
 from quoit.cli import join, process, serve
 from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
+from quoit.cli.securing import plain_is_off
+from quoit.cluster.state import ClusterState, Settings
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import completed, read_view, view_of, write_view
 from quoit.runtime.options import NodeOptions
+from quoit.runtime.record_file import write_record
+from quoit.storage.identity import Identity, claim
 
 FOUNDER, JOINED = 1, 2
 Start = Callable[..., NodeConfig]
@@ -118,3 +122,17 @@ def test_a_node_that_has_lost_its_list_of_nodes_does_not_join_under_a_new_number
     assert "nodes.json.copy" in capsys.readouterr().err
     (tmp_path / "nodes.json.copy").rename(tmp_path / "nodes.json")
     assert start("--join", "127.0.0.1:7400").node_id == JOINED
+
+
+def test_a_member_with_only_the_copy_of_its_list_keeps_its_number_and_settings(
+    start: Start, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    create(tmp_path, JOINED, shards=5)
+    claim(RealDisk(str(tmp_path)), Identity("local", JOINED, 5, 3), 1)
+    write_record(RealDisk(str(tmp_path)), ClusterState(settings=Settings(plain=False)))
+    (tmp_path / "nodes.json").unlink()
+    assert plain_is_off(tmp_path)
+    assert dispatch(["repair", str(tmp_path)]) == 1
+    assert "only for a node without peers" in capsys.readouterr().err
+    node = start()
+    assert (node.node_id, node.shards) == (JOINED, 5)
