@@ -66,7 +66,7 @@ def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
     if known:
         _return_if_recommissioned(config, view)
     if known and config.node_id in view.founders:
-        if config.join and not config.peers and len(view.nodes) == 1:
+        if config.join and not config.peers and _was_always_alone(config.data_dir, view):
             raise BadRequest(
                 f"{config.data_dir} holds the data of another cluster, and two clusters cannot be merged; to "
                 "join a cluster, give this node an empty --data-dir; to use this data, leave out --join"
@@ -75,6 +75,11 @@ def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
     if config.cluster_id not in (ServeConfig().cluster_id, view.cluster_id):
         raise BadRequest(f"the cluster is {view.cluster_id!r}, not {config.cluster_id!r}")
     return _with_timing(_with_cluster_settings(config, view), view, own)
+
+
+def _was_always_alone(data_dir: str, view: ClusterView) -> bool:
+    """Whether the cluster never had another node. The record keeps those that were removed."""
+    return max(len(view.nodes), len(view.founders), len(_record_in(data_dir).nodes)) == 1
 
 
 def check_new(directory: Path) -> None:

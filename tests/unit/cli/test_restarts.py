@@ -10,7 +10,7 @@ from quoit.cli import join, process, serve
 from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
 from quoit.cli.securing import plain_is_off
-from quoit.cluster.state import ClusterState, Settings
+from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord, Settings
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import completed, read_view, view_of, write_view
@@ -136,3 +136,16 @@ def test_a_member_with_only_the_copy_of_its_list_keeps_its_number_and_settings(
     assert "only for a node without peers" in capsys.readouterr().err
     node = start()
     assert (node.node_id, node.shards) == (JOINED, 5)
+
+
+def test_the_last_node_of_a_cluster_starts_with_the_flags_that_all_its_nodes_had(
+    start: Start, tmp_path: Path
+) -> None:
+    own, disk = (PeerAddress(FOUNDER, "n1"),), RealDisk(str(tmp_path))
+    node = NodeConfig(node_id=FOUNDER, cluster_id="local", nodes=own)
+    write_view(disk, view_of(completed(node, None), own))
+    first = NodeRecord(id=FOUNDER, name="n1", state=LIVE)
+    write_record(disk, ClusterState(nodes=(first,)))
+    assert dispatch(["serve", "--data-dir", str(tmp_path), "--join", "127.0.0.1:7400"]) == 2
+    write_record(disk, ClusterState(nodes=(first, NodeRecord(id=JOINED, name="n2", state=REMOVED))))
+    assert start("--join", "127.0.0.1:7400").founders == (FOUNDER,)
