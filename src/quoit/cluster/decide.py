@@ -529,7 +529,10 @@ def _place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
     target = _meta_target(nodes, min(factor, len(nodes)), voters)
     full, away = seen.blocked, {node.id for node in nodes} - seen.connected
     (target,) = avoid_full([voters], [target], nodes, full, away)
-    add = sorted((node for node in target if node not in voters), key=lambda node: node in full)
+    add = sorted(
+        (node for node in target if node not in voters),
+        key=lambda node: (node in full, node in away),
+    )
     remove = sorted(
         (node for node in voters if node not in target), key=lambda node: _health(state, seen, node)
     )

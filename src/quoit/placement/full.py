@@ -25,8 +25,8 @@ def avoid_full(
     away: Collection[NodeId],
 ) -> list[Replicas]:
     """The replicas in `placed`, which `assign` has made from those in `before`, with substitutes for the new
-    ones on `full` nodes. A substitute has the shard already, or else is neither full nor `away`, and has the
-    fewest replicas for its weight."""
+    ones on `full` nodes. A substitute has the shard already, or else is not full and has the fewest replicas
+    for its weight. One that is `away` is the last choice: it returns, or its death causes a new plan."""
     if not full:
         return list(placed)
     shares = Shares.of(nodes, len(placed), len(placed[0]))
@@ -37,10 +37,9 @@ def avoid_full(
     def substitute(node: NodeId, old: Replicas, new: list[NodeId]) -> NodeId:
         zones = Counter(zone_of[other] for other in new if other != node)
         able = [
-            (other not in old, (held[other] + 1) / weights[other], other)
+            (other in away, other not in old, (held[other] + 1) / weights[other], other)
             for other, zone in zone_of.items()
             if other not in new
-            and other not in away
             and (other in old or other not in full)
             and zones[zone] < shares.zone_max[zone]
         ]

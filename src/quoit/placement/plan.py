@@ -78,7 +78,7 @@ def plan(
     per_replica = sorted(
         sizes.get(shard.id, 0) for shard in before.shards for _ in range(replication_factor)
     )
-    steps = _steps(before, after, alive | set(leaving), sizes, full)
+    steps = _steps(before, after, alive | set(leaving), sizes, full, away)
     copies, size = sum(1 for step in steps if step.add), sum(step.bytes for step in steps)
     # A plan that avoids full nodes may leave the bounds, and copy less.
     return Plan(
@@ -122,9 +122,10 @@ def _steps(
     alive: set[NodeId],
     sizes: Mapping[ShardId, int],
     full: Collection[NodeId] = (),
+    away: Collection[NodeId] = (),
 ) -> tuple[Step, ...]:
-    """The moves as steps in their order. Within a shard, replicas on dead nodes are replaced first, and
-    `full` nodes get theirs last."""
+    """The moves as steps in their order. Within a shard, replicas on dead nodes are replaced first, and nodes
+    that are `away` or `full` get theirs last."""
     adds: dict[ShardId, list[NodeId]] = {}
     removes: dict[ShardId, list[NodeId]] = {}
     for move in moves_between(before, after):
@@ -137,7 +138,7 @@ def _steps(
     keyed: list[tuple[tuple[int, int, int, ShardId], Step]] = []
     received: dict[NodeId, int] = {}
     for old, new in zip(before.shards, after.shards, strict=True):
-        come = sorted(adds.get(new.id, []), key=lambda node: node in full)
+        come = sorted(adds.get(new.id, []), key=lambda node: (node in full, node in away))
         gone = sorted(removes.get(new.id, []), key=lambda node: (node in alive, node))
         living = sum(node in alive for node in old.replicas)
         for number in range(max(len(come), len(gone))):

@@ -47,9 +47,30 @@ def test_a_replica_that_needs_no_replacement_goes_without_waiting_for_a_full_nod
 
 
 @pytest.mark.parametrize(("full", "well"), [(4, 5), (5, 4)])
-def test_a_missing_replica_waits_for_a_full_node_if_the_other_is_away(full, well):
-    state, seen = without_node_3(record(nodes=5, shards=1), full, away=[well])
-    assert replacements(state, seen) == replacements(state, replace(seen, loads={}))
+def test_a_missing_replica_waits_for_a_node_that_is_away_rather_than_for_a_full_one(full, well):
+    """That node returns, or its death causes a new plan. Nothing limits the wait for a full one."""
+    state, seen = without_node_3(record(nodes=5, shards=8, on=4), full, away=[well])
+    nodes, _ = replacements(state, seen)
+    assert full not in nodes and well in nodes
+
+
+@pytest.mark.parametrize(("away", "well"), [(5, 6), (6, 5)])
+def test_a_substitute_that_is_there_comes_before_one_that_is_away(away, well):
+    state, seen = without_node_3(record(nodes=6, shards=8), 4, away=[away])
+    usual = preview(state, replace(seen, loads={})).after.shards
+    for old, new in zip(usual, preview(state, seen).after.shards, strict=True):
+        if 4 in old.replicas and well not in old.replicas:
+            assert away not in set(new.replicas) - set(old.replicas)
+
+
+@pytest.mark.parametrize(("away", "well"), [(2, 3), (3, 2)])
+def test_of_two_missing_replicas_that_on_a_node_that_is_away_comes_last(away, well):
+    state = record(nodes=3, shards=1, on=1)
+    seen = look(state, connected=frozenset({1, well}))
+    seen = seen_as(seen, META_SHARD, members=seen.shards[0].members)
+    state = after(state, decide(state, seen).change)
+    asked = {one.shard: one.node for one in decide(state, seen).requests}
+    assert asked == {0: well, META_SHARD: well}
 
 
 def test_a_full_node_is_not_avoided_against_the_rule_for_zones():
