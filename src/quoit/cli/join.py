@@ -88,7 +88,8 @@ def check_new(directory: Path) -> None:
     if (directory / "node.json").exists():
         raise BadRequest(
             f"{directory} has the data of a node, but no nodes.json; nothing was changed; copy "
-            "nodes.json.copy to that name, or empty the directory to join under a new number"
+            "nodes.json.copy, or nodes.json of another node, to that name, or empty the directory to join "
+            "under a new number"
         )
 
 

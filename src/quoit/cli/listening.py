@@ -7,6 +7,7 @@ number.
 
 import errno
 from collections.abc import Collection
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -18,6 +19,7 @@ from quoit.runtime.directory import check_unused
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import ClusterView, read_view, view_file
 from quoit.runtime.ports import Sockets, bind
+from quoit.storage.identity import IDENTITY_FILE
 
 __all__ = [
     "PORTS",
@@ -42,7 +44,15 @@ def known_cluster(data_dir: str | Path) -> ClusterView | None:
     """The cluster to which the node with this data directory belongs, or None if the directory is new."""
     if view_file(data_dir) is None:
         return None
-    return read_view(RealDisk(str(data_dir)))
+    disk = RealDisk(str(data_dir))
+    view = read_view(disk)
+    with suppress(QuoitError):  # The node reports that when it opens the directory.
+        # Somebody may have replaced a lost file with that of another node.
+        if view is not None and view.own and (stored := IDENTITY_FILE.read(disk)):
+            own = stored.identity.node_id
+            if any(node.id == own for node in view.nodes):
+                return msgspec.structs.replace(view, own=own)
+    return view
 
 
 def first_known(data_dir: str | Path, workers: int) -> tuple[int, ClusterView | None]:

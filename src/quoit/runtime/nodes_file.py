@@ -130,8 +130,8 @@ def _decode(data: bytes) -> ClusterView:
         return msgspec.json.decode(data, type=ClusterView)
     except msgspec.MsgspecError as error:
         raise Corruption(
-            f"{NODES_FILE.name} cannot be read: {error}; take it from another node of the cluster, or start "
-            "this one with all --peers"
+            f"{NODES_FILE.name} cannot be read: {error}; take it from another node of the cluster, or "
+            "remove it and start this one with the --peers with which the cluster was created"
         ) from None
 
 

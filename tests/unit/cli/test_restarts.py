@@ -149,3 +149,13 @@ def test_the_last_node_of_a_cluster_starts_with_the_flags_that_all_its_nodes_had
     assert dispatch(["serve", "--data-dir", str(tmp_path), "--join", "127.0.0.1:7400"]) == 2
     write_record(disk, ClusterState(nodes=(first, NodeRecord(id=JOINED, name="n2", state=REMOVED))))
     assert start("--join", "127.0.0.1:7400").founders == (FOUNDER,)
+
+
+@pytest.mark.parametrize(("own", "other"), [(FOUNDER, JOINED), (JOINED, FOUNDER)])
+def test_a_node_keeps_its_number_with_the_list_of_another_node(
+    own: int, other: int, start: Start, tmp_path: Path
+) -> None:
+    """That is how a lost list is replaced. Workers and nodes with auto_join cannot be given a number."""
+    create(tmp_path, other)
+    claim(RealDisk(str(tmp_path)), Identity("local", own, 1, 3), 1)
+    assert start().node_id == own
