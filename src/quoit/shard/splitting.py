@@ -126,6 +126,12 @@ class Census:
                     total[kind] = total.get(kind, 0) + count
         return {kind: count for kind, count in total.items() if count}
 
+    def errors_of(self, counts: dict[int, int]) -> dict[int, int]:
+        """What has to be added to a shard's counts to make them right. Empty if they are."""
+        total = self.total()
+        errors = {kind: total.get(kind, 0) - counts.get(kind, 0) for kind in total | counts}
+        return {kind: error for kind, error in errors.items() if error}
+
     def middle(self, low: int, high: int) -> int:
         """The slot at which a shard with the slots from `low` to `high` should be cut, so that each half has
         about the same amount of data."""

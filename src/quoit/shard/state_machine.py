@@ -78,8 +78,8 @@ class StateMachine:
     config_changed  the members or the slots have changed since Shards.changed last looked
     held      committed entries, of which the first one needs slots that another replica here still has
     children  new shards that have got slots of this one, until Shards.changed takes them
-    census    counts the keys for a split or `recount`, or None
-    is_counted  whether the counts are right. They are not after keys were lost (runtime/lost.py)
+    census    counts the keys for a split or to correct the counts, or None
+    is_counted  whether the counts are taken to be right. They are not after keys were lost (runtime/lost.py)
     splitting  a split is on its way into the log, so no write may run
     digest_at  index of the DIGEST entry at which the digest service wants the data
     frozen     (index, records): the data as they were at that entry
@@ -156,22 +156,6 @@ class StateMachine:
     def slot_records(self) -> Iterator[tuple[bytes, bytes]]:
         """Those of the records that belong to a slot."""
         return self._scan(shard_ranges(self.state.slot_low, self.state.slot_high))
-
-    def recount(self, records: int) -> bool:
-        """Correct the counts after a part of the data was lost, a few records at a time. Only a shard without
-        other replicas can do that, because the counts are a part of their common state. A shard that has
-        given its slots away would find nothing to count. Returns whether there was anything to do."""
-        if self.is_counted or len(self.core.members.everyone) > 1 or self.state.given is not None:
-            return False
-        if self.census is None:
-            self.census = Census(self.slot_records())
-        if not self.census.done:
-            self.census.step(records, limits.BATCH_BYTES_MAX)
-            return True
-        self.state.counts = self.census.total()
-        self.census = None
-        self.is_counted = True
-        return True
 
     def given_records(self) -> Iterator[tuple[bytes, bytes]]:
         """The records of the slots that the shard has given away."""

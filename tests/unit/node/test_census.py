@@ -99,6 +99,53 @@ def test_a_count_does_not_end_while_a_flush_is_on_its_way():
     client.ask("FLUSHDB")
     cluster.pass_ms(300)
     cluster.held.clear()
+    cluster.run()
+    assert client.ask("DBSIZE") == b":0\r\n"
     cluster.pass_ms(300)
     assert replica.is_counted
     assert client.ask("DBSIZE") == b":0\r\n"
+
+
+def with_wrong_counts(cluster):
+    """The leader of a shard whose replicas have copied the counts of a node that had lost keys."""
+    fill(client_of(cluster, 0))
+    cluster.pass_ms(300)
+    for node in cluster.nodes.values():
+        node.replicas[0].state.counts.update({0: KEYS + 5, 3: 1})
+    return cluster.nodes[cluster.leader()].replicas[0]
+
+
+def test_a_count_corrects_all_replicas_while_clients_write():
+    cluster = Cluster(size=3)
+    replica = with_wrong_counts(cluster)
+    replica.is_counted = False
+    client = client_of(cluster, 0)
+    for number in range(50):
+        client.send("SET", f"new{number}", "v")
+        cluster.pass_ms(10)
+    cluster.pass_ms(300)
+    assert replica.is_counted
+    assert client.ask("DBSIZE") == b":%d\r\n" % (KEYS + 50)
+    assert all(
+        node.replicas[0].state.counts == replica.state.counts for node in cluster.nodes.values()
+    )
+    assert_counts_are_right(cluster)
+
+
+def test_counts_are_corrected_once_although_the_disk_is_slow():
+    cluster = Cluster(size=1)
+    replica = with_wrong_counts(cluster)
+    replica.is_counted = False
+    index = replica.core.last_index
+    cluster.held.add(1)
+    cluster.pass_ms(400)
+    assert replica.core.last_index == index + 1
+
+
+def test_a_shard_splits_although_its_leader_does_not_know_that_keys_were_lost():
+    cluster = Cluster(size=3)
+    with_wrong_counts(cluster)
+    cluster.members[cluster.leader()].splitting.begin(0, 0, 1, 0)
+    cluster.pass_s(3)
+    assert all(1 in node.replicas for node in cluster.nodes.values())
+    assert client_of(cluster, 0).ask("DBSIZE") == b":%d\r\n" % KEYS

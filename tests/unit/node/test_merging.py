@@ -421,7 +421,9 @@ def test_keys_are_counted_right_after_a_merge_during_a_recount(offers):
     cluster.pass_ms(10)
     cluster.held.clear()
     cluster.run()
-    cluster.pass_ms(200)
+    for _ in range(20):
+        cluster.pass_ms(10)
+        assert taker.state.counts == {0: len(keys())}
     assert taker.is_counted
     assert Client(cluster, 1).ask("DBSIZE") == b":%d\r\n" % len(keys())
 

@@ -242,11 +242,9 @@ class Splitting(Service):
             self._offer(now_us)
         self.counts = 0
         for served in self.shards.serving.values():
-            if served.is_counted or self.counts >= _COUNTS_PER_TICK:
-                continue
-            # A flush that is on its way will subtract the wrong counts, so these must stay until then.
-            if not any(batch.effects.ranges for batch in served.inflight):
-                self.counts += served.recount(_RECORDS_PER_TICK)
+            # A shard that has given its slots away would find nothing to count.
+            if not served.is_counted and served.state.given is None:
+                self._recount(served, now_us)
         for shard, split in list(self.splits.items()):
             replica = self.shards.serving.get(shard)
             if (
@@ -284,15 +282,34 @@ class Splitting(Service):
         elif (split := self.splits.get(message.shard)) is not None and split.child == message.child:
             split.unflushed.discard(peer)
 
-    def _count(self, replica: Replica, split: Running, now_us: int) -> None:
-        if replica.census is None or not replica.census.done:
-            if self.counts >= _COUNTS_PER_TICK:
-                return
+    def _census(self, replica: Replica) -> Census | None:
+        """The shard's census if it is done. Otherwise it goes on, if this tick has time left."""
+        if replica.census is not None and replica.census.done:
+            return replica.census
+        if self.counts < _COUNTS_PER_TICK:
             self.counts += 1
             if replica.census is None:
                 replica.census = Census(replica.slot_records())
             replica.census.step(_RECORDS_PER_TICK, _BYTES_PER_TICK)
-        elif now_us >= split.since_us and not replica.core.members.learners:
+        return None
+
+    def _recount(self, replica: Replica, now_us: int) -> None:
+        """Correct counts that may be wrong. That takes an entry, because all replicas must agree."""
+        census = self._census(replica)
+        if census is None:
+            return
+        if errors := census.errors_of(replica.state.counts):
+            replica.correct_counts(errors, now_us)
+        else:
+            replica.is_counted = True
+            split = self.splits.get(replica.id)
+            if split is None or split.kind != SPLIT:
+                replica.census = None
+
+    def _count(self, replica: Replica, split: Running, now_us: int) -> None:
+        if not replica.is_counted or self._census(replica) is None:
+            return
+        if now_us >= split.since_us and not replica.core.members.learners:
             split.phase = FLUSHING
             split.since_us = now_us
             own = self.links.own
@@ -355,7 +372,7 @@ class Splitting(Service):
             split.phase = PROPOSED
             split.since_us = now_us
         elif ready or now_us >= split.since_us + split.lock_us:
-            # The counts are wrong only if the census missed something.
+            # The census may have missed something, so the next attempt has a new one.
             replica.census = replica.census if not ready else None
             self._unlock(replica, split)
             split.phase = COUNTING
@@ -381,7 +398,11 @@ class Splitting(Service):
             return encode_take(retimed(split.take, replica.now_ms(), self.clock.wall_ms()))
         if split.kind == GIVE:
             return b"%d" % split.child if self._estate(replica) is not None else None
-        if census is None or census.total() != state.counts:
+        if census is None:
+            return None
+        if census.errors_of(state.counts):
+            # The counts may come from another node, which had lost keys.
+            replica.is_counted = False
             return None
         split.at = split.at or census.middle(state.slot_low, state.slot_high)
         return encode_split(Split(split.at, split.child, census.total(split.at)))
