@@ -444,3 +444,29 @@ def test_an_insert_at_a_negative_position_moves_the_same_as_in_plain_lua(positio
         return show(table.insert(t, {position}, 'new')) .. show(unpack(t, -7, 4))"""
     text = lua51.LuaRuntime(encoding=None).execute(source.encode())
     assert Shard().run("EVAL", source, 0) == b"$%d\r\n%b\r\n" % (len(text), text)
+
+
+@pytest.mark.parametrize(
+    "call", ["table.remove(t, 1)", "table.insert(t, '1', 1)", "table.insert(t, 0.5, 1)"]
+)
+def test_the_time_limit_ends_a_shift_over_holes(call: str) -> None:
+    """Lua can rebuild a nearly full table for each hole, so that one call took minutes."""
+    shard = Shard()
+    shard.scripts.run_us_max = 50
+    assert shard.run("EVAL", "local t = {} for i = 1, 1e4 do t[i] = i end " + call, 0) == b"$-1\r\n"
+    assert b"ran for too long" in shard.run("EVAL", with_holes(15) + call, 0)
+
+
+@pytest.mark.parametrize("position", ["1", "2.5", "'3'", "40", "#t", "#t + 1", "0", "-3"])
+@pytest.mark.parametrize("call", ["table.remove(t, {})", "table.insert(t, {}, 'new')"])
+def test_a_shift_over_holes_moves_the_same_as_in_plain_lua(call: str, position: str) -> None:
+    from lupa import lua51
+
+    source = f"""{SHOW} {with_holes(13)} for key in pairs(t) do t[key] = key end
+        setmetatable(t, {{__index = error, __newindex = error}})
+        local result, left = show({call.format(position)}), {{}}
+        for key, value in pairs(t) do left[#left + 1] = key .. '=' .. value end
+        table.sort(left)
+        return result .. show(unpack(left))"""
+    text = lua51.LuaRuntime(encoding=None).execute(source.encode())
+    assert Shard().run("EVAL", source, 0) == b"$%d\r\n%b\r\n" % (len(text), text)

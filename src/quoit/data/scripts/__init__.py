@@ -7,5 +7,6 @@ calls.py         redis.call: a command within a script
 packing.py       the libraries `struct` and `bit`
 sandbox.lua      the environment of a script
 patterns.lua     string.find and similar functions with bounded run time
+shifts.lua       table.insert and table.remove with bounded run time
 json.lua, msgpack.lua   the libraries `cjson` and `cmsgpack`
 """

@@ -45,7 +45,7 @@ end
 local watch -- the hook
 local SMALL_KB = 512 -- With less memory than this, no instruction takes long.
 local seen_kb = 0 -- the memory in use when the hook last ran, or when the script started
-local pause = FIRST_LOOK -- the number of instructions that was then allowed until the next look
+local hook = {pause = FIRST_LOOK} -- the number of instructions that was then allowed until the next look
 
 -- Return the result of a Python function, or stop the script if it is true. The result may be a long string, of which
 -- the trap (see below) does not tell, because the caller keeps it.
@@ -86,11 +86,12 @@ local trap_model = newproxy(true)
 -- The hook. python.look returns the number of instructions until the next call.
 function watch()
   seen_kb = collectgarbage('count')
-  pause = python.look()
+  local pause = python.look()
   if pause == 0 then
     sethook(watch, '', FIRST_LOOK) -- leave room for ending the script
     stop()
   end
+  hook.pause = pause
   traps[1] = traps[1] or newproxy(trap_model)
   sethook(watch, '', pause)
 end
@@ -244,7 +245,7 @@ end
 
 -- Whether the hook of a coroutine was set for less memory than the script uses now. Takes the results of gethook.
 local function is_behind(_, _, count)
-  return count > 1.1 * pause
+  return count > 1.1 * hook.pause
 end
 
 local function resumed(ok, ...)
@@ -496,36 +497,8 @@ function tables.maxn(values)
   return last
 end
 
--- The positions below zero are mostly empty, and Lua may rebuild a nearly full table each time it stores nil at an
--- empty one. So move these elements here, where the hook runs.
-local function insert_below_zero(values, position, value)
-  table.insert(values, 0, rawget(values, -1))
-  for place = -1, position + 1, -1 do
-    rawset(values, place, rawget(values, place - 1))
-  end
-  rawset(values, position, value)
-end
-
-function tables.insert(values, ...)
-  if select('#', ...) == 2 then
-    local position = tonumber((...))
-    -- All positions down to a negative one have to move, and C would take one from 2^31 on for a negative one.
-    if position and not (position >= -1e4 and position < 2 ^ 31) then
-      error("bad argument #2 to 'insert' (position out of bounds)", 2)
-    end
-    check_length(values)
-    if position and position <= -1 and type(values) == 'table' then
-      return insert_below_zero(values, modf(position), (select(2, ...)))
-    end
-  end
-  return table.insert(values, ...)
-end
-
-function tables.remove(values, position)
-  if position then
-    check_length(values)
-  end
-  return table.remove(values, position)
+for name, value in pairs(chunks.shifts(hook, check, check_length, python.seed)) do
+  tables[name] = value
 end
 
 -- If `visit` is in C, too, Lua's own function can go through nested tables without ever running the hook.
@@ -1115,8 +1088,8 @@ local function start(chunk, client_proto)
   reset_json()
   traps[1] = traps[1] or newproxy(trap_model)
   seen_kb = collectgarbage('count')
-  pause = seen_kb > SMALL_KB and EARLY_LOOK or FIRST_LOOK
-  sethook(watch, '', pause)
+  hook.pause = seen_kb > SMALL_KB and EARLY_LOOK or FIRST_LOOK
+  sethook(watch, '', hook.pause)
   python.begin()
 end
 
