@@ -28,13 +28,15 @@ from quoit.data.commands.keyspace import flush
 from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX
 from quoit.data.errors import TOO_MUCH, TOO_MUCH_LENT, BatchFull, CommandError
 from quoit.data.glob import Glob
-from quoit.data.keys import MAIN, PAGE, generation_prefix
+from quoit.data.keys import MAIN, PAGE, generation_prefix, physical_key
 from quoit.data.record import (
+    LOST_RECORD,
     PAGED,
     expiry_of,
     field_expiry_of,
     generation_of,
     head_of,
+    version_of,
     with_generation,
 )
 from quoit.data.scripts.library import libraries_prefix
@@ -243,6 +245,10 @@ def _lent(
     size = 0
     for db, key in keys:
         versions.append(view.version(db, key))
+        if heads and versions[-1] == version_of(LOST_RECORD):
+            # A damaged disk has lost the value, but the key can be deleted without it.
+            records.append((physical_key(db, key), LOST_RECORD))
+            continue
         for physical, raw in view.lend(db, key):
             if physical[:1] == MAIN:
                 times = [expiry_of(raw), field_expiry_of(raw)]

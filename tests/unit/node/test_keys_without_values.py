@@ -3,8 +3,11 @@
 import pytest
 
 from quoit.base import limits
+from quoit.data.keys import physical_key
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_batches import key_of
+from tests.unit.node.test_unneeded_keys import lose
 
 
 @pytest.fixture
@@ -43,3 +46,25 @@ def test_a_key_that_expires_does_not_count(cluster):
     cluster.clock.us += 200_000_000
     assert client.ask("EXISTS", *keys) == b":1\r\n"
     assert client.ask("DEL", *keys) == b":1\r\n"
+
+
+@pytest.mark.parametrize("command", ["DEL", "UNLINK"])
+@pytest.mark.parametrize("shard", [0, 1])
+@pytest.mark.parametrize("notify", ["", "KEA"])
+def test_a_lost_key_can_be_deleted_together_with_keys_of_other_shards(
+    cluster, command, shard, notify
+):
+    client, lost = Client(cluster, 1), key_in(cluster, shard, "lost")
+    keys = [key_of(cluster, one) for one in (0, 1)]
+    lose(cluster, lost)
+    engine, written = cluster.engines[1], []
+    write = engine.write
+    engine.write = lambda groups: written.extend(items for _, items in groups) or write(groups)
+    for replica in cluster.nodes[1].replicas.values():
+        replica.runner.notify(notify)
+    assert client.transact(f"DEL {key_in(cluster, 1 - shard, 'gone')}", f"GET {lost}").startswith(
+        b"-LOST"
+    )
+    assert client.ask(command, *keys, lost) == b":3\r\n"
+    assert any(items.get(physical_key(0, lost.encode()), b"") is None for items in written)
+    assert client.ask("DBSIZE") == b":0\r\n"
