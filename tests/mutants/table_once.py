@@ -452,4 +452,15 @@ ONCE_MUTANTS = [
         checks="test",
         test=_FAILED + "test_a_refused_script_does_not_revive_an_unnamed_key_of_another_shard",
     ),
+    Mutant(
+        id="xBAT1",
+        what="an element that a late push has given back is pushed again after its release",
+        module=_RECEIPTS,
+        function="Receipts.note",
+        old="if once.is_kept:",
+        new="if True:",
+        checks="test",
+        test="tests/unit/shard/test_holders.py::"
+        + "test_a_release_is_not_confirmed_if_a_push_has_given_the_element_back",
+    ),
 ]

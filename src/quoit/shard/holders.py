@@ -15,6 +15,9 @@ a repetition. Nobody knows the order of repetitions, so each holds the element u
 
 If the repetition of any blocking command finds nothing, it leaves a void receipt that lists the attempt 0. So
 the first attempt cannot take something after the client was told that the time is over.
+
+If the last holder only releases the element, and pushes it afterwards (node/services/returning.py), the
+receipt also lists the complement of its number, which holds nothing. So it can ask again after a lost reply.
 """
 
 import struct
@@ -30,6 +33,7 @@ of commands that give nothing back."""
 _MARK = b"@"
 """No reply begins with this."""
 _COUNT_MAX = 255
+_ALL_BITS = (1 << 64) - 1
 
 _entry = struct.Struct(">Q?")
 
@@ -93,3 +97,12 @@ class Holders:
     def release(self, attempt: int) -> None:
         """This attempt does not hand the element over."""
         self.holds[attempt] = False
+
+    def note_last(self, attempt: int) -> None:
+        """This attempt has released the element when no other one held it."""
+        if len(self.holds) < _COUNT_MAX:
+            self.holds[attempt ^ _ALL_BITS] = False
+
+    def was_last(self, attempt: int) -> bool:
+        """Whether `note_last` was called for this attempt."""
+        return attempt ^ _ALL_BITS in self.holds

@@ -59,6 +59,8 @@ UNCHANGED = (
 """The reply to a repetition that has no receipt although a later command has one."""
 _NOT_YET = b"-BUSY this node does not know what that command has taken; try again\r\n"
 """The reply to a push that gives an element back, from a leader that may have been replaced."""
+_RELEASED = b"*0\r\n"
+"""The reply to the repetition of a transaction that has released an element as its last holder."""
 _NAME_END = 13
 """Length of the prefix, the shard's number and the session's name in an engine key."""
 
@@ -79,7 +81,7 @@ class Once(msgspec.Struct, eq=False):
     place     the session's name, and the number of the command's place in it
     number    the command's number in the session
     is_kept   whether it gets a receipt even if it changes nothing: later commands of its pipeline may change
-              what it has seen
+              what it has seen. With `gives_back`: whether it only releases the element
     is_again  whether it was sent before, so that the original may have run, or be on its way
     gives_back  whether the command puts back what the one with this number has taken
     attempt   which of the client's attempts to run a blocking pop this is (holders.py), or 0
@@ -167,6 +169,8 @@ class Receipts:
         if receipt is not None and _number(receipt) == once.number:
             holders, reply = Holders.split(receipt[_head.size :])
             if holders.holds:
+                if once.gives_back and once.is_kept and holders.was_last(once.attempt):
+                    return _RELEASED, place
                 if once.gives_back:
                     return None if holders.is_last(once.attempt) else (OVERTAKEN, place)
                 if not holders.admits(_attempt(once)):
@@ -280,6 +284,8 @@ class Receipts:
                     holders.add(once.attempt)
                 elif holders.holds:
                     holders.release(once.attempt)
+                    if once.is_kept:
+                        holders.note_last(once.attempt)
                     number, reply = once.number, b""
                 reply = holders.before(reply)
             elif once.is_again and (holders := self._holders(once, below)[0]).is_void:

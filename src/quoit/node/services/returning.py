@@ -130,7 +130,7 @@ class Return(Origin):
         """Send the command again, unless it is too old for that."""
         if self.returns.commands.clock.now_us() < self.sent_us + _PATIENCE_US:
             if self.once is not None:
-                self.once = replace(self.once, is_kept=False, is_again=True, since_us=0)
+                self.once = replace(self.once, is_kept=self.releases, is_again=True, since_us=0)
             self._send()
 
     def _send(self) -> None:
