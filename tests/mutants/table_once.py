@@ -334,7 +334,7 @@ ONCE_MUTANTS = [
         old="_attempt(once) % 2 == 0",
         new="True",
         checks="test",
-        test=_LATE + "test_an_original_takes_nothing_after_its_repetition_has_timed_out",
+        test=_LATE + "test_an_original_does_not_wait_beside_its_repetition",
     ),
     Mutant(
         id="xST3",
@@ -462,5 +462,16 @@ ONCE_MUTANTS = [
         checks="test",
         test="tests/unit/shard/test_holders.py::"
         + "test_a_release_is_not_confirmed_if_a_push_has_given_the_element_back",
+    ),
+    Mutant(
+        id="xBAT2",
+        what="a repetition can take an element after another one has told the client that the time is over",
+        module="quoit.node.services.waiting",
+        function="Waiting._end_empty",
+        old="wait.seals or",
+        new="True or",
+        checks="test",
+        test="tests/unit/node/test_late_repetitions.py::"
+        + "test_a_repetition_whose_time_is_over_gets_what_another_one_has_taken",
     ),
 ]

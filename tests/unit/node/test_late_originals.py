@@ -66,6 +66,13 @@ def test_an_original_takes_nothing_after_its_repetition_has_timed_out(name, span
     assert other.ask("LLEN", queue) == b":1\r\n"
 
 
+def test_an_original_does_not_wait_beside_its_repetition():
+    cluster = Cluster()
+    words = "BLMOVE", "queue", "work", "LEFT", "LEFT", "0"
+    connection(cluster, 2, again=1).ask(*words)
+    assert connection(cluster, 1).ask(*words) == OVERTAKEN
+
+
 @pytest.mark.parametrize("name", ["BLMOVE", "BLPOP"])
 def test_a_repetition_that_has_found_nothing_takes_one_element_later(name):
     cluster = Cluster()

@@ -20,6 +20,9 @@ behind it that do not need all of these shards may pass it.
 
 A line serves one command per commit. So a command whose time ends while the line is moving keeps its place a
 little longer, because there may be enough for all.
+
+If a client has repeated a command, earlier repetitions may still wait at other nodes. So when its time is
+over, the node *seals* it: null goes into the receipt, unless another attempt has taken something.
 """
 
 import heapq
@@ -34,7 +37,7 @@ import msgspec
 from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.keys import physical_key, split_physical
-from quoit.data.table import NOTHING, Spec, decode_nothing, keys_of
+from quoit.data.table import COMMANDS, NOTHING, Spec, decode_nothing, keys_of
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
 from quoit.node.numbering import Forwards
@@ -42,7 +45,8 @@ from quoit.node.service import Service, reader
 from quoit.node.services.returning import RETURNABLE, Return, Returns
 from quoit.node.session import FIRST_WAITING, Pipeline, Session
 from quoit.node.shards import Shards
-from quoit.shard.batch import MOVING
+from quoit.node.watching import NEVER
+from quoit.shard.batch import EXEC, MOVING, Transaction
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import LEVEL, Once
@@ -69,7 +73,7 @@ _GRACE_US = 200_000
 """How long an attempt may go on undisturbed although the command's time is over. Afterwards it is not sent
 to another leader, and a transaction over several shards does not begin again."""
 _OVERTIME_US = 1_000_000
-"""How long a command may stay in a moving line after its time is over."""
+"""How long a command may stay in a moving line after its time is over, and how long sealing may take."""
 _FORGET_US = 3 * _REPEAT_US
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
@@ -79,6 +83,7 @@ _ALL = b""
 """The kind of those that take nothing away, or have stepped aside. They all look at once."""
 _REFUSALS = (b"-BUSY", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
+_NULLS = (resp.NULL2, resp.NULL3, resp.NULL_ARRAY2)
 _ENDED_BY_TYPE = (*MOVING, "XREADGROUP")
 """These commands end if a key gets another type. The others wait on."""
 
@@ -115,12 +120,13 @@ class _Wait(Origin):
     close     disconnects the client in the same case, because the node stops
     null      the reply when the time is over
     spans     whether the latest attempt is a transaction over several shards, which does not know versions
+    seals     whether the latest attempt seals it
     follows   whether its attempt has found no changes, and waits for some (feed.py)
     """
 
     __slots__ = (
         "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind", "lines", "null",
-        "once", "over", "shard", "spans", "spec", "stuck_us", "tried_us", "trying", "waiting",
+        "once", "over", "seals", "shard", "spans", "spec", "stuck_us", "tried_us", "trying", "waiting",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -134,7 +140,7 @@ class _Wait(Origin):
         self.lines: list[_Line] = []
         self.attempts = self.tried_us = self.stuck_us = 0
         self.once: Once | None = None
-        self.trying = self.spans = self.follows = False
+        self.trying = self.spans = self.seals = self.follows = False
         self.over: bytes | None = None
         self.close: Callable[[], None] | None = None
         # If no leader has answered in time, a writer has to ask again as if another one came first.
@@ -156,6 +162,13 @@ class _Wait(Origin):
     def has_waited(self) -> bool:
         """Whether it has been in line. Behind other commands, that is so before its first attempt."""
         return bool(self.lines)
+
+    @property
+    def is_repeated(self) -> bool:
+        """Whether it takes something, and other attempts may run under the same number."""
+        once = self.item.once
+        takes = self.spec.write and self.spec.name != "SQL.BEGIN"
+        return takes and once is not None and once.is_again
 
     def is_stuck(self, now_us: int) -> bool:
         """Whether it uses several shards, and has waited too long for one of them."""
@@ -296,7 +309,7 @@ class Waiting(Service):
             if not wait.spans:
                 versions = nothing.versions
         elif not (
-            reply in (resp.NULL2, resp.NULL3, resp.NULL_ARRAY2)
+            reply in _NULLS
             or (reply.startswith(_REFUSALS) and (wait.has_waited or wait.over is not None))
             # It changes no data, and a writer that has got the lock learns so when it asks again.
             or (reply == UNKNOWN and wait.spec.name == "SQL.BEGIN")
@@ -312,9 +325,12 @@ class Waiting(Service):
         if wait.close is not None:
             self._disconnect(wait, wait.close)
             return
-        is_late = wait.deadline_us and self.clock.now_us() >= wait.deadline_us
-        if wait.over is not None or is_late or wait.item.origin.ended:
+        if reply in _NULLS and self._can_seal(wait):
+            # This attempt or another one has sealed it.
             self._finish(wait, wait.over or wait.null)
+            return
+        if wait.over is not None or self._is_late(wait) or wait.item.origin.ended:
+            self._end_empty(wait, wait.over or wait.null)
             return
         if reply.startswith(b"-WRONGTYPE") and wait.kind != _ALL and len(wait.lines) > 1:
             self._step_aside(wait)
@@ -326,6 +342,30 @@ class Waiting(Service):
                 # What came in between is nothing for this command, but may be something for the others.
                 line.look_us = self.clock.now_us() + _GUESS_US
         self._ask(wait.lines)
+
+    def _is_late(self, wait: _Wait) -> bool:
+        return 0 < wait.deadline_us <= self.clock.now_us()
+
+    def _can_seal(self, wait: _Wait) -> bool:
+        return wait.is_repeated and self.commands.level >= HOLDERS_LEVEL
+
+    def _end_empty(self, wait: _Wait, reply: bytes) -> None:
+        """End a wait that has found nothing. Seal it first if a client is told that its time is over."""
+        item, session = wait.item, wait.item.origin
+        is_told = self._is_late(wait) and not (session.closed or session.ended)
+        if wait.seals or not (is_told and self._can_seal(wait)):
+            self._finish(wait, reply)
+            return
+        wait.trying = wait.seals = True
+        wait.over, wait.spans = reply, False
+        wait.once, wait.tried_us = item.once, self.clock.now_us()
+        wait.owner.given_up = wait.owner.may_finish = False
+        self._end_at(wait.tried_us + _OVERTIME_US, wait)
+        # A transaction whose WATCH fails answers null, and its receipt is in the shard of its first key.
+        db, key = wait.keys[0]
+        seal = Transaction({(db, key): NEVER}, [(db, COMMANDS[b"EXISTS"], [b"EXISTS", key])])
+        attempt = Item(wait, 0, EXEC, seal, db, item.proto, item.once)
+        self.commands.dispatch(self.commands.router.shard(db, key), attempt, False)
 
     def _line_up(self, wait: _Wait) -> None:
         if not wait.lines:
@@ -433,7 +473,7 @@ class Waiting(Service):
             wait.owner.given_up = True
             wait.owner.gives_back = session.closed and wait.spec.name in RETURNABLE
         else:
-            self._finish(wait, reply or wait.null)
+            self._end_empty(wait, reply or wait.null)
 
     def leave(self, session: Session, close: Callable[[], None]) -> bool:
         """The node stops. If the session waits, call `close`, so that the client waits elsewhere. If it is
