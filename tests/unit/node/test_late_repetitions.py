@@ -68,3 +68,20 @@ def test_a_repetition_does_not_wait_long_for_a_leader_after_its_time():
     cluster.pass_ms(1200)
     assert client.replies[1].startswith(b"-UNKNOWN maybe applied")
     assert cluster.idle()
+
+
+def test_a_repetition_that_has_waited_for_long_survives_another_change_of_the_leader():
+    cluster = Cluster()
+    client = connection(cluster, cluster.follower(), again=1)
+    client.ask("BLPOP", "queue", "0")
+    for _ in range(2):
+        leader = cluster.leader()
+        if leader == client.number:
+            leader = cluster.move_leader()
+        cluster.power_off(leader)
+        cluster.pass_ms(300)
+        cluster.settle()
+        cluster.start(leader)
+        cluster.pass_ms(31_000, tick_ms=100)
+    Client(cluster, 1).ask("RPUSH", "queue", "job")
+    assert client.replies[1].endswith(b"job\r\n")

@@ -306,6 +306,9 @@ class Waiting(Service):
         if reply[:1] == NOTHING:
             nothing = decode_nothing(reply[1:])
             wait.null, wait.args = nothing.null, nothing.args or wait.args
+            if wait.once is not None:
+                # No attempt has taken anything so far, so there is no receipt that could be forgotten.
+                wait.once.since_us = 0
             if not wait.spans:
                 versions = nothing.versions
         elif not (
