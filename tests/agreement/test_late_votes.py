@@ -1,8 +1,12 @@
 """Votes and promises count after the time-out, but only once, and for the candidacy that asked for them."""
 
+from types import SimpleNamespace
+
 import pytest
 
+from quoit.base import limits
 from quoit.paxos.messages import Accept, AskReply, Beat, BeatReply, Prepare, Promise
+from quoit.quorum.agreement import HardState
 from quoit.quorum.core import CANDIDATE, FOLLOWER, PRE_CANDIDATE
 from quoit.quorum.members import Members
 from quoit.raft.messages import PreVoteReply, RequestVoteReply
@@ -92,7 +96,7 @@ def test_late_votes_begin_no_second_leadership_in_a_term(protocol, since):
 
 
 def test_a_change_in_a_late_promise_counts_after_another_pre_phase():
-    """The pre-phase knows only the members in the candidate's own log."""
+    """The candidate's own log does not name these members."""
     cluster = Cluster(5, protocol="paxos", voters=3)
     cluster.elect(3)
     cluster.change(3, Members((3, 4, 5)))
@@ -104,6 +108,35 @@ def test_a_change_in_a_late_promise_counts_after_another_pre_phase():
         assert not cluster.core(1).is_leader
         cluster.campaign(1)
     assert {to for _, to, body in cluster.bus if isinstance(body, Prepare)} == {4, 5}
+
+
+def test_a_candidate_keeps_its_ballot_while_it_waits_for_voters_that_a_promise_has_named():
+    """Not for ever: they may be gone, and the change may not be needed."""
+    cluster = Cluster(5, protocol="paxos", voters=3)
+    cluster.elect(3)
+    cluster.change(3, Members((3, 4, 5)))
+    cluster.settle(2, 3)
+    cluster.now_us += 3 * T
+    terms = []
+    for wait_us in (0, T, limits.LONG_WORK_US):
+        cluster.now_us += wait_us
+        cluster.campaign(1)
+        cluster.settle(1, 2)
+        terms.append(cluster.core(1).term)
+    assert terms[0] == terms[1] < terms[2]
+
+
+@pytest.mark.parametrize("write_us", [T // 10, 5 * T])
+def test_rivals_with_slow_disks_spread_their_next_attempts_over_several_writes(write_us):
+    longest = SimpleNamespace(randrange=lambda start, stop: stop - 1)
+    cluster = Cluster(2, rng=lambda number: longest)
+    core = cluster.core(1)
+    cluster.campaign(1)
+    cluster.deliver((2, 1, PreVoteReply(1, True)))
+    core.promised(HardState(1, 1), write_us)
+    cluster.deliver((2, 1, RequestVoteReply(1, False)))
+    extra_us = core.election_us - cluster.now_us - 2 * T
+    assert extra_us > 2 * write_us if write_us > T else extra_us < 0
 
 
 @BOTH

@@ -18,6 +18,7 @@ class Core(SharedCore):
 
     pre_votes       pre-candidate: the answers so far
     votes           the answers so far to its candidacy in `term`
+    slow_vote_us    how long it took to write its own vote in that candidacy; 0 if that was quick
     configs         (index, members): the newest committed change, then those that are not committed.
                     `members`, `peers` and `quorum` come from the last of them
     counted         leader: the progress of the followers that have a vote
@@ -31,6 +32,7 @@ class Core(SharedCore):
         "counted",
         "pre_votes",
         "quorum",
+        "slow_vote_us",
         "transfer_sent",
         "votes",
     )
@@ -39,6 +41,7 @@ class Core(SharedCore):
         """Use the newest members in the log."""
         self.pre_votes: dict[NodeId, bool] = {}
         self.votes: dict[NodeId, bool] = {}
+        self.slow_vote_us = 0
         self.counted: list[Progress] = []
         self.change_finished = True
         self.transfer_sent = False

@@ -2,6 +2,7 @@
 5.2 and 5.4.1; thesis sections 9.6, pre-vote, 6.4.1, refusing votes while a leader is alive, and
 6.2, check-quorum)."""
 
+from quoit.base import limits
 from quoit.base.ids import Index, NodeId, Term
 from quoit.quorum import silence
 from quoit.quorum.agreement import EMPTY
@@ -49,6 +50,7 @@ def _voters(core: Core) -> list[NodeId]:
 def _campaign(core: Core, now_us: int, *, transfer: bool) -> None:
     core.begin_candidacy(now_us)
     core.promise(core.term + 1, core.id)
+    core.slow_vote_us = 0
     core.votes = {core.id: True} if core.id in core.members.voters else {}
     core.trace("candidate", node=core.id, term=core.term)
     if core.alone:
@@ -170,6 +172,11 @@ def on_request_vote_reply(
         _become_leader(core, now_us)
     elif result is VoteResult.LOST:
         core.become_follower(core.term, 0, now_us)
+        if core.slow_vote_us:
+            # Rivals split the votes again unless one begins a whole write before the other.
+            core.election_us += core.rng.randrange(
+                0, min(4 * core.slow_vote_us, limits.LONG_WORK_US)
+            )
 
 
 def on_timeout_now(core: Core, sender: NodeId, message: TimeoutNow, now_us: int) -> None:

@@ -127,6 +127,7 @@ class Raft(Core):
         elif self.role == CANDIDATE and 2 * took_us >= self.config.election_timeout_us:
             # Nobody knew of this candidate for so long that it probably has a rival. The two would help each
             # other into the next term before voters with equally slow disks can decide between them.
+            self.slow_vote_us = took_us
             self.election_us += min(2 * took_us, limits.LONG_WORK_US)
 
     def transfer(self, to: NodeId, now_us: int) -> None:
