@@ -644,7 +644,7 @@ def test_with_write_all_the_log_stays_short_while_a_damaged_voter_cannot_heal(vo
     cluster.forget(1, 100)
     cluster.start(1)
     cluster.run(20 * T)
-    assert cluster.core(2).last_index < 3 * EMPTIES_MAX
+    assert cluster.core(2).last_index < 4 * EMPTIES_MAX
     cluster.start(3)
     cluster.run(10 * T)
     assert cluster.leader()
@@ -662,10 +662,23 @@ def test_the_log_stays_short_while_a_damaged_voter_waits_for_a_full_one(quorum: 
     cluster.forget(3, 1)
     cluster.start(3)
     cluster.run(4 * T)
-    assert leader.last_index < 3 * EMPTIES_MAX
+    assert leader.last_index < 4 * EMPTIES_MAX
     cluster.lost = lambda message: False
     cluster.run(10 * T)
     assert not cluster.core(3).damaged
+
+
+def test_a_replica_that_began_again_far_behind_heals_although_the_third_voter_is_full() -> None:
+    """Nothing can be chosen until it has healed."""
+    cluster = Cluster(3, protocol="paxos")
+    leader = cluster.elect(1)
+    cluster.lost = lambda message: message[1] == 2 and bool(getattr(message[2], "entries", ()))
+    cluster.replicas[3].disk.damaged = (leader.last_index + 3 * EMPTIES_MAX, leader.term)
+    cluster.start(3)
+    cluster.core(3).keeps_promises = True
+    cluster.run(8 * T)
+    assert not cluster.core(3).damaged
+    assert leader.commit_index == leader.last_index
 
 
 def test_with_write_all_a_replica_that_began_again_heals_beside_a_damaged_one() -> None:

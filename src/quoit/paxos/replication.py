@@ -8,7 +8,7 @@ from quoit.paxos.messages import Accept, Accepted, BeatReply, TakeOver, TakeSnap
 from quoit.quorum import snapshot
 from quoit.quorum.agreement import EMPTY, Entry
 from quoit.quorum.majority import agreed_value
-from quoit.quorum.progress import EMPTIES_MAX, NEEDS_SNAPSHOT, Mode, Progress
+from quoit.quorum.progress import NEEDS_SNAPSHOT, Mode, Progress
 
 __all__ = [
     "append", "count_rounds", "hand_over", "maybe_choose", "on_accepted", "on_beat_reply",
@@ -235,9 +235,8 @@ def on_beat_reply(core: Core, sender: NodeId, message: BeatReply, now_us: int) -
         # heals only beyond their index. If no client writes, empty entries bring it there. Unless it has kept
         # its promises, it also needs other voters to accept them, and those may be away or full.
         ahead = last - max(_heal(core, sender, follower), core.commit_index)
-        if ahead < EMPTIES_MAX:
-            for _ in range(follower.more_empties()):
-                append(core, b"", EMPTY, now_us)
+        for _ in range(follower.more_empties(ahead)):
+            append(core, b"", EMPTY, now_us)
 
 
 def _learn_as_candidate(core: Core, message: BeatReply, now_us: int) -> None:

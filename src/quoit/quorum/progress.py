@@ -20,6 +20,8 @@ _FROM_DISK_MAX = 8
 """How many appends may be unanswered if the leader reads their entries from disk, which blocks the node."""
 EMPTIES_MAX = 256
 """The most empty entries that a leader adds at once to heal a damaged follower."""
+_EMPTIES_FEW = 64
+"""So many are added at once while other voters lag. That adds up to about 2,000 entries after a day."""
 _LOST_MAX = 8
 """If a follower has nothing new at so many heartbeats in a row, although entries were sent, it gets a single
 append from time to time. Its disk may be full, perhaps for days, so that it takes none."""
@@ -53,6 +55,7 @@ class Progress:
     voting       whether the follower counts, because it is not damaged
     heard_us     when the follower last replied as a voter; long ago if it never did
     empties      how many empty entries the leader added for it last time
+    paused       how often in a row it has added none
     pushed       entries were sent since the follower last answered a heartbeat
     lost         how often in a row it then had nothing new
     retry_us     no entries are sent before this time, because too many were lost
@@ -64,7 +67,8 @@ class Progress:
 
     __slots__ = (
         "empties", "heard_us", "inflight", "lap_index", "lap_us", "lost", "match_index", "missed_us",
-        "mode", "next_index", "paced_us", "probing", "pushed", "retry_us", "round", "voting", "window",
+        "mode", "next_index", "paced_us", "paused", "probing", "pushed", "retry_us", "round", "voting",
+        "window",
     )  # fmt: skip
 
     def __init__(self, next_index: Index, window: int) -> None:
@@ -76,7 +80,7 @@ class Progress:
         self.round = 0
         self.voting = True
         self.heard_us = _NEVER
-        self.empties = 0
+        self.empties = self.paused = 0
         self.pushed = False
         self.lost = self.retry_us = 0
         self.missed_us = 0
@@ -146,9 +150,18 @@ class Progress:
         self._probe_from(min(prev, back_to + 1))
         return True
 
-    def more_empties(self) -> int:
+    def more_empties(self, ahead: int = 0) -> int:
         """How many empty entries to add now. The number doubles each time, because the leader does not know
-        how many the follower needs."""
+        how many the follower needs.
+
+        `ahead` entries still wait for other voters. If these are many, the follower may be waiting for those
+        voters, too, or they may be useless without it. So a few more are added after pauses that double."""
+        if ahead >= EMPTIES_MAX:
+            self.paused += 1
+            if self.paused.bit_length() <= (ahead - 2 * EMPTIES_MAX) // _EMPTIES_FEW:
+                return 0
+            self.paused = 0
+            return _EMPTIES_FEW
         self.empties = min(max(1, 2 * self.empties), EMPTIES_MAX)
         return self.empties
 
