@@ -375,7 +375,7 @@ def test_members_are_part_of_the_state_and_nothing_is_proposed_past_a_change() -
     assert core.members == Members((1, 2, 3)), "not chosen yet"
     cluster.settle()
     assert core.members == Members((1, 2))
-    assert core.propose(b"a", cluster.now_us)[0] == index + 1
+    assert core.propose(b"a", cluster.now_us)[0] == index + 2, "after an empty entry"
 
 
 def test_a_removed_leader_has_no_lease_once_the_change_is_chosen() -> None:
@@ -401,8 +401,10 @@ def test_a_leader_serves_once_it_learns_that_the_replica_it_waits_for_was_remove
     """The remaining voters have accepted its first entry by then, so no further acceptance will come."""
     cluster = Cluster(old, protocol="paxos", quorum=quorum)
     cluster.elect(1)
-    cluster.lost = lambda message: isinstance(message[2], Beat | TakeOver)
     index = cluster.change(1, Members(new))
+    cluster.lost = lambda message: (
+        isinstance(message[2], TakeOver) or getattr(message[2], "commit", 0) >= index
+    )
     cluster.settle()
     assert (cluster.core(1).commit_index, cluster.core(2).commit_index) == (index, index - 1)
     cluster.lost = lambda message: isinstance(message[2], Accept) and message[1] not in new
@@ -614,6 +616,32 @@ def test_with_write_all_a_leader_that_lost_a_change_of_members_is_healed(
     cluster.start(1)
     cluster.run(10 * T)
     assert cluster.leader().id == 2
+    assert not cluster.core(1).damaged
+
+
+@pytest.mark.parametrize(("quorum", "voters"), [("all", 3), ("majority", 4)])
+@pytest.mark.parametrize("is_told", [False, True])
+def test_a_removed_replica_may_go_only_when_the_others_can_do_without_the_leader(
+    quorum: str, voters: int, is_told: bool
+) -> None:
+    """Its node deletes it when the leader announces the members, which it does once they are durable."""
+    cluster = Cluster(voters, protocol="paxos", quorum=quorum)
+    leader = cluster.elect(1)
+    index = cluster.change(1, leader.members.without(voters))
+    cluster.lost = lambda message: not is_told and getattr(message[2], "commit", 0) >= index
+    cluster.settle()
+    assert voters not in leader.members.voters
+    assert leader.members_durable == is_told
+    if leader.members_durable:
+        cluster.crash(voters)
+    cluster.forget(1, leader.last_index - index + 1)
+    cluster.replicas[1].disk.chosen = index - 1
+    cluster.lost = lambda message: False
+    for number in range(1, voters):
+        cluster.crash(number)
+        cluster.start(number)
+    cluster.run(10 * T)
+    assert cluster.leader().is_steady
     assert not cluster.core(1).damaged
 
 

@@ -272,4 +272,15 @@ PAXOS_MUTANTS = [
         test="tests/agreement/test_paxos.py"
         "::test_a_candidate_that_learns_of_a_chosen_entry_adopts_the_ballot_and_begins_anew",
     ),
+    Mutant(
+        id="xBAA1",
+        what="a leader announces a removal that the remaining voters do not know to be chosen",
+        module="quoit.paxos.paxos",
+        function="Paxos._reconfigure",
+        old="self.after_removal = replication",
+        new="replication",
+        checks="test",
+        test="tests/agreement/test_paxos.py"
+        "::test_a_removed_replica_may_go_only_when_the_others_can_do_without_the_leader",
+    ),
 ]

@@ -47,15 +47,16 @@ class Core(SharedCore):
 
     Leader
     config_pending  index of a change of members that is not applied yet, or 0. It blocks further proposals
+    after_removal   index of the empty entry that follows the newest removal of another voter, or 0
     leaving         0, or the round that the remaining voters must answer before this removed leader leaves
     contact         the rounds that a majority answered; the same as `rounds` if a majority can confirm a
                     lease
     """
 
     __slots__ = (
-        "asked", "asked_us", "config_pending", "contact", "electors", "groups", "harmless", "keeps_promises",
-        "leaving", "looked_at", "members_promise", "now_us", "prepare", "promised_us", "promises_durable",
-        "promises_handed", "refused", "round_seen", "votes", "willing",
+        "after_removal", "asked", "asked_us", "config_pending", "contact", "electors", "groups", "harmless",
+        "keeps_promises", "leaving", "looked_at", "members_promise", "now_us", "prepare", "promised_us",
+        "promises_durable", "promises_handed", "refused", "round_seen", "votes", "willing",
     )  # fmt: skip
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
@@ -73,6 +74,7 @@ class Core(SharedCore):
         self.prepare = Prepare(0, 0, 0, 0, False)
         self.asked: dict[NodeId, None] = {}
         self.config_pending: Index = 0
+        self.after_removal: Index = 0
         self.leaving = 0
         self.contact: Rounds = self.rounds
         self.set_members(self.members)
@@ -168,7 +170,7 @@ class Core(SharedCore):
         self.promise(term)
         self.end_leadership(leader, now_us)
         self.votes = {}
-        self.config_pending = self.leaving = 0
+        self.config_pending = self.after_removal = self.leaving = 0
 
     @property
     def answered_us(self) -> int:

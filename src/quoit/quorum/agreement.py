@@ -157,7 +157,8 @@ class Agreement(Protocol):
 
     @property
     def members_durable(self) -> bool:
-        """Whether the replica would still use these members after a crash."""
+        """Whether the replica would still use these members after a crash. A leader announces them only
+        then, so Paxos also waits until the remaining voters no longer need a removed one."""
         ...
 
     @property
