@@ -645,6 +645,43 @@ def test_a_removed_replica_may_go_only_when_the_others_can_do_without_the_leader
     assert not cluster.core(1).damaged
 
 
+@pytest.mark.parametrize("voters", [2, 3, 5])
+@pytest.mark.parametrize("leads", [False, True])
+def test_with_write_all_one_sound_voter_heals_all_others(voters: int, leads: bool) -> None:
+    """It stays in office however long that takes, because a snapshot begins anew with each leader."""
+    cluster = Cluster(voters, protocol="paxos", quorum="all")
+    cluster.elect(1 if leads else 2)
+    index, _ = cluster.propose(cluster.leader().id, b"acknowledged")
+    cluster.run(T)
+    for number in range(2, voters + 1):
+        cluster.forget(number, 1)
+        cluster.start(number)
+    cluster.lost = lambda message: isinstance(message[2], Accept)
+    cluster.run(3 * T)
+    term = cluster.core(1).term
+    cluster.run(6 * T)
+    cluster.lost = lambda message: False
+    cluster.run(2 * T)
+    assert (cluster.leader().id, cluster.leader().term) == (1, term)
+    for core in cluster.alive():
+        assert not core.damaged
+        assert held(cluster, core.id, index) == cluster.committed[index]
+
+
+def test_with_write_all_a_leader_that_is_being_removed_heals_nobody_by_itself() -> None:
+    """The remaining voters may have gone on without it."""
+    cluster = Cluster(3, protocol="paxos", quorum="all")
+    leader = cluster.elect(1)
+    leader.hold_back(True)
+    cluster.change(1, Members((2, 3)))
+    cluster.settle()
+    for number in (2, 3):
+        cluster.forget(number, 1)
+        cluster.start(number)
+    cluster.run(2 * T)
+    assert cluster.core(2).damaged and cluster.core(3).damaged
+
+
 def test_with_write_all_a_new_learner_does_not_keep_the_sound_voter_from_leading() -> None:
     """A replica that its node has just created counts as damaged, too."""
     cluster = Cluster(3, protocol="paxos", voters=2, quorum="all")

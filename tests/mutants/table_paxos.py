@@ -283,4 +283,15 @@ PAXOS_MUTANTS = [
         test="tests/agreement/test_paxos.py"
         "::test_a_removed_replica_may_go_only_when_the_others_can_do_without_the_leader",
     ),
+    Mutant(
+        id="xBAA2",
+        what="a write-all leader heals a group of voters of which none is sound",
+        module="quoit.paxos.replication",
+        function="_heal",
+        old="if sound and all(",
+        new="if all(",
+        checks="test",
+        test="tests/agreement/test_paxos.py"
+        "::test_with_write_all_a_leader_that_is_being_removed_heals_nobody_by_itself",
+    ),
 ]

@@ -78,15 +78,25 @@ def _accepted(core: Core) -> dict[NodeId, Index]:
 def _heal(core: Core, peer: NodeId, follower: Progress) -> Index:
     """The entry that a damaged follower must reach before it counts again, or 0 if the follower is not
     damaged. Enough others to form a write quorum with it have accepted that entry in this ballot. So no
-    higher ballot can have won with a promise that the follower has forgotten (acceptor.py)."""
+    higher ballot can have won with a promise that the follower has forgotten (acceptor.py).
+
+    With write-all, each sound voter has every chosen entry. As long as a group has one, its other damaged
+    voters need only have accepted some entry of this ballot."""
     if follower.voting:
         return 0
     accepted = _accepted(core)
     reached = []
     for voters, sizes in core.groups:
-        others = [accepted.get(voter, 0) for voter in voters if voter != peer]
+        others = [voter for voter in voters if voter != peer]
+        if core.config.quorum == "all":
+            sound = [one for one in others if one in accepted]
+            if sound and all(
+                core.reached(one) >= core.term_start for one in others if one not in sound
+            ):
+                others = sound
         if others:
-            reached.append(agreed_value(others, min(sizes.write, len(others))))
+            matches = [accepted.get(voter, 0) for voter in others]
+            reached.append(agreed_value(matches, min(sizes.write, len(others))))
     index = min(reached, default=0)
     return index if index >= core.term_start else 0
 
@@ -118,12 +128,14 @@ def heard(
             core.trace("distrust", node=core.id, term=term, follower=sender)
             follower.distrust(core.log.last_index + 1)
             core.woken()  # A silent leader must speak, or it would never ask the follower again.
-        return follower
-    follower.heard_us = now_us
-    if not follower.voting:
-        follower.voting = True
-        # What the follower acknowledged while it was damaged counts from now on.
-        maybe_choose(core)
+        if core.config.quorum != "all":
+            return follower
+    else:
+        follower.heard_us = now_us
+        if not follower.voting:
+            follower.voting = True
+            # What the follower acknowledged while it was damaged counts from now on.
+            maybe_choose(core)
     if round_number > follower.round:
         follower.round = min(round_number, core.rounds.current)
         count_rounds(core)
@@ -137,7 +149,9 @@ def count_rounds(core: Core) -> None:
     answered = {peer: one.round for peer, one in core.progress.items() if one.voting}
     answered[core.id] = rounds.current
     if core.contact is not rounds:
-        core.contact.quorum_reached(core.agreed(answered, lambda sizes: sizes.majority))
+        # Damaged voters keep a write-all leader in office, too, because it may be the only one to heal them.
+        following = {peer: one.round for peer, one in core.progress.items()} | answered
+        core.contact.quorum_reached(core.agreed(following, lambda sizes: sizes.majority))
     if core.leaving:
         _maybe_leave(core)
     elif rounds.quorum_reached(core.agreed(answered, lambda sizes: sizes.confirm)):
@@ -154,7 +168,8 @@ def _maybe_leave(core: Core) -> None:
     ready = [
         peer
         for peer, one in core.progress.items()
-        if peer in core.members.voters and one.round >= core.leaving and one.match_index >= index
+        if peer in core.members.voters and one.voting
+        if one.round >= core.leaving and one.match_index >= index
     ]
     if len(ready) >= core.groups[0][1].write:
         core.trace("removed", node=core.id, term=core.term)
