@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from quoit.base import limits
 from quoit.base.errors import BadRequest, InvariantViolated, NotLeader
 from quoit.paxos.ballots import ballot
 from quoit.paxos.messages import (
@@ -643,6 +644,18 @@ def test_a_removed_replica_may_go_only_when_the_others_can_do_without_the_leader
     cluster.run(10 * T)
     assert cluster.leader().is_steady
     assert not cluster.core(1).damaged
+
+
+def test_with_write_all_a_removal_is_announced_at_last_although_a_remaining_voter_is_gone() -> None:
+    """If its node has ended that replica, only an announcement begins it again."""
+    cluster = Cluster(4, protocol="paxos", quorum="all")
+    leader = cluster.elect(1)
+    index = cluster.change(1, Members((1, 2, 3)))
+    cluster.lost = lambda message: message[1] == 3 and getattr(message[2], "commit", 0) >= index
+    cluster.run(T)
+    assert not leader.members_durable
+    cluster.run(limits.LONG_WORK_US)
+    assert leader.can_serve() and leader.members_durable
 
 
 @pytest.mark.parametrize("voters", [2, 3, 5])

@@ -48,6 +48,7 @@ class Core(SharedCore):
     Leader
     config_pending  index of a change of members that is not applied yet, or 0. It blocks further proposals
     after_removal   index of the empty entry that follows the newest removal of another voter, or 0
+    removal_us      when it appended that entry
     leaving         0, or the round that the remaining voters must answer before this removed leader leaves
     contact         the rounds that a majority answered; the same as `rounds` if a majority can confirm a
                     lease
@@ -56,7 +57,7 @@ class Core(SharedCore):
     __slots__ = (
         "after_removal", "asked", "asked_us", "config_pending", "contact", "electors", "groups", "harmless",
         "keeps_promises", "leaving", "looked_at", "members_promise", "now_us", "prepare", "promised_us",
-        "promises_durable", "promises_handed", "refused", "round_seen", "votes", "willing",
+        "promises_durable", "promises_handed", "refused", "removal_us", "round_seen", "votes", "willing",
     )  # fmt: skip
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
@@ -75,7 +76,7 @@ class Core(SharedCore):
         self.asked: dict[NodeId, None] = {}
         self.config_pending: Index = 0
         self.after_removal: Index = 0
-        self.leaving = 0
+        self.removal_us = self.leaving = 0
         self.contact: Rounds = self.rounds
         self.set_members(self.members)
         is_settled = not any(
