@@ -23,7 +23,7 @@ blocking command sends the next one at once, so these commands have places of th
 
 import struct
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 
 import msgspec
 
@@ -31,8 +31,8 @@ from quoit.shard.holders import UNNAMED, Holders
 from quoit.storage.api import Engine
 
 __all__ = [
-    "BLOCKING_PLACES", "FIRST_PLACE", "FORGET_MS", "LEVEL", "OVERTAKEN", "UNCHANGED", "Kept", "Once",
-    "Receipts", "receipts_range", "renewed",
+    "BLOCKING_PLACES", "FIRST_PLACE", "FORGET_MS", "LEVEL", "OVERTAKEN", "POPS", "UNCHANGED", "Kept",
+    "Once", "Receipts", "receipts_range", "renewed",
 ]  # fmt: skip
 
 LEVEL = 8
@@ -40,6 +40,12 @@ LEVEL = 8
 FORGET_MS = 120_000
 """How long receipts are kept if nothing follows in their place. Repetitions come much earlier."""
 REPLY_BYTES_MAX = 64 * 1024
+POPPED_BYTES_MAX = 1024 * 1024
+"""The limit for the replies of POPS, which have the only copy of what they took."""
+POPS = frozenset({
+    "BLMPOP", "BLPOP", "BRPOP", "BZMPOP", "BZPOPMAX", "BZPOPMIN", "GETDEL", "LMPOP", "LPOP", "RPOP", "SPOP",
+    "ZMPOP", "ZPOPMAX", "ZPOPMIN",
+})  # fmt: skip
 LARGE_BYTES_MAX = 32 * 1024 * 1024
 """Above this size, a shard drops its oldest large replies. It still knows that these commands have run."""
 _LARGE = 1024
@@ -95,6 +101,11 @@ class Once(msgspec.Struct, eq=False):
     gives_back: bool = False
     attempt: int = 0
     since_us: int = 0
+
+    @property
+    def is_blocking(self) -> bool:
+        """Whether it has one of the places for blocking commands."""
+        return self.place[-2] == BLOCKING_PLACES >> 8
 
 
 def receipts_range(shard: int) -> tuple[bytes, bytes]:
@@ -200,7 +211,7 @@ class Receipts:
         if once.is_again:
             if self._is_overtaken(key[:_NAME_END], once.number, below):
                 return UNCHANGED, len(below) - 1
-        elif once.place[-2] == BLOCKING_PLACES >> 8 and not once.is_kept:
+        elif once.is_blocking and not once.is_kept:
             if self._newest.get(key[:_NAME_END], 0) > once.number:
                 return OVERTAKEN, -1
         elif once.is_kept and self._newest.get(key[:_NAME_END], 0) > once.number:
@@ -268,15 +279,20 @@ class Receipts:
         now_ms: int,
         below: Sequence[Kept] = (),
         room: int = 2 * REPLY_BYTES_MAX,
+        pops: Container[Once] = (),
     ) -> Kept:
         """The receipts for commands that have run, with their replies and the accounts of their pipelines.
-        An account may be None if it is not known. Their entry of the log has `room` bytes left."""
+        An account may be None if it is not known. Their entry of the log has `room` bytes left. Those in
+        `pops` may have longer replies."""
         noted: Kept = {}
         # Only the last reply of a batch can be large. The room is scarce only with the simulator's limits.
         reply_bytes_max = min(REPLY_BYTES_MAX, room // 2)
         for once, whole, owner in ran:
             key = self._prefix + once.place
-            reply = whole if len(whole) <= reply_bytes_max else _TOO_LARGE
+            fits = len(whole) <= reply_bytes_max or (
+                once in pops and len(whole) <= min(POPPED_BYTES_MAX, room // 16)
+            )
+            reply = whole if fits else _TOO_LARGE
             number = once.number - once.gives_back
             if once.attempt:
                 holders, _ = self._holders(once, below)
@@ -292,7 +308,7 @@ class Receipts:
                 # Otherwise a merge would prefer a copy of the void receipt.
                 holders.add(UNNAMED)
                 reply = holders.before(reply)
-            elif once.place[-2] == BLOCKING_PLACES >> 8 and owner is not None:
+            elif once.is_blocking and owner is not None:
                 self._got[key] = number, [owner]
             noted[key] = _head.pack(number, now_ms) + reply
         return noted

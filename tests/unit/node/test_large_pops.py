@@ -1,0 +1,44 @@
+"""A large job reaches its worker although the reply of the old leader comes too late."""
+
+import pytest
+
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import another_leaders_shard, key_in
+
+JOB = "x" * 500_000
+
+
+def step(cluster):
+    """One turn of each node, one delivery and one log write."""
+    for number in cluster.nodes:
+        cluster.turn(number)
+    frames, cluster.frames = cluster.frames, []
+    for frame in frames:
+        cluster.deliver(*frame)
+    for number in list(cluster.writes):
+        cluster.persist(number)
+
+
+@pytest.mark.parametrize(
+    ("command", "steps"), [("LPOP A", 2), ("BLPOP A 0", 2), ("BLPOP A B 0", 9)]
+)
+def test_a_job_survives_a_hand_over(command, steps):
+    for delay in range(steps - 1, steps + 2):
+        cluster = Cluster(shards=4)
+        keys = {"A": key_in(cluster, 0), "B": key_in(cluster, another_leaders_shard(cluster))}
+        leader, (own, next_leader) = cluster.leader(0), cluster.followers(0)
+        Client(cluster, leader).ask("RPUSH", keys["A"], JOB)
+        worker = Client(cluster, own)
+        ticket = worker.send(*(keys.get(word, word) for word in command.split()))
+        for _ in range(delay):
+            step(cluster)
+        cluster.slow.add((leader, own))
+        replica = cluster.nodes[leader].replicas[0]
+        replica.core.transfer(next_leader, cluster.clock.us)
+        replica.wake()
+        cluster.pass_ms(30)
+        cluster.release()
+        cluster.pass_ms(1500)
+        reply = worker.replies[ticket]
+        assert len(reply) > len(JOB), (delay, reply)
+        assert Client(cluster, next_leader).ask("LLEN", keys["A"]) == b":0\r\n"
