@@ -152,6 +152,19 @@ def test_a_node_that_asks_for_a_password_is_not_reported_as_silent(
     assert "does not answer" not in caplog.text
 
 
+def test_the_log_promises_no_help_from_nodes_that_are_down_as_well(
+    connect: Connect, closed_port: int, few_attempts: None, caplog: pytest.LogCaptureFixture
+) -> None:
+    with socket.socket() as holder:
+        holder.bind(("127.0.0.1", 0))
+        addresses = [f"127.0.0.1:{port}" for port in (closed_port, holder.getsockname()[1])]
+        with pytest.raises(redis.ConnectionError, match="none of the nodes answers"):
+            connect("redis://" + ",".join(addresses)).get("k")
+    assert [one.message for one in caplog.records if one.name == "quoit"] == [
+        f"quoit node {address} does not answer; trying the others" for address in addresses
+    ]
+
+
 def test_user_password_database_and_options_come_from_the_url(connect: Connect) -> None:
     node = FakeNode()
     db = connect(f"redis://ada:s%40cret@{node.address},{node.address}/3?client_name=me", protocol=3)

@@ -54,7 +54,7 @@ class Hosts:
         self.failures[host] += 1
         if is_lost and host not in self._lost and len(self.failures) > 1:
             self._lost[host] = None
-            _logger.warning("quoit node %s:%d does not answer; the others take over", *host)
+            _logger.warning("quoit node %s:%d does not answer; trying the others", *host)
         order = self._order
         if order[0] == host:
             self._order = (*order[1:], host)
