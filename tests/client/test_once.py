@@ -504,25 +504,69 @@ def test_a_task_cannot_queue_the_end_of_its_transaction(name: str | bytes, is_as
     assert quoit.connect(url).keys() == []
 
 
+def _deliver(url: str, is_async: bool, writes: Any, writes_async: Any, *watches: str) -> bool:
+    if is_async:
+        return asyncio.run(quoit.once(quoit.connect_async(url), 1, writes_async, *watches))
+    return quoit.once(quoit.connect(url), 1, writes, *watches)
+
+
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize("drops", [False, True])
-def test_a_task_that_drops_its_queued_writes_logs_that(
-    drops: bool, is_async: bool, caplog: pytest.LogCaptureFixture
+def test_the_end_of_with_tx_keeps_the_watches_and_the_queued_writes(is_async: bool) -> None:
+    url = f"memory:{uuid.uuid4().hex}"
+    other = quoit.connect(url)
+
+    def queue(tx: Any, count: bytes | None) -> None:
+        other.set("count", 10, nx=True)
+        tx.multi()
+        tx.set("count", int(count or 0) + 1)
+
+    def writes(tx: Any) -> None:
+        with tx:
+            count = tx.get("count")
+        with tx:
+            queue(tx, count)
+
+    async def writes_async(tx: Any) -> None:
+        async with tx:
+            count = await tx.get("count")
+        async with tx:
+            queue(tx, count)
+
+    assert _deliver(url, is_async, writes, writes_async, "count")
+    assert other.get("count") == b"11"
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_is_not_done_if_it_closes_tx_with_its_writes(is_async: bool) -> None:
+    url = f"memory:{uuid.uuid4().hex}"
+    with pytest.raises(ValueError, match="nothing was changed"):
+        _deliver(url, is_async, lambda tx: tx.incr("a").close(), lambda tx: tx.incr("a").aclose())
+    assert quoit.connect(url).keys() == []
+    assert _deliver(url, is_async, lambda tx: tx.close(), lambda tx: tx.aclose())
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("by_exception", [False, True])
+def test_a_task_may_drop_its_queued_writes_on_purpose(
+    by_exception: bool, is_async: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     url = f"memory:{uuid.uuid4().hex}"
 
     def writes(tx: Any) -> None:
-        with tx:
-            if drops:
-                tx.incr("a")
+        with suppress(KeyError), tx:
+            tx.incr("a")
+            if by_exception:
+                raise KeyError
+            tx.reset()
 
     async def writes_async(tx: Any) -> None:
-        async with tx:
-            if drops:
+        with suppress(KeyError):
+            async with tx:
                 tx.incr("a")
+                if by_exception:
+                    raise KeyError
+                await tx.reset()
 
-    if is_async:
-        assert asyncio.run(quoit.once(quoit.connect_async(url), 1, writes_async))
-    else:
-        assert quoit.once(quoit.connect(url), 1, writes)
-    assert ("has dropped" in caplog.text) == drops
+    assert _deliver(url, is_async, writes, writes_async)
+    assert quoit.connect(url).keys() == [b"once:1"]
+    assert "has dropped" in caplog.text

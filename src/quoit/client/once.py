@@ -2,6 +2,7 @@
 the task's id, in one MULTI that watches this key."""
 
 import asyncio
+import functools
 import inspect
 import logging
 import re
@@ -59,10 +60,12 @@ def once(
     With `watches`, `writes` may read these keys first, and has to call `tx.multi()` before it writes. It is
     called again if one of them changes meanwhile. If a command fails, the others take effect, as in any
     MULTI, and the id counts as done. A write before `tx.multi()` raises ValueError, and so do
-    `tx.execute()` and `tx.discard()`. `writes` is also called again if the connection is lost in one of
-    its reads, even if it catches the error, or if the client is closed meanwhile. After ten such attempts,
-    this raises redis.ConnectionError. If plain redis-py has silently reconnected in all ten, the last one
-    commits without `watches`, and logs that.
+    `tx.execute()`, `tx.discard()`, and `tx.close()` after a write. The end of `with tx` keeps the queued
+    writes, unless an exception causes it.
+
+    `writes` is also called again if the connection is lost in one of its reads, even if it catches the error,
+    or if the client is closed meanwhile. After ten such attempts, this raises redis.ConnectionError. If plain
+    redis-py has silently reconnected in all ten, the last one commits without `watches`, and logs that.
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function, or return
     another awaitable."""
@@ -291,7 +294,7 @@ class _Reads:
         if self._queued and self._queued is not self._tx.command_stack:
             # The task may mean to do that, so it is no error.
             _logger.warning(
-                "a task has dropped its queued writes, by tx.reset() or at the end of `with tx`; it will "
+                "a task has dropped its queued writes, by tx.reset() or an exception in `with tx`; it will "
                 "count as done without them"
             )
         try:
@@ -441,10 +444,41 @@ def _guarded(tx: Any, run: Callable[..., Any]) -> Iterator[None]:
         raise ValueError("raise an exception instead of tx.discard(); nothing was changed")
 
     tx.immediate_execute_command, tx.execute, tx.discard = read, execute, discard
+    # Python looks for the methods of `with` in the class. The caller's own `with` has found them already.
+    tx.__class__ = _lent(tx.__class__)
     yield
+    if tx.has_closed_writes:
+        raise ValueError("only queue the writes, without closing tx; nothing was changed")
     _check_queued(tx.command_stack)
     # After an exception the guards stay, because other parts of a `gather` may still use the pipeline.
     del tx.immediate_execute_command, tx.execute, tx.discard
+
+
+@functools.cache
+def _lent(pipeline_class: Any) -> Any:
+    """The class of a pipeline that a task has borrowed. redis-py forgets the queued writes and the watched
+    keys at the end of `with`, and when the pipeline is closed. The task would count as done without them."""
+
+    class Lent(pipeline_class):  # type: ignore[misc]
+        has_closed_writes = False
+
+        def __exit__(self, kind: object, *rest: object) -> None:
+            if kind is not None:
+                super().__exit__(kind, *rest)
+
+        async def __aexit__(self, kind: object, *rest: object) -> None:
+            if kind is not None:
+                await super().__aexit__(kind, *rest)
+
+        def close(self) -> Any:
+            self.has_closed_writes |= bool(self.command_stack)
+            return super().close()
+
+        def aclose(self) -> Any:
+            self.has_closed_writes |= bool(self.command_stack)
+            return super().aclose()
+
+    return Lent
 
 
 def _check_queued(commands: list[Any]) -> None:
