@@ -570,3 +570,22 @@ def test_a_task_may_drop_its_queued_writes_on_purpose(
     assert _deliver(url, is_async, writes, writes_async)
     assert quoit.connect(url).keys() == [b"once:1"]
     assert "has dropped" in caplog.text
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_watches_its_renamed_key_again(is_async: bool) -> None:
+    url = f"memory:{uuid.uuid4().hex}"
+    db: Any = quoit.connect_async(url) if is_async else quoit.connect(url)
+
+    class Prefixed(type(db.pipeline())):
+        def execute_command(self, name: str, *args: Any, **options: Any) -> Any:
+            keys = [b"app:" + key for key in args[:1]]
+            return super().execute_command(name, *keys, *args[1:], **options)
+
+    def writes(tx: Any) -> Any:
+        quoit.connect(url).set("app:once:1", 1)
+        return tx.unwatch()
+
+    db.pipeline = lambda: Prefixed(db.connection_pool, db.response_callbacks, True, None)
+    done = quoit.once(db, 1, writes, "count")
+    assert not (asyncio.run(done) if is_async else done)

@@ -111,9 +111,9 @@ def commit_if(
                         tx.immediate_execute_command("SELECT", reads.db)
                     reads.select_again()
                     if reads.may_have_unwatched():
-                        tx.immediate_execute_command("WATCH", key)
+                        reads.now("WATCH", key)
                         # redis-py's cache refuses a read without `keys`.
-                        if not _equals(tx.immediate_execute_command("GET", key, keys=[key]), old):
+                        if not _equals(reads.now("GET", key, keys=[key]), old):
                             return False
                 if reads.has_new_socket and watches:
                     attempts.end_unwatched()
@@ -160,8 +160,8 @@ async def commit_if_async(
                         await tx.immediate_execute_command("SELECT", turns.db)
                     turns.select_again()
                     if turns.may_have_unwatched():
-                        await tx.immediate_execute_command("WATCH", key)
-                        if not _equals(await tx.immediate_execute_command("GET", key), old):
+                        await turns.now("WATCH", key)
+                        if not _equals(await turns.now("GET", key), old):
                             return False
                 if turns.has_new_socket and watches:
                     attempts.end_unwatched()
@@ -233,6 +233,7 @@ class _Reads:
     def __init__(self, tx: Any, attempts: _Attempts) -> None:
         self._tx, self._attempts = tx, attempts
         self._run, self._reset = tx.immediate_execute_command, tx.reset
+        self._execute_command = tx.execute_command
         self.db = _unwrapped(tx.connection).db or 0
         self._socket = _socket(tx.connection)
         self._queued = tx.command_stack
@@ -243,6 +244,15 @@ class _Reads:
         self.find_db([(args, options)])
         with self._observing(args):
             return self._run(*args, **options)
+
+    def now(self, *args: Any, **options: Any) -> Any:
+        """Run a command at once, even after `tx.multi()`. It takes the same way as the first WATCH, because a
+        subclass of the pipeline may rename keys. With asyncio, await the result."""
+        has_begun, self._tx.explicit_transaction = self._tx.explicit_transaction, False
+        try:
+            return self._execute_command(*args, **options)
+        finally:
+            self._tx.explicit_transaction = has_begun
 
     def find_db(self, commands: list[Any]) -> None:
         """Ask for the connection's database if `commands` are the first that may leave it. The program may
@@ -352,7 +362,6 @@ class _Turns(_Reads):
 
     def __init__(self, tx: Any, attempts: _Attempts) -> None:
         super().__init__(tx, attempts)
-        self._execute_command = tx.execute_command
         self._turn = asyncio.Lock()
         self._reader: asyncio.Task[Any] | None = None
         self._has_ended = False
