@@ -589,3 +589,31 @@ def test_a_task_watches_its_renamed_key_again(is_async: bool) -> None:
     db.pipeline = lambda: Prefixed(db.connection_pool, db.response_callbacks, True, None)
     done = quoit.once(db, 1, writes, "count")
     assert not (asyncio.run(done) if is_async else done)
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_takes_effect_once_if_plain_redis_py_is_closed_right_after_its_watch(
+    tmp_path: Path, is_async: bool
+) -> None:
+    db: Any = (redis.asyncio.Redis if is_async else redis.Redis)(
+        unix_socket_path=f"{tmp_path}/sock"
+    )
+
+    def close(reply: Any) -> Any:
+        del db.response_callbacks["WATCH"]
+        return db.connection_pool.disconnect()
+
+    def writes(tx: Any) -> None:
+        assert quoit.once(other, 1, lambda tx: tx.incr("count"))
+        tx.incr("count")
+
+    async def main() -> bool:
+        async with db:
+            return await quoit.once(db, 1, writes)
+
+    db.set_response_callback("WATCH", close)
+    with quoit.connect(f"file:{tmp_path}?idle_s=1") as other:
+        other.ping()
+        is_done = asyncio.run(main()) if is_async else quoit.once(db, 1, writes)
+        assert (is_done, other.get("count")) == (False, b"1")

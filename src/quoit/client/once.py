@@ -93,12 +93,12 @@ def commit_if(
         with db.pipeline() as tx:
             try:
                 tx.watch(key, *watches)
+                reads = _Reads(tx, attempts)
                 if not _equals(tx.get(key), old):
                     return False
                 attempts.begin()
                 if not watches:
                     _begin(tx)
-                reads = _Reads(tx, attempts)
                 with _guarded(tx, reads.run):
                     result = writes(tx)
                 _check_finished(result)
@@ -139,12 +139,12 @@ async def commit_if_async(
         async with db.pipeline() as tx:
             try:
                 await tx.watch(key, *watches)
+                turns = _Turns(tx, attempts)
                 if not _equals(await tx.get(key), old):
                     return False
                 attempts.begin()
                 if not watches:
                     _begin(tx)
-                turns = _Turns(tx, attempts)
                 with _guarded(tx, turns.run_in_turn):
                     async with turns:
                         if inspect.isawaitable(result := writes(tx)):
