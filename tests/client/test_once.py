@@ -326,7 +326,8 @@ def test_a_task_takes_effect_once_if_a_health_check_replaces_its_connection(
 def test_a_task_begins_again_if_plain_redis_py_has_replaced_its_connection(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, is_async: bool, cause: str
 ) -> None:
-    """The new one does not watch what the task has read. If that happens every time, the task commits."""
+    """The new one does not watch what the task has read. If that happens every time, the task commits
+    because its keys have not changed."""
     options: Any = {"unix_socket_path": f"{tmp_path}/sock", "decode_responses": True}
     options["retry"] = (AsyncRetry if is_async else Retry)(NoBackoff(), 1)
     options["health_check_interval"] = 1000 if "check" in cause else 0
@@ -371,7 +372,7 @@ def test_a_task_begins_again_if_plain_redis_py_has_replaced_its_connection(
             with redis.Redis(**options) as db:
                 assert quoit.once(db, 1, writes, "count")
         assert other.get("count") == b"11"
-    assert ("without watching" in caplog.text) == (cause == "every reply")
+    assert ("comparing its keys" in caplog.text) == (cause == "every reply")
 
 
 @pytest.mark.real
@@ -617,3 +618,57 @@ def test_a_task_takes_effect_once_if_plain_redis_py_is_closed_right_after_its_wa
         other.ping()
         is_done = asyncio.run(main()) if is_async else quoit.once(db, 1, writes)
         assert (is_done, other.get("count")) == (False, b"1")
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("changes", ["during the task", "before EXEC", "a key of its own WATCH"])
+def test_a_task_overwrites_nothing_if_plain_redis_py_replaces_every_connection(
+    tmp_path: Path, is_async: bool, changes: str
+) -> None:
+    db: Any = (redis.asyncio.Redis if is_async else redis.Redis)(
+        unix_socket_path=f"{tmp_path}/sock"
+    )
+    watched = "other" if "own" in changes else "count"
+    calls = []
+
+    def change_late(reply: Any) -> Any:
+        if len(calls) == 10 and not other.exists("count"):
+            other.set("count", 10)
+        return reply
+
+    def queue(tx: Any, count: bytes | None) -> None:
+        calls.append(1)
+        if changes != "before EXEC":
+            other.incrby("count", 10)
+        tx.multi()
+        tx.set("count", int(count or 0) + 1)
+
+    def writes(tx: Any) -> None:
+        if "own" in changes:
+            tx.watch("count")
+        queue(tx, tx.get("count"))
+        db.close()
+
+    async def writes_async(tx: Any) -> None:
+        if "own" in changes:
+            await tx.watch("count")
+        queue(tx, await tx.get("count"))
+        await db.aclose()
+
+    async def main() -> bool:
+        async with db:
+            return await quoit.once(db, 1, writes_async, watched)
+
+    def deliver() -> bool:
+        return asyncio.run(main()) if is_async else quoit.once(db, 1, writes, watched)
+
+    with quoit.connect(f"file:{tmp_path}?idle_s=1") as other:
+        other.ping()
+        if changes == "before EXEC":
+            db.set_response_callback("DUMP", change_late)
+            assert deliver() and other.get("count") == b"11"
+        else:
+            with pytest.raises(redis.ConnectionError, match=r"10 attempts.*nothing was changed"):
+                deliver()
+            assert other.mget("count", "once:1") == [b"100", None]

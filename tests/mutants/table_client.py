@@ -120,6 +120,17 @@ CLIENT_MUTANTS = [
         test="tests/client/test_once.py::test_a_task_cannot_queue_the_end_of_its_transaction",
     ),
     Mutant(
+        id="xBACLIENT1",
+        what="the last attempt of a task commits although its keys changed while nobody watched them",
+        module="quoit.client.once",
+        function="_check_unchanged",
+        old=" or before != after",
+        new="",
+        checks="test",
+        test="tests/client/test_once.py::"
+        "test_a_task_overwrites_nothing_if_plain_redis_py_replaces_every_connection",
+    ),
+    Mutant(
         id="xA1c",
         what="a retry around several commands repeats the number of the first one",
         module=_NUMBERS,
@@ -449,7 +460,7 @@ CLIENT_MUTANTS = [
         id="xSCONN2",
         what="a task overwrites a newer value because plain redis-py has replaced its connection",
         module="quoit.client.once",
-        function="_Attempts.end_unwatched",
+        function="_check_unchanged",
         old="raise redis.WatchError",
         new="return",
         checks="test",

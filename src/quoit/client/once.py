@@ -12,6 +12,7 @@ from typing import Any, NoReturn, overload
 
 import redis
 import redis.asyncio
+from redis.client import NEVER_DECODE
 
 from quoit.client.kinds import ENDINGS, HARMLESS, kind_of, name_of
 from quoit.client.rule import Rule
@@ -23,6 +24,7 @@ Writes = Callable[[Any], object]
 
 _logger = logging.getLogger("quoit")
 _INFO = ("CLIENT", "INFO")
+_RAW = {NEVER_DECODE: True}
 _WEEK_S = 7 * 86400
 _FOREVER_S = 10**12
 """A server refuses an expiry time that overflows only in EXEC, when the task's writes have taken effect."""
@@ -65,7 +67,8 @@ def once(
 
     `writes` is also called again if the connection is lost in one of its reads, even if it catches the error,
     or if the client is closed meanwhile. After ten such attempts, this raises redis.ConnectionError. If plain
-    redis-py has silently reconnected in all ten, the last one commits without `watches`, and logs that.
+    redis-py has silently reconnected in all ten, the last one watches the keys again, and commits if they
+    have the same values as at its beginning.
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function, or return
     another awaitable."""
@@ -97,6 +100,7 @@ def commit_if(
                 if not _equals(tx.get(key), old):
                     return False
                 attempts.begin()
+                before = reads.dump(watches) if attempts.is_last else None
                 if not watches:
                     _begin(tx)
                 with _guarded(tx, reads.run):
@@ -116,7 +120,7 @@ def commit_if(
                         if not _equals(reads.now("GET", key, keys=[key]), old):
                             return False
                 if reads.has_new_socket and watches:
-                    attempts.end_unwatched()
+                    _check_unchanged(before, before and reads.watch_again(watches))
                 tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError as error:
                 attempts.end(error)
@@ -143,6 +147,7 @@ async def commit_if_async(
                 if not _equals(await tx.get(key), old):
                     return False
                 attempts.begin()
+                before = await turns.dump_async(watches) if attempts.is_last else None
                 if not watches:
                     _begin(tx)
                 with _guarded(tx, turns.run_in_turn):
@@ -164,7 +169,7 @@ async def commit_if_async(
                         if not _equals(await turns.now("GET", key), old):
                             return False
                 if turns.has_new_socket and watches:
-                    attempts.end_unwatched()
+                    _check_unchanged(before, before and await turns.watch_again_async(watches))
                 turns.queue_key(key, new, keep_s)
                 await tx.execute()
             except redis.WatchError as error:
@@ -200,15 +205,10 @@ class _Attempts:
         if self._failure is None:
             self._failure = error
 
-    def end_unwatched(self) -> None:
-        """Plain redis-py has opened another connection, which watches only the task's key. Raise WatchError,
-        unless this is the last attempt. A task that causes this every time still gets done."""
-        if self._breaks + 1 < _BREAKS_MAX:
-            raise redis.WatchError
-        _logger.warning(
-            "a task commits without watching the keys that it has read, because redis-py has replaced its "
-            "connection in each attempt; it may overwrite a newer value"
-        )
+    @property
+    def is_last(self) -> bool:
+        """Whether no attempt follows if this one loses its connection."""
+        return self._breaks + 1 >= _BREAKS_MAX
 
     def end(self, reason: redis.WatchError) -> None:
         self._breaks += self._failure is not None and _CONFLICT not in str(reason)
@@ -253,6 +253,19 @@ class _Reads:
             return self._execute_command(*args, **options)
         finally:
             self._tx.explicit_transaction = has_begun
+
+    def dump(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
+        """The values of keys of any type, or None if the user lacks the right."""
+        with suppress(redis.ResponseError):
+            return [self.now("DUMP", key, **_RAW) for key in keys]
+        return None
+
+    def watch_again(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
+        """Watch `keys` and dump them. Returns None if the task may have watched others as well."""
+        if self._may_differ:
+            return None
+        self.now("WATCH", *keys)
+        return self.dump(keys)
 
     def find_db(self, commands: list[Any]) -> None:
         """Ask for the connection's database if `commands` are the first that may leave it. The program may
@@ -378,6 +391,19 @@ class _Turns(_Reads):
             finally:
                 self._reader = None
 
+    async def dump_async(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
+        """Like `dump`."""
+        with suppress(redis.ResponseError):
+            return [await self.now("DUMP", key, **_RAW) for key in keys]
+        return None
+
+    async def watch_again_async(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
+        """Like `watch_again`."""
+        if self._may_differ:
+            return None
+        await self.now("WATCH", *keys)
+        return await self.dump_async(keys)
+
     async def find_db_async(self, commands: list[Any]) -> None:
         """Like `find_db`."""
         if not self._has_asked and _has_select(commands):
@@ -495,6 +521,18 @@ def _check_queued(commands: list[Any]) -> None:
     for args, _ in commands:
         if (name := name_of(args[0])) in ENDINGS:
             raise ValueError(f"{name} would end the task's transaction early; nothing was changed")
+
+
+def _check_unchanged(before: list[Any] | None, after: list[Any] | None) -> None:
+    """Plain redis-py has replaced the connection that watched the task's keys. Raise WatchError unless their
+    values are known, and the same as before the task. So a task that causes this every time can still get
+    done. Only the last attempt asks for the values, because they hide a change that was undone again."""
+    if before is None or before != after:
+        raise redis.WatchError
+    _logger.warning(
+        "a task commits after comparing its keys instead of watching them all the time, because redis-py has "
+        "replaced its connection in each attempt; it would miss a change that was undone again"
+    )
 
 
 def _check_finished(result: object) -> None:
