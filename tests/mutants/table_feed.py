@@ -161,8 +161,8 @@ FEED_MUTANTS = [
     Mutant(
         id="xFE7",
         what="a task commits although it has ended the watch of its key",
-        module="quoit.client.once",
-        function="_Reads.may_have_unwatched",
+        module="quoit.client.once_reads",
+        function="Reads.may_have_unwatched",
         old="not self._tx.watching or self._may_differ",
         new="False",
         checks="test",

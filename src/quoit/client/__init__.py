@@ -18,6 +18,9 @@ store.py             a store in the memory of this process; memory.py connects t
 signals.py           lets the program's signal handlers wait while such a store works
 directory.py         connections to a directory; the first one starts its server
 directory_server.py  that server; __main__.py is its entry point
+once.py              lets the writes of a task take effect once; changes.py commits in the same way
+once_reads.py        follows the task's connection and its watches
+once_guards.py       refuses what would separate the task's writes from its key
 sql/                 SQLite databases in a store
 testing.py           the pytest plugin
 simulated.py         a simulated cluster for tests; simulated_lines.py connects to it

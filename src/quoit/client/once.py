@@ -1,21 +1,16 @@
 """Writes that take effect once, however often a task is delivered. They commit together with a key that has
 the task's id, in one MULTI that watches this key."""
 
-import asyncio
-import functools
 import inspect
 import logging
-import re
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager, suppress
-from typing import Any, NoReturn, overload
+from collections.abc import Callable, Coroutine
+from typing import Any, overload
 
 import redis
 import redis.asyncio
-from redis.client import NEVER_DECODE
 
-from quoit.client.kinds import ENDINGS, HARMLESS, kind_of, name_of
-from quoit.client.rule import Rule
+from quoit.client.once_guards import check_finished, guarded
+from quoit.client.once_reads import Attempts, Reads, Turns
 
 __all__ = ["Writes", "commit_if", "commit_if_async", "once"]
 
@@ -23,15 +18,9 @@ Writes = Callable[[Any], object]
 """Gets a pipeline and queues commands in it."""
 
 _logger = logging.getLogger("quoit")
-_INFO = ("CLIENT", "INFO")
-_RAW = {NEVER_DECODE: True}
 _WEEK_S = 7 * 86400
 _FOREVER_S = 10**12
 """A server refuses an expiry time that overflows only in EXEC, when the task's writes have taken effect."""
-_BREAKS_MAX = 10
-"""How many attempts may lose their connection in a read. A task that causes this may do so every time."""
-_CONFLICT = "Watched variable changed"
-"""What a WatchError of redis-py says if the connection is not its reason."""
 
 
 @overload
@@ -91,21 +80,21 @@ def commit_if(
     keep_s: int | None = None,
 ) -> bool:
     """Commit `writes` and set `key` to `new`, if its value is `old`. Returns whether it was."""
-    attempts = _Attempts()
+    attempts = Attempts()
     while True:
         with db.pipeline() as tx:
             try:
                 tx.watch(key, *watches)
-                reads = _Reads(tx, attempts)
+                reads = Reads(tx, attempts)
                 if not _equals(tx.get(key), old):
                     return False
                 attempts.begin()
                 before = reads.dump(watches) if attempts.is_last else None
                 if not watches:
                     _begin(tx)
-                with _guarded(tx, reads.run):
+                with guarded(tx, reads.run):
                     result = writes(tx)
-                _check_finished(result)
+                check_finished(result)
                 if reads.has_lost_watch:
                     raise redis.WatchError
                 _begin(tx)
@@ -138,24 +127,24 @@ async def commit_if_async(
     keep_s: int | None = None,
 ) -> bool:
     """Like `commit_if`, for asyncio."""
-    attempts = _Attempts()
+    attempts = Attempts()
     while True:
         async with db.pipeline() as tx:
             try:
                 await tx.watch(key, *watches)
-                turns = _Turns(tx, attempts)
+                turns = Turns(tx, attempts)
                 if not _equals(await tx.get(key), old):
                     return False
                 attempts.begin()
                 before = await turns.dump_async(watches) if attempts.is_last else None
                 if not watches:
                     _begin(tx)
-                with _guarded(tx, turns.run_in_turn):
+                with guarded(tx, turns.run_in_turn):
                     async with turns:
                         if inspect.isawaitable(result := writes(tx)):
                             await result
                         else:
-                            _check_finished(result)
+                            check_finished(result)
                 if turns.has_lost_watch:
                     raise redis.WatchError
                 _begin(tx)
@@ -178,351 +167,6 @@ async def commit_if_async(
             return True
 
 
-class _Attempts:
-    """Limits the attempts in which a task loses the connection. Conflicts may come any number of times.
-
-    _failure  the first error of a read in the latest attempt, other than an error reply; or one that says
-              that the connection was closed; or None
-    _breaks   how many attempts have lost their connection after such a failure
-    """
-
-    def __init__(self) -> None:
-        self._failure: BaseException | None = None
-        self._breaks = 0
-
-    def begin(self) -> None:
-        """Raise redis.ConnectionError if there were too many. Call this after reading the task's key, which
-        proves that none of them has committed."""
-        if self._breaks >= _BREAKS_MAX:
-            raise redis.ConnectionError(
-                f"in {self._breaks} attempts, a read from tx failed or was cancelled, or the client was "
-                "closed, and the watched keys were lost with the connection; nothing was changed. If the "
-                "task expects a read to fail, let it read from the client instead of tx"
-            ) from self._failure
-        self._failure = None
-
-    def note_failure(self, error: BaseException) -> None:
-        if self._failure is None:
-            self._failure = error
-
-    @property
-    def is_last(self) -> bool:
-        """Whether no attempt follows if this one loses its connection."""
-        return self._breaks + 1 >= _BREAKS_MAX
-
-    def end(self, reason: redis.WatchError) -> None:
-        self._breaks += self._failure is not None and _CONFLICT not in str(reason)
-
-
-class _Reads:
-    """Runs the commands that `writes` sends before `tx.multi()`.
-
-    has_lost_watch  whether the connection broke during one of them. redis-py then forgets the watched keys
-                    and the queued writes. `writes` may have caught the error, or never have awaited it
-    has_new_socket  whether the socket was closed or replaced during a watch. Plain redis-py does that
-                    silently after a failed health check, after a read that was cancelled or could not be
-                    decoded, and when somebody closes the client
-    db              the database of the task's key. The pool gets the connection back in no other one
-    selection       the SELECT with which the connection may have left `db`, or ()
-    _has_asked      whether the server was asked for `db`. Until then, that is where the connection opens
-    _may_differ     whether one of the commands may have changed which keys are watched
-    _socket         the connection's socket at the latest look, or None
-    _queued         the pipeline's list of commands. `tx.reset()` replaces it, and leaves this one as it is
-    """
-
-    def __init__(self, tx: Any, attempts: _Attempts) -> None:
-        self._tx, self._attempts = tx, attempts
-        self._run, self._reset = tx.immediate_execute_command, tx.reset
-        self._execute_command = tx.execute_command
-        self.db = _unwrapped(tx.connection).db or 0
-        self._socket = _socket(tx.connection)
-        self._queued = tx.command_stack
-        self.selection: tuple[Any, ...] = ()
-        self._has_asked = self._may_differ = self.has_lost_watch = self.has_new_socket = False
-
-    def run(self, *args: Any, **options: Any) -> Any:
-        self.find_db([(args, options)])
-        with self._observing(args):
-            return self._run(*args, **options)
-
-    def now(self, *args: Any, **options: Any) -> Any:
-        """Run a command at once, even after `tx.multi()`. It takes the same way as the first WATCH, because a
-        subclass of the pipeline may rename keys. With asyncio, await the result."""
-        has_begun, self._tx.explicit_transaction = self._tx.explicit_transaction, False
-        try:
-            return self._execute_command(*args, **options)
-        finally:
-            self._tx.explicit_transaction = has_begun
-
-    def dump(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
-        """The values of keys of any type, or None if the user lacks the right."""
-        with suppress(redis.ResponseError):
-            return [self.now("DUMP", key, **_RAW) for key in keys]
-        return None
-
-    def watch_again(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
-        """Watch `keys` and dump them. Returns None if the task may have watched others as well."""
-        if self._may_differ:
-            return None
-        self.now("WATCH", *keys)
-        return self.dump(keys)
-
-    def find_db(self, commands: list[Any]) -> None:
-        """Ask for the connection's database if `commands` are the first that may leave it. The program may
-        have selected one, which not all kinds of connections notice."""
-        if not self._has_asked and _has_select(commands):
-            # The user may lack the right.
-            with suppress(redis.ResponseError), self._observing(_INFO):
-                self._note_db(self._run(*_INFO))
-            self._has_asked = True
-
-    def _note_db(self, info: object) -> None:
-        if found := re.search(r" db=(\d+)", repr(info)):
-            self.db = int(found[1])
-
-    def may_have_unwatched(self) -> bool:
-        """Whether `writes` may have ended the watch of the key, with `tx.unwatch()`, `tx.reset()` or a read
-        that failed. A later WATCH of other keys would hide the first two.
-
-        Plain redis-py also opens another connection when a health check fails, and that may still happen
-        just before MULTI. The commands that watch the key again get this check instead."""
-        connection = _unwrapped(self._tx.connection)
-        may_ping = getattr(connection, "health_check_interval", 0) and not isinstance(
-            connection, Rule
-        )
-        return not self._tx.watching or self._may_differ or self.has_new_socket or bool(may_ping)
-
-    def select_again(self) -> None:
-        """Call this when the connection is back in `db`. It lets the queued writes run in the database that
-        `writes` has selected, and what follows them in `db`, where the next delivery looks for the key."""
-        queued = self._tx.command_stack
-        if self.selection:
-            queued.insert(0, (self.selection, {}))
-            self.selection = ()
-        if _has_select(queued):
-            self._tx.pipeline_execute_command("SELECT", self.db)
-
-    def reset(self) -> Any:
-        """Replaces `tx.reset` after a SELECT. However an attempt ends, the pool gets its connection back in
-        this way. Closing it undoes the SELECT without a command that could fail and hide an exception."""
-        if self.selection and self._tx.connection:
-            self._tx.connection.disconnect()
-            _unwrapped(self._tx.connection).db, self.selection = self.db, ()
-        self._reset()
-
-    @contextmanager
-    def before_commit(self) -> Iterator[None]:
-        """For the commands between the task and its MULTI. A lost connection counts for the limit of
-        attempts even if no read has failed, because the task may close its client every time."""
-        if self._queued and self._queued is not self._tx.command_stack:
-            # The task may mean to do that, so it is no error.
-            _logger.warning(
-                "a task has dropped its queued writes, by tx.reset() or an exception in `with tx`; it will "
-                "count as done without them"
-            )
-        try:
-            with self._noting_new_socket():
-                yield
-        finally:
-            if self.has_new_socket:
-                self._attempts.note_failure(
-                    redis.ConnectionError("the connection was closed or replaced during the task")
-                )
-
-    @contextmanager
-    def _noting_new_socket(self) -> Iterator[None]:
-        was_watching = self._tx.watching
-        self._note_socket(was_watching)
-        try:
-            yield
-        finally:
-            self._note_socket(was_watching)
-
-    def _note_socket(self, was_watching: bool) -> None:
-        before, self._socket = self._socket, _socket(self._tx.connection)
-        self.has_new_socket |= was_watching and self._socket is not before
-
-    @contextmanager
-    def _observing(self, args: tuple[Any, ...]) -> Iterator[None]:
-        name, was_watching, selection = name_of(args[0]), self._tx.watching, self.selection
-        # redis-py notices the end of a watch only in one spelling.
-        self._may_differ |= name in ("WATCH", "UNWATCH", "DISCARD", "RESET")
-        if name == "SELECT":
-            self._tx.reset, self.selection = self.reset, args
-        try:
-            with self._noting_new_socket():
-                yield
-        except BaseException as error:
-            self.has_lost_watch |= was_watching and not self._tx.watching
-            if not isinstance(error, redis.ResponseError):
-                self._attempts.note_failure(error)
-            if isinstance(error, redis.ResponseError | redis.DataError):
-                self.selection = selection
-            raise
-
-
-class _Turns(_Reads):
-    """Lets the reads of a task wait for each other. Reads that overlap, as those of asyncio.gather do, would
-    close the transaction's connection, and it would begin again for ever.
-
-    If one part of `gather` fails, the others go on. So the end of the context waits for the reads that have
-    begun, and from then on `tx.execute_command` refuses everything. A command that joined a transaction
-    which was sent already would make redis-py wait for its reply, and then send the transaction again.
-
-    _reader  the task whose read is under way. If the context is cancelled, it cancels that task as well,
-             because the pool must not get a connection from which somebody still reads
-    """
-
-    def __init__(self, tx: Any, attempts: _Attempts) -> None:
-        super().__init__(tx, attempts)
-        self._turn = asyncio.Lock()
-        self._reader: asyncio.Task[Any] | None = None
-        self._has_ended = False
-
-    async def run_in_turn(self, *args: Any, **options: Any) -> Any:
-        async with self._turn:
-            if self._has_ended:
-                _refuse_late(*args)
-            self._reader = asyncio.current_task()
-            try:
-                await self.find_db_async([(args, options)])
-                with self._observing(args):
-                    return await self._run(*args, **options)
-            finally:
-                self._reader = None
-
-    async def dump_async(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
-        """Like `dump`."""
-        with suppress(redis.ResponseError):
-            return [await self.now("DUMP", key, **_RAW) for key in keys]
-        return None
-
-    async def watch_again_async(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
-        """Like `watch_again`."""
-        if self._may_differ:
-            return None
-        await self.now("WATCH", *keys)
-        return await self.dump_async(keys)
-
-    async def find_db_async(self, commands: list[Any]) -> None:
-        """Like `find_db`."""
-        if not self._has_asked and _has_select(commands):
-            with suppress(redis.ResponseError), self._observing(_INFO):
-                self._note_db(await self._run(*_INFO))
-            self._has_asked = True
-
-    async def reset(self) -> None:
-        if self.selection and self._tx.connection:
-            await self._tx.connection.disconnect(nowait=True)
-            _unwrapped(self._tx.connection).db, self.selection = self.db, ()
-        await self._reset()
-
-    def queue_key(self, key: bytes, value: str, keep_s: int | None) -> None:
-        """Queue the task's SET after the end of the context. It has to take the same way as the GET, because
-        a subclass of the pipeline may rename keys."""
-        self._tx.execute_command = self._execute_command
-        self._tx.set(key, value, ex=keep_s)
-        self._tx.execute_command = _refuse_late
-
-    async def __aenter__(self) -> None:
-        pass
-
-    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        try:
-            if isinstance(error, Exception | None):
-                async with self._turn:
-                    pass
-        finally:
-            self._has_ended = True
-            self._tx.execute_command = _refuse_late
-            if self._reader is not None:
-                self._reader.cancel()
-                async with self._turn:
-                    pass
-
-
-def _unwrapped(connection: Any) -> Any:
-    """A cache wraps each connection in a proxy."""
-    return getattr(connection, "_conn", connection)
-
-
-def _socket(connection: Any) -> object:
-    """What a connection of either kind sends to, or None if it is closed."""
-    connection = _unwrapped(connection)
-    return getattr(connection, "_sock", None) or getattr(connection, "_writer", None)
-
-
-def _has_select(commands: list[Any]) -> bool:
-    """Whether there is a SELECT among `commands`, which are pairs of words and options."""
-    return any(name_of(args[0]) == "SELECT" for args, _ in commands)
-
-
-def _refuse_late(*args: Any, **options: Any) -> NoReturn:
-    raise RuntimeError(f"{args[0]} came after the end of its task, and was not run")
-
-
-@contextmanager
-def _guarded(tx: Any, run: Callable[..., Any]) -> Iterator[None]:
-    """Refuse writes that would take effect without the key. A write to a watched key would even make the
-    transaction begin again for ever."""
-
-    def read(*args: Any, **options: Any) -> Any:
-        if kind_of(args[0]) not in HARMLESS:
-            raise ValueError(f"call tx.multi() before {args[0]}; nothing was changed")
-        return run(*args, **options)
-
-    def execute(*args: Any, **options: Any) -> None:
-        raise ValueError("only queue the writes, without tx.execute(); nothing was changed")
-
-    def discard() -> None:
-        # redis-py would queue it, and the key would then be set outside the transaction.
-        raise ValueError("raise an exception instead of tx.discard(); nothing was changed")
-
-    tx.immediate_execute_command, tx.execute, tx.discard = read, execute, discard
-    # Python looks for the methods of `with` in the class. The caller's own `with` has found them already.
-    tx.__class__ = _lent(tx.__class__)
-    yield
-    if tx.has_closed_writes:
-        raise ValueError("only queue the writes, without closing tx; nothing was changed")
-    _check_queued(tx.command_stack)
-    # After an exception the guards stay, because other parts of a `gather` may still use the pipeline.
-    del tx.immediate_execute_command, tx.execute, tx.discard
-
-
-@functools.cache
-def _lent(pipeline_class: Any) -> Any:
-    """The class of a pipeline that a task has borrowed. redis-py forgets the queued writes and the watched
-    keys at the end of `with`, and when the pipeline is closed. The task would count as done without them."""
-
-    class Lent(pipeline_class):  # type: ignore[misc]
-        has_closed_writes = False
-
-        def __exit__(self, kind: object, *rest: object) -> None:
-            if kind is not None:
-                super().__exit__(kind, *rest)
-
-        async def __aexit__(self, kind: object, *rest: object) -> None:
-            if kind is not None:
-                await super().__aexit__(kind, *rest)
-
-        def close(self) -> Any:
-            self.has_closed_writes |= bool(self.command_stack)
-            return super().close()
-
-        def aclose(self) -> Any:
-            self.has_closed_writes |= bool(self.command_stack)
-            return super().aclose()
-
-    return Lent
-
-
-def _check_queued(commands: list[Any]) -> None:
-    """Raise ValueError if one of `commands` ends the transaction. The task's key would be set outside it."""
-    for args, _ in commands:
-        if (name := name_of(args[0])) in ENDINGS:
-            raise ValueError(f"{name} would end the task's transaction early; nothing was changed")
-
-
 def _check_unchanged(before: list[Any] | None, after: list[Any] | None) -> None:
     """Plain redis-py has replaced the connection that watched the task's keys. Raise WatchError unless their
     values are known, and the same as before the task. So a task that causes this every time can still get
@@ -533,17 +177,6 @@ def _check_unchanged(before: list[Any] | None, after: list[Any] | None) -> None:
         "a task commits after comparing its keys instead of watching them all the time, because redis-py has "
         "replaced its connection in each attempt; it would miss a change that was undone again"
     )
-
-
-def _check_finished(result: object) -> None:
-    """Raise TypeError if the result of `writes` is work that nobody will do. The task would count as done
-    without its writes."""
-    if inspect.isawaitable(result):
-        if inspect.iscoroutine(result):
-            result.close()
-        raise TypeError("a coroutine function needs a client for asyncio; nothing was changed")
-    if inspect.isgenerator(result) or inspect.isasyncgen(result):
-        raise TypeError("queue the writes instead of returning a generator; nothing was changed")
 
 
 def _begin(tx: Any) -> None:

@@ -1,0 +1,84 @@
+"""Refuses what would separate the writes of a task of `once` from its key."""
+
+import functools
+import inspect
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from quoit.client.kinds import ENDINGS, HARMLESS, kind_of, name_of
+
+__all__ = ["check_finished", "guarded"]
+
+
+@contextmanager
+def guarded(tx: Any, run: Callable[..., Any]) -> Iterator[None]:
+    """Refuse writes that would take effect without the key. A write to a watched key would even make the
+    transaction begin again for ever."""
+
+    def read(*args: Any, **options: Any) -> Any:
+        if kind_of(args[0]) not in HARMLESS:
+            raise ValueError(f"call tx.multi() before {args[0]}; nothing was changed")
+        return run(*args, **options)
+
+    def execute(*args: Any, **options: Any) -> None:
+        raise ValueError("only queue the writes, without tx.execute(); nothing was changed")
+
+    def discard() -> None:
+        # redis-py would queue it, and the key would then be set outside the transaction.
+        raise ValueError("raise an exception instead of tx.discard(); nothing was changed")
+
+    tx.immediate_execute_command, tx.execute, tx.discard = read, execute, discard
+    # Python looks for the methods of `with` in the class. The caller's own `with` has found them already.
+    tx.__class__ = _lent(tx.__class__)
+    yield
+    if tx.has_closed_writes:
+        raise ValueError("only queue the writes, without closing tx; nothing was changed")
+    _check_queued(tx.command_stack)
+    # After an exception the guards stay, because other parts of a `gather` may still use the pipeline.
+    del tx.immediate_execute_command, tx.execute, tx.discard
+
+
+@functools.cache
+def _lent(pipeline_class: Any) -> Any:
+    """The class of a pipeline that a task has borrowed. redis-py forgets the queued writes and the watched
+    keys at the end of `with`, and when the pipeline is closed. The task would count as done without them."""
+
+    class Lent(pipeline_class):  # type: ignore[misc]
+        has_closed_writes = False
+
+        def __exit__(self, kind: object, *rest: object) -> None:
+            if kind is not None:
+                super().__exit__(kind, *rest)
+
+        async def __aexit__(self, kind: object, *rest: object) -> None:
+            if kind is not None:
+                await super().__aexit__(kind, *rest)
+
+        def close(self) -> Any:
+            self.has_closed_writes |= bool(self.command_stack)
+            return super().close()
+
+        def aclose(self) -> Any:
+            self.has_closed_writes |= bool(self.command_stack)
+            return super().aclose()
+
+    return Lent
+
+
+def _check_queued(commands: list[Any]) -> None:
+    """Raise ValueError if one of `commands` ends the transaction. The task's key would be set outside it."""
+    for args, _ in commands:
+        if (name := name_of(args[0])) in ENDINGS:
+            raise ValueError(f"{name} would end the task's transaction early; nothing was changed")
+
+
+def check_finished(result: object) -> None:
+    """Raise TypeError if the result of `writes` is work that nobody will do. The task would count as done
+    without its writes."""
+    if inspect.isawaitable(result):
+        if inspect.iscoroutine(result):
+            result.close()
+        raise TypeError("a coroutine function needs a client for asyncio; nothing was changed")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("queue the writes instead of returning a generator; nothing was changed")
