@@ -47,21 +47,25 @@ def _lent(pipeline_class: Any) -> Any:
     class Lent(pipeline_class):  # type: ignore[misc]
         has_closed_writes = False
 
-        def __exit__(self, kind: object, *rest: object) -> None:
-            if kind is not None:
-                super().__exit__(kind, *rest)
+        if hasattr(pipeline_class, "__aexit__"):
 
-        async def __aexit__(self, kind: object, *rest: object) -> None:
-            if kind is not None:
-                await super().__aexit__(kind, *rest)
+            async def __aexit__(self, kind: object, *rest: object) -> None:
+                if kind is not None:
+                    await super().__aexit__(kind, *rest)
 
-        def close(self) -> Any:
-            self.has_closed_writes |= bool(self.command_stack)
-            return super().close()
+            async def aclose(self) -> None:
+                self.has_closed_writes |= bool(self.command_stack)
+                await super().aclose()
 
-        def aclose(self) -> Any:
-            self.has_closed_writes |= bool(self.command_stack)
-            return super().aclose()
+        else:
+
+            def __exit__(self, kind: object, *rest: object) -> None:
+                if kind is not None:
+                    super().__exit__(kind, *rest)
+
+            def close(self) -> None:
+                self.has_closed_writes |= bool(self.command_stack)
+                super().close()
 
     return Lent
 
