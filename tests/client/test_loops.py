@@ -3,11 +3,13 @@
 import asyncio
 import socket
 import struct
+import uuid
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
 
 import pytest
+import redis
 import uvloop
 
 import quoit
@@ -157,3 +159,35 @@ def test_a_listener_does_not_read_while_another_task_logs_in(
 
     with closing(_node(subscribed)) as node:
         runner.run(main(node))
+
+
+@pytest.mark.skipif(redis.VERSION < (6,), reason="older pools may have no lock")
+def test_event_loops_that_share_a_client_do_not_wait_for_each_other() -> None:
+    """Django's async_to_sync gives each thread a loop. The pool holds its lock while it closes a connection,
+    and a thread can be interrupted there, too."""
+    db = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
+
+    async def main(is_outer: bool) -> None:
+        async with db.connection_pool._lock:
+            waiting = asyncio.ensure_future(db.incr("count"))
+            await asyncio.sleep(0)
+            assert not waiting.done()
+            if is_outer:
+                await asyncio.to_thread(asyncio.run, asyncio.wait_for(main(False), PATIENCE_S))
+        await waiting
+
+    asyncio.run(main(True))
+    assert asyncio.run(db.get("count")) == b"2"
+
+
+@pytest.mark.skipif(redis.VERSION < (6,), reason="older pools may have no events")
+def test_a_write_returns_although_another_event_loop_is_releasing_a_connection() -> None:
+    db = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
+
+    async def main() -> None:
+        await db.ping()
+        async with db.connection_pool._event_dispatcher._async_lock:
+            write = asyncio.wait_for(db.incr("count"), PATIENCE_S)
+            assert await asyncio.to_thread(asyncio.run, write) == 1
+
+    asyncio.run(main())

@@ -2,7 +2,10 @@
 and a pool class, such as Django's cache.
 """
 
+import asyncio
+import contextlib
 import os
+import threading
 from typing import Any, TypeVar
 
 import msgspec
@@ -39,7 +42,31 @@ class Pool(QuickPool):
 
 
 class AsyncPool(AsyncPoolBase):
-    """Like Pool, for asyncio."""
+    """Like Pool, for asyncio.
+
+    _thread  for each thread, the event loop that has used the pool last, and the lock of that loop
+    """
+
+    def __init__(self, *args: Any, **options: Any) -> None:
+        self._thread = threading.local()
+        super().__init__(*args, **options)
+        if (events := getattr(self, "_event_dispatcher", None)) is not None:
+            # This lock has the same defect as `_lock`, and only guards the copying of a list.
+            events._async_lock = contextlib.nullcontext()
+
+    @property
+    def _lock(self) -> asyncio.Lock:
+        """A lock for each event loop. redis-py has only one. Once a task has waited for it, it raises
+        RuntimeError in other loops, even after a write was applied."""
+        thread, loop = self._thread, asyncio._get_running_loop()
+        if getattr(thread, "loop", self) is not loop:
+            thread.lock, thread.loop = asyncio.Lock(), loop
+        lock: asyncio.Lock = thread.lock
+        return lock
+
+    @_lock.setter
+    def _lock(self, unused: asyncio.Lock) -> None:
+        """Do nothing."""
 
     @classmethod
     def from_url(cls: type[_AsyncPoolType], url: str, **options: Any) -> _AsyncPoolType:
