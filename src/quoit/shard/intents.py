@@ -138,6 +138,8 @@ class Decide(Change):
     """The other shards of the transaction."""
     reply: bytes
     """The client's reply."""
+    pops: bool = False
+    """Whether the reply may have the only copy of something (batch.pops)."""
 
 
 class Forget(Step):

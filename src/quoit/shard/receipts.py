@@ -31,8 +31,8 @@ from quoit.shard.holders import UNNAMED, Holders
 from quoit.storage.api import Engine
 
 __all__ = [
-    "BLOCKING_PLACES", "FIRST_PLACE", "FORGET_MS", "LEVEL", "OVERTAKEN", "POPS", "UNCHANGED", "Kept",
-    "Once", "Receipts", "receipts_range", "renewed",
+    "BLOCKING_PLACES", "FIRST_PLACE", "FORGET_MS", "LEVEL", "OVERTAKEN", "UNCHANGED", "Kept", "Once",
+    "Receipts", "receipts_range", "renewed",
 ]  # fmt: skip
 
 LEVEL = 8
@@ -41,11 +41,7 @@ FORGET_MS = 120_000
 """How long receipts are kept if nothing follows in their place. Repetitions come much earlier."""
 REPLY_BYTES_MAX = 64 * 1024
 POPPED_BYTES_MAX = 1024 * 1024
-"""The limit for the replies of POPS, which have the only copy of what they took."""
-POPS = frozenset({
-    "BLMPOP", "BLPOP", "BRPOP", "BZMPOP", "BZPOPMAX", "BZPOPMIN", "GETDEL", "LMPOP", "LPOP", "RPOP", "SPOP",
-    "ZMPOP", "ZPOPMAX", "ZPOPMIN",
-})  # fmt: skip
+"""The limit for the replies of pops, which have the only copy of what they took."""
 LARGE_BYTES_MAX = 32 * 1024 * 1024
 """Above this size, a shard drops its oldest large replies. It still knows that these commands have run."""
 _LARGE = 1024
