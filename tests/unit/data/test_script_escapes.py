@@ -470,3 +470,14 @@ def test_a_shift_over_holes_moves_the_same_as_in_plain_lua(call: str, position: 
         return result .. show(unpack(left))"""
     text = lua51.LuaRuntime(encoding=None).execute(source.encode())
     assert Shard().run("EVAL", source, 0) == b"$%d\r\n%b\r\n" % (len(text), text)
+
+
+def test_a_script_with_much_memory_does_not_ask_the_clock_all_through_a_shift() -> None:
+    """A table that served as a queue became 35 times slower."""
+    shard = Shard()
+    asked = []
+    shard.scripts.now_us = lambda: asked.append(None) or 0
+    source = """local t = {} for i = 1, 5000 do t[i] = i end
+        for i = 1, 100 do table.insert(t, 1, table.remove(t, 2)) end return t[1]"""
+    assert shard.run("EVAL", source, 0, bytes(30 << 20)) == b":1\r\n"
+    assert 200 < len(asked) < 5000

@@ -10,7 +10,9 @@ local hook, check, check_length, seed = ...
 
 local insert, remove, floor, modf = table.insert, table.remove, math.floor, math.modf
 local rawget, rawset, select, tonumber, type = rawget, rawset, select, tonumber, type
+local gethook, sethook = debug.gethook, debug.sethook
 
+local LOOK_INSTRUCTIONS = 25 -- about, for one position
 local MODULUS = 2 ^ 31 - 1
 local drawn -- the latest number of Park and Miller's generator. Scripts can choose those of math.random.
 local ahead = 1 -- how many positions are shifted before the next look, as a share of hook.pause
@@ -21,16 +23,28 @@ local function finds_hole(values)
   ahead = 0 -- The script may be stopped before this function ends.
   check_length(values)
   drawn = drawn or seed() + 1
+  -- With much memory the hook would run for each look, and take far longer than the shift. Looks are quick whatever the
+  -- memory is, so let it run after them instead.
+  local instructions = -2 * behind * LOOK_INSTRUCTIONS
+  local watch = instructions > pause and gethook()
+  if watch then
+    sethook(watch, '', instructions)
+  end
+  local found
   repeat
-    if rawget(values, floor(length + behind * pause)) == nil then
-      check()
-      return true
-    end
+    found = rawget(values, floor(length + behind * pause)) == nil
     drawn = drawn * 48271 % MODULUS
     behind = behind + drawn / MODULUS
-  until behind >= 0
-  ahead = behind
-  return false
+  until found or behind >= 0
+  if watch then
+    sethook(watch, '', 1)
+  end
+  if found then
+    check()
+  else
+    ahead = behind
+  end
+  return found
 end
 
 local function insert_slowly(values, position, value)
