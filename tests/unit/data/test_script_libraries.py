@@ -220,3 +220,12 @@ def test_repeated_flags_do_not_pile_up() -> None:
     """Copying the earlier flags for each further option would take quadratic time."""
     line = b"#!lua" + b" flags=no-writes flags='allow-oom'" * 100
     assert sorted(scripting._shebang(line) or ()) == ["allow-oom", "no-writes"]
+
+
+@pytest.mark.parametrize(
+    ("code", "number"), [(b"\xcf", 2777896984031533313), (b"\xd3", -2916506427447080488)]
+)
+def test_cmsgpack_rounds_a_long_integer_only_once(code: bytes, number: int) -> None:
+    packed = code + number.to_bytes(8, "big", signed=True)
+    reply = Shard().run("EVAL", "return cmsgpack.unpack(ARGV[1])", 0, packed)
+    assert reply == b":%d\r\n" % float(number)

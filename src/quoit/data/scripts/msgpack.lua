@@ -107,8 +107,12 @@ local function need(text, at, size)
   end
 end
 
+-- Integers of 8 bytes are put together from two halves, so that they are rounded only once.
 local function unsigned(text, at, size)
   need(text, at, size)
+  if size == 8 then
+    return unsigned(text, at, 4) * 2 ^ 32 + unsigned(text, at + 4, 4), at + 8
+  end
   local value = 0
   for place = at, at + size - 1 do
     value = value * 256 + byte(text, place)
@@ -117,12 +121,11 @@ local function unsigned(text, at, size)
 end
 
 local function signed(text, at, size)
-  -- A Lua number cannot represent all unsigned 64-bit integers, so apply the sign to the first byte.
-  local value = (unsigned(text, at, 1) + 128) % 256 - 128
-  for place = at + 1, at + size - 1 do
-    value = value * 256 + unsigned(text, place, 1)
+  if size == 8 then
+    return signed(text, at, 4) * 2 ^ 32 + unsigned(text, at + 4, 4), at + 8
   end
-  return value, at + size
+  local half = 2 ^ (8 * size - 1)
+  return (unsigned(text, at, size) + half) % (2 * half) - half, at + size
 end
 
 local unpack_value
