@@ -39,6 +39,22 @@ def test_urls(address: str, store: str) -> None:
     assert Dialect().create_connect_args(make_url(address))[0] == [store, "shop"]
 
 
+@pytest.mark.parametrize(
+    ("address", "store"),
+    [
+        ("quoit://ada:p%40ss@/shop?store=rediss://a:1,b:2/3", "rediss://ada:p%40ss@a:1,b:2/3"),
+        ("quoit://:p%40ss@/shop?store=rediss://ada@a&wait=3", "rediss://ada:p%40ss@a?wait=3"),
+        ("quoit://ada:p%40ss@/shop?store=rediss://bob:own@a", "rediss://bob:own@a"),
+        ("quoit://ada:p%40ss@/shop?store=file:./data", "file:./data"),
+    ],
+)
+def test_a_store_takes_the_password_from_where_sqlalchemy_hides_it(
+    address: str, store: str
+) -> None:
+    assert "p%40ss" not in repr(create_engine(address))
+    assert Dialect().create_connect_args(make_url(address))[0] == [store, "shop"]
+
+
 @pytest.mark.parametrize("address", ["quoit://a", "quoit:///shop", "quoit://a/shop?store=memory:"])
 def test_a_wrong_url_gets_the_right_forms(address: str) -> None:
     with pytest.raises(exc.ArgumentError, match="write quoit://"):
@@ -183,6 +199,44 @@ def test_the_test_runner_of_django_prints_no_password() -> None:
     shown = DatabaseCreation(SimpleNamespace(alias="default"))._get_database_display_str
     for setting in ("redis://ada:secret@a,b/{shop}test", "redis://a/{shop}test?password=secret"):
         assert shown(2, setting) == "'default' ('{shop}test')"
+
+
+_DJANGO_PASSWORD = """
+import sys, django
+from django.conf import settings
+PASSWORD = "ses" + "ame/%41"
+database = {"ENGINE": "quoit.client.sql.django", "NAME": "rediss://ada@a,b/shop"}
+settings.configure(SECRET_KEY="x", DATABASES={"default": database | {"OPTIONS": {"password": PASSWORD}}})
+django.setup()
+from django.db import connection
+from django.views.debug import ExceptionReporter
+from quoit.client.pool import Pool
+
+def client(url, **options):
+    found = Pool.from_url(url, **options).connection_kwargs
+    logins.append((found["username"], found["password"]))
+    return real("memory:")
+
+logins, real, Pool.client = [], Pool.client, client
+connection.creation._create_test_db(0, True)
+connection.creation._clone_test_db("1", 0)
+connection.creation._destroy_test_db("rediss://ada@a,b/test", 0)
+
+def debug_page():
+    try:
+        connection.cursor().execute("select * from missing")
+    except Exception:
+        return ExceptionReporter(None, *sys.exc_info()).get_traceback_html()
+
+assert "sesame" not in debug_page()
+assert logins == [("ada", PASSWORD)] * 4, logins
+shell = connection.client.settings_to_cmd_args_env(connection.settings_dict, [])
+assert shell[1] == {"QUOIT_URL": "rediss://ada:sesame%2F%2541@a,b"}
+"""
+
+
+def test_django_takes_the_password_from_where_it_hides_it() -> None:
+    _run(_DJANGO_PASSWORD)
 
 
 _DJANGO_JSON = """

@@ -1,7 +1,7 @@
 """The dialect for SQLAlchemy and Alembic. They take the database for one of SQLite.
 
     quoit://[USER:PASSWORD@]HOST[,HOST...][:PORT]/NAME   a cluster whose nodes have the same port
-    quoit:///NAME?store=ADDRESS                          any address of `quoit.connect`, such as memory:
+    quoit://[USER:PASSWORD@]/NAME?store=ADDRESS          any address of `quoit.connect`, such as memory:
 
 The options `timeout`, `cache_mb`, `cached_statements` and `detect_types` are those of `quoit.sql.connect`.
 `transaction_mode=immediate` or `deferred` begins each transaction with its first statement, and not with its
@@ -16,6 +16,7 @@ from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL
 
 from quoit.client.sql import dbapi
+from quoit.client.sql.login import with_login
 
 __all__ = ["Dialect"]
 
@@ -47,7 +48,7 @@ class Dialect(SQLiteDialect_pysqlite):
         store = query.pop("store", "")
         if not url.database or bool(store) == bool(url.host):
             raise exc.ArgumentError(f"the URL needs a name, and either hosts or a store; {_FORMS}")
-        store = store or _cluster(url)
+        store = with_login(store, url.username, url.password) if store else _cluster(url)
         if query:
             store += ("&" if "?" in store else "?") + urlencode(query)
         return [store, url.database], {**options, "check_same_thread": False}

@@ -2,6 +2,7 @@
 
 OPTIONS has the arguments of `quoit.sql.connect`, and Django's `init_command` and `transaction_mode`. That is
 IMMEDIATE by default, so that an atomic block which reads and then writes waits for others instead of failing.
+OPTIONS may also have the `password`, which Django hides there, but not in NAME.
 """
 
 import itertools
@@ -16,7 +17,7 @@ from django.db.backends.sqlite3._functions import register
 from django.utils.asyncio import async_unsafe
 
 from quoit.client.sql import dbapi
-from quoit.client.sql.django.address import split
+from quoit.client.sql.django.address import split, with_password
 from quoit.client.sql.django.creation import DatabaseCreation
 from quoit.client.sql.django.validation import DatabaseValidation
 from quoit.client.sql.tasks import Queued
@@ -55,7 +56,8 @@ class _Client(client.DatabaseClient):  # type: ignore[misc]
     ) -> tuple[list[str], dict[str, str]]:
         url, name = split(settings_dict["NAME"])
         # Everybody on the machine could read a password among the arguments.
-        return [cls.executable_name, "sql", "shell", name, *parameters], {"QUOIT_URL": url}
+        environment = {"QUOIT_URL": with_password(url, settings_dict)}
+        return [cls.executable_name, "sql", "shell", name, *parameters], environment
 
 
 class _Features(features.DatabaseFeatures):  # type: ignore[misc]
@@ -101,12 +103,15 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
         if "transaction_mode" not in self.settings_dict["OPTIONS"]:
             self.transaction_mode = "IMMEDIATE"
         del params["uri"]
+        params.pop("password", None)  # The debug page shows the variables that hold the result.
         url, name = split(params.pop("database"))
         return {"url": url, "name": name, **params}
 
     @async_unsafe  # type: ignore[untyped-decorator]
     def get_new_connection(self, conn_params: dict[str, Any]) -> dbapi.Connection:
-        connection = dbapi.connect(**conn_params)
+        connection = dbapi.connect(
+            **{**conn_params, "url": with_password(conn_params["url"], self.settings_dict)}
+        )
         register(connection)
         for command in ("PRAGMA foreign_keys = ON", *self.init_commands):
             if command.strip():

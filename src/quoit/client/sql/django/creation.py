@@ -6,18 +6,22 @@ The name of a test's database is `{shop}test` for `shop`, so the same keys can c
 import sys
 from typing import Any
 
+import redis
 from django.db import NotSupportedError
 from django.db.backends.base.creation import BaseDatabaseCreation
 
 from quoit.base.slots import hash_tag
 from quoit.client.pool import Pool
-from quoit.client.sql.django.address import renamed, split
+from quoit.client.sql.django.address import renamed, split, with_password
 
 __all__ = ["DatabaseCreation"]
 
 
 class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
     """See Django's class."""
+
+    def _client(self, store: str) -> redis.Redis:
+        return Pool.client(with_password(store, self.connection.settings_dict))
 
     def _get_test_db_name(self) -> str:
         settings = self.connection.settings_dict
@@ -36,7 +40,7 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
     def _create_test_db(self, verbosity: int, autoclobber: bool, keepdb: bool = False) -> str:
         setting = self._get_test_db_name()
         store, name = split(setting)
-        with Pool.client(store) as client:
+        with self._client(store) as client:
             if not keepdb and client.exists(name):
                 question = (
                     f"The test database {name} exists. Type 'yes' to delete it, or 'no' to cancel: "
@@ -49,7 +53,7 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
 
     def _destroy_test_db(self, test_database_name: str, verbosity: int) -> None:
         store, name = split(test_database_name)
-        with Pool.client(store) as client:
+        with self._client(store) as client:
             client.unlink(name)
 
     def get_test_db_clone_settings(self, suffix: str) -> dict[str, Any]:
@@ -65,7 +69,7 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
                 "other processes cannot use a store in memory; for --parallel, use file:DIRECTORY"
             )
         clone = split(self.get_test_db_clone_settings(suffix)["NAME"])[1]
-        with Pool.client(store) as client:
+        with self._client(store) as client:
             client.copy(name, clone, replace=not keepdb)
 
     def test_db_signature(self) -> tuple[str, str]:
