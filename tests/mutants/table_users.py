@@ -133,4 +133,11 @@ USER_MUTANTS = [
         "tests/users/test_revocation_at_the_admin_port.py::"
         "test_a_change_of_users_waits_for_a_request_that_it_makes_start_again",
     ),
+    Mutant(
+        id="xbas1", what="an address without tries goes on guessing", module="quoit.gateways.passwords",
+        function="Passwords.check", old="if not self._spend(address, 1):",
+        new="if not self._spend(address, 1) and self._waiting:", checks="test",
+        test="tests/users/test_users.py::"
+        "test_only_wrong_passwords_count_if_many_users_log_in_from_one_address",
+    ),
 ]  # fmt: skip

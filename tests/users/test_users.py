@@ -160,6 +160,24 @@ def test_guessing_is_limited_but_locks_nobody_out():
     assert check(b"right", "guesser") == RIGHT
 
 
+@pytest.mark.parametrize(
+    ("password", "expected"), [(b"right", [RIGHT] * 50), (b"wrong", [WRONG] * 20 + [TOO_MANY] * 30)]
+)
+def test_only_wrong_passwords_count_if_many_users_log_in_from_one_address(
+    monkeypatch, password, expected
+):
+    monkeypatch.setattr(
+        "quoit.gateways.passwords._matching", lambda _, hashes: ["right"] * ("right" in hashes)
+    )
+    checks, results = [], []
+    passwords = Passwords(lambda work, done: checks.append(lambda: done(work())), lambda: 0.0)
+    for user in range(50):
+        passwords.check(f"user{user}", password, (password.decode(),), "proxy", results.append)
+    while checks:
+        checks.pop(0)()
+    assert results == expected
+
+
 def test_rules_may_name_subcommands_that_only_redis_has(cluster):
     cluster.add("shop", "+@all -memory|doctor -cluster|failover +script|debug ~*")
     assert cluster.line(1, "shop")("MEMORY USAGE a") is None

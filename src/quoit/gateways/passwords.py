@@ -6,7 +6,8 @@ this process has, so further log-ins take microseconds.
 
 Each address may try 20 different wrong passwords, and then one every 3 seconds. A program that repeats one
 wrong password counts once. A password that has worked from an address goes on working there, so nobody can
-lock out a running application.
+lock out a running application. A password uses up a try until it has proved right, so further ones of that
+address may have to wait for its check.
 """
 
 import hashlib
@@ -123,6 +124,7 @@ class Passwords:
     _tried    the same for the others that have cost it a try
     _spent    address -> (how many of its tries it has used, when that was)
     _waiting  (mark, hashes) -> what to call when their check has ended
+    _latest   address -> the key in `_waiting` of the latest check that has cost it a try
     """
 
     def __init__(self, offload: Offload, now_s: Callable[[], float] = time.monotonic) -> None:
@@ -135,6 +137,7 @@ class Passwords:
         self._tried: dict[tuple[bytes, str], None] = {}
         self._spent: dict[str, tuple[float, float]] = {}
         self._waiting: dict[tuple[bytes, tuple[str, ...]], list[Callable[[], None]]] = {}
+        self._latest: dict[str, tuple[bytes, tuple[str, ...]]] = {}
 
     def check(
         self,
@@ -150,13 +153,20 @@ class Passwords:
         attempt = (mark, address)
         if attempt not in self._welcome and attempt not in self._tried:
             if not self._spend(address, 1):
-                done(TOO_MANY)
+                if (latest := self._latest.get(address)) in self._waiting:
+                    again = partial(self.check, user, password, hashes, address, done)
+                    self._waiting[latest].append(again)
+                else:
+                    done(TOO_MANY)
                 return
             _remember(self._tried, attempt, None)
         answer = partial(self._answer, attempt, hashes, done)
         if not hashes or self._right.get(mark) in hashes or self._wrong.get(mark) == hashes:
             answer()
-        elif (mark, hashes) in self._waiting:
+            return
+        if attempt in self._tried:
+            _remember(self._latest, address, (mark, hashes))
+        if (mark, hashes) in self._waiting:
             self._waiting[mark, hashes].append(answer)
         elif len(self._waiting) >= _CHECKS_MAX:
             done(TOO_MANY)
