@@ -85,3 +85,59 @@ def test_too_many_passwords_are_refused_before_all_are_hashed(cluster, monkeypat
     reply = cluster.line()("ACL", "SETUSER", "shop", *(f">{number}" for number in range(500)))
     assert f"at most {limits.USER_PASSWORDS_MAX} passwords" in reply
     assert len(hashed) <= limits.USER_PASSWORDS_MAX + 1
+
+
+def start_alone(cluster):
+    """Node 3 misses the user `shop`, and has met no other node since its start. Returns a function
+    that lets the timers of its gateway run out, and returns whether there were any."""
+    admin = cluster.line()
+    assert admin("ACL SETUSER default >first") == b"OK"
+    cluster.run(1)
+    cluster.partition(3)
+    cluster.run(3)
+    assert admin("ACL SETUSER shop on >sesame +@all") == b"OK"
+    cluster.member(3).cluster.is_heard = False  # As if the record came from the node's file.
+    timers = []
+    cluster.served[3].gateway.events.later = lambda seconds, call: timers.append(call) or call
+
+    def ring():
+        due, timers[:] = list(timers), []
+        for call in due:
+            cluster.served[3].machine.post(call)
+        cluster.run(0.01)
+        return bool(due)
+
+    return ring
+
+
+@pytest.mark.parametrize("way", ["password", "certificate"])
+def test_a_node_that_starts_refuses_no_log_in_before_it_has_heard_of_new_users(
+    cluster, monkeypatch, way
+):
+    ring = start_alone(cluster)
+    if way == "certificate":
+        monkeypatch.setattr(Pipe, "get_extra_info", staticmethod({"quoit_user": "shop"}.get))
+    line = cluster.line(3)
+    line.send("AUTH shop sesame" if way == "password" else "SELECT 0", "ACL WHOAMI")
+    assert line.take(0.1) is ... and ring() and line.take(0.1) is ...
+    assert line.connection.is_unheard
+    cluster.heal()
+    cluster.run(3)
+    ring()
+    assert (line.take(), line.take()) == (b"OK", b"shop")
+    assert line("AUTH shop wrong").startswith("WRONGPASS") and not ring()
+
+
+@pytest.mark.parametrize("certified", [None, "shop"])
+def test_a_node_that_hears_nothing_judges_log_ins_by_the_users_that_it_knows(
+    cluster, monkeypatch, certified
+):
+    ring = start_alone(cluster)
+    assert cluster.line(3)("AUTH first") == b"OK"
+    monkeypatch.setattr(Pipe, "get_extra_info", staticmethod({"quoit_user": certified}.get))
+    line = cluster.line(3)
+    line.send("AUTH shop sesame", "PING", "AUTH first")
+    for _ in range(50):
+        ring()
+    assert line.take().startswith("WRONGPASS") and line.take().startswith("NOAUTH")
+    assert line.take() == b"OK" and not ring()

@@ -97,6 +97,12 @@ class Users(Service):
         return bool(self.cluster.state.nodes)
 
     @property
+    def expects_news(self) -> bool:
+        """Whether this node has not got the record from the cluster since its start, so that it may lack
+        users and passwords."""
+        return self.can_change and not (self.has_record and self.cluster.is_heard)
+
+    @property
     def can_change(self) -> bool:
         """False for a store in memory, which has no record."""
         return self.cluster.config.meta_shard

@@ -69,7 +69,12 @@ class FakeNode:
         self.waiting = Waiting(clock, links, shards, this)
         self.tracking = Tracking(clock, links, shards, this)
         self.users = SimpleNamespace(
-            all_channels=False, all={}, has_record=True, can_change=False, follow=lambda *_: None
+            all_channels=False,
+            all={},
+            has_record=True,
+            expects_news=False,
+            can_change=False,
+            follow=lambda *_: None,
         )
         self.old_reads = SimpleNamespace(accept=lambda *_: None, changed=lambda keys: None)
         self.notices = Notices(RealClock(), links, shards)

@@ -36,6 +36,9 @@ _IN_SCRIPT = re.compile(
 )
 _DRAIN_MS = 4000
 """A client whose earlier commands take longer after a change of its rights is disconnected."""
+_LOOK_S, _LOOKS = 0.1, 20
+"""A node that has just started waits so long for the cluster's users before it refuses a log-in. Clients take
+a refusal as final, but go on to another node if they get no answer."""
 
 
 class Access:
@@ -81,6 +84,32 @@ class Access:
         else:
             # Commands from before a RESET may still wait, and must not get the rights of `default`.
             connection.welcome(DEFAULT, connection.rights, guest=True)
+            if name and self._awaits_users(
+                connection, partial(self._greet_again, connection, name)
+            ):
+                connection.completing = True
+                connection.go_on()  # This pauses reading, so that no input piles up.
+
+    def _greet_again(self, connection: "RespConnection", name: str) -> None:
+        if (self.logins.user(name) or User()).on:
+            self._become(connection, name)
+        connection.completing = False
+        connection.go_on()
+        connection.flush()
+
+    def _awaits_users(
+        self, connection: "RespConnection", then: Callable[[], None], looks: int = _LOOKS
+    ) -> bool:
+        """Whether this node still expects the cluster's users. If so, `then` is called when they have come,
+        or when it gives up."""
+
+        def look() -> None:
+            if not self._awaits_users(connection, then, looks - 1):
+                then()
+
+        if not looks or self.users is None or not self.users.expects_news:
+            return False
+        return connection.gateway.events.later(_LOOK_S, look) is not None
 
     def vouch(self, connection: "RespConnection", name: str) -> None:
         """Give a new client the user that has logged in at the admin port."""
@@ -103,6 +132,11 @@ class Access:
         works. Returns None if the answer comes later. The client's next commands wait for it."""
         name = credentials[0].decode("latin-1")
         answers: list[bytes] = []
+        check = partial(self.logins.check, name, credentials[1], _host(connection))
+
+        def first_checked(result: int) -> None:
+            if result == RIGHT or not self._awaits_users(connection, partial(check, checked)):
+                checked(result)
 
         def checked(result: int) -> None:
             if result == RIGHT:
@@ -116,7 +150,7 @@ class Access:
             if connection.completing:
                 connection.complete(ticket, answers[0])
 
-        self.logins.check(name, credentials[1], _host(connection), checked)
+        check(first_checked)
         if answers:
             return answers[0]
         connection.completing = True
