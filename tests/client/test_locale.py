@@ -1,0 +1,34 @@
+"""Scripts of a store in memory do not follow the locale of the program."""
+
+import locale
+import shutil
+import subprocess
+
+import pytest
+
+import quoit
+
+
+@pytest.fixture
+def german(tmp_path, monkeypatch):
+    if shutil.which("localedef"):
+        command = ["localedef", "-i", "de_DE", "-f", "ISO-8859-1", str(tmp_path / "de_DE")]
+        if subprocess.run(command, capture_output=True, check=False).returncode == 0:
+            monkeypatch.setenv("LOCPATH", str(tmp_path))
+    before = locale.setlocale(locale.LC_ALL)
+    try:
+        locale.setlocale(locale.LC_ALL, "de_DE")
+    except locale.Error:
+        pytest.skip("this machine has no German locale")
+    yield
+    monkeypatch.undo()
+    locale.setlocale(locale.LC_ALL, before)
+
+
+def test_scripts_keep_their_decimal_point_and_their_order(german):
+    db = quoit.connect("memory:locale")
+    script = (
+        "return cjson.encode({tonumber('1.5'), cjson.decode('[2.5]')[1], 0.5 .. '', 'a' < 'B'})"
+    )
+    assert db.eval(script, 0) == b'[1.5,2.5,"0.5",false]'
+    assert locale.str(1.5) == "1,5"
