@@ -15,7 +15,9 @@ class _Handler(BaseHTTPRequestHandler):
         url, objects = urlsplit(self.path), self.server.objects
         bucket, _, name = unquote(url.path)[1:].partition("/")
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        if f"Credential={ACCESS_KEY}/" not in self.headers["Authorization"]:
+        if self.command == "PUT" and self.server.faults:
+            self.refuse(*self.server.faults.pop())
+        elif f"Credential={ACCESS_KEY}/" not in self.headers["Authorization"]:
             self.refuse(403, "InvalidAccessKeyId")
         elif bucket != "backups":
             self.refuse(404, "NoSuchBucket")
@@ -75,9 +77,10 @@ def serving():
 
     objects     name -> (bytes, when they were written)
     overwrites  whether it ignores the condition of a write, as some servers do
+    faults      (status, code) of the errors with which it answers the next writes
     """
     with ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
-        server.objects, server.overwrites = {}, False
+        server.objects, server.overwrites, server.faults = {}, False, []
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
         thread.start()
         try:

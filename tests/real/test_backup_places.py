@@ -15,7 +15,7 @@ import quoit
 from quoit.backup import bucket
 from quoit.backup.archive import Archive
 from quoit.backup.create import create
-from quoit.backup.errors import BackupError, Conflict, Damaged
+from quoit.backup.errors import BackupError, Conflict, Damaged, Unreachable
 from quoit.backup.place import open_place
 from quoit.backup.restore import replayed
 from quoit.backup.sealing import seal, unseal
@@ -120,6 +120,21 @@ def test_a_bucket_that_cannot_be_used_says_why(backup, s3, monkeypatch):
         assert error["code"] == "CANNOT_CONNECT" and "does not answer" in error["message"]
         monkeypatch.delenv("AWS_ALLOW_HTTP")
         assert "AWS_ALLOW_HTTP" in backup("ls", "s3://backups")["message"]
+
+
+@pytest.mark.parametrize(
+    "fault", [(503, "SlowDown"), (400, "RequestTimeout"), (409, "ConditionalRequestConflict")]
+)
+def test_a_write_to_a_bucket_outlasts_errors_that_pass(s3, fault, monkeypatch):
+    monkeypatch.setitem(bucket._RETRIES, "max_retries", 0)
+    place = open_place("s3://backups")
+    assert place.create("first", b"1")
+    s3.faults += [fault] * 2
+    assert place.create("second", b"2") and place.read("second") == b"2"
+    monkeypatch.setattr(bucket, "_PATIENCE_S", 0)
+    s3.faults.append(fault)
+    with pytest.raises(Unreachable):
+        place.create("third", b"3")
 
 
 def test_a_place_has_one_key_or_none(tmp_path, backup):

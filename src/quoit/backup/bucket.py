@@ -4,10 +4,10 @@ under the names that each cloud uses."""
 import os
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
-from typing import Any
+from typing import Any, TypeVar
 
 from obstore.exceptions import (
     AlreadyExistsError,
@@ -24,7 +24,12 @@ __all__ = ["Bucket"]
 _SCHEMES = ("s3", "gs", "az")
 _TIMEOUTS = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(seconds=60)}
 _RETRIES: Any = {"max_retries": 4, "retry_timeout": timedelta(seconds=15)}
-"""No attempt begins after `retry_timeout`, so a request ends within 75 seconds and one pause."""
+_PATIENCE_S = 15.0
+"""A request that has failed for so long is not repeated. So one without an answer ends within 75 seconds and
+one pause."""
+_PAUSE_S = 0.5
+
+T = TypeVar("T")
 
 
 class Bucket:
@@ -42,6 +47,7 @@ class Bucket:
                 f"write {scheme}://BUCKET/FOLDER, and put credentials into the environment"
             )
         self.url = url
+        self._has_answered = False
         # With any options for its client, obstore no longer reads this variable.
         allows_http = os.environ.get("AWS_ALLOW_HTTP", "").lower() in ("1", "true")
         client: Any = {**_TIMEOUTS, "allow_http": allows_http}
@@ -49,34 +55,59 @@ class Bucket:
             self._store = from_url(url, client_options=client, retry_config=_RETRIES)
 
     def create(self, name: str, data: bytes) -> bool:
-        with self._errors(), suppress(AlreadyExistsError):
-            self._store.put(name, data, mode="create")
-            return True
-        return False
+        def put() -> bool:
+            with suppress(AlreadyExistsError):
+                self._store.put(name, data, mode="create")
+                return True
+            # obstore raises that also for status 409, which only says that another request was under way.
+            with suppress(FileNotFoundError):
+                self._store.head(name)
+                return False
+            raise Unreachable(f"cannot use {self.url}: it is busy with {name}; try again")
+
+        return self._patiently(put)
 
     def read(self, name: str) -> bytes | None:
-        with self._errors(), suppress(FileNotFoundError):
-            return bytes(self._store.get(name).bytes())
-        return None
+        return self._if_found(lambda: bytes(self._store.get(name).bytes()))
 
     def has(self, name: str) -> bool:
-        with self._errors(), suppress(FileNotFoundError):
-            self._store.head(name)
-            return True
-        return False
+        return self._if_found(lambda: self._store.head(name)) is not None
 
     def ages(self, folder: str = "") -> dict[str, float]:
-        with self._errors():
-            found, now_s = self._store.list_with_delimiter(folder or None)["objects"], time.time()
+        found = self._patiently(lambda: self._store.list_with_delimiter(folder or None))["objects"]
+        now_s = time.time()
         return {one["path"]: now_s - one["last_modified"].timestamp() for one in found}
 
     def folders(self) -> list[str]:
-        with self._errors():
-            return list(self._store.list_with_delimiter()["common_prefixes"])
+        return list(self._patiently(self._store.list_with_delimiter)["common_prefixes"])
 
     def delete(self, name: str) -> None:
-        with self._errors(), suppress(FileNotFoundError):
-            self._store.delete(name)
+        self._if_found(lambda: self._store.delete(name))
+
+    def _if_found(self, request: Callable[[], T]) -> T | None:
+        def attempt() -> T | None:
+            with suppress(FileNotFoundError):
+                return request()
+            return None
+
+        return self._patiently(attempt)
+
+    def _patiently(self, request: Callable[[], T]) -> T:
+        """Repeat a request that fails, because hours of work may depend on it. obstore gives up within a
+        second, and does not repeat a write whose connection was reset or a reply that was cut off."""
+        end_s = time.monotonic() + _PATIENCE_S
+        while True:
+            try:
+                with self._errors():
+                    result = request()
+            except Unreachable:
+                # If it has never answered, the endpoint is probably wrong.
+                if not self._has_answered or time.monotonic() >= end_s:
+                    raise
+                time.sleep(_PAUSE_S)
+            else:
+                self._has_answered = True
+                return result
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
