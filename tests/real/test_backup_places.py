@@ -17,9 +17,11 @@ from quoit.backup.archive import Archive
 from quoit.backup.create import create
 from quoit.backup.errors import BackupError, Conflict, Damaged, Unreachable
 from quoit.backup.place import open_place
+from quoit.backup.prune import prune
 from quoit.backup.restore import replayed
 from quoit.backup.sealing import seal, unseal
 from quoit.backup.source import Source
+from quoit.backup.verify import survey
 from quoit.cli.main import dispatch
 from quoit.data.keys import physical_key
 from quoit.data.record import decode_record
@@ -196,6 +198,17 @@ def test_old_chains_go_and_nothing_else(tmp_path, store, backup):
         let_pass(tmp_path, 2)
     assert not first & files(tmp_path) and not left.exists() and foreign.exists()
     assert newest_value(tmp_path) == b"28"
+
+
+def test_backups_that_are_removed_while_they_are_verified_are_no_damage(tmp_path, backup):
+    made = []
+    for _ in range(3):
+        let_pass(tmp_path, 3)
+        made.append(backup("create", tmp_path, "--full")["moment"])
+    archive = Archive(open_place(str(tmp_path)))
+    found = survey(archive, reads_all=True, progress=lambda *_: prune(Archive(archive.place), 0))
+    assert made[0] not in archive.moments() and not found.problems
+    assert found == survey(archive, reads_all=True)
 
 
 def test_nothing_goes_within_an_hour_or_while_the_newest_backup_is_damaged(tmp_path, backup):
