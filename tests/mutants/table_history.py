@@ -163,4 +163,15 @@ HISTORY_MUTANTS = [
         test="tests/real/test_copy_target.py::"
         "test_a_target_that_loses_its_data_during_the_last_pass_is_compared_again",
     ),
+    Mutant(
+        id="xBAH1",
+        what="a full backup that another run has overtaken is not continued",
+        module="quoit.backup.create",
+        function="create",
+        old="_to_continue(archive, ages)",
+        new="_newest(archive, ages)",
+        checks="PAST",
+        test="tests/real/test_backup_places.py::"
+        "test_a_full_backup_is_continued_although_another_run_has_overtaken_it",
+    ),
 ]

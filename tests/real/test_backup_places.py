@@ -270,6 +270,23 @@ def test_a_chain_that_has_lost_a_backup_is_not_continued(tmp_path, backup, lost)
     assert backup("create", tmp_path)["full"]
 
 
+def test_a_full_backup_is_continued_although_another_run_has_overtaken_it(tmp_path, store, backup):
+    class Slow(Archive):
+        def add(self, made):
+            for _ in range(0 if made.previous else 3):
+                backup("create", tmp_path)
+            super().add(made)
+
+    backup("create", tmp_path)
+    next(tmp_path.glob("0/part-*")).write_bytes(b"")
+    store[1].set("key", "before")
+    create(Source(store[1]), Slow(open_place(str(tmp_path))), full=True)
+    for value in (b"after", b"later"):
+        store[1].set("key", value)
+        assert not backup("create", tmp_path)["full"]
+        assert newest_value(tmp_path) == value
+
+
 def test_a_damaged_backup_does_not_open_the_place_to_another_store(tmp_path, store):
     class Other(Source):
         def heads(self):

@@ -52,7 +52,7 @@ def create(
     """Make a backup and return it. It continues the newest one, unless `full` is set, or the chain is broken,
     larger than a full backup or older than `chain_s`. Raises BackupError, and what Source raises."""
     ages = archive.ages()
-    last = _newest(archive, ages)
+    last = _to_continue(archive, ages)
     heads = source.heads()
     if last is not None:
         _check_same_store(last, heads)
@@ -94,6 +94,20 @@ def _newest(archive: Archive, ages: dict[int, float]) -> Backup | None:
         with suppress(Damaged):
             return archive.backup(moment)
     return None
+
+
+def _to_continue(archive: Archive, ages: dict[int, float]) -> Backup | None:
+    """The newest backup, or a full one that it has overtaken. That one may replace a damaged chain."""
+    last = _newest(archive, ages)
+    if last is None or last.previous not in ages:
+        return last
+    # The run that made `last` did not see it, so it was written after the backup that this run continued.
+    for moment in sorted(ages, reverse=True):
+        if last.full_moment < moment and ages[moment] <= ages[last.previous]:
+            with suppress(Damaged):
+                if archive.backup(moment).full_moment > last.full_moment:
+                    return archive.backup(moment)
+    return last
 
 
 def _has_chain(last: Backup, ages: dict[int, float]) -> bool:
