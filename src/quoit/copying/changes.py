@@ -42,12 +42,16 @@ class Changes(Protocol):
 
 
 class Line:
-    """A socket on which a server sends without being asked."""
+    """A socket on which a server sends without being asked.
+
+    received  how many bytes have arrived
+    """
 
     def __init__(self, connection: socket.socket, stop: threading.Event) -> None:
         self._socket, self._stop = connection, stop
         self._heard_s = time.monotonic()
         self._buffer = b""
+        self.received = 0
 
     def send(self, *words: bytes) -> None:
         self._socket.settimeout(_SILENCE_S)
@@ -105,6 +109,7 @@ class Line:
         if not data:
             raise ConnectionError("the server has closed the connection")
         self._heard_s = time.monotonic()
+        self.received += len(data)
         return data
 
 

@@ -42,6 +42,8 @@ class Replication(Listener):
         self._lines += 1
         self._opened()
         db = None
+        databases: set[int] = set()
+        asked_at = 0
         for args in line.messages(b"REPLCONF", b"ACK", b"0"):
             if args is None:
                 continue
@@ -52,7 +54,10 @@ class Replication(Listener):
                 self._lose()
             elif name not in _WITHOUT_KEYS:
                 # A replica passes its master's stream on, which need not begin with SELECT.
-                for one in self._source.sizes().keys() | {0} if db is None else (db,):
+                # One answer does for all commands that had arrived before the question.
+                if db is None and asked_at < line.received:
+                    databases, asked_at = self._source.sizes().keys() | {0}, line.received
+                for one in databases if db is None else (db,):
                     self._note(one, name, args)
             self._offset += len(b"*%d\r\n" % len(args)) + sum(
                 len(b"$%d\r\n\r\n" % len(arg)) + len(arg) for arg in args
