@@ -48,3 +48,35 @@ def test_a_replica_is_not_asked_a_question_for_each_write(old, unusual):
         assert len(stream.take()[3]) == count
         calls = source.info("commandstats")["cmdstat_info"].partition(",")[0]
     assert int(calls.removeprefix("calls=")) < count / 10
+
+
+@pytest.fixture
+def full(old, monkeypatch):
+    """A source that refuses to queue any command, as a full Redis 7.0 does. Valkey queues reads."""
+    send = Store._send
+
+    def refusing(store, pipeline, commands):
+        replies, is_queuing = send(store, pipeline, commands), False
+        for at, (name, *_) in enumerate(commands if store.name == old.url else ()):
+            if is_queuing and name != "EXEC":
+                replies[at] = redis.OutOfMemoryError("command not allowed")
+            is_queuing = name == "MULTI" or (is_queuing and name != "EXEC")
+        return replies
+
+    monkeypatch.setattr(Store, "_send", refusing)
+    return old
+
+
+def test_a_redis_that_has_run_out_of_memory_is_copied(full, new):
+    full.play(ALL_TYPES)
+    add_large_values(full, 300, 70_000)
+    assert copy(full.url, new.url) == 0
+    assert snapshot(new) == snapshot(full)
+
+
+def test_a_full_redis_gives_no_reads_that_lack_room_or_that_a_write_has_come_between(full):
+    full.all([("SET", "large", "x" * 100), ("SET", "changed", 1), ("SET", "small", 1)])
+    reads = {key: [("GET", key)] for key in (b"large", b"changed", b"small")}
+    reads[b"changed"].append(("INCR", "changed"))
+    with contextlib.closing(Store(full.url, "source")) as source:
+        assert source.read(0, reads, 50) == {b"large": None, b"changed": None, b"small": [b"1"]}

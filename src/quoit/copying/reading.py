@@ -48,11 +48,11 @@ def read_small(store: Store, db: int, keys: list[bytes]) -> list[Value | Unread 
     """The value of each key, None if it has none, or Unread if it needs `read_large`."""
     types = store.run(db, [("TYPE", key) for key in keys])
     known = [(key, type_) for key, type_ in zip(keys, types, strict=True) if type_ in _FIRST_PIECE]
-    reads = [_with_expiry(store, _FIRST_PIECE[type_](key), key) for key, type_ in known]
-    replies = iter(store.run_within(db, list(chain.from_iterable(reads)), COPY_BATCH_BYTES))
+    reads = {key: _with_expiry(store, _FIRST_PIECE[type_](key), key) for key, type_ in known}
+    replies = store.read(db, reads, COPY_BATCH_BYTES)
     values: dict[bytes, Value] = {}
-    for (key, type_), read in zip(known, reads, strict=True):
-        reply = [next(replies) for _ in read][-1]
+    for key, type_ in known:
+        reply = replies[key]
         if _is_whole(reply) and (data := _if_complete(type_, reply[0])) is not None:
             values[key] = _value(type_, data, reply[1:])
     for key in _add_field_expiry(store, db, values):
@@ -72,7 +72,7 @@ def read_large(store: Store, db: int, key: bytes) -> Value | None:
         if type_ not in _WHOLE:
             raise Refused(store.says(f"the type {type_.decode()} belongs to a module"))
         if attempt:
-            reply = store.run(db, _with_expiry(store, _WHOLE[type_](key), key))[-1]
+            reply = store.read(db, {key: _with_expiry(store, _WHOLE[type_](key), key)})[key]
         else:
             reply = _read_watched(store, db, key, type_)
         if _is_whole(reply):
@@ -90,7 +90,7 @@ def _expiry_commands(store: Store, key: bytes) -> list[Command]:
 
 
 def _with_expiry(store: Store, read: Command, key: bytes) -> list[Command]:
-    return [("MULTI",), read, *_expiry_commands(store, key), ("EXEC",)]
+    return [read, *_expiry_commands(store, key)]
 
 
 def _is_whole(reply: Any) -> bool:

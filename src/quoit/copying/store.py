@@ -5,11 +5,13 @@ no password.
 """
 
 import contextlib
+import math
 import os
 import re
 import socket
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -231,9 +233,30 @@ class Store:
         """Like `ask`, but raises for errors that every further key would meet, such as a lack of memory."""
         return self._unless_fatal(self.ask(db, commands))
 
-    def run_within(self, db: int, commands: Sequence[Command], room_bytes: int) -> list[Any]:
-        """Like `run`, but keeps only about `room_bytes` of the replies to EXEC. A reply that does not fit
-        is replaced with None as soon as it has arrived."""
+    def read(
+        self, db: int, reads: Mapping[bytes, Sequence[Command]], room_bytes: float = math.inf
+    ) -> dict[bytes, Any]:
+        """For each key, a list of the replies to its reads as of one moment, or an error or None. Only about
+        `room_bytes` are kept: what does not fit is dropped as soon as it has arrived. Raises like `run`."""
+        blocks = [[("MULTI",), *commands, ("EXEC",)] for commands in reads.values()]
+        replies = self._ask_within(db, blocks, {"EXEC"}, room_bytes)
+        if not any(isinstance(one, exceptions.OutOfMemoryError) for one in chain(*replies)):
+            self._unless_fatal(list(chain(*replies)))
+            return {key: block[-1] for key, block in zip(reads, replies, strict=True)}
+        # A Redis 7.0 that is full queues not even reads, but it runs an empty transaction.
+        blocks = [[("WATCH", key), *reads[key], ("MULTI",), ("EXEC",)] for key in reads]
+        names = {commands[0][0] for commands in reads.values()}
+        replies = self._ask_within(db, blocks, names, room_bytes)
+        self._unless_fatal(list(chain(*replies)))
+        return {
+            key: block[1:-2] if block[-1] == [] and block[1] is not None else None
+            for key, block in zip(reads, replies, strict=True)
+        }
+
+    def _ask_within(
+        self, db: int, blocks: Sequence[Sequence[Command]], names: Iterable[Any], room_bytes: float
+    ) -> list[list[Any]]:
+        """Like `ask`, for each block. Replies to the named commands become None if they lack room."""
 
         def keep(reply: Any, **_: Any) -> Any:
             nonlocal room_bytes
@@ -243,9 +266,14 @@ class Store:
             room_bytes -= size
             return reply
 
-        with self._translated(), self._client(db).pipeline(transaction=False) as pipeline:
-            pipeline.response_callbacks = {"EXEC": keep}  # type: ignore[assignment]
-            return self._unless_fatal(self._send(pipeline, commands))
+        try:
+            with self._translated(), self._client(db).pipeline(transaction=False) as pipeline:
+                if room_bytes < math.inf:
+                    pipeline.response_callbacks = dict.fromkeys(names, keep)  # type: ignore[assignment]
+                replies = iter(self._send(pipeline, list(chain(*blocks))))
+        except redis.WatchError as error:
+            raise Unreachable(self.says(error)) from None  # The connection has broken.
+        return [[next(replies) for _ in block] for block in blocks]
 
     def _unless_fatal(self, replies: list[Any]) -> list[Any]:
         for reply in replies:
