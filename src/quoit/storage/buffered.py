@@ -34,7 +34,7 @@ _REST_MAX = 50_000
 """Receipts and the node's own records move into the engine all at once, and the node waits for that."""
 _DELETIONS_MAX = 10_000
 _PIECE_BYTES = 512 * 1024
-"""One call of `settle` moves about this many bytes more than were written since the last one."""
+"""One call of `settle` moves about this many bytes, and twice as many as were written since the last one."""
 _STEP_RECORDS = 32
 
 Items = dict[bytes, bytes | None]
@@ -287,8 +287,8 @@ class BufferedEngine:
         if self._frozen is None:
             self._freeze()
         piece: Items = {}
-        room = _PIECE_BYTES + self._buffered_bytes - self._seen_bytes
-        # Otherwise large batches would add more than is moved, and each flush would have more than the last.
+        # Move twice as much as was added. Otherwise each flush of a bulk load would have more than the last.
+        room = _PIECE_BYTES + 2 * (self._buffered_bytes - self._seen_bytes)
         records = max(records, 2 * (len(self._data) - self._seen_records))
         self._seen_bytes, self._seen_records = self._buffered_bytes, len(self._data)
         while room > 0 and (count := min(records - len(piece), self._moving_data, _STEP_RECORDS)):

@@ -264,3 +264,23 @@ def test_receipts_fill_the_buffer_because_they_all_move_at_once():
     assert engine.full
     settle(engine)
     assert not engine.full
+
+
+def test_the_buffer_does_not_grow_from_flush_to_flush_if_each_turn_writes_large_values():
+    """At 256 MiB, the log would wait for each flush although the disk keeps up."""
+    _, engine = made()
+    numbers = itertools.count()
+    value = bytes(64 * 1024)
+
+    def write():
+        engine.write([([], {b"m%d" % next(numbers): value for _ in range(128)})])
+
+    turns = []
+    for _ in range(6):
+        for _ in range(2):  # These come while the engine flushes.
+            write()
+        turns.append(0)
+        while not engine.settle(2000):
+            write()
+            turns[-1] += 1
+    assert max(turns) <= 3
