@@ -162,7 +162,7 @@ class Audit:
             executor.submit(self._write_waiting)
 
     def close(self) -> None:
-        """Write what still waits. Call it in the thread of `tick`'s executor, after the last tick."""
+        """Write what still waits. Call it after the last tick, when `tick`'s executor has finished."""
         self._waiting += self._take(sums=True)
         if self._waiting:
             self._write_waiting()

@@ -1,7 +1,7 @@
 """Writes two small files while the node runs: how far the peers' logs were, and the copy of the cluster's
 record. Each write runs in another thread, at most once a second, and is repeated if the disk was full.
 
-The same thread copies what the engine depends on (spares.py)."""
+It also reminds the engine to copy what it depends on (spares.py)."""
 
 import asyncio
 from collections.abc import Callable
@@ -29,7 +29,7 @@ class Notes:
     """Writes both files when their content has changed.
 
     fail  is called with a message if a write fails for another reason than a full disk
-    keep  brings the engine's spare copies up to date
+    keep  lets the engine's thread bring the spare copies up to date
     """
 
     def __init__(
@@ -39,7 +39,7 @@ class Notes:
         directory: Disk,
         executor: Executor,
         fail: Callable[[str], None],
-        keep: Callable[[], None] = lambda: None,
+        keep: Callable[[], object] = lambda: None,
     ) -> None:
         self.guard = guard
         self.cluster = cluster
@@ -54,7 +54,7 @@ class Notes:
         """Write what has changed, unless the last write was less than a second ago."""
         if now_s >= self._keep_s:
             self._keep_s = now_s + _KEEP_S
-            self.executor.submit(self.keep)
+            self.keep()
         if now_s < self._due_s:
             return
         if self.guard.changed:
