@@ -237,7 +237,7 @@ def open_engine(
 ) -> tuple[BufferedEngine, Callable[[], None], str]:
     """Open the engine in the directory `path`. Returns it with the function that keeps its spare copies up to
     date, and a text about what earlier damage has taken, or ""."""
-    engine = SparedEngine(path, free_bytes)
+    engine = SparedEngine(path, free_bytes, is_paced=True)
     losses, lost = find_losses(Path(path).parent)
     if losses:
         return LossyEngine(engine, cache_bytes, buffer_bytes, losses), engine.keep, lost

@@ -85,10 +85,12 @@ class SparedEngine(RocksEngine):
     _failure  why the last call of `keep` failed, or ""
     """
 
-    def __init__(self, path: str, free_bytes: Callable[[], int] = lambda: 1 << 62) -> None:
+    def __init__(
+        self, path: str, free_bytes: Callable[[], int] = lambda: 1 << 62, *, is_paced: bool = False
+    ) -> None:
         self._path = Path(path)
         forget_options(self._path)
-        super().__init__(path, free_bytes, time.monotonic)
+        super().__init__(path, free_bytes, time.monotonic, is_paced=is_paced)
         self._spare = RealDisk(str(self._path / _DIRECTORY))
         self._copied = dict.fromkeys(self._spare.list(), -1)
         self._copied.pop(_PARTIAL, None)

@@ -102,6 +102,11 @@ class SimEngine:
         """Always 0, because this engine buffers nothing."""
         return 0
 
+    @property
+    def is_behind(self) -> bool:
+        """Always False, because no write of this engine waits for the disk."""
+        return False
+
     def settle(self, records: int) -> bool:
         """Do nothing, because this engine buffers nothing."""
         return True

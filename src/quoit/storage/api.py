@@ -41,6 +41,11 @@ class Engine(Protocol):
         """How many records wait in memory for the next round of `settle`."""
         ...
 
+    @property
+    def is_behind(self) -> bool:
+        """Whether so much in the store waits for the disk that `fill` should pause."""
+        ...
+
     def settle(self, records: int) -> bool:
         """Move up to `records` buffered records into the store, or fewer if they are large, or more if many
         were added since the last call. Repeat the call until it returns True. Then everything that was

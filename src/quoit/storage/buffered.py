@@ -282,6 +282,11 @@ class BufferedEngine:
         """See Engine."""
         return len(self._data) + len(self._index) + len(self._rest)
 
+    @property
+    def is_behind(self) -> bool:
+        """See Engine."""
+        return self._engine.is_behind
+
     def settle(self, records: int) -> bool:
         """See Engine."""
         if self._frozen is None:

@@ -50,6 +50,11 @@ from quoit.storage.api import Group, dropped_range
 __all__ = ["RocksEngine", "gather_tables"]
 
 _MEMTABLE_BYTES = 32 * 1024 * 1024
+_MEMTABLES = 3
+"""A write waits for the disk, with the GIL, while so many full memtables do."""
+_PACED_MEMTABLES = 64
+"""The same for a caller that limits its writes by itself. It should never get there."""
+_MEMTABLES_BEHIND = 6
 _CACHE_BYTES = 32 * 1024 * 1024
 _SYNC_BYTES = 512 * 1024
 _MANIFEST_BYTES = 1024 * 1024
@@ -124,16 +129,18 @@ class RocksEngine:
         now_s: Callable[[], float] = lambda: 0.0,
         *,
         read_only: bool = False,
+        is_paced: bool = False,
     ) -> None:
         """`free_bytes` tells how much space the disk has, and `now_s` the time on a monotonic clock. With
         `read_only`, no file of the directory is changed, damaged tables do not prevent opening, and writes
-        raise DiskFault."""
+        raise DiskFault. With `is_paced`, writes do not wait for a slow disk, so the caller has to limit how
+        much it writes between two flushes."""
         options = Options(raw_mode=True)
         options.create_if_missing(not read_only)
         options.set_paranoid_checks(not read_only)
         options.set_max_manifest_file_size(_MANIFEST_BYTES)
         options.set_write_buffer_size(_MEMTABLE_BYTES)
-        options.set_max_write_buffer_number(3)
+        options.set_max_write_buffer_number(_PACED_MEMTABLES if is_paced else _MEMTABLES)
         options.set_max_background_jobs(2)
         # Otherwise a whole table goes to the disk at once, and the log's next sync waits behind it.
         options.set_bytes_per_sync(_SYNC_BYTES)
@@ -283,6 +290,13 @@ class RocksEngine:
     def buffered_records(self) -> int:
         """Nothing is buffered."""
         return 0
+
+    @property
+    def is_behind(self) -> bool:
+        """See Engine. Never after RocksDB has failed, because only a write would report that."""
+        count = self._db.property_int_value
+        is_many = (count("rocksdb.num-immutable-mem-table") or 0) >= _MEMTABLES_BEHIND
+        return is_many and not count("rocksdb.background-errors")
 
     def settle(self, records: int) -> bool:
         """Nothing is buffered."""

@@ -170,6 +170,11 @@ class MemoryEngine:
         """Nothing is buffered."""
         return 0
 
+    @property
+    def is_behind(self) -> bool:
+        """There is no disk to wait for."""
+        return False
+
     def settle(self, records: int) -> bool:
         """Nothing is buffered."""
         return True

@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base import limits
+from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
 
 OK = b"+OK\r\n"
@@ -78,3 +79,20 @@ def test_a_follower_takes_a_snapshot_only_after_its_flush():
     cluster.still = set()
     cluster.pass_s(5)
     assert len({one.replicas[0].state.applied_index for one in cluster.nodes.values()}) == 1
+
+
+def test_a_snapshot_pauses_while_the_engine_is_behind(monkeypatch):
+    """Its chunks do not pass through the log, so nothing else limits them."""
+    cluster = Cluster(flush_log_bytes=3_000, log_tail_entries=2, log_tail_bytes=2_000)
+    slow = cluster.follower()
+    client = Client(cluster, cluster.leader())
+    stall(cluster, slow)
+    for number in range(120):
+        client.ask("SET", f"k{number}", VALUE)
+    with monkeypatch.context() as patch:
+        patch.setattr(MemoryEngine, "is_behind", True)
+        cluster.still = set()
+        cluster.pass_s(5)
+        assert not cluster.nodes[slow].counters["snapshots_installed"]
+    cluster.pass_s(10)
+    assert cluster.nodes[slow].counters["snapshots_installed"]

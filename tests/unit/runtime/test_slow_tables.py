@@ -1,0 +1,37 @@
+"""The node's engine on a disk that takes its tables more slowly than they come."""
+
+import contextlib
+import os
+
+from quoit.base.errors import DiskFault
+from quoit.runtime.lost import open_engine
+from quoit.storage import engine as engine_module
+from tests.unit.storage.test_engine import until
+
+
+def test_no_write_waits_for_tables_that_the_disk_does_not_take(tmp_path, monkeypatch):
+    """It would hold the GIL, so the node would send no heartbeats and answer nobody."""
+    monkeypatch.setattr(engine_module, "_MEMTABLE_BYTES", 64 * 1024)
+    engine, _, _ = open_engine(str(tmp_path / "data"), 1 << 20, 1 << 20)
+    # Without this check, the test would hang instead of failing.
+    options = max((tmp_path / "data").glob("OPTIONS-*")).read_text()
+    assert "max_write_buffer_number=64\n" in options
+    # RocksDB cannot open its next table until somebody reads this pipe. Then its sync fails.
+    pipes = [tmp_path / "data" / f"{number:06}.sst" for number in range(100)]
+    for pipe in pipes:
+        os.mkfifo(pipe)
+    with contextlib.ExitStack() as later:
+        later.enter_context(contextlib.suppress(DiskFault))
+        later.callback(engine.close)
+        try:
+            assert not engine.is_behind
+            for number in range(20):
+                engine.fill({b"m%d" % number: bytes(128 * 1024)})
+                if number == 1:
+                    assert not engine.is_behind
+            assert engine.is_behind
+        finally:
+            for pipe in pipes:
+                later.callback(os.close, os.open(pipe, os.O_RDONLY | os.O_NONBLOCK))
+                pipe.unlink()
+        until(lambda: not engine.is_behind)
