@@ -681,6 +681,50 @@ def test_with_write_all_one_sound_voter_heals_all_others(voters: int, leads: boo
         assert held(cluster, core.id, index) == cluster.committed[index]
 
 
+def test_with_write_all_an_old_leader_heals_nobody_beside_a_voter_that_it_has_healed() -> None:
+    """That voter may lead by now. The damaged one has accepted its entry, and has lost its mark, too."""
+    cluster = Cluster(5, protocol="paxos", quorum="all")
+    old = cluster.elect(1)
+    cluster.replicas[2].disk.damaged = (old.last_index + 1, old.term)
+    cluster.start(2)
+    new = cluster.core(2)
+    cluster.lost = lambda message: 2 in message[:2] and not new.damaged
+    cluster.run(2 * T)
+    cluster.lost = lambda message: False
+    cluster.now_us = new.heartbeat_us
+    cluster.tick(2)
+    cluster.settle(2, 3)
+    assert new.reached(3) == new.term_start
+    cluster.replicas[3].disk.hard_state = HardState(old.term, 0)
+    cluster.forget(3, 1)
+    cluster.start(3)
+    cluster.lost = lambda message: 2 in message[:2]
+    cluster.run(T)
+    assert old.is_leader and cluster.core(3).damaged
+    cluster.lost = lambda message: 3 in message[:2]
+    cluster.run(T)
+    cluster.lost = lambda message: False
+    cluster.run(2 * T)
+    assert not cluster.core(3).damaged
+    assert held(cluster, 3, new.term_start) == cluster.committed[new.term_start]
+
+
+def test_with_write_all_a_damaged_voter_that_lags_lets_nobody_heal_without_chosen_entries() -> None:
+    """Not even a replica that no longer knows how far its log went."""
+    cluster = Cluster(3, protocol="paxos", quorum="all", append_bytes_max=1)
+    cluster.elect(1)
+    for _ in range(3):
+        index, term = cluster.propose(1, b"acknowledged")
+    cluster.settle()
+    for number in (2, 3):
+        cluster.forget(number, 3)
+        cluster.replicas[number].disk.damaged = (0, term)
+        cluster.start(number)
+    cluster.lost = lambda message: any(e.index == index for e in getattr(message[2], "entries", ()))
+    cluster.run(2 * T)
+    assert cluster.core(2).damaged and cluster.core(3).damaged
+
+
 def test_with_write_all_a_leader_that_is_being_removed_heals_nobody_by_itself() -> None:
     """The remaining voters may have gone on without it."""
     cluster = Cluster(3, protocol="paxos", quorum="all")

@@ -288,10 +288,32 @@ PAXOS_MUTANTS = [
         what="a write-all leader heals a group of voters of which none is sound",
         module="quoit.paxos.replication",
         function="_heal",
-        old="if sound and all(",
-        new="if all(",
+        old=" and any(voter in accepted for voter in others):",
+        new=" and others:",
         checks="test",
         test="tests/agreement/test_paxos.py"
         "::test_with_write_all_a_leader_that_is_being_removed_heals_nobody_by_itself",
+    ),
+    Mutant(
+        id="xBBA1",
+        what="a write-all leader heals a voter beyond what another damaged one has accepted",
+        module="quoit.paxos.replication",
+        function="_heal",
+        old="core.reached(voter))",
+        new="core.stable_index)",
+        checks="test",
+        test="tests/agreement/test_paxos.py"
+        "::test_with_write_all_an_old_leader_heals_nobody_beside_a_voter_that_it_has_healed",
+    ),
+    Mutant(
+        id="xBBA2",
+        what="a write-all leader heals a voter that lacks chosen entries, because another one lacks them",
+        module="quoit.paxos.replication",
+        function="_heal",
+        old="if min(matches) < core.commit_index:",
+        new="if False:",
+        checks="test",
+        test="tests/agreement/test_paxos.py"
+        "::test_with_write_all_a_damaged_voter_that_lags_lets_nobody_heal_without_chosen_entries",
     ),
 ]

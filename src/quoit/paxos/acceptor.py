@@ -9,8 +9,8 @@ part without being counted until two things are true:
 
  * A leader whose ballot is not below any that the replica may have promised says that enough other replicas
    have accepted everything up to `heal` in this ballot. Together with this replica they form a write quorum,
-   and `heal` is after everything that this replica may have accepted. (With write-all, other damaged
-   replicas need not have come that far: see replication._heal.)
+   and `heal` is after everything that this replica may have accepted. (With write-all, some of the others
+   may be damaged, too: see replication._heal.)
  * The replica has all entries up to `heal` itself.
 
 If the replica has forgotten no promise, the first is not necessary. Its node has ended it and begun it again

@@ -80,22 +80,21 @@ def _heal(core: Core, peer: NodeId, follower: Progress) -> Index:
     damaged. Enough others to form a write quorum with it have accepted that entry in this ballot. So no
     higher ballot can have won with a promise that the follower has forgotten (acceptor.py).
 
-    With write-all, each sound voter has every chosen entry. As long as a group has one, its other damaged
-    voters need only have accepted some entry of this ballot."""
+    With write-all, each sound voter has every chosen entry. As long as a group has one, its damaged voters
+    count, too, once they have those entries. They must not be left out, because one of them may have healed
+    and taken over without this leader hearing of it."""
     if follower.voting:
         return 0
     accepted = _accepted(core)
     reached = []
     for voters, sizes in core.groups:
         others = [voter for voter in voters if voter != peer]
-        if core.config.quorum == "all":
-            sound = [one for one in others if one in accepted]
-            if sound and all(
-                core.reached(one) >= core.term_start for one in others if one not in sound
-            ):
-                others = sound
+        matches = [accepted.get(voter, 0) for voter in others]
+        if core.config.quorum == "all" and any(voter in accepted for voter in others):
+            matches = [accepted.get(voter, core.reached(voter)) for voter in others]
+            if min(matches) < core.commit_index:
+                return 0
         if others:
-            matches = [accepted.get(voter, 0) for voter in others]
             reached.append(agreed_value(matches, min(sizes.write, len(others))))
     index = min(reached, default=0)
     return index if index >= core.term_start else 0
