@@ -1,5 +1,6 @@
 """The pool's short cut for stores in memory keeps the promises of redis-py's pool."""
 
+import asyncio
 import gc
 import os
 import signal
@@ -57,6 +58,16 @@ def test_a_connection_that_an_exception_lost_is_not_counted(db: redis.Redis) -> 
     pool.get_connection()  # Nobody will release it.
     assert pool.get_connection() is not kept
     assert pool._created_connections == 2
+
+
+def test_a_subscriber_of_asyncio_that_nobody_has_closed_is_not_counted() -> None:
+    db = quoit.connect_async("memory:forgotten-subscriber", max_connections=1)
+
+    async def main() -> None:
+        await db.pubsub().subscribe("news")
+        assert await db.ping() is True
+
+    asyncio.run(main())
 
 
 def test_a_connection_that_a_kept_exception_refers_to_is_not_counted(db: redis.Redis) -> None:

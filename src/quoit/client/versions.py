@@ -367,6 +367,14 @@ class ConnectionBase(_Rules, _Sync):
 class AsyncConnectionBase(_Rules, _Async):
     """The base of connections for asyncio."""
 
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        packer: Any = getattr(self, "_command_packer", None)
+        if hasattr(packer, "_fallback"):  # since 8.2
+            # This method of the connection only saves the copy of a memoryview. The pool would never find a
+            # lost connection that refers to itself.
+            packer._fallback = None
+
     if not hasattr(AsyncAbstractConnection, "__del__"):  # since 5.1
 
         def __del__(self, *args: Any) -> None:
