@@ -1,10 +1,13 @@
 """Connections that break or close while they send. The transports of asyncio and uvloop differ there."""
 
 import asyncio
+import gc
 import socket
 import struct
 import uuid
+import weakref
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from typing import Any
 
@@ -189,5 +192,37 @@ def test_a_write_returns_although_another_event_loop_is_releasing_a_connection()
         async with db.connection_pool._event_dispatcher._async_lock:
             write = asyncio.wait_for(db.incr("count"), PATIENCE_S)
             assert await asyncio.to_thread(asyncio.run, write) == 1
+
+    asyncio.run(main())
+
+
+def test_a_loop_can_release_a_connection_while_another_one_finds_the_pool_exhausted() -> None:
+    """The release follows a command, so an error would hide that a write was applied."""
+    pool = quoit.connect_async(f"memory:{uuid.uuid4().hex}", max_connections=2).connection_pool
+    used = pool.get_available_connection()
+    errors: list[BaseException | None] = []
+
+    def release() -> None:
+        with ThreadPoolExecutor(1) as thread:
+            errors.append(thread.submit(asyncio.run, pool.release(used)).exception())
+
+    # The pool frees this lost connection in the middle of its search.
+    weakref.finalize(pool.get_available_connection(), release)
+    taken = pool.get_available_connection()
+    assert errors == [None]
+    assert set(pool._in_use_connections) == {taken}
+
+
+def test_the_pool_keeps_a_waiting_task_to_which_nobody_else_refers() -> None:
+    db = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
+
+    async def main() -> None:
+        waiting = weakref.ref(asyncio.create_task(db.blpop("jobs")))
+        await asyncio.sleep(0)
+        gc.collect()
+        await db.rpush("jobs", "a")
+        task = waiting()
+        assert task is not None
+        assert list(await task) == [b"jobs", b"a"]
 
     asyncio.run(main())

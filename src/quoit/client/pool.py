@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import os
 import threading
+import weakref
 from typing import Any, TypeVar
 
 import msgspec
@@ -45,11 +46,16 @@ class AsyncPool(AsyncPoolBase):
     """Like Pool, for asyncio.
 
     _thread  for each thread, the event loop that has used the pool last, and the lock of that loop
+    _kept    the connections that were handed out, except those that were found to be lost. `forget_lost`
+             empties this set for a moment. In redis-py's own set, other threads would then miss the
+             connections that they release, so that one has weak references
     """
 
     def __init__(self, *args: Any, **options: Any) -> None:
         self._thread = threading.local()
         super().__init__(*args, **options)
+        self._kept: set[Any] = set()
+        self._in_use_connections: Any = weakref.WeakSet()
         if (events := getattr(self, "_event_dispatcher", None)) is not None:
             # This lock has the same defect as `_lock`, and only guards the copying of a list.
             events._async_lock = contextlib.nullcontext()
@@ -83,8 +89,15 @@ class AsyncPool(AsyncPoolBase):
     def get_available_connection(self) -> Any:
         """Take a connection that may not be open yet."""
         if len(self._in_use_connections) >= self.max_connections:
-            forget_lost(self._in_use_connections)
-        return super().get_available_connection()
+            forget_lost(self._kept)
+        connection = super().get_available_connection()
+        self._kept.add(connection)
+        return connection
+
+    def reset(self) -> None:
+        """Forget all connections."""
+        super().reset()
+        self._kept = set()
 
 
 def client_of(pool: Pool, *, single: bool) -> redis.Redis:
