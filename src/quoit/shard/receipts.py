@@ -43,7 +43,8 @@ REPLY_BYTES_MAX = 64 * 1024
 POPPED_BYTES_MAX = 1024 * 1024
 """The limit for the replies of pops, which have the only copy of what they took."""
 LARGE_BYTES_MAX = 32 * 1024 * 1024
-"""Above this size, a shard drops its oldest large replies. It still knows that these commands have run."""
+"""Above this size, a shard drops its oldest large replies. It still knows that these commands have run.
+Those above REPLY_BYTES_MAX have as much room again, because a few of them would displace all others."""
 _LARGE = 1024
 _FORGOTTEN_MAX = 2000
 """How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
@@ -113,8 +114,9 @@ class Receipts:
     """The receipts of one shard. All of its replicas have them.
 
     _applied   engine key -> receipt, those that were written last at the end
-    _large     engine key -> size of the receipt, for those with large replies, in the same order
-    _large_bytes  the size of all these
+    _large     engine key -> size of the receipt, for those with large replies, in the same order. The first
+               dict has those up to REPLY_BYTES_MAX, and the second the others
+    _large_bytes  the sum of the sizes in each of them
     _newest    engine key without the place -> the greatest number of the session
     _got       engine key -> (number of the receipt, accounts of the pipelines that got its reply). None
                stands for one that got it from an earlier leader, or from a transaction. Only known if this
@@ -140,8 +142,8 @@ class Receipts:
         self._newest: dict[bytes, int] = {}
         self._got: dict[bytes, tuple[int, list[object]]] = {}
         self._next_ms = 0
-        self._large: dict[bytes, int] = {}
-        self._large_bytes = 0
+        self._large: list[dict[bytes, int]] = [{}, {}]
+        self._large_bytes = [0, 0]
         self._marks: deque[tuple[int, int]] = deque()
         oldest_first = sorted(records, key=lambda pair: pair[1][8:16])
         changes: Kept = dict(oldest_first)
@@ -154,11 +156,13 @@ class Receipts:
             older = applied.pop(key, None)
             if key in self._got and (receipt is None or self._got[key][0] != _number(receipt)):
                 del self._got[key]
-            if key in large:
-                self._large_bytes -= large.pop(key)
+            if older is not None and len(older) > _LARGE:
+                kind = len(older) > REPLY_BYTES_MAX
+                self._large_bytes[kind] -= large[kind].pop(key)
             if receipt is not None and len(receipt) > _LARGE:
-                large[key] = len(receipt)
-                self._large_bytes += len(receipt)
+                kind = len(receipt) > REPLY_BYTES_MAX
+                large[kind][key] = len(receipt)
+                self._large_bytes[kind] += len(receipt)
             name = key[:_NAME_END]
             if receipt is not None:
                 applied[key] = receipt
@@ -326,7 +330,7 @@ class Receipts:
         The next entry of the log must contain them. `now_us` is the node's monotonic clock. This leaves out
         the places that the batches in flight change, because they may have newer receipts there."""
         old: Kept = {}
-        if self._large_bytes > LARGE_BYTES_MAX:
+        if max(self._large_bytes) > LARGE_BYTES_MAX:
             self._drop_large(old, set().union(*below))
         if now_ms >= self._next_ms:
             self._next_ms = now_ms + 1000
@@ -354,13 +358,14 @@ class Receipts:
         return old
 
     def _drop_large(self, old: Kept, in_flight: set[bytes]) -> None:
-        left = self._large_bytes
-        for key, size in self._large.items():
-            if left <= LARGE_BYTES_MAX or len(old) == _FORGOTTEN_MAX:
-                return
-            left -= size
-            if key not in in_flight:
-                old[key] = _with_reply(self._applied[key], _TOO_LARGE)
+        for sizes, total in zip(self._large, self._large_bytes, strict=True):
+            left = total
+            for key, size in sizes.items():
+                if left <= LARGE_BYTES_MAX or len(old) == _FORGOTTEN_MAX:
+                    break
+                left -= size
+                if key not in in_flight:
+                    old[key] = _with_reply(self._applied[key], _TOO_LARGE)
 
     def _forget_before(self, now_ms: int, now_us: int) -> int:
         """Receipts up to this stamp have been here for FORGET_MS, whatever the clocks of the nodes say."""

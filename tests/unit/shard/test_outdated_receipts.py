@@ -33,3 +33,16 @@ def test_each_batch_in_flight_deletes_as_many_old_receipts_as_it_can_add():
 def test_each_batch_in_flight_drops_as_many_large_replies_as_it_can_add(monkeypatch):
     monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 1024 * 1024)
     assert min(dropped_in_flight(filled(bytes(1100)), 1)) >= limits.BATCH_COMMANDS_MAX
+
+
+def test_large_jobs_displace_only_the_replies_of_other_large_jobs():
+    kept = Receipts(MemoryEngine(), 0)
+    jobs = [bytes(2000)] + [bytes(1_000_000)] * 40
+    pops = [Once(bytes([number]) * 8 + FIRST_PLACE, 1, is_again=True) for number in range(41)]
+    for once, job in zip(pops, jobs, strict=True):
+        noted = kept.note([(once, job, None)], 0, room=limits.ENTRY_BYTES_MAX, pops=pops)
+        kept.apply(kept.outdated(0, 0, []) | noted)
+    small, oldest, *_, newest = (kept.answer(once, [], None)[0] for once in pops)
+    assert small == jobs[0]
+    assert oldest.startswith(b"-UNKNOWN this was applied")
+    assert newest == jobs[-1]
