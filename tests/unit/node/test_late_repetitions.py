@@ -85,3 +85,26 @@ def test_a_repetition_that_has_waited_for_long_survives_another_change_of_the_le
         cluster.pass_ms(31_000, tick_ms=100)
     Client(cluster, 1).ask("RPUSH", "queue", "job")
     assert client.replies[1].endswith(b"job\r\n")
+
+
+@pytest.mark.parametrize("is_waiting", [False, True])
+def test_nobody_waits_behind_a_repetition_whose_time_is_over(is_waiting):
+    cluster = Cluster(shards=4)
+    keys = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    node = cluster.leader(another_leaders_shard(cluster))
+    repeating, worker = connection(cluster, node, again=1), Client(cluster, node)
+    repeating.ask("BLPOP", *keys, "0.05")
+    if is_waiting:
+        worker.ask("BLPOP", keys[1], "0.1")
+    cluster.slow.add((cluster.leader(0), node))
+    cluster.pass_ms(60)
+    assert Client(cluster, node).ask("RPUSH", keys[1], "job") == b":1\r\n"
+    if not is_waiting:
+        worker.ask("BLPOP", keys[1], "0.01")
+    cluster.pass_ms(50)
+    assert worker.replies[1].endswith(b"job\r\n")
+    assert not repeating.replies
+    cluster.release()
+    cluster.pass_ms(50)
+    assert is_null(repeating.replies[1])
+    assert cluster.idle()

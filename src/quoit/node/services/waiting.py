@@ -369,6 +369,11 @@ class Waiting(Service):
         seal = Transaction({(db, key): NEVER}, [(db, COMMANDS[b"EXISTS"], [b"EXISTS", key])])
         attempt = Item(wait, 0, EXEC, seal, db, item.proto, item.once)
         self.commands.dispatch(self.commands.router.shard(db, key), attempt, False)
+        # It takes nothing more, so the next ones need not wait for its receipt.
+        self._leave_lines(wait)
+        for line in wait.lines:
+            if line.kind != _ALL and line.version is None:
+                self._wake(line)
 
     def _line_up(self, wait: _Wait) -> None:
         if not wait.lines:
