@@ -288,7 +288,9 @@ class Disk:
         transaction, it may have twice as much, because another one of that size began it."""
         if self.is_ample:
             return limits.ENTRY_BYTES_MAX
-        left = max(0, self._left - self._claimed)
+        # Commands that were let in earlier must leave room for elections, too.
+        kept = 0 if ends or self.has_room else self.log.scarce_bytes // 2
+        left = max(0, self._left - self._claimed - kept)
         return min(left // (2 if ends else 4), limits.ENTRY_BYTES_MAX // 2)
 
     def persisted(self, write: Write) -> None:

@@ -285,8 +285,8 @@ class Receipts:
         An account may be None if it is not known. Their entry of the log has `room` bytes left. Those in
         `pops` may have longer replies."""
         noted: Kept = {}
-        # Only the last reply of a batch can be large. The room is scarce only with the simulator's limits.
-        reply_bytes_max = min(REPLY_BYTES_MAX, room // 2)
+        # Only the last reply of a batch can be large.
+        reply_bytes_max = max(len(_TOO_LARGE), min(REPLY_BYTES_MAX, room // 2))
         for once, whole, owner in ran:
             key = self._prefix + once.place
             fits = len(whole) <= reply_bytes_max or (

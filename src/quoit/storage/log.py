@@ -600,9 +600,14 @@ class Log:
         return self._segments.left(self._offset)
 
     @property
+    def scarce_bytes(self) -> int:
+        """The log needs so many of its last bytes for elections and the like."""
+        return self._segment_bytes // 64
+
+    @property
     def is_scarce(self) -> bool:
-        """Whether so little is left that the log needs it for elections and the like."""
-        return self.left_bytes < self._segment_bytes // 64
+        """Whether no more than those are left."""
+        return self.left_bytes < self.scarce_bytes
 
     def free_bytes(self, keep: int) -> int:
         """The free space on the log's disk. The log leaves `keep` bytes of it to others from now on."""

@@ -1,0 +1,64 @@
+"""On a disk that others have filled, receipts do not use up the room that the log keeps for deletions."""
+
+import pytest
+
+from quoit.storage.log import Log
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_full_disk import fill
+from tests.unit.node.test_large_pops import JOB
+from tests.unit.node.test_receipts import count
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_large_jobs_can_be_taken_on_a_full_disk(size):
+    cluster = Cluster(size=size)
+    worker = Client(cluster, cluster.leader())
+    for _ in range(8):
+        worker.ask("RPUSH", "queue", JOB)
+    fill(cluster)
+    count(worker, 1)
+    for _ in range(4):
+        assert len(worker.ask("LPOP", "queue") or b"") > len(JOB)
+
+
+def test_the_receipts_of_a_pipeline_fit_into_the_log_of_a_full_disk():
+    cluster = Cluster(size=1, segment_bytes=1 << 17)
+    worker = Client(cluster, 1)
+    for _ in range(40):
+        worker.ask("RPUSH", "queue", "x" * 20_000)
+    cluster.pass_s(1)
+    fill(cluster)
+    count(worker, 1, depth=40)
+    tickets = [worker.send("LPOP", "queue") for _ in range(40)]
+    cluster.pass_ms(100)
+    assert {worker.replies[ticket][:6] for ticket in tickets} == {b"$20000"}
+
+
+def test_queued_deletions_leave_room_for_elections(monkeypatch):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 14)
+    cluster = Cluster(size=1, segment_bytes=1 << 16)
+    client = Client(cluster, 1)
+    keys = [f"key{number}" for number in range(1500)]
+    for first in range(0, len(keys), 100):
+        client.ask("MSET", *(word for key in keys[first : first + 100] for word in (key, "x")))
+    cluster.pass_s(1)
+    fill(cluster)
+    count(client, 1, depth=len(keys))
+    tickets = [client.send("DEL", key) for key in keys]
+    cluster.pass_ms(100)
+    assert {client.replies[ticket][:4] for ticket in tickets} == {b":1\r\n", b"-DIS"}
+    log = cluster.nodes[1].disk.log
+    assert log.left_bytes >= log.scarce_bytes // 3
+
+
+def test_the_reads_of_pipelines_leave_the_log_of_a_full_disk_alone():
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    client.ask("SET", "value", "x" * 100)
+    fill(cluster)
+    left = cluster.nodes[1].disk.log.left_bytes
+    count(client, 1, depth=100)
+    tickets = [client.send("GET", "value") for _ in range(99)] + [client.send("SET", "a", "b")]
+    cluster.pass_ms(10)
+    assert [client.replies[ticket][:4] for ticket in tickets] == [b"$100"] * 99 + [b"-DIS"]
+    assert cluster.nodes[1].disk.log.left_bytes > left - 5000
