@@ -415,6 +415,17 @@ DISK_MUTANTS = [
         "test_a_member_does_not_begin_a_cluster_of_its_own",
     ),
     Mutant(
+        id="xBBM1",
+        what="a store without node.json joins a cluster, and brings its own record and replicas",
+        module="quoit.cli.join",
+        function="check_new",
+        old=" or has_served(directory)",
+        new="",
+        checks="test",
+        test="tests/unit/runtime/test_former_peers.py::"
+        "test_a_store_does_not_join_a_cluster_with_its_data",
+    ),
+    Mutant(
         id="xE8d",
         what="a follower takes entries for which its disk has no room",
         module=_DISK,

@@ -26,6 +26,7 @@ from quoit.cluster.state import DEAD, JOINING, OBSERVERS_LEVEL, REMOVED, Cluster
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
+from quoit.runtime.former_peers import has_served
 from quoit.runtime.nodes_file import ClusterView, write_view
 from quoit.runtime.record_file import RECORD_FILE, read_record, write_record
 from quoit.storage.peer_marks import read_peer_marks, write_peer_marks
@@ -57,8 +58,7 @@ def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
     if view is None:
         if not config.join:
             return msgspec.structs.replace(config, node_id=config.node_id or 1)
-        if not config.node_id:
-            check_new(Path(config.data_dir))
+        check_new(Path(config.data_dir), config.node_id)
         view, name = _ask_for_number(config)
         config = msgspec.structs.replace(config, node_id=view.own, name=name)
     elif not config.node_id:
@@ -82,10 +82,10 @@ def _was_always_alone(data_dir: str, view: ClusterView) -> bool:
     return max(len(view.nodes), len(view.founders), len(_record_in(data_dir).nodes)) == 1
 
 
-def check_new(directory: Path) -> None:
+def check_new(directory: Path, number: int = 0) -> None:
     """Raise BadRequest if this directory without nodes.json belongs to a node, and so cannot take a new
-    number."""
-    if (directory / "node.json").exists():
+    number. One that has no data yet may ask again for the `number` that it had."""
+    if (not number and (directory / "node.json").exists()) or has_served(directory):
         raise BadRequest(
             f"{directory} has the data of a node, but no nodes.json; nothing was changed; copy "
             "nodes.json.copy, or nodes.json of another node, to that name, or empty the directory to join "

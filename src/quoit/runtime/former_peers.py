@@ -3,6 +3,9 @@
 Without these files, a node takes the nodes in its settings for the founders, and computes the first members
 of each shard from them. If that made it the only voter of a shard that others have, it would acknowledge
 writes that they never get. The other files of the directory show whether there are such nodes.
+
+They also keep a directory that has lost `node.json` from taking another number. Its record and its replicas
+would pass for those of the cluster that it meets then.
 """
 
 from contextlib import suppress
@@ -25,19 +28,36 @@ from quoit.runtime.salvage import read_log, voters_of
 from quoit.runtime.spares import read_own
 from quoit.shard.state import state_key
 from quoit.storage.api import Recovery
+from quoit.storage.log_format import segment_number
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 
-__all__ = ["check_founders"]
+__all__ = ["check_founders", "has_log", "has_served"]
+
+
+def has_log(place: Path) -> bool:
+    """Whether the data directory has a segment of a log."""
+    return any(segment_number(path.name) is not None for path in place.glob("log/*.log"))
+
+
+def has_served(place: Path) -> bool:
+    """Whether the engine or the log of the directory is from a cluster that has begun. Changes no data."""
+    return RECORD_KEY in read_own(place / "data") or _has_term(_log_in(place))
 
 
 def check_founders(place: Path, config: NodeConfig) -> None:
     """Raise BadRequest if the node of this directory, which has no `nodes.json`, has been in a cluster with
-    others, and would lead their shards alone with these settings. Changes no data."""
-    has_log = any(place.glob("log/*.log"))
+    others, and would lead their shards alone with these settings, or if it had another number. Changes no
+    data."""
     engine = read_own(place / "data")
-    if not (has_log or engine):
+    if not (has_log(place) or engine):
         return
-    log = read_log(RealDisk(str(place / "log"))) if has_log else Recovery({})
+    files, log = RealDisk(str(place)), _log_in(place)
+    records = _records(files, engine, log)
+    if records and not any(record.node(config.node_id) for record in records):
+        raise BadRequest(
+            f"this data directory has the data of a cluster without node {config.node_id}; nothing was "
+            "changed; give this node its own directory"
+        )
     invents_shard = any(
         shard.replicas == (config.node_id,)
         and shard.id not in log.shards
@@ -46,7 +66,7 @@ def check_founders(place: Path, config: NodeConfig) -> None:
     )
     if len(config.nodes) > 1 and not invents_shard:
         return
-    others = sorted(_former_nodes(RealDisk(str(place)), engine, log) - {0, config.node_id})
+    others = sorted(_former_nodes(files, engine, log, records) - {0, config.node_id})
     if others:
         raise BadRequest(
             "this data directory has no nodes.json, but it was in a cluster with "
@@ -56,9 +76,18 @@ def check_founders(place: Path, config: NodeConfig) -> None:
         )
 
 
-def _former_nodes(files: RealDisk, engine: dict[bytes, bytes], log: Recovery) -> set[int]:
+def _log_in(place: Path) -> Recovery:
+    return read_log(RealDisk(str(place / "log"))) if has_log(place) else Recovery({})
+
+
+def _has_term(log: Recovery) -> bool:
+    return any(shard.hard_state.term for shard in log.shards.values())
+
+
+def _former_nodes(
+    files: RealDisk, engine: dict[bytes, bytes], log: Recovery, records: list[ClusterState]
+) -> set[int]:
     """The nodes of which the directory knows, unless they were removed. May contain 0."""
-    records = _records(files, engine, log)
     nodes = {node for voters in voters_of(engine) for node in voters}
     for shard in log.shards.values():
         nodes.add(shard.hard_state.vote)
@@ -66,7 +95,7 @@ def _former_nodes(files: RealDisk, engine: dict[bytes, bytes], log: Recovery) ->
             if entry.kind == CONFIG:
                 nodes.update(decode_members(entry.data).voters)
     # Founders that have only met have promised each other nothing.
-    if records or any(shard.hard_state.term for shard in log.shards.values()):
+    if records or _has_term(log):
         nodes.update((read_peer_marks(files) or PeerMarks()).marks)
     newest = max(records, key=lambda record: record.version, default=ClusterState())
     nodes.update(node.id for node in newest.nodes if node.state != JOINING)

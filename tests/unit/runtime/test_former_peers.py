@@ -8,6 +8,8 @@ import msgspec
 import pytest
 
 from quoit.base.errors import BadRequest
+from quoit.cli import join
+from quoit.cli.config import ServeConfig
 from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
@@ -111,3 +113,38 @@ def test_a_founder_whose_cluster_has_never_begun_can_start_alone(tmp_path: Path)
     write_peer_marks(RealDisk(str(tmp_path / "n1")), PeerMarks({2: PeerMark(1, 1, 1)}))
     lose(tmp_path / "n1", "nodes.json*")
     open_directory(options(tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("engine", "lost", "number"),
+    [("memory", ("*.json",), 0), ("memory", ("*.json*",), 7), ("rocks", ("*.json*", "log"), 0)],
+)
+def test_a_store_does_not_join_a_cluster_with_its_data(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, engine: str, lost: tuple[str, ...], number: int
+) -> None:
+    """Its record would replace that of the cluster if it had a higher version, and with it the users."""
+    run_cluster(tmp_path, 1, engine=engine)
+    lose(tmp_path / "n1", *lost)
+    monkeypatch.setattr(join, "ask", lambda *_: pytest.fail("the cluster was asked"))
+    config = ServeConfig(data_dir=str(tmp_path / "n1"), join="127.0.0.1:7400", node_id=number)
+    with pytest.raises(BadRequest, match="has the data of a node"):
+        join.joined(config)
+
+
+def test_a_directory_without_data_may_join(tmp_path: Path) -> None:
+    open_directory(options(tmp_path, ports=(0, 0, 0), engine="rocks"))
+    lose(tmp_path / "n1", "*.json")
+    join.check_new(tmp_path / "n1")
+    run_cluster(tmp_path, 1)
+    lose(tmp_path / "n1", "*.json", "log/*", "data")
+    (tmp_path / "n1" / "log" / "app.log").write_text("of another program")
+    join.check_new(tmp_path / "n1")
+
+
+def test_a_store_does_not_bring_its_data_to_a_founder_with_another_number(tmp_path: Path) -> None:
+    """Its replicas have another history than those of the other founders, and other members."""
+    run_cluster(tmp_path, 1)
+    lose(tmp_path / "n1", "*.json")
+    (tmp_path / "n1").rename(tmp_path / "n2")
+    with pytest.raises(BadRequest, match="cluster without node 2"):
+        open_directory(options(tmp_path, 2, ports=(0, 0, 0)))
