@@ -17,6 +17,7 @@ from quoit.cli.config import STRIDE, ServeConfig, is_exposed
 from quoit.gateways.admin.access import is_loopback
 from quoit.runtime.directory import check_unused
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.former_peers import has_log
 from quoit.runtime.nodes_file import ClusterView, read_view, view_file
 from quoit.runtime.ports import Sockets, bind
 from quoit.storage.identity import IDENTITY_FILE
@@ -44,15 +45,23 @@ def known_cluster(data_dir: str | Path) -> ClusterView | None:
     """The cluster to which the node with this data directory belongs, or None if the directory is new."""
     if view_file(data_dir) is None:
         return None
-    disk = RealDisk(str(data_dir))
-    view = read_view(disk)
+    view = read_view(RealDisk(str(data_dir)))
     with suppress(QuoitError):  # The node reports that when it opens the directory.
         # Somebody may have replaced a lost file with that of another node.
-        if view is not None and view.own and (stored := IDENTITY_FILE.read(disk)):
-            own = stored.identity.node_id
+        if view is not None and view.own:
+            own = _owner(Path(data_dir))
             if any(node.id == own for node in view.nodes):
                 return msgspec.structs.replace(view, own=own)
     return view
+
+
+def _owner(directory: Path) -> int:
+    """The number of the node in `node.json`, or in its copy if the node would restore that; otherwise 0."""
+    disk = RealDisk(str(directory))
+    if stored := IDENTITY_FILE.read(disk):
+        return stored.identity.node_id
+    copy = IDENTITY_FILE.left_behind(disk) if has_log(directory) else None
+    return int(msgspec.json.decode(copy)["identity"]["node_id"]) if copy else 0
 
 
 def first_known(data_dir: str | Path, workers: int) -> tuple[int, ClusterView | None]:

@@ -159,3 +159,16 @@ def test_a_node_keeps_its_number_with_the_list_of_another_node(
     create(tmp_path, other)
     claim(RealDisk(str(tmp_path)), Identity("local", own, 1, 3), 1)
     assert start().node_id == own
+
+
+@pytest.mark.parametrize(("has_log", "number"), [(True, JOINED), (False, FOUNDER)])
+def test_the_copy_of_the_identity_names_the_owner_while_the_directory_has_its_log(
+    has_log: bool, number: int, start: Start, tmp_path: Path
+) -> None:
+    """Under another number, the node would replace that copy, and its peers would refuse it for good."""
+    create(tmp_path, FOUNDER)
+    claim(RealDisk(str(tmp_path)), Identity("local", JOINED, 1, 3), 1)
+    (tmp_path / "node.json").unlink()
+    (tmp_path / "log").mkdir()
+    (tmp_path / "log" / ("0000000000000001.log" if has_log else "app.log")).touch()
+    assert start().node_id == number
