@@ -501,7 +501,7 @@ DISK_MUTANTS = [
         id="xE14",
         what="a chunk of a snapshot with a flipped bit is taken",
         module=_SNAPSHOT_RECEIVING,
-        function="IncomingSnapshots.received",
+        function="IncomingSnapshots._receive",
         old="elif checksum_of(chunk) != chunk.check:",
         new="elif False:",
         checks="test",
@@ -861,5 +861,16 @@ DISK_MUTANTS = [
         checks="test",
         test="tests/unit/storage/test_tight.py::"
         "test_a_damaged_log_is_not_cut_before_the_mended_one_is_durable",
+    ),
+    Mutant(
+        id="xBBS1",
+        what="a move waits for ever for a node whose disk hangs in the middle of a large copy",
+        module=_SNAPSHOT_RECEIVING,
+        function="IncomingSnapshots._postpones",
+        old="self.paused.setdefault(chunk.shard, now_us)",
+        new="self.paused[chunk.shard] = 1 << 62",
+        checks="test",
+        test="tests/unit/node/test_membership.py::"
+        "test_a_disk_that_hangs_before_it_has_its_whole_copy_does_not_block_other_operations",
     ),
 ]

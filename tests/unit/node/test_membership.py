@@ -393,6 +393,21 @@ def test_an_operation_ends_if_its_change_of_members_cannot_be_committed(cluster)
     finish(cluster, begin(cluster, "move", 4, dead))
 
 
+def test_a_disk_that_hangs_before_it_has_its_whole_copy_does_not_block_other_operations(
+    cluster, monkeypatch
+):
+    """A large snapshot pauses, so it never comes as far as its flush."""
+    with monkeypatch.context() as patch:
+        patch.setattr(type(cluster.engines[4]), "is_behind", True)
+        operation = begin(cluster, "add-replica", 4)
+        cluster.pass_s(25)
+        assert operation.state == "running"
+        cluster.pass_s(10)
+        assert operation.reason == "node 4 can store nothing: its disk is full or hangs"
+    cluster.pass_s(15)  # The leader repeats the first chunk.
+    finish(cluster, begin(cluster, "add-replica", 4))
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("is_learner", [False, True])
 def test_a_silent_node_whose_connections_last_does_not_block_other_operations(cluster, is_learner):

@@ -96,3 +96,40 @@ def test_a_snapshot_pauses_while_the_engine_is_behind(monkeypatch):
         assert not cluster.nodes[slow].counters["snapshots_installed"]
     cluster.pass_s(10)
     assert cluster.nodes[slow].counters["snapshots_installed"]
+
+
+def copying():
+    """A cluster, its leader, and a follower that has got some chunks of a snapshot."""
+    cluster = Cluster(
+        flush_log_bytes=3_000, log_tail_entries=2, log_tail_bytes=2_000, snapshot_chunk_records=2,
+        snapshot_bytes_per_s=20_000,
+    )  # fmt: skip
+    leader, slow = cluster.leader(), cluster.follower()
+    cluster.stop(slow)
+    for number in range(30):
+        Client(cluster, leader).ask("SET", f"k{number}", VALUE)
+    cluster.start(slow)
+    while cluster.nodes[leader].counters["snapshot_chunks"] < 3:
+        cluster.pass_ms(10)
+    return cluster, cluster.nodes[leader], slow
+
+
+def test_a_snapshot_goes_on_as_soon_as_the_engine_has_caught_up(monkeypatch):
+    """The leader repeats a chunk more and more seldom, and then begins anew with the same result."""
+    cluster, leader, slow = copying()
+    with monkeypatch.context() as patch:
+        patch.setattr(MemoryEngine, "is_behind", True)
+        cluster.pass_s(50)
+    cluster.pass_s(4)
+    assert cluster.nodes[slow].counters["snapshots_installed"] == 1
+    assert leader.counters["snapshots_sent"] == 1
+
+
+def test_the_leader_waits_for_a_whole_snapshot_while_the_engine_is_behind(monkeypatch):
+    cluster, leader, slow = copying()
+    cluster.still = {slow}
+    cluster.pass_s(4)
+    assert slow in cluster.flushes
+    monkeypatch.setattr(MemoryEngine, "is_behind", True)
+    cluster.pass_s(65)
+    assert leader.counters["snapshots_sent"] == 1
