@@ -141,3 +141,23 @@ def test_a_node_that_hears_nothing_judges_log_ins_by_the_users_that_it_knows(
         ring()
     assert line.take().startswith("WRONGPASS") and line.take().startswith("NOAUTH")
     assert line.take() == b"OK" and not ring()
+
+
+def test_a_client_that_has_gone_does_not_hold_up_those_that_wait_for_the_same_check(cluster):
+    """uvloop raises for the address of a closed connection that was reset before it was accepted."""
+    cluster.line()("ACL SETUSER default >sesame")
+    served, checks = cluster.served[2], []
+    served.gateway.access.logins._passwords.offload = lambda work, done: checks.append(done)
+    gone, other = cluster.line(2), cluster.line(2)
+    for line in (gone, other):
+        line.send("AUTH wrong")
+        assert line.take(0.1) is ...
+    gone.connection.connection_lost(None)
+
+    def get_extra_info(name):
+        if name != "socket":
+            raise ValueError("negative file descriptor")
+
+    gone.pipe.get_extra_info = get_extra_info
+    checks.pop()([])
+    assert other.take().startswith("WRONGPASS")

@@ -88,7 +88,12 @@ def wrong_arity(spec: Spec) -> bytes:
 
 def address(transport: Any, which: str) -> str:
     """The address `peername` or `sockname` of a transport as host:port."""
-    info = transport.get_extra_info(which) if transport is not None else None
+    try:
+        info = transport.get_extra_info(which) if transport is not None else None
+    except (
+        ValueError
+    ):  # uvloop asks the closed socket if the client had gone before it was accepted.
+        info = None
     if isinstance(info, tuple) and len(info) >= 2:
         host = f"[{info[0]}]" if ":" in str(info[0]) else str(info[0])
         return f"{host}:{info[1]}"
