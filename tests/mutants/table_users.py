@@ -140,4 +140,10 @@ USER_MUTANTS = [
         test="tests/users/test_users.py::"
         "test_only_wrong_passwords_count_if_many_users_log_in_from_one_address",
     ),
+    Mutant(
+        id="xbbs1", what="a node that starts lets in whoever has waited at its admin port",
+        module="quoit.gateways.admin.guard", function="Guard._check",
+        old="await await_users(logins)", new="return await await_users(logins)", checks="test",
+        test="tests/users/test_starting_admin_port.py::test_a_wrong_password_is_refused_after_the_wait",
+    ),
 ]  # fmt: skip

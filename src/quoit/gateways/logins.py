@@ -57,6 +57,7 @@ class Logins:
     """stored  the users of the cluster's record
     first   the user `default` while the record has none
     audit   the node's audit log; its process sets this
+    expects_news  whether the node has just started, and may not have the cluster's newest users yet
     on_change  functions that get the former users when `stored` has been replaced
     _acting  for each change that runs at the admin port, its user's name and that user when it began
     """
@@ -69,6 +70,7 @@ class Logins:
         self.first = User(True, not password, hashes, (EVERYTHING,))
         self.denials = Denials()
         self.audit: AuditLog = _NoAudit()
+        self.expects_news: Callable[[], bool] = lambda: False
         self.on_change: list[Callable[[dict[str, User]], None]] = []
         self._passwords = Passwords(offload)
         self._acting: list[tuple[str, User | None]] = []

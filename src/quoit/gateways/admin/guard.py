@@ -21,7 +21,7 @@ from quoit.gateways.admin.access import host_is_address, host_is_local
 from quoit.gateways.admin.answers import Wrong, error, not_from_a_page
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.browsers import is_browser, is_console, is_foreign
-from quoit.gateways.admin.log_in import checked
+from quoit.gateways.admin.log_in import await_users, checked
 from quoit.gateways.admin.nodes import proven_join
 from quoit.gateways.admin.relay import Relay
 from quoit.gateways.admin.sessions import Sessions, token_of
@@ -117,8 +117,7 @@ class Guard:
         if is_foreign(request) or (is_browser(request) and not is_console(request)):
             raise Wrong(not_from_a_page())
         # The user may change between the end of the check and this coroutine's next turn.
-        user = self._logins.user(name)
-        await self._check(request, name, password, error(401, "UNAUTHENTICATED", _WRONG))
+        user = await self._check(request, name, password, error(401, "UNAUTHENTICATED", _WRONG))
         if self._logins.user(name) != user:
             raise Wrong(error(503, "NOT_YET", "this user has just been changed; try again"))
         self._logins.audit.count("login", name, address=request.remote)
@@ -144,12 +143,18 @@ class Guard:
 
     async def _check(
         self, request: web.Request, name: str, password: bytes, refusal: web.Response
-    ) -> None:
-        result = await checked(self._logins, name, password, request.remote or "")
+    ) -> User | None:
+        """The user as it was when the check that succeeded began. Raises Wrong."""
+        logins, address = self._logins, request.remote or ""
+        user, result = logins.user(name), await checked(logins, name, password, address)
+        if result != RIGHT and logins.expects_news():
+            await await_users(logins)
+            user, result = logins.user(name), await checked(logins, name, password, address)
         if result != RIGHT:
             self._note(request, Denial("auth", b"AUTH"), name)
             text = "too many wrong passwords came from this address; try again in 3 seconds"
             raise Wrong(error(429, "TOO_MANY_TRIES", text) if result == TOO_MANY else refusal)
+        return user
 
     def _forged(self, request: web.Request, name: str | None) -> web.Response | None:
         """The response if another site may have caused a change, or a read of data."""

@@ -66,6 +66,7 @@ class Access:
         """Use the users of this service from now on."""
         if self.users is not users:
             self.users = users
+            self.logins.expects_news = lambda: users.expects_news
             users.follow(self._users_changed, self._is_drained)
             self._users_changed(False)
 
@@ -107,7 +108,7 @@ class Access:
             if not self._awaits_users(connection, then, looks - 1):
                 then()
 
-        if not looks or self.users is None or not self.users.expects_news:
+        if not looks or not self.logins.expects_news():
             return False
         return connection.gateway.events.later(_LOOK_S, look) is not None
 
