@@ -126,7 +126,7 @@ def company_chain(
     certificates: bytes, key: bytes, certificates_name: str, key_name: str
 ) -> tuple[bytes, int]:
     """From the contents of two files: the key and the certificates in PEM, the key's own certificate first,
-    and the Unix time at which that expires. Raises BadRequest."""
+    and the Unix time at which that or its chain expires. Raises BadRequest."""
     try:
         found = pem.certificates(certificates, certificates_name)
         chain = [x509.load_der_x509_certificate(one) for one in found]
@@ -145,7 +145,22 @@ def company_chain(
     first = max(own, key=lambda one: one.not_valid_after_utc)
     ordered = [first, *(one for one in chain if one not in own)]
     text = _key_text(private) + b"".join(one.public_bytes(_PEM) for one in ordered)
-    return text, int(first.not_valid_after_utc.timestamp())
+    try:
+        end = _end_of(first, ordered[1:])
+    except (ValueError, TypeError):  # OpenSSL accepts names that `cryptography` cannot parse.
+        end = first.not_valid_after_utc
+    return text, int(end.timestamp())
+
+
+def _end_of(certificate: x509.Certificate, others: list[x509.Certificate]) -> dt.datetime:
+    """When the certificate or one of its issuers among `others` expires. If an issuer has several
+    certificates, clients need only one of them."""
+    if certificate.issuer == certificate.subject:
+        return certificate.not_valid_after_utc
+    issuers = [one for one in others if one.subject == certificate.issuer]
+    rest = [one for one in others if one not in issuers]
+    above = max((_end_of(one, rest) for one in issuers), default=_NEVER)
+    return min(certificate.not_valid_after_utc, above)
 
 
 def _fingerprint(key: PublicKeyTypes) -> str:

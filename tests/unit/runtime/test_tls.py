@@ -246,13 +246,13 @@ def test_the_authority_of_a_secret_never_changes():
     assert Authority(SECRET, "c").fingerprint == "ef320829489442da0a1363acb38c76fb"
 
 
-def company(days):
-    """(certificate, key) in PEM for localhost, signed by itself."""
+def company(days, subject="company", issuer="company"):
+    """(certificate, key) in PEM for localhost, signed with its own key."""
     key = ec.generate_private_key(ec.SECP256R1())
-    name = x509.Name.from_rfc4514_string("CN=company")
+    names = [x509.Name.from_rfc4514_string(f"CN={name}") for name in (issuer, subject)]
     now = dt.datetime.now(dt.UTC)
     made = (
-        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
+        x509.CertificateBuilder(*names, key.public_key(), x509.random_serial_number())
         .not_valid_before(now - dt.timedelta(days=10))
         .not_valid_after(now + dt.timedelta(days=days))
         .add_extension(x509.SubjectAlternativeName([x509.DNSName("localhost")]), critical=False)
@@ -313,6 +313,30 @@ def test_the_certificate_of_the_key_comes_first_and_unfit_files_are_named():
         company_chain(cert, key.replace(b"EC PRIVATE", b"ENCRYPTED PRIVATE"), "c", "k")
     with pytest.raises(BadRequest, match="in c is damaged"):
         company_chain(cert[:100] + cert[164:], key, "c", "k")
+
+
+@pytest.mark.parametrize(
+    ("others", "days"),
+    [
+        ([(5, "middle", "root")], 5),
+        ([(200, "middle", "root")], 90),
+        ([(7, "upper", "root"), (200, "middle", "upper")], 7),
+        ([(-1, "middle", "root"), (50, "middle", "root")], 50),
+        ([(-1, "unrelated", "root")], 90),
+        ([(60, "middle", "root"), (70, "root", "middle")], 60),
+    ],
+)
+def test_a_certificate_expires_with_the_chain_that_it_needs(others, days):
+    cert, key = company(90, issuer="middle")
+    chain = cert + b"".join(company(*one)[0] for one in others)
+    assert round((company_chain(chain, key, "c", "k")[1] - time.time()) / 86_400) == days
+
+
+def test_a_chain_with_a_name_that_cannot_be_parsed_is_still_used():
+    cert, key = company(90, issuer="middle")
+    (der,) = pem.certificates(company(5, "middle", "root")[0], "c")
+    odd = ssl.DER_cert_to_PEM_cert(der.replace(b"middle", b"middl\xe9")).encode()
+    assert company_chain(cert + odd, key, "c", "k")[0].endswith(cert + odd)
 
 
 @in_loop
