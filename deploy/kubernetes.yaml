@@ -74,6 +74,8 @@ spec:
             - name: QUOIT_TLS_NAMES
               value: quoit,quoit.$(NAMESPACE),quoit.$(NAMESPACE).svc,quoit.$(NAMESPACE).svc.cluster.local
             - {name: QUOIT_DATA_DIR, value: /data/node}
+            # /tmp is read-only, and `quoit sql import` converts some files in a temporary copy.
+            - {name: TMPDIR, value: /data}
             - {name: QUOIT_SECRET_FILE, value: /secrets/secret}
             - {name: QUOIT_PASSWORD_FILE, value: /secrets/password}
             - {name: QUOIT_STOP_WAIT_S, value: "90"}

@@ -37,6 +37,12 @@ def test_the_manifest_has_the_default_ports_and_this_version() -> None:
     assert f"image: quoit:{VERSION}\n" in text
 
 
+def test_commands_in_a_pod_have_a_place_for_temporary_files() -> None:
+    text = (DEPLOY / "kubernetes.yaml").read_text()
+    (place,) = re.findall(r"name: TMPDIR, value: (\S+)}", text)
+    assert f"mountPath: {place}}}" in text
+
+
 def test_the_image_is_built_from_files_that_exist() -> None:
     lines = re.findall(r"^COPY (?!--from)(.*) \S+$", (DEPLOY / "Containerfile").read_text(), re.M)
     assert lines
