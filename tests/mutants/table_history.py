@@ -174,4 +174,15 @@ HISTORY_MUTANTS = [
         test="tests/real/test_backup_places.py::"
         "test_a_full_backup_is_continued_although_another_run_has_overtaken_it",
     ),
+    Mutant(
+        id="xBBH1",
+        what="a full disk removes old backups although the store has lost keys",
+        module="quoit.cli.backup",
+        function="_make_room",
+        old=" and not source.has_lost_keys()",
+        new="",
+        checks="PAST",
+        test="tests/real/test_backup_places.py::"
+        "test_a_shorter_time_to_keep_makes_room_on_a_full_disk[True]",
+    ),
 ]

@@ -1,10 +1,12 @@
 """What `quoit backup` keeps where: buckets, keys, and the removal of old backups."""
 
+import errno
 import json
 import os
 import socket
 import subprocess
 import sys
+import tempfile
 from contextlib import closing
 from datetime import timedelta
 
@@ -229,6 +231,35 @@ def test_nothing_goes_within_an_hour_or_while_the_newest_backup_is_damaged(tmp_p
     assert backup("create", tmp_path, "--keep", "1d")["code"] == "DAMAGED"
     assert old <= files(tmp_path)
     assert backup("create", tmp_path, "--keep", "1d", "--full")["removed"]
+
+
+@pytest.mark.parametrize("has_lost", [False, True])
+def test_a_shorter_time_to_keep_makes_room_on_a_full_disk(tmp_path, backup, monkeypatch, has_lost):
+    made = []
+    for _ in range(4):
+        made.append(backup("create", tmp_path, "--full")["moment"])
+        let_pass(tmp_path, 24)
+    before, new_file = files(tmp_path), tempfile.NamedTemporaryFile
+
+    def if_there_is_room(**options):
+        if files(tmp_path) >= before:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        return new_file(**options)
+
+    monkeypatch.setattr(tempfile, "NamedTemporaryFile", if_there_is_room)
+    monkeypatch.setattr(Source, "has_lost_keys", lambda _: has_lost)
+    for words in ((), ("--keep", "7d")):
+        assert backup("create", tmp_path, *words)["code"] == "FAILED"
+        assert files(tmp_path) == before
+    message = backup("create", tmp_path, "--keep", "1h")["message"]
+    found = backup("verify", tmp_path)
+    left = [one["moment"] for one in found["backups"]]
+    assert made[-1] in left and not found["problems"]
+    if has_lost:
+        assert files(tmp_path) == before
+    else:
+        assert made[0] not in left and "removed" in message
+        assert backup("create", tmp_path, "--keep", "1h")["moment"] > made[-1]
 
 
 def test_nothing_goes_while_the_store_has_lost_keys(tmp_path, backup, capsys):

@@ -6,6 +6,7 @@ __all__ = [
     "BackupError",
     "Conflict",
     "Damaged",
+    "NoRoom",
     "NoSuchMoment",
     "Refused",
     "Unavailable",
@@ -24,6 +25,10 @@ class Conflict(BackupError):
 
 class Damaged(BackupError):
     """An object is missing, or is not what was written."""
+
+
+class NoRoom(BackupError):
+    """The disk of a directory is full, or the quota is used up."""
 
 
 class NoSuchMoment(BackupError):

@@ -1,5 +1,6 @@
 """A place keeps objects that never change. Their names look like relative paths."""
 
+import errno
 import os
 import tempfile
 import time
@@ -8,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
-from quoit.backup.errors import BackupError
+from quoit.backup.errors import BackupError, NoRoom
 from quoit.runtime.paths import expanded
 
 __all__ = ["PARTIAL", "Place", "open_place", "sync"]
@@ -119,7 +120,8 @@ class Directory:
         try:
             yield
         except OSError as error:
-            raise BackupError(f"cannot use {self.path}: {error}") from error
+            kind = NoRoom if error.errno in (errno.ENOSPC, errno.EDQUOT) else BackupError
+            raise kind(f"cannot use {self.path}: {error}") from error
 
 
 def sync(path: Path) -> None:

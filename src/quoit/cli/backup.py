@@ -25,6 +25,7 @@ from quoit.backup.create import create as create_backup
 from quoit.backup.errors import (
     Conflict,
     Damaged,
+    NoRoom,
     NoSuchMoment,
     Refused,
     Unavailable,
@@ -120,10 +121,17 @@ def create(
                 fail(shared.USAGE, "USAGE", f"cannot connect: {error}", hint, as_json=json)
             # If the directory vanishes later, its disk is probably not mounted.
             archive = Archive(open_place(place, create=is_first), key)
-            with showing("copying", quiet=json) as progress:
-                backup = create_backup(
-                    source, archive, full=full and is_first, chain_s=keep_s / 2, progress=progress
-                )
+            try:
+                with showing("copying", quiet=json) as progress:
+                    backup = create_backup(
+                        source,
+                        archive,
+                        full=full and is_first,
+                        chain_s=keep_s / 2,
+                        progress=progress,
+                    )
+            except NoRoom as error:
+                raise NoRoom(f"{error}; {_make_room(source, archive, keep_s)}") from error
             is_first, removed, has_lost = False, 0, False
             try:
                 # This comes after the backup, whose reads may be the first to find the damage.
@@ -244,6 +252,14 @@ def _seconds(option: str, text: str, as_json: bool) -> float:
     return float(match[1]) * _UNITS_S[match[2]]
 
 
+def _make_room(source: Source, archive: Archive, keep_s: float) -> str:
+    """Remove old backups from a full disk, and return what to do next. Ages count from the newest backup, so
+    however long the runs fail, they remove only what its own run would have removed with `keep_s`."""
+    if keep_s < math.inf and not source.has_lost_keys() and (removed := prune(archive, keep_s)):
+        return f"{_removal(removed)}, so try again"
+    return "set a shorter --keep, add room, or name another place"
+
+
 @contextmanager
 def _interrupted_by(number: signal.Signals) -> Iterator[None]:
     """Let this signal raise KeyboardInterrupt, so that unfinished files are removed."""
@@ -313,10 +329,14 @@ def _print_backup(backup: Backup, removed: int, has_lost: bool, as_json: bool) -
             )
             _print_moments(backup.restores)
         if removed:
-            print(f"removed {removed:,} old backup{'s' * (removed > 1)}")
+            print(_removal(removed))
     sys.stdout.flush()
     if has_lost and not as_json:
         print(_LOST, file=sys.stderr)
+
+
+def _removal(count: int) -> str:
+    return f"removed {count:,} old backup{'s' * (count > 1)}"
 
 
 def _report(found: Survey, as_json: bool) -> None:
