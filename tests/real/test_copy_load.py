@@ -5,11 +5,13 @@ import contextlib
 import pytest
 import redis
 
+from quoit.copying import reading
 from quoit.copying.replication import Replication
 from quoit.copying.store import Store
 from tests.real.nodes import sure, until
 from tests.real.test_copy import (  # noqa: F401  (fixtures)
     ALL_TYPES,
+    FAR_S,
     add_large_values,
     copy,
     new,
@@ -53,7 +55,7 @@ def test_a_replica_is_not_asked_a_question_for_each_write(old, unusual):
 @pytest.fixture
 def full(old, monkeypatch):
     """A source that refuses to queue any command, as a full Redis 7.0 does. Valkey queues reads."""
-    send = Store._send
+    send, execute = Store._send, redis.client.Pipeline.execute
 
     def refusing(store, pipeline, commands):
         replies, is_queuing = send(store, pipeline, commands), False
@@ -63,7 +65,13 @@ def full(old, monkeypatch):
             is_queuing = name == "MULTI" or (is_queuing and name != "EXEC")
         return replies
 
+    def aborting(pipeline, **options):
+        if pipeline.explicit_transaction and len(pipeline):
+            raise redis.OutOfMemoryError("command not allowed")
+        return execute(pipeline, **options)
+
     monkeypatch.setattr(Store, "_send", refusing)
+    monkeypatch.setattr(redis.client.Pipeline, "execute", aborting)
     return old
 
 
@@ -80,3 +88,29 @@ def test_a_full_redis_gives_no_reads_that_lack_room_or_that_a_write_has_come_bet
     reads[b"changed"].append(("INCR", "changed"))
     with contextlib.closing(Store(full.url, "source")) as source:
         assert source.read(0, reads, 50) == {b"large": None, b"changed": None, b"small": [b"1"]}
+
+
+def test_a_full_redis_is_not_held_up_by_one_read_of_a_large_key(full):
+    full.all([("SADD", "large", *range(3000)), ("PEXPIREAT", "large", FAR_S * 1000)])
+    full.play("CONFIG RESETSTAT")
+    with contextlib.closing(Store(full.url, "source")) as source:
+        source.greet()
+        value = reading.read_large(source, 0, b"large")
+        assert (len(value.data), value.expires_ms) == (3000, FAR_S * 1000)
+        assert "cmdstat_smembers" not in source.info("commandstats")
+
+
+@pytest.mark.parametrize("kind", ["old", "new"])
+def test_pieces_of_a_key_that_has_changed_meanwhile_are_discarded(kind, request, monkeypatch):
+    side, read_pieces = request.getfixturevalue(kind), reading._read_pieces
+
+    def overtaken(*args):
+        pieces = read_pieces(*args)
+        side.play("SET key after")
+        return pieces
+
+    side.play("SET key before")
+    monkeypatch.setattr(reading, "_read_pieces", overtaken)
+    with contextlib.closing(Store(side.url, "source")) as source:
+        source.greet()
+        assert reading.read_large(source, 0, b"key").data == b"after"

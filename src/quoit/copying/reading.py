@@ -124,10 +124,11 @@ def _read_watched(store: Store, db: int, key: bytes, type_: bytes) -> list[Any] 
     try:
         with store.watching(db, key) as pipeline:
             data = _read_pieces(pipeline.execute_command, key, type_)
+            expiry = store.run(db, _expiry_commands(store, key))
+            # The transaction stays empty, because a Redis 7.0 that is full would queue nothing.
             pipeline.multi()
-            for command in _expiry_commands(store, key):
-                pipeline.execute_command(*command)
-            return [data, *pipeline.execute()]
+            pipeline.execute()
+            return [data, *expiry]
     except (redis.WatchError, Refused, Denied):
         return None
 
