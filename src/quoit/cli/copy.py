@@ -30,6 +30,7 @@ app = new_app()
 
 _LINE_S = 10.0
 _AGAIN = "the same command continues the copy"
+_IN_USE = "if clients write to the source, use --follow, and if they write to the target, stop them"
 _NOT_READ = ("QUOIT_PASSWORD_FILE", "QUOIT_PASSWORD")
 _LOST = (
     "warning: the source has lost keys to damage on its disk (`quoit status` says more). They were neither "
@@ -213,7 +214,7 @@ def _report(tally: Tally, as_json: bool, *, only_check: bool) -> None:
         if tally.lost:
             print(_LOST, file=sys.stderr)
     if tally.different or (wrong and only_check):
-        hint = "" if only_check else f"if clients write to the source, use --follow; {_AGAIN}"
+        hint = "" if only_check else f"{_IN_USE}; {_AGAIN}"
         fail(shared.FAILED, "DIFFERENT", "the two sides differ", hint, as_json=as_json)
     if tally.conflicts:
         message = "the target has values that this copy did not write; everything else was copied"
