@@ -82,7 +82,7 @@ class Reports(Service):
         """Measure the load and rates of the last second."""
         is_full = not self.disk.has_room
         sync_us = self.disk.take_slowest_us(now_us)
-        for shard in self.incoming.incoming:
+        for shard in (*self.incoming.incoming, *self.incoming.paused):
             # A node that only waits for its first copy has no log write that could show a hang.
             if (flushing_us := self.incoming.flushing_us(shard, now_us)) > HANGS_US:
                 sync_us = max(sync_us, flushing_us)
