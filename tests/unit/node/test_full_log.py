@@ -48,7 +48,7 @@ def test_queued_deletions_leave_room_for_elections(monkeypatch):
     cluster.pass_ms(100)
     assert {client.replies[ticket][:4] for ticket in tickets} == {b":1\r\n", b"-DIS"}
     log = cluster.nodes[1].disk.log
-    assert log.left_bytes >= log.scarce_bytes // 3
+    assert log.left_bytes >= log.scarce_bytes * 3 // 4
 
 
 def test_the_reads_of_pipelines_leave_the_log_of_a_full_disk_alone():
