@@ -49,9 +49,13 @@ class Notes:
         self.keep = keep
         self._due_s = 0.0
         self._keep_s = 0.0
+        self._users = cluster.state.users
 
     def tick(self, now_s: float) -> None:
-        """Write what has changed, unless the last write was less than a second ago."""
+        """Write what has changed, unless the last write was less than a second ago. Other users do not wait,
+        because the next process would let clients in by the old ones."""
+        if self.cluster.changed and self.cluster.state.users != self._users:
+            self.record()
         if now_s >= self._keep_s:
             self._keep_s = now_s + _KEEP_S
             self.keep()
@@ -87,7 +91,7 @@ class Notes:
         def again() -> None:
             self.cluster.changed = True
 
-        self.cluster.changed = False
+        self.cluster.changed, self._users = False, self.cluster.state.users
         self._write(again, write_record, self.cluster.state)
 
     def _write(self, again: Callable[[], None], write: Callable[..., None], what: Any) -> None:
