@@ -4,6 +4,7 @@ import pytest
 
 from quoit.base.slots import slot_of
 from quoit.shard.holders import HOLDERS_LEVEL
+from quoit.shard.receipts import POPPED_BYTES_MAX
 from tests.upgrade.releases import cluster_of
 
 NEW = 3
@@ -60,3 +61,35 @@ def test_all_replicas_of_a_merge_keep_the_receipt_of_a_move_and_not_its_void_cop
     for number in releases:
         cluster.lead(number)
         assert repeating(cluster, releases, number).ask(*words) == b"$3\r\none\r\n"
+
+
+def test_a_seal_holds_whichever_release_leads(releases):
+    """No repetition may take an element after the client was told that its time is over."""
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(1)
+    client = repeating(cluster, releases, NEW)
+    ticket = client.send("BLPOP", "queue", "0.05")
+    cluster.pass_ms(100)
+    assert client.replies[ticket] == b"*-1\r\n"
+    cluster.client(1).ask("RPUSH", "queue", "job")
+    for number in releases:
+        cluster.lead(number)
+        late = repeating(cluster, releases, number)
+        ticket = late.send("BLPOP", "queue", "0.05")
+        cluster.pass_ms(300)
+        assert late.replies[ticket] == b"*-1\r\n"
+    assert cluster.client(1).ask("LLEN", "queue") == b":1\r\n"
+    cluster.check_replicas()
+
+
+def test_an_older_leader_answers_from_the_receipt_of_a_large_pop(releases):
+    job = b"x" * (POPPED_BYTES_MAX - 100)
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(NEW)
+    cluster.client(NEW).ask("RPUSH", "queue", job, "next")
+    for number in (NEW, 1):
+        cluster.lead(number)
+        assert job in repeating(cluster, releases, 2).ask("BLPOP", "queue", "0")
+    cluster.check_replicas()

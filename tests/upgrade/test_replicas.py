@@ -82,3 +82,16 @@ def test_a_paxos_shard_splits_among_nodes_of_two_releases(old, new, leader):
     for number in (1, 2, 3):
         assert len(cluster.members[number].cluster.state.shards) == 2
         assert cluster.client(number).ask("MGET", "a", "b") == b"*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
+
+
+def test_replicas_of_two_releases_apply_a_correction_of_the_counts(old, new):
+    cluster = cluster_of({1: old, 2: old, 3: new}, way_back_us=1 << 50)
+    cluster.lead(3)
+    cluster.client(3).ask("SET", "a", "1", "EX", "100")
+    cluster.pass_ms(300)
+    for node in cluster.nodes.values():
+        node.replicas[0].state.counts[0] += 5
+    cluster.nodes[3].replicas[0].is_counted = False
+    cluster.check_replicas()
+    cluster.lead(1)
+    assert cluster.client(1).ask("DBSIZE") == b":1\r\n"
