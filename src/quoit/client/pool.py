@@ -4,6 +4,7 @@ and a pool class, such as Django's cache.
 
 import asyncio
 import contextlib
+import functools
 import os
 import threading
 import weakref
@@ -98,6 +99,10 @@ class AsyncPool(AsyncPoolBase):
         """Forget all connections."""
         super().reset()
         self._kept = set()
+
+
+# Libraries look at the signature, which depends on the release of redis-py.
+functools.update_wrapper(AsyncPool.__init__, AsyncPoolBase.__init__)
 
 
 def client_of(pool: Pool, *, single: bool) -> redis.Redis:
