@@ -497,7 +497,9 @@ function tables.maxn(values)
   return last
 end
 
-for name, value in pairs(chunks.shifts(hook, check, check_length, python.seed)) do
+-- A running node of an older release reads this file after an installation, and does not load shifts.lua.
+local shifts = chunks.shifts and chunks.shifts(hook, check, check_length, python.seed) or {}
+for name, value in pairs(shifts) do
   tables[name] = value
 end
 
