@@ -8,6 +8,7 @@ import contextlib
 import copy
 from typing import Any
 
+import redis.connection
 from redis.cache import CacheEntryStatus, CacheKey
 from redis.connection import CacheProxyConnection
 
@@ -16,6 +17,7 @@ from quoit.client.versions import NEWS, cache_options
 __all__ = ["Caching"]
 
 _IMMUTABLE = frozenset({bytes, str, int, float, bool, type(None)})
+_NO_HIT = getattr(redis.connection, "_NO_PENDING_HIT", None)
 
 
 def _copied(reply: Any) -> Any:
@@ -120,6 +122,8 @@ class Caching(CacheProxyConnection):
         # redis-py would hold the pool's lock while it logs in and sends, so all threads would wait. In
         # memory, this thread could wait for one in the store, where a finalizer needs that lock.
         self._current_command_cache_key = None
+        # Since 8.2, an interrupted read may have put a cached value aside for the next reply.
+        self._pending_cache_hit: Any = _NO_HIT
         self._conn.send_command(*args, **options)
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
