@@ -12,6 +12,8 @@ import contextlib
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
+import msgspec
+
 from quoit.base.checksum import crc32c
 from quoit.base.errors import Corruption, DiskFault
 from quoit.base.seams import Disk
@@ -100,7 +102,7 @@ class KeptFile(Generic[_T]):
             raise Corruption(f"{self.name} fails its checksum; do not edit it by hand")
         try:
             self._decode(data)
-        except UnicodeDecodeError as error:
+        except (UnicodeDecodeError, msgspec.DecodeError) as error:
             raise Corruption(f"{self.name} cannot be read: {error}") from None
 
 
