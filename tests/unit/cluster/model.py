@@ -131,7 +131,7 @@ class Model:
             shards,
             membership,
             SimpleNamespace(costs=list, job=0),
-            SimpleNamespace(incoming={}),
+            SimpleNamespace(incoming={}, paused={}),
         )
         self.rebalancer = ModelRebalancer(
             own,
