@@ -146,4 +146,5 @@ class Census:
                 # Cut before or after this slot, whichever is closer to the middle.
                 before = below - sizes.get(slot, 0)
                 return slot if slot > low and half - before < below - half else slot + 1
-        return (low + high + 1) // 2
+        # The last slot has most of the data, or there are none.
+        return high if half else (low + high + 1) // 2

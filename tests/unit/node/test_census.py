@@ -87,6 +87,22 @@ def test_flushed_data_do_not_decide_where_a_shard_is_cut():
     assert slot_of(b"d") < cluster.nodes[1].serving[1].state.slot_low <= slot_of(b"a")
 
 
+@pytest.mark.parametrize("value", ["v", "vv"])
+def test_two_splits_give_a_large_database_a_shard_of_its_own(value):
+    """Whether its size is odd decides on which side of its slot the first cut is."""
+    cluster = Cluster(size=1)
+    client_of(cluster, 1).ask("SET", "k", value)
+    node = cluster.nodes[1]
+
+    def home():
+        return next(one for one in node.serving.values() if one.view.owns(1, b""))
+
+    for child in (1, 2):
+        cluster.members[1].splitting.begin(home().id, 0, child, home().state.epoch)
+        cluster.pass_ms(300)
+    assert home().state.slot_low == home().state.slot_high
+
+
 def test_a_count_does_not_end_while_a_flush_is_on_its_way():
     """The flush subtracts the number of keys that the shard believed to have."""
     cluster = Cluster(size=1)
