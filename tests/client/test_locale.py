@@ -32,3 +32,11 @@ def test_scripts_keep_their_decimal_point_and_their_order(german):
     )
     assert db.eval(script, 0) == b'[1.5,2.5,"0.5",false]'
     assert locale.str(1.5) == "1,5"
+
+
+def test_scripts_take_no_part_of_a_character_for_a_letter(german):
+    # Python takes this category alone from the environment, also in a server.
+    locale.setlocale(locale.LC_ALL, "C")
+    locale.setlocale(locale.LC_CTYPE, "de_DE")
+    db = quoit.connect("memory:locale")
+    assert db.eval("return ARGV[1]:lower()", 0, "Café") == "café".encode()

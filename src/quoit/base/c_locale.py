@@ -1,10 +1,11 @@
 """Lets C code work as in the locale "C", whatever locale the program has chosen.
 
-Lua reads and writes numbers, and compares strings, with the C library. A store in memory shares that with its
-program, so after `locale.setlocale` a script could write 1,5 for 1.5.
+Lua reads and writes numbers, compares strings, and recognizes letters with the C library. A store in memory
+shares that with its program, so after `locale.setlocale` a script could write 1,5 for 1.5. And Python itself
+takes LC_CTYPE from the environment, so even in a server `string.lower` could damage UTF-8.
 """
 
-from _locale import LC_COLLATE, LC_NUMERIC, setlocale
+from _locale import LC_COLLATE, LC_CTYPE, LC_NUMERIC, setlocale
 from collections.abc import Callable
 from functools import cache
 from typing import Any
@@ -14,7 +15,9 @@ __all__ = ["in_c_locale"]
 
 def in_c_locale(function: Callable[..., Any], args: tuple[object, ...]) -> Any:
     """The result of `function(*args)`. Other threads keep their locale meanwhile."""
-    if setlocale(LC_NUMERIC) == setlocale(LC_COLLATE) == "C":
+    # C.UTF-8 treats single bytes as C does.
+    letters = setlocale(LC_CTYPE).partition(".")[0]
+    if setlocale(LC_NUMERIC) == setlocale(LC_COLLATE) == letters == "C":
         return function(*args)
     use, plain = _library()
     before = use(None)
@@ -28,7 +31,10 @@ def in_c_locale(function: Callable[..., Any], args: tuple[object, ...]) -> Any:
 @cache
 def _library() -> tuple[Callable[[int | None], int], int]:
     """`uselocale` of the C library, and its handle of the locale "C"."""
-    import ctypes
+    try:
+        import ctypes
+    except ImportError:  # Python was built without it. Most locales do no harm, so let scripts run.
+        return lambda handle: 0, 0
 
     library = ctypes.CDLL(None)
     new, use = library.newlocale, library.uselocale
