@@ -185,6 +185,16 @@ def test_a_script_keeps_no_values_that_it_has_replaced(shard):
         tracemalloc.stop()
 
 
+def test_scripts_that_were_sent_once_do_not_pile_up_in_the_interpreter(shard, monkeypatch):
+    """Their memory would count for each later script, whose clock is then checked far more often."""
+    monkeypatch.setattr(interpreter, "_DEFINED_MAX", 10)
+    name = shard.run("SCRIPT", "LOAD", "return 7").split()[1]
+    for number in range(200):
+        assert evaluate(shard, f"return #'{number:020000}'") == b":20000\r\n"
+    assert int(evaluate(shard, "return gcinfo()")[1:]) < 2000
+    assert shard.run("EVALSHA", name, 0) == b":7\r\n"
+
+
 def test_a_long_message_is_cut_before_it_waits_for_the_log(shard):
     logged = []
     context = Context(

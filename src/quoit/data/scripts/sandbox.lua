@@ -1072,8 +1072,11 @@ local function respond(value)
   return concat(out)
 end
 
--- Compile a script and store it under a name. Returns an error message or nil.
-local function define(name, source)
+-- Compile a script and store it under a name, and drop the one named `oldest`, if any. Returns an error message or nil.
+local function define(name, source, oldest)
+  if oldest then
+    functions[oldest] = nil
+  end
   python.begin()
   local chunk, problem = compile(source, '@user_script')
   functions[name] = chunk
