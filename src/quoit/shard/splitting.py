@@ -24,7 +24,7 @@ import msgspec
 
 from quoit.base.errors import Corruption
 from quoit.data.effects import Effects
-from quoit.data.keys import MAIN
+from quoit.data.keys import MAIN, is_library
 from quoit.data.record import EXPIRES
 from quoit.data.tally import EXPIRING, EXPIRY_S, expiry_s
 
@@ -106,6 +106,8 @@ class Census:
                     self._add(physical, raw, 1)
 
     def _add(self, physical: bytes, raw: bytes, sign: int) -> None:
+        if is_library(physical):
+            return  # Both halves get the libraries.
         db = physical[1]
         at = (db, int.from_bytes(physical[2:4], "big"))
         self.sizes[at] = self.sizes.get(at, 0) + sign * (len(physical) + len(raw))

@@ -103,6 +103,16 @@ def test_two_splits_give_a_large_database_a_shard_of_its_own(value):
     assert home().state.slot_low == home().state.slot_high
 
 
+def test_libraries_do_not_decide_where_a_shard_is_cut():
+    """Both halves get them."""
+    cluster = Cluster(size=1)
+    source = "#!lua name=lib\nredis.register_function('f', function() end)"
+    assert client_of(cluster, 0).ask("FUNCTION", "LOAD", source) == b"$3\r\nlib\r\n"
+    cluster.members[1].splitting.begin(0, 0, 1, 0)
+    cluster.pass_ms(500)
+    assert cluster.nodes[1].serving[1].state.slot_low == 8192
+
+
 def test_a_count_does_not_end_while_a_flush_is_on_its_way():
     """The flush subtracts the number of keys that the shard believed to have."""
     cluster = Cluster(size=1)
