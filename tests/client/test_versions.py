@@ -5,16 +5,21 @@ import asyncio
 import tomllib
 import warnings
 from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
+import redis
 from packaging.requirements import Requirement
 
 import quoit
-from tests.client.fake import FakeNode
+from tests.client.fake import HANG_UP, FakeNode
 
 PROJECT = Path(__file__).parents[2] / "pyproject.toml"
+since_8_2 = pytest.mark.skipif(redis.VERSION < (8, 2), reason="redis-py 8.2 has introduced this")
 
 
 @pytest.mark.parametrize("release", ["5.0.1", "5.3.1", "6.4.0", "7.4.1", "8.2.1"])
@@ -48,3 +53,46 @@ def test_a_connection_that_breaks_while_it_is_opened_is_opened_again(
     node.unlucky = 2
     assert connect(f"redis://{node.address}").incr("n") == 1
     assert (node.unlucky, node.names) == (0, [b"INCRBY"])
+
+
+class _ManualExecutor(ThreadPoolExecutor):
+    """Leaves it to the test to run the calls and to end their futures."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.calls: asyncio.Queue[tuple[Callable[[], Any], Future[Any]]] = asyncio.Queue()
+
+    def submit(self, call: Any, /, *args: Any, **options: Any) -> Future[Any]:
+        future: Future[Any] = Future()
+        self.calls.put_nowait((partial(call, *args, **options), future))
+        return future
+
+
+@since_8_2
+def test_writes_are_not_taken_for_the_reads_of_a_cancelled_pipeline() -> None:
+    """redis-py packs a long pipeline in a thread, which goes on after the connection was released."""
+
+    async def main(node: FakeNode) -> None:
+        async with quoit.connect_async(f"redis://{node.address}") as db:
+            await db.ping()
+            asyncio.get_running_loop().set_default_executor(threads := _ManualExecutor())
+            reads, writes = db.pipeline(transaction=False), db.pipeline(transaction=False)
+            for _ in range(1000):
+                reads.get("n")
+                writes.incr("n")
+            reading = asyncio.create_task(reads.execute())
+            pack_reads, _ = await threads.calls.get()
+            reading.cancel()
+            await asyncio.wait([reading])
+            writing = asyncio.create_task(writes.execute())
+            pack_writes, future = await threads.calls.get()
+            future.set_result(pack_writes())
+            pack_reads()
+            repeating = asyncio.create_task(threads.calls.get())
+            await asyncio.wait([writing, repeating], return_when=asyncio.FIRST_COMPLETED)
+            writing.cancel()
+            assert not repeating.done()
+            assert isinstance(writing.exception(), quoit.OutcomeUnknown)
+
+    with closing(FakeNode(b"+PONG\r\n", HANG_UP)) as node:
+        asyncio.run(main(node))

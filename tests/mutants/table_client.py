@@ -585,4 +585,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_memory_outcomes.py::"
         "test_a_write_after_watch_that_a_bug_interrupts_is_not_to_be_repeated",
     ),
+    Mutant(
+        id="xBCCLIENT1",
+        what="a pipeline with writes is taken for reads, and is sent again",
+        module="quoit.client.rule",
+        function="Rule._describe",
+        old="kind_of_pipeline(names)",
+        new="Sent.READS",
+        checks="test",
+        test="tests/client/test_versions.py::"
+        "test_writes_are_not_taken_for_the_reads_of_a_cancelled_pipeline",
+    ),
 ]

@@ -201,9 +201,7 @@ class Careful(Rule, ConnectionBase):
         self._name = name
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        sending, self._next = self._next, Sent.PIPELINE
-        replies, self._replies = self._replies, 1
-        blocks_s, self._blocks_s = self._blocks_s, 0.0
+        sending, replies, blocks_s = self._describe(command)
         if self._must_connect():
             # The caller tries again after a failure, so connecting must not retry by itself.
             self.connect_check_health(check_health=False, retry_socket_connect=False)
@@ -213,7 +211,7 @@ class Careful(Rule, ConnectionBase):
         # the two sides could count differently.
         self._unread += replies
         self.await_readers()
-        self._begin(sending, replies)
+        self._begin(command, sending, replies)
         if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)
         self._is_sending = True

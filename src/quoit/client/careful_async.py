@@ -188,9 +188,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         self._name = name
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        sending, self._next = self._next, Sent.PIPELINE
-        replies, self._replies = self._replies, 1
-        blocks_s, self._blocks_s = self._blocks_s, 0.0
+        sending, replies, blocks_s = self._describe(command)
         if self._opening is not None:
             await self._await_opening()
         if self._must_connect():
@@ -202,7 +200,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             # Another task has closed the connection after the last reply of the login had arrived.
             raise redis.ConnectionError(CLOSED)
         self._unread += replies
-        self._begin(sending, replies)
+        self._begin(command, sending, replies)
         if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)
         self._is_sending = True

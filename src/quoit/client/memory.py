@@ -17,7 +17,7 @@ from redis.connection import AbstractConnection
 
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.kinds import HARMLESS, Sent, kind_of, kind_of_pipeline
-from quoit.client.packing import Packer
+from quoit.client.packing import PackedPipeline, Packer
 from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
 from quoit.client.rule import has_subscriber
 from quoit.client.signals import uninterrupted
@@ -204,7 +204,7 @@ class _Common:
     _begins  whether the next thing to be sent is a new command or pipeline of redis-py, which has read all
              earlier replies unless it was interrupted. Libraries may send several commands before they read
     _was_bound  whether the connection was closed after WATCH or MULTI, and the program has not learned that
-    _next, _sent  the names of the commands that will be sent next, and of those that were sent last
+    _next, _sent  the name of the single command that will be sent next, and the names of those sent last
     """
 
     db: Any
@@ -230,11 +230,13 @@ class _Common:
         self._retry = self._policy(NoBackoff(), 0, BROKEN)
 
     def pack_commands(self, commands: Any) -> Any:
-        """redis-py calls this just before it sends a pipeline."""
         commands = list(commands)
-        packed = super().pack_commands(commands)  # type: ignore[misc]
-        self._next = [next(iter(command)) for command in commands]
-        return packed
+        return PackedPipeline(super().pack_commands(commands), commands)  # type: ignore[misc]
+
+    def _take_names(self, packed: Any) -> Sequence[Any]:
+        """The names of the commands that are about to be sent."""
+        single, self._next = self._next, _UNNAMED
+        return packed.names if isinstance(packed, PackedPipeline) else single
 
     def _check_outcome(self, error: redis.ConnectionError) -> None:
         """Raise OutcomeUnknown if `error` says that the reply to a write is gone, or if it has ended a
@@ -352,7 +354,7 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         return replies + self._sock.owes if self.has_cache and self._sock is not None else 1
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        names, self._next = self._next, _UNNAMED
+        names = self._take_names(command)
         if self._sock is None:
             self._check_transaction()
             self.connect_check_health(check_health=False)
@@ -519,7 +521,7 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
         await super().send_command(*words, **options)
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        names, self._next = self._next, _UNNAMED
+        names = self._take_names(command)
         if self._writer is not None and self._must_reopen(self._channel):
             await self.disconnect(nowait=True)
         if self._writer is None:

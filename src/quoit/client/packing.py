@@ -1,13 +1,29 @@
-"""Packs commands for redis-py's synchronous connections."""
+"""Packs commands for redis-py's connections."""
 
 from typing import Any
 
 import hiredis
 import redis
 
-__all__ = ["Packer"]
+__all__ = ["PackedPipeline", "Packer"]
 
 _PACKED_AS_THEY_ARE = frozenset((str, bytes))
+
+
+class PackedPipeline(list[bytes]):
+    """The chunks of a pipeline, and what its connection has to know when it sends them.
+
+    Packing must not change the connection. Since 8.2, redis-py packs long pipelines for asyncio in a thread.
+    If their task is cancelled, the thread goes on while the connection serves other commands.
+
+    commands  the words of each command
+    names     the first word of each
+    """
+
+    def __init__(self, chunks: list[bytes], commands: list[Any]) -> None:
+        super().__init__(chunks)
+        self.commands = commands
+        self.names = [next(iter(command)) for command in commands]
 
 
 class Packer:

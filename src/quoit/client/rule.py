@@ -24,6 +24,7 @@ from quoit.client.kinds import (
     name_of,
 )
 from quoit.client.numbers import Numbers
+from quoit.client.packing import PackedPipeline
 from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
 
@@ -102,10 +103,7 @@ class _Connection:
 class Rule(_Connection):
     """What synchronous and asyncio connections share.
 
-    _next      the kind of what `send_packed_command` will send next
-    _replies   the number of replies to it
-    _names     the names of its commands, if it is a pipeline
-    _blocks_s  how long the commands of that pipeline may block
+    _next      the kind of the single command that `send_packed_command` will send next
     numbers    what makes its commands recognizable
     _logs_in   whether the connection is being opened
     _is_sending  whether a command is being sent, so that the connection must not be opened
@@ -128,9 +126,6 @@ class Rule(_Connection):
     """
 
     _next = Sent.PIPELINE
-    _replies = 1
-    _names: list[Any] = []
-    _blocks_s = 0.0
     _logs_in = False
     _is_sending = False
     _sent = Sent.READS
@@ -220,16 +215,19 @@ class Rule(_Connection):
         return False
 
     def pack_commands(self, commands: Any) -> Any:
-        """redis-py calls this just before it sends a pipeline, and only then."""
         commands = list(commands)
-        packed = super().pack_commands(commands)
-        self._names = [next(iter(command)) for command in commands]
-        self._next = kind_of_pipeline(self._names)
-        self._replies = len(commands)
-        self._blocks_s = seconds_of_pipeline(self._names, commands)
-        return packed
+        return PackedPipeline(super().pack_commands(commands), commands)
 
-    def _begin(self, sending: Sent, replies: int) -> None:
+    def _describe(self, packed: Any) -> tuple[Sent, int, float]:
+        """The kind of what is about to be sent, the number of replies to it, and how long it may block if it
+        is a pipeline. Call this once, before a login or a health check can send something else."""
+        single, self._next = self._next, Sent.PIPELINE
+        if not isinstance(packed, PackedPipeline):
+            return single, 1, 0.0
+        names = packed.names
+        return kind_of_pipeline(names), len(names), seconds_of_pipeline(names, packed.commands)
+
+    def _begin(self, packed: Any, sending: Sent, replies: int) -> None:
         """Number the commands that will be sent next. Those of a login are not counted."""
         self._name = ""
         self._retry.has_written = sending not in HARMLESS
@@ -241,13 +239,13 @@ class Rule(_Connection):
             depth = 0
         elif replies > 1:
             watched = self._bound
-            depth = depth_of(self._names) if sending is Sent.PIPELINE else 1
+            depth = depth_of(packed.names) if sending is Sent.PIPELINE else 1
         elif self._bound or self._unread < 0:
             # A node also refuses a subscriber's CLIENT ONCE.
             depth = 0
         if replies > 1:
             # A pipeline after a WATCH ends with EXEC.
-            self._bound = self._multi = self._multi and name_of(self._names[-1]) != "EXEC"
+            self._bound = self._multi = self._multi and name_of(packed.names[-1]) != "EXEC"
         self.numbers.begin(replies, depth, watched=watched)
 
     def _with_batch(self, command: Any) -> Any:
