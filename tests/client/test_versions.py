@@ -3,6 +3,7 @@ with it."""
 
 import asyncio
 import tomllib
+import uuid
 import warnings
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -96,3 +97,26 @@ def test_writes_are_not_taken_for_the_reads_of_a_cancelled_pipeline() -> None:
 
     with closing(FakeNode(b"+PONG\r\n", HANG_UP)) as node:
         asyncio.run(main(node))
+
+
+@since_8_2
+def test_a_long_transaction_in_memory_is_not_repeated_if_its_client_is_closed() -> None:
+    """redis-py lets other tasks run while it reads the replies."""
+    url = f"memory:{uuid.uuid4().hex}"
+
+    async def main() -> None:
+        db: Any = quoit.connect_async(url)
+        other = quoit.connect(url)
+        async with db.pipeline() as tx:
+            await tx.watch("n")
+            tx.multi()
+            for _ in range(1500):
+                tx.incr("n")
+            writing = asyncio.create_task(tx.execute())
+            while not other.exists("n"):
+                await asyncio.sleep(0)
+            await tx.connection.disconnect()
+            with pytest.raises(quoit.OutcomeUnknown):
+                await writing
+
+    asyncio.run(main())

@@ -596,4 +596,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_versions.py::"
         "test_writes_are_not_taken_for_the_reads_of_a_cancelled_pipeline",
     ),
+    Mutant(
+        id="xBCCLIENT2",
+        what="a long transaction in memory runs again if another task closes its client",
+        module="quoit.client.memory",
+        function="AsyncMemoryConnection._read",
+        old="len(self._sent) > 1",
+        new="False",
+        checks="test",
+        test="tests/client/test_versions.py::"
+        "test_a_long_transaction_in_memory_is_not_repeated_if_its_client_is_closed",
+    ),
 ]

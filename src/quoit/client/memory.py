@@ -572,7 +572,10 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
 
     async def _read(self, decode: bool, timeout: float | None, disconnect_on_error: bool) -> Any:
         if self._writer is None:
-            raise redis.ConnectionError("the connection was closed")
+            # Since 8.2, redis-py lets other tasks run between the replies to a long pipeline.
+            raise redis.ConnectionError(
+                _LOST if len(self._sent) > 1 else "the connection was closed"
+            )
         channel = self._channel
         if channel.must_wait(self._replies):
             try:
