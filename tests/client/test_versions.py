@@ -15,6 +15,8 @@ from typing import Any
 import pytest
 import redis
 from packaging.requirements import Requirement
+from redis.asyncio.retry import Retry
+from redis.backoff import NoBackoff
 
 import quoit
 from tests.client.fake import HANG_UP, FakeNode
@@ -120,3 +122,18 @@ def test_a_long_transaction_in_memory_is_not_repeated_if_its_client_is_closed() 
                 await writing
 
     asyncio.run(main())
+
+
+@since_8_2
+def test_a_policy_with_a_rule_does_not_hide_that_a_transaction_may_have_been_applied(
+    connect: Callable[..., Any],
+) -> None:
+    """After a WatchError, the program would run the transaction again."""
+    policy = Retry(NoBackoff(), 3, is_retryable=lambda error: isinstance(error, redis.TimeoutError))
+    with closing(FakeNode(b"+OK\r\n", b"+OK\r\n", b"+QUEUED\r\n", HANG_UP)) as node:
+        tx = connect(f"redis://{node.address}", retry=policy).pipeline()
+        tx.watch("n")
+        tx.multi()
+        tx.incr("n")
+        with pytest.raises(quoit.OutcomeUnknown):
+            tx.execute()

@@ -607,4 +607,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_versions.py::"
         "test_a_long_transaction_in_memory_is_not_repeated_if_its_client_is_closed",
     ),
+    Mutant(
+        id="xBCCLIENT3",
+        what="a retry policy with a rule turns OutcomeUnknown into WatchError",
+        module="quoit.client.retries",
+        function="_is_final",
+        old="isinstance(error, FINAL) or ",
+        new="",
+        checks="test",
+        test="tests/client/test_versions.py::"
+        "test_a_policy_with_a_rule_does_not_hide_that_a_transaction_may_have_been_applied",
+    ),
 ]

@@ -84,7 +84,7 @@ class Retry(RetryBase):
                 fail(*facts)
             except redis.WatchError:
                 # The program would begin again, although its EXEC may have been applied.
-                if numbers.doubt is None:
+                if numbers.doubt is None and not _is_final(self, facts[0]):
                     raise
 
         numbers.busy = True
@@ -136,7 +136,7 @@ class AsyncRetry(AsyncRetryBase):
             try:
                 await fail(*facts)
             except redis.WatchError:
-                if numbers.doubt is None:
+                if numbers.doubt is None and not _is_final(self, facts[0]):
                     raise
 
         numbers.busy = True
@@ -204,6 +204,16 @@ def attach(policy: Retry | AsyncRetry, numbers: Numbers, deadline: Deadline | No
         policy._backoff = Pauses(policy._backoff, deadline)
 
 
+def _is_final(policy: Retry | AsyncRetry, error: Exception) -> bool:
+    """Whether the program has to get `error` itself. Since 8.2, redis-py asks the rule of the program's
+    policy first. If that refuses, it calls `fail`, which would turn the error into a WatchError."""
+    if not isinstance(error, redis.RedisError) or is_own(error):
+        # redis-py would take a TimeoutError of the program for one of its own.
+        return True
+    # The program can name any error in `retry_on_error`.
+    return isinstance(error, FINAL) or (policy.has_written and not isinstance(error, BROKEN))
+
+
 def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> _RetryRule:
     """A function that decides after each error whether to try again. It serves a single call, because it
     counts the failures and watches the clock."""
@@ -220,13 +230,7 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
             until_s = time.monotonic() + patience_s
         if numbers is not None:
             numbers.waited_s = 0.0
-        if not isinstance(error, redis.RedisError) or is_own(error):
-            # redis-py would take a TimeoutError of the program for one of its own.
-            return False
-        if isinstance(error, FINAL):
-            return False
-        if policy.has_written and not isinstance(error, BROKEN):
-            # The program can name any error in `retry_on_error`.
+        if _is_final(policy, error):
             return False
         if deadline is not None:
             if not deadline.failed(error):
