@@ -79,7 +79,9 @@ def placed(values: dict[str, Any]) -> dict[str, Any]:
         others = [_admin_of(one) for one in founders if one is not entry]
         return own | {"peers": [], "join": _first_ready([config.join] if config.join else others)}
     if view.own in view.founders:
-        return own | {"node_id": view.own}
+        has_moved = "host" in values and _is_listed_elsewhere(view.own, config.host, founders)
+        # Like a node that has joined, it then has its address from `host`, and the others from its directory.
+        return own | {"node_id": view.own} | ({"peers": []} if has_moved else {})
     return own | {"peers": []} if view.own else own | {"node_id": entry.id if entry else 0}
 
 
@@ -112,6 +114,12 @@ async def removed_by(config: ServeConfig, has_record: Callable[[], bool]) -> int
 
 def _admin_of(node: PeerAddress) -> str:
     return f"{url_host(node.host)}:{node.admin_port}"
+
+
+def _is_listed_elsewhere(number: int, host: str, founders: list[PeerAddress]) -> bool:
+    """Whether the list has another host for this founder. A wildcard address fits every host."""
+    listed = next((one.host for one in founders if one.id == number), host)
+    return host not in (listed, "0.0.0.0", "::")
 
 
 def _own_entry(config: ServeConfig, founders: list[PeerAddress]) -> PeerAddress | None:

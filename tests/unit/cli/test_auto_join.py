@@ -16,7 +16,7 @@ from quoit.cli.listening import Unusable
 from quoit.cli.securing import protect
 from quoit.cluster.state import ClusterState
 from quoit.runtime.disk import RealDisk
-from quoit.runtime.nodes_file import completed, view_of, write_view
+from quoit.runtime.nodes_file import completed, read_view, view_of, write_view
 from quoit.runtime.record_file import write_record
 from quoit.storage.peer_marks import PeerMarks, write_peer_marks
 from quoit.wire.handshake import join_proof
@@ -88,6 +88,30 @@ def test_the_directory_says_who_the_node_is(tmp_path: Path, ready: set[str], own
     ready.clear()
     config = joined(config_at(tmp_path, "b.test"))
     assert (node_options(config).node.own.id, config.peer_port) == (own, 8401)
+
+
+@pytest.mark.parametrize("host", ["d.test", "c.test"])
+def test_a_founder_that_has_moved_tells_the_others_its_new_host(tmp_path: Path, host: str) -> None:
+    """They would look for it at the host in the list. That may be old for another founder, too."""
+    has_run(tmp_path, 2)
+    disk = RealDisk(str(tmp_path))
+    view = read_view(disk)
+    other = msgspec.structs.replace(view.nodes[2], host="e.test", moves=1)
+    view = msgspec.structs.replace(view, nodes=(*view.nodes[:2], other))
+    write_view(disk, view)
+    node = completed(node_options(joined(config_at(tmp_path, host))).node, view)
+    assert (node.own.id, node.own.host, node.own.peer_port, node.own.moves) == (2, host, 7401, 1)
+    assert other in node.nodes
+    assert (node.founders, node.founder_zones) == (view.founders, view.founder_zones)
+
+
+@pytest.mark.parametrize("host", ["0.0.0.0", "::", None])
+def test_a_founder_without_a_host_of_its_own_keeps_that_of_the_list(
+    tmp_path: Path, host: str | None
+) -> None:
+    has_run(tmp_path, 2)
+    values = {name: value for name, value in given(tmp_path, host).items() if value is not None}
+    assert node_options(joined(settled(placed(values)))).node.own.host == "b.test"
 
 
 def test_a_refused_empty_disk_is_set_aside_and_the_founder_joins(tmp_path: Path) -> None:
