@@ -358,6 +358,8 @@ class ClusterRecord(Service):
             if self.is_heard:
                 self.shards.end_merged(self.state.has_ended)
             self._readmit()
+            if self.state.nodes and self.is_current(now_us):
+                self._forget_strangers()
         for proposal in [late for late in self.waiting if late.deadline_us <= now_us]:
             self.waiting.remove(proposal)
             proposal.end("")
@@ -381,6 +383,15 @@ class ClusterRecord(Service):
             node = self.state.node(peer)
             if node is not None and node.state != DEAD:
                 self.liveness.readmit(peer)
+
+    def _forget_strangers(self) -> None:
+        """Forget unreachable nodes that have never joined. Somebody has listed them as peers after the
+        cluster was created, and no command can remove a node that the record lacks."""
+        for peer in [one for one in self.liveness.away if self.state.node(one) is None]:
+            if peer not in self.links.connected:
+                self.peers.remove(peer)
+                self.peers.take_back(peer)  # Its number is still free.
+                self.liveness.remove_peer(peer)
 
     def _trace_failure(self, outcome: str) -> None:
         if outcome:

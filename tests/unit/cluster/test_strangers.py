@@ -1,0 +1,39 @@
+"""Nodes that somebody has listed in `peers`, but that have never joined the cluster."""
+
+from quoit.cluster.changes import Join
+from quoit.cluster.state import LIVE, NodeRecord
+from tests.unit.cluster.test_on_nodes import Record
+from tests.unit.node.harness import Cluster
+
+
+def known(cluster: Cluster) -> list[list[int]]:
+    return [sorted(member.peers.nodes) for member in cluster.members.values()]
+
+
+def test_a_store_forgets_the_peers_that_were_listed_after_its_creation() -> None:
+    """No command could remove them. They would keep `file:` clients and `quoit repair` out for good."""
+    cluster = Cluster(3, absent=(2, 3), founders=(1,), meta_shard=True)
+    Record(cluster).until(lambda: known(cluster) == [[1]], 60_000)
+    assert not cluster.members[1].status().isolated
+
+
+def test_a_forgotten_node_can_still_join() -> None:
+    cluster = Cluster(4, absent=(4,), founders=(1, 2, 3), meta_shard=True)
+    record = Record(cluster)
+    record.until(lambda: known(cluster) == [[1, 2, 3]] * 3, 20_000)
+    record.change(Join(NodeRecord(id=0, name="")))
+    cluster.pass_s(10)
+    assert known(cluster) == [[1, 2, 3, 4]] * 3
+    cluster.start(4)
+    record.until(lambda: record.state.node(4).state == LIVE, 5_000)
+
+
+def test_a_node_with_an_old_record_forgets_nobody() -> None:
+    """The other node may have joined since."""
+    cluster = Cluster(4, absent=(4,), founders=(1, 2, 3), meta_shard=True)
+    Record(cluster)
+    cluster.stop(2)
+    cluster.stop(3)
+    cluster.pass_s(60)
+    assert cluster.members[1].liveness.is_away(4)
+    assert known(cluster) == [[1, 2, 3, 4]]
