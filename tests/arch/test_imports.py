@@ -40,3 +40,9 @@ def test_a_client_of_a_cluster_loads_no_node() -> None:
     loaded = loaded_by("import quoit; quoit.connect('redis://127.0.0.1:1')")
     assert "quoit.client.nodes" in loaded
     assert not {"quoit.node", "quoit.data", *SERVER_ONLY} & loaded
+
+
+def test_a_node_loads_paxos_before_it_has_a_replica() -> None:
+    """By then, the files may be those of another release."""
+    code = "import asyncio, quoit.runtime.process as p; p.run_process(asyncio.sleep(0))"
+    assert "quoit.paxos.paxos" in loaded_by(code)

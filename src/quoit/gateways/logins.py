@@ -15,7 +15,7 @@ from typing import Any, Protocol
 from quoit.data.rights import Denial
 from quoit.data.users import DEFAULT, EVERYTHING, User
 from quoit.gateways.denials import Denials
-from quoit.gateways.passwords import RIGHT, WRONG, Offload, Passwords
+from quoit.gateways.passwords import RIGHT, WRONG, Offload, Passwords, load_hashing
 
 __all__ = ["AuditLog", "Logins", "on_a_thread"]
 
@@ -78,6 +78,8 @@ class Logins:
     def replace(self, users: dict[str, User]) -> dict[str, User]:
         """Take the users of a new record. Returns the former ones."""
         before, self.stored = self.stored, users
+        if users and not before:
+            load_hashing()
         for tell in self.on_change:
             tell(before)
         return before

@@ -16,13 +16,24 @@ import os
 import re
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
+from importlib import import_module
 from typing import Any, TypeVar
 
 from quoit.base import limits
 from quoit.data.users import NO_SUCH_PASSWORD, modifier_error
 
-__all__ = ["RIGHT", "TOO_MANY", "WRONG", "Offload", "Passwords", "at_once", "hashed_modifiers"]
+__all__ = [
+    "RIGHT",
+    "TOO_MANY",
+    "WRONG",
+    "Offload",
+    "Passwords",
+    "at_once",
+    "hashed_modifiers",
+    "load_hashing",
+]
 
 RIGHT, WRONG, TOO_MANY = range(3)
 """The results of a check. TOO_MANY means that the password was not looked at."""
@@ -49,6 +60,13 @@ _Value = TypeVar("_Value")
 def at_once(work: Callable[[], Any], done: Callable[[Any], None]) -> None:
     """The Offload of a node without threads."""
     done(work())
+
+
+def load_hashing() -> None:
+    """Import what the checks need. At the first log-in, an installer may just have taken it away."""
+    with suppress(ImportError):
+        import_module("cryptography.exceptions")
+        import_module("cryptography.hazmat.primitives.kdf.argon2")
 
 
 def _sha256(password: bytes) -> str:

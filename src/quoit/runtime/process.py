@@ -7,6 +7,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Coroutine
+from importlib import import_module
 from time import thread_time
 from typing import Any, NoReturn, TypeVar
 
@@ -19,6 +20,8 @@ _COLLECT_S = 60.0
 """The shortest time between two full garbage collections."""
 _COLLECT_RATIO = 2000
 """The time until the next full collection is at least so many times as long as the last one took."""
+_NEEDED_LATER = ("lupa.lua51", "quoit.paxos.paxos")
+"""Modules that a node imports inside functions, so that stores in memory can do without them."""
 
 _Result = TypeVar("_Result")
 
@@ -26,6 +29,10 @@ _Result = TypeVar("_Result")
 def run_process(work: Coroutine[Any, Any, _Result]) -> _Result:
     """Run a node in an event loop until it ends, and return the result."""
     raise_limit()
+    # Users install another release while the node runs. A module may then be missing, or not fit the others.
+    for name in _NEEDED_LATER:
+        with contextlib.suppress(ImportError):  # The node may never need it.
+            import_module(name)
     # The log thread needs the interpreter for a few microseconds after each sync. With the default interval
     # of 5 ms, a busy event loop would delay every write.
     sys.setswitchinterval(_SWITCH_INTERVAL_S)

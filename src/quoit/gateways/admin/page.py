@@ -30,7 +30,7 @@ _TYPES = {
 
 @cache
 def compressed_files() -> dict[str, bytes]:
-    """The name of each file -> its content in gzip's format. A node reads them at the first request."""
+    """The name of each file -> its content in gzip's format."""
     folder = resources.files("quoit.gateways.admin") / "console"
     return {
         file.name: gzip.compress(file.read_bytes(), mtime=0)
@@ -41,6 +41,7 @@ def compressed_files() -> dict[str, bytes]:
 
 def add_page(app: web.Application) -> None:
     """Serve the console at `/`."""
+    compressed_files()  # Another release may be installed before the first request.
     app.router.add_get("/", _serve)
     app.router.add_get("/console/{name}", _serve)
 
