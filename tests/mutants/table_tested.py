@@ -505,4 +505,15 @@ TESTED_MUTANTS = [
         checks="test",
         test="tests/unit/storage/test_cache.py::test_the_cache_evicts_as_much_as_large_batches_add",
     ),
+    Mutant(
+        id="xBCS1",
+        what="a write that fills its segment leaves the log without a reserve",
+        module="quoit.storage.log",
+        function="Log.note",
+        old="write.offset + len(write.data)",
+        new="write.offset",
+        checks="test",
+        test="tests/unit/node/test_full_disk.py::"
+        "test_the_log_has_its_reserve_right_after_a_write_that_fills_a_segment",
+    ),
 ]

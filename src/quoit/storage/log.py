@@ -410,7 +410,7 @@ class Log:
                 write.chores.tidy(self._disk)
             if write.removals:
                 segments.remove(write.removals, write.chores)
-            segments.look_ahead(write.offset)
+            segments.look_ahead(write.offset + len(write.data))
         except DiskFault as error:
             self.dead = f"the log's files could not be maintained: {error}"
             raise
@@ -421,7 +421,7 @@ class Log:
         None."""
         if self.dead or write.new_segment or write.promises or write.removals or write.chores:
             return None
-        file = self._segments.file_for(write.offset)
+        file = self._segments.file_for(write.offset + len(write.data))
         return None if file is None else ((file, write.offset), self._mark.place(sync=False))
 
     def give_up(self, error: DiskFault) -> None:

@@ -88,13 +88,13 @@ class Segments:
         file.pwrite(offset, data)
         file.sync()
 
-    def file_for(self, offset: int) -> File | None:
-        """The file of the current segment, if a write at `offset` need not be followed by `look_ahead`."""
-        return self._file if self._has_spare(offset) else None
+    def file_for(self, end: int) -> File | None:
+        """The file of the current segment, if a write up to `end` need not be followed by `look_ahead`."""
+        return self._file if self._has_spare(end) else None
 
-    def _has_spare(self, offset: int) -> bool:
+    def _has_spare(self, end: int) -> bool:
         """Whether the next segment exists, or is not needed yet."""
-        return self._spare >= self._useful or (self.room and offset < self._ask_at)
+        return self._spare >= self._useful or (self.room and end < self._ask_at)
 
     def left(self, offset: int) -> int:
         """How many bytes the next record can have for certain, if the current segment has `offset` bytes."""
@@ -116,11 +116,12 @@ class Segments:
         size = min(self._segment_bytes, max(free // _SHARE, min(free, self._useful)))
         return size - size % (self._segment_bytes // _SMALLEST)
 
-    def look_ahead(self, offset: int) -> None:
-        """Allocate the next segment once this one is half full. Retries later if the disk is full."""
-        if self._has_spare(offset):
+    def look_ahead(self, end: int) -> None:
+        """Allocate the next segment once this one, whose records reach to `end`, is half full. Retries later
+        if the disk is full."""
+        if self._has_spare(end):
             return
-        self._ask_at = offset + self._segment_bytes // 16
+        self._ask_at = end + self._segment_bytes // 16
         self.reserve()
 
     def reserve(self) -> bool:

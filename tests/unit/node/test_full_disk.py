@@ -239,3 +239,13 @@ def test_every_node_says_that_no_other_may_stop_beside_one_with_a_full_disk():
         is_healthy, text = sentence(msgspec.to_builtins(status))
         assert not is_healthy
         assert f"you can lose no more nodes. No room for writes on n{full}" in text
+
+
+@pytest.mark.parametrize("size", [255_000, 300_000])
+def test_the_log_has_its_reserve_right_after_a_write_that_fills_a_segment(size):
+    """No other write may follow before another program fills the disk."""
+    cluster = Cluster(1, segment_bytes=1 << 18)
+    client = Client(cluster, 1)
+    assert client.ask("SET", "k", "v" * size) == OK
+    fill(cluster)
+    assert client.ask("DEL", "k") == b":1\r\n"

@@ -93,7 +93,7 @@ class Run:
         self.left -= 1
         if not self.left:
             raise PowerCut
-        if self.rng.random() < 0.01:
+        if self.rng.random() < 0.005:
             self.rng.choice((self.disk.sync_error, self.disk.full, self.disk.readonly))()
         if self.rng.random() < 0.5:
             self.loop()

@@ -556,3 +556,10 @@ def test_entries_that_a_snapshot_replaced_never_reach_the_history() -> None:
         log, recovery = restart(disk)
         assert recovery.shards[0].compacted == (9, 2)
         assert [(run.first, run.last) for run in log.old.reader(0).runs] == [(1, 2)]
+
+
+def test_the_kernel_gets_no_write_after_which_the_spare_segment_is_due() -> None:
+    log, _ = open_log(new_disk())
+    large = log.prepare([update(0, entries(1, 2, size=SEGMENT_BYTES * 3 // 4))])
+    assert not large.new_segment
+    assert log.appends(large) is None
