@@ -14,8 +14,9 @@ from quoit.storage.api import Engine
 __all__ = ["Upkeep"]
 
 _RECORDS_AT_ONCE = 10_000
-_SAVE_S = 10.0
-"""How long a process that ends waits for its last flush."""
+_SAVE_S = 120.0
+"""How long a process that ends waits for its last flush. On a slow disk, twice WRITTEN_IN_FLUSH_BYTES_MAX may
+wait in memory."""
 _FLUSH_AGAIN_S = 1.0
 """How long a flush waits for room on a full disk before it is tried again."""
 

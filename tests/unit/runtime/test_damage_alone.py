@@ -3,10 +3,12 @@
 import asyncio
 import random
 import shutil
+from concurrent.futures import Future
 from pathlib import Path
 
 import pytest
 
+from quoit.base import limits
 from quoit.base.errors import Corruption, DataLost, DiskFault, EngineDamaged
 from quoit.cli import main as cli
 from quoit.runtime.disk import RealDisk
@@ -221,6 +223,24 @@ def test_damage_that_the_log_meets_while_the_node_runs_costs_no_write(
         assert value(7).encode() in await client.ask("GET", "k7")
         assert await client.ask("DBSIZE") == b":20\r\n"
         await client.driver.stop()
+
+    run(main)
+
+
+def test_a_node_with_a_damaged_log_waits_until_a_slow_disk_has_all_that_is_in_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That is what was written during the last flush, and during the one that is under way."""
+
+    async def main() -> None:
+        driver = Driver(long(tmp_path))
+        await driver.start()
+        waits_s: list[float] = []
+        with monkeypatch.context() as patch:
+            patch.setattr(Future, "result", lambda self, timeout: waits_s.append(timeout))
+            driver.crash(Corruption("entry 7"))
+        await driver.stop()
+        assert waits_s[0] * 5_000_000 >= 2 * limits.WRITTEN_IN_FLUSH_BYTES_MAX
 
     run(main)
 
