@@ -79,13 +79,21 @@ class ShardScan:
 
     def _unload(self) -> None:
         """Forget the data of the oldest entries. The log may be much larger than memory."""
-        entries = self.entries
-        while self.bytes > _LOADED_BYTES and self.unloaded < len(entries) - 1:
-            entry = entries[self.unloaded]
-            self.bytes -= len(entry.data)
-            if entry.kind != CONFIG:
-                entries[self.unloaded] = Entry(entry.index, entry.term, entry.kind, b"")
-            self.unloaded += 1
+        while self.bytes > _LOADED_BYTES and self.unloaded < len(self.entries) - 1:
+            self._unload_next()
+
+    def _unload_compacted(self) -> None:
+        """Forget the data of the entries that `finish` will drop. Otherwise each of many shards would keep
+        as much as it may."""
+        for _ in range(self.unloaded, min(self.compacted[0] - self.base, len(self.entries))):
+            self._unload_next()
+
+    def _unload_next(self) -> None:
+        entry = self.entries[self.unloaded]
+        self.bytes -= len(entry.data)
+        if entry.kind != CONFIG:
+            self.entries[self.unloaded] = Entry(entry.index, entry.term, entry.kind, b"")
+        self.unloaded += 1
 
     def _clear(self, base: Index) -> None:
         self.base = base
@@ -106,6 +114,7 @@ class ShardScan:
             self.chosen = a
         elif kind == form.COMPACTED:
             self.compacted = max(self.compacted, (a, b))
+            self._unload_compacted()
         elif kind == form.LAST:
             self._last(a)
         elif kind == form.DAMAGED:

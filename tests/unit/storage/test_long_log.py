@@ -1,0 +1,24 @@
+"""What a long log and a long history cost."""
+
+
+
+from quoit.storage.mark import Mark
+from quoit.storage.recovery import recover
+from tests.unit.storage.helpers import entries, new_disk, open_log, update, write
+
+
+def test_a_start_does_not_keep_the_data_of_compacted_entries_in_memory() -> None:
+    """One shard can hold gigabytes of segments, and each of the others has a limit of its own."""
+    disk = new_disk()
+    log, _ = open_log(disk)
+    write(log, update(9, entries(1, 2)))
+    for index in range(2, 40):
+        new = entries(index, index + 1, size=1000)
+        write(log, *(update(shard, new, compacted=(max(1, index - 2), 1)) for shard in range(4)))
+        log.release()
+    disk.kill()
+    scans = recover(disk, Mark()).scans
+    assert sum(len(entry.data) for scan in scans.values() for entry in scan.entries) < 4 * 4000
+    log, recovery = open_log(disk)
+    assert recovery.shards[0].entries == entries(38, 40, size=1000)
+    assert log.old.reader(0).entries(2, 0) == entries(2, 3, size=1000)
