@@ -175,9 +175,10 @@ class Segments:
 
 def size_of(disk: Disk, name: str) -> int:
     """The size of a file, or 0 if there is none."""
-    if name not in disk.list():
+    try:
+        file = disk.open(name)
+    except FileNotFoundError:
         return 0
-    file = disk.open(name)
     size = file.size()
     file.close()
     return size

@@ -1,10 +1,12 @@
 """What a long log and a long history cost."""
 
 
+import pytest
 
+from quoit.sim.disk import SimDisk
 from quoit.storage.mark import Mark
 from quoit.storage.recovery import recover
-from tests.unit.storage.helpers import entries, new_disk, open_log, update, write
+from tests.unit.storage.helpers import entries, new_disk, open_log, restart, update, write
 
 
 def test_a_start_does_not_keep_the_data_of_compacted_entries_in_memory() -> None:
@@ -22,3 +24,17 @@ def test_a_start_does_not_keep_the_data_of_compacted_entries_in_memory() -> None
     log, recovery = open_log(disk)
     assert recovery.shards[0].entries == entries(38, 40, size=1000)
     assert log.old.reader(0).entries(2, 0) == entries(2, 3, size=1000)
+
+
+def test_a_start_does_not_list_the_directory_for_each_segment(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Each start ends a segment, so short lives leave hundreds of them, and thousands in the history."""
+    disk = new_disk()
+    for index in range(1, 50):
+        write(restart(disk)[0], update(0, entries(index, index + 1)))
+    lists = []
+    listed = SimDisk.list
+    monkeypatch.setattr(SimDisk, "list", lambda self: lists.append(1) or listed(self))
+    restart(disk)
+    assert len(lists) < 25
