@@ -97,7 +97,7 @@ class OldSegments:
         """The log no longer needs this segment, whose records take `size` bytes."""
         runs = [run for runs in self._runs.values() for run in runs if run.segment == number]
         if not runs or not self._bytes_max:
-            self._forget(number)
+            self._forget({number})
             return
         merges = [
             (run.shard, index)
@@ -138,16 +138,19 @@ class OldSegments:
     def drop(self, must_go: Callable[[OldSegment], bool]) -> None:
         """Give up the oldest segments until one may stay."""
         segments = self.segments
+        dropped: set[int] = set()
         while segments and (len(segments) > _SEGMENTS_MAX or must_go(segments[0])):
             oldest = segments.pop(0)
             self.bytes_used -= oldest.bytes_used
             self._retired.pop(oldest.number, None)
-            self._forget(oldest.number)
+            dropped.add(oldest.number)
+        if dropped:
+            self._forget(dropped)
             self.has_chores = True
 
-    def _forget(self, number: int) -> None:
+    def _forget(self, numbers: set[int]) -> None:
         for shard, runs in list(self._runs.items()):
-            self._runs[shard] = [run for run in runs if run.segment != number]
+            self._runs[shard] = [run for run in runs if run.segment not in numbers]
             if not self._runs[shard]:
                 del self._runs[shard]
 

@@ -1,9 +1,11 @@
 """What a long log and a long history cost."""
 
+from array import array
 
 import pytest
 
 from quoit.sim.disk import SimDisk
+from quoit.storage.history import OldSegments
 from quoit.storage.mark import Mark
 from quoit.storage.recovery import recover
 from tests.unit.storage.helpers import entries, new_disk, open_log, restart, update, write
@@ -38,3 +40,24 @@ def test_a_start_does_not_list_the_directory_for_each_segment(
     monkeypatch.setattr(SimDisk, "list", lambda self: lists.append(1) or listed(self))
     restart(disk)
     assert len(lists) < 25
+
+
+def test_giving_up_many_old_segments_passes_over_the_runs_once() -> None:
+    """All nodes do that at the same time, on their event loops."""
+    old = OldSegments(new_disk())
+    old.limit(1 << 30, 0)
+    for number in range(1, 51):
+        old.take(0, number, array("Q", [number << 32]))
+        old.release(number, 100)
+    passes = []
+
+    class Counted(dict):
+        def items(self):
+            passes.append(1)
+            return super().items()
+
+    old._runs = Counted(old._runs)
+    old.drop(lambda oldest: oldest.number <= 48)
+    assert [run.segment for run in old.reader(0).runs] == [49, 50]
+    old.drop(lambda oldest: False)
+    assert len(passes) == 1
