@@ -432,6 +432,16 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_full_log.py::test_queued_deletions_leave_room_for_elections",
     ),
     Mutant(
+        id="xBCT1",
+        what="a full log takes no ABORT, so keys stay locked",
+        module="quoit.shard.replica",
+        function="Replica._propose",
+        old="_ends_intent(items[0])",
+        new="items[0].spec is COMMIT",
+        checks="test",
+        test="tests/unit/node/test_full_log.py::test_transactions_that_run_out_of_log_leave_no_keys_locked",
+    ),
+    Mutant(
         id="xTT1",
         what="a blocking command over several shards changes its place in a pipeline that comes again",
         module="quoit.node.rerouting",

@@ -4,6 +4,7 @@ import pytest
 
 from quoit.storage.log import Log
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_full_disk import fill
 from tests.unit.node.test_large_pops import JOB
 from tests.unit.node.test_receipts import count
@@ -62,3 +63,23 @@ def test_the_reads_of_pipelines_leave_the_log_of_a_full_disk_alone():
     cluster.pass_ms(10)
     assert [client.replies[ticket][:4] for ticket in tickets] == [b"$100"] * 99 + [b"-DIS"]
     assert cluster.nodes[1].disk.log.left_bytes > left - 5000
+
+
+def test_transactions_that_run_out_of_log_leave_no_keys_locked(monkeypatch):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 14)
+    cluster = Cluster(size=1, shards=2, segment_bytes=1 << 16)
+    client = Client(cluster, 1)
+    tags = [key_in(cluster, shard) for shard in (0, 1)]
+    pairs = [[f"{{{tag}}}{number}" for tag in tags] for number in range(300)]
+    for keys in zip(*pairs, strict=True):
+        for first in range(0, len(keys), 50):
+            client.ask("MSET", *(word for key in keys[first : first + 50] for word in (key, "x")))
+    cluster.pass_s(1)
+    fill(cluster)
+    deleters = [Client(cluster, 1) for _ in pairs]
+    for deleter, pair in zip(deleters, pairs, strict=True):
+        deleter.send("DEL", *pair)
+    cluster.pass_s(2)
+    refused = sum(deleter.replies[1].startswith(b"-DISKFULL") for deleter in deleters)
+    assert refused
+    assert client.ask("DBSIZE") == b":%d\r\n" % (2 * refused)
