@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.shard.receipts import UNCHANGED
 from quoit.storage.log import Log
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
@@ -83,3 +84,30 @@ def test_transactions_that_run_out_of_log_leave_no_keys_locked(monkeypatch):
     refused = sum(deleter.replies[1].startswith(b"-DISKFULL") for deleter in deleters)
     assert refused
     assert client.ask("DBSIZE") == b":%d\r\n" % (2 * refused)
+
+
+def test_deletions_that_find_nothing_leave_room_for_elections(monkeypatch):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 14)
+    cluster = Cluster(size=1, segment_bytes=1 << 16)
+    client = Client(cluster, 1)
+    fill(cluster)
+    count(client, 1, depth=2000)
+    tickets = [client.send("DEL", "missing") for _ in range(2000)]
+    cluster.pass_ms(100)
+    assert {client.replies[ticket][:4] for ticket in tickets} == {b":0\r\n", b"-DIS"}
+    log = cluster.nodes[1].disk.log
+    assert log.left_bytes >= log.scarce_bytes // 3
+
+
+def test_the_reads_of_a_repeated_pipeline_leave_the_log_of_a_full_disk_alone():
+    cluster = Cluster(size=1, segment_bytes=1 << 16)
+    Client(cluster, 1).ask("SET", "value", "x")
+    fill(cluster)
+    left = cluster.nodes[1].disk.log.left_bytes
+    for again, read in ((0, b"$1\r\nx\r\n"), (600, UNCHANGED)):
+        client = Client(cluster, 1)
+        count(client, 1, depth=600, again=again)
+        tickets = [client.send("GET", "value") for _ in range(599)] + [client.send("DEL", "value")]
+        cluster.pass_ms(10)
+        assert [client.replies[ticket] for ticket in tickets] == [read] * 599 + [b":1\r\n"]
+    assert cluster.nodes[1].disk.log.left_bytes > left - 5000
