@@ -49,6 +49,8 @@ _LARGE = 1024
 _FORGOTTEN_MAX = 2000
 """How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
 batch adds (limits.BATCH_COMMANDS_MAX)."""
+_OMITTED_MAX = 1000
+"""For how many sessions a leader remembers that a read has got no receipt."""
 _TOO_LARGE = b"-UNKNOWN this was applied, but its reply was too large to be kept and is lost\r\n"
 _TOO_OLD = b"-UNKNOWN this was applied long ago, and its reply is lost\r\n"
 OVERTAKEN = (
@@ -122,6 +124,8 @@ class Receipts:
                stands for one that got it from an earlier leader, or from a transaction. Only known if this
                node has run a blocking command, or has sent the reply once more. Receipts that list their
                holders do not need it
+    _omitted   session's name -> its latest read that has got no receipt because the disk is full, the newest
+               at the end. Only the leader knows them
     _next_ms   when to look for old receipts again
     _marks     (the node's monotonic clock, the shard's time) at some moments when this node led. Receipts up
                to that time are at least as old. The shard's time can jump, for instance when another node
@@ -129,7 +133,8 @@ class Receipts:
     """
 
     __slots__ = (
-        "_applied", "_got", "_large", "_large_bytes", "_marks", "_newest", "_next_ms", "_prefix",
+        "_applied", "_got", "_large", "_large_bytes", "_marks", "_newest", "_next_ms", "_omitted",
+        "_prefix",
     )  # fmt: skip
 
     def __init__(self, engine: Engine, shard: int) -> None:
@@ -141,6 +146,7 @@ class Receipts:
         self._applied: dict[bytes, bytes] = {}
         self._newest: dict[bytes, int] = {}
         self._got: dict[bytes, tuple[int, list[object]]] = {}
+        self._omitted: dict[bytes, Once] = {}
         self._next_ms = 0
         self._large: list[dict[bytes, int]] = [{}, {}]
         self._large_bytes = [0, 0]
@@ -318,6 +324,25 @@ class Receipts:
         body = self._holders(once, below)[0].before(UNCHANGED)
         return {self._prefix + once.place: _head.pack(once.number, now_ms) + body}
 
+    def omit(self, once: Once) -> None:
+        """A read of a pipeline has run, and gets no receipt because the disk is full."""
+        name = once.place[:-2]
+        self._omitted.pop(name, None)
+        self._omitted[name] = once
+        if len(self._omitted) > _OMITTED_MAX:
+            del self._omitted[next(iter(self._omitted))]
+
+    def owed(self, most: int, now_ms: int, below: Sequence[Kept]) -> Kept:
+        """Receipts that keep the omitted reads of at most so many sessions from running again. An intent
+        needs them: it may be a later write of such a pipeline, and has its own receipt in another shard."""
+        owed: Kept = {}
+        while self._omitted and len(owed) < most:
+            _, once = self._omitted.popitem()
+            receipt, _ = self._latest(self._prefix + once.place, below)
+            if receipt is None or _number(receipt) < once.number:
+                owed |= self.skipped(once, now_ms, below)
+        return owed
+
     def voided(self, once: Once, now_ms: int, below: Sequence[Kept]) -> Kept:
         """The void receipt that a blocking command needs if it is a repetition and has found nothing."""
         if _attempt(once) % 2 == 0 or self._holders(once, below)[0].holds:
@@ -383,6 +408,7 @@ class Receipts:
         self._marks = deque([(now_us, min(seen_ms, stamp_ms)) for now_us, seen_ms in self._marks])
         self._next_ms = 0
         self._got.clear()
+        self._omitted.clear()
 
     def copy_for(self, shard: int) -> Kept:
         """The same receipts for a new shard, which gets a part of the slots."""

@@ -111,3 +111,32 @@ def test_the_reads_of_a_repeated_pipeline_leave_the_log_of_a_full_disk_alone():
         cluster.pass_ms(10)
         assert [client.replies[ticket] for ticket in tickets] == [read] * 599 + [b":1\r\n"]
     assert cluster.nodes[1].disk.log.left_bytes > left - 5000
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_repeated_read_on_a_full_disk_does_not_see_a_later_deletion(size):
+    cluster = Cluster(size=size, shards=2)
+    home, other = key_in(cluster, 0), key_in(cluster, 1)
+    Client(cluster, 1).ask("SET", other, "job")
+    fill(cluster)
+    for again, read in ((0, b"$3\r\njob\r\n"), (2, UNCHANGED)):
+        client = Client(cluster, 1)
+        count(client, 1, depth=2, again=again)
+        tickets = [client.send("GET", other), client.send("DEL", home, other)]
+        cluster.pass_ms(50)
+        assert [client.replies[ticket] for ticket in tickets] == [read, b":1\r\n"]
+
+
+def test_a_read_on_a_full_disk_does_not_displace_the_receipt_of_a_later_write():
+    cluster = Cluster(size=1, shards=2)
+    home, other = key_in(cluster, 0), key_in(cluster, 1)
+    client = Client(cluster, 1)
+    client.ask("RPUSH", other, "a", "b")
+    fill(cluster)
+    count(client, 1, depth=2)
+    client.ask("LLEN", other)
+    count(client, 3)
+    assert client.ask("LPOP", other) == b"$1\r\na\r\n"
+    assert Client(cluster, 1).ask("DEL", home, key_in(cluster, 1, "missing")) == b":0\r\n"
+    count(client, 3, again=1)
+    assert client.ask("LPOP", other) == b"$1\r\na\r\n"
