@@ -140,3 +140,17 @@ def test_a_read_on_a_full_disk_does_not_displace_the_receipt_of_a_later_write():
     assert Client(cluster, 1).ask("DEL", home, key_in(cluster, 1, "missing")) == b":0\r\n"
     count(client, 3, again=1)
     assert client.ask("LPOP", other) == b"$1\r\na\r\n"
+
+
+def test_the_reads_of_a_pipeline_share_a_batch_when_the_log_has_no_room(monkeypatch):
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    fill(cluster)
+    commands = cluster.nodes[1].commands
+    monkeypatch.setattr(commands, "entry_bytes_max", lambda ends: 0)
+    before = commands.counters["batches"]
+    count(client, 1, depth=51)
+    tickets = [client.send("GET", "value") for _ in range(50)]
+    cluster.pass_ms(10)
+    assert [client.replies[ticket] for ticket in tickets] == [b"$-1\r\n"] * 50
+    assert commands.counters["batches"] == before + 1
