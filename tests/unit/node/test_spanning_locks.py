@@ -4,6 +4,7 @@ import pytest
 
 from quoit.base import limits
 from quoit.data.table import COMMANDS
+from quoit.node.services.coordinator import DECIDING
 from quoit.node.services.long_work import STILL_WORKING
 from quoit.node.services.participant import End, Granted, Vote
 from quoit.shard import locks
@@ -275,3 +276,22 @@ def test_an_overdue_decision_that_is_in_the_log_aborts_nothing():
     cluster.held = set()
     cluster.pass_s(1)
     assert client.ask("MGET", near, far) == b"*2\r\n$1\r\n1\r\n$1\r\n1\r\n"
+
+
+def test_a_former_leader_that_learns_of_its_decision_does_not_remember_it():
+    cluster = Cluster(shards=2)
+    old = cluster.leader(0)
+    coordinator, client = cluster.members[old].coordinator, Client(cluster, old)
+
+    def deafen(source, target, frame):
+        is_deciding = any(one.phase == DECIDING for one in coordinator.running.values())
+        return None if is_deciding and target == old else frame
+
+    cluster.edit = deafen
+    ticket = client.send("MSET", key_in(cluster, 0), "1", key_in(cluster, 1), "2")
+    while 0 in cluster.nodes[old].serving:
+        cluster.pass_ms(10)
+    cluster.edit = None
+    cluster.pass_s(3)
+    assert client.replies[ticket] == OK
+    assert not coordinator.committed
