@@ -472,6 +472,16 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_full_log.py::test_a_read_on_a_full_disk_does_not_displace_the_receipt_of_a_later_write",
     ),
     Mutant(
+        id="xPOP4",
+        what="a follower takes entries until its log overflows",
+        module="quoit.node.disk",
+        function="Disk.takes",
+        old="self._left - self._claimed - kept",
+        new="self._left - self._claimed",
+        checks="test",
+        test="tests/unit/node/test_full_log.py::test_a_follower_leaves_out_small_entries_before_its_log_overflows",
+    ),
+    Mutant(
         id="xTT1",
         what="a blocking command over several shards changes its place in a pipeline that comes again",
         module="quoit.node.rerouting",

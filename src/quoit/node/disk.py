@@ -256,7 +256,7 @@ class Disk:
         if free >= 2 * keep or compaction.settling or compaction.flushing:
             return
         # A little is flushed only to make room, and then not all the time.
-        many = compaction.logged_bytes >= min(limits.DISK_RESERVE_BYTES, free // 8)
+        many = compaction.new_bytes >= min(limits.DISK_RESERVE_BYTES, free // 8)
         may_flush = many or (not self.has_room and now_us >= self._flush_us)
         if may_flush and compaction.has_news(replicas):
             self._flush_us = now_us + _ROOM_RETRY_US
@@ -268,7 +268,8 @@ class Disk:
         if self.is_ample:
             return True
         # This must be more than the share that a leader takes, or it would wait for ever.
-        if size > (self._left - self._claimed) * 3 // 4:
+        kept = 0 if self.has_room else self.log.scarce_bytes // 4
+        if size > max(0, self._left - self._claimed - kept) * 3 // 4:
             return False
         self.claim(size)
         return True

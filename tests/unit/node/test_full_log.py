@@ -154,3 +154,13 @@ def test_the_reads_of_a_pipeline_share_a_batch_when_the_log_has_no_room(monkeypa
     cluster.pass_ms(10)
     assert [client.replies[ticket] for ticket in tickets] == [b"$-1\r\n"] * 50
     assert commands.counters["batches"] == before + 1
+
+
+def test_a_follower_leaves_out_small_entries_before_its_log_overflows():
+    cluster = Cluster(segment_bytes=1 << 16)
+    client, follower = Client(cluster, cluster.leader()), cluster.follower()
+    fill(cluster, follower)
+    for number in range(900):
+        assert client.ask("SET", f"key{number}", "v" * 20) == b"+OK\r\n"
+    log = cluster.nodes[follower].disk.log
+    assert 0 < log.left_bytes < log.scarce_bytes

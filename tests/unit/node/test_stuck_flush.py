@@ -133,3 +133,13 @@ def test_the_leader_waits_for_a_whole_snapshot_while_the_engine_is_behind(monkey
     monkeypatch.setattr(MemoryEngine, "is_behind", True)
     cluster.pass_s(65)
     assert leader.counters["snapshots_sent"] == 1
+
+
+def test_the_chunks_of_a_snapshot_count_against_the_room_on_the_disk():
+    """Otherwise a snapshot that does not fit would pile up in memory."""
+    cluster, _, slow = copying()
+    cluster.still = {slow}
+    cluster.pass_ms(600)
+    node = cluster.nodes[slow]
+    assert node.replicas[0].state.incomplete
+    assert node.disk.compaction.unflushed_bytes > 8 * len(VALUE)
