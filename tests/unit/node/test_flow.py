@@ -130,6 +130,27 @@ def test_a_client_that_does_not_read_gets_little_and_later_everything_in_order(p
     assert cluster.idle()
 
 
+@pytest.mark.parametrize("lease", [True, False])
+def test_replies_for_many_clients_of_another_node_do_not_pile_up_at_the_leader(monkeypatch, lease):
+    """All of them read a large value at once, which takes longer than a node waits for a reply."""
+    monkeypatch.setattr(limits, "REPLIES_TURN_BYTES_MAX", SIZE)
+    monkeypatch.setattr(limits, "REPLIES_BYTES_MAX", SIZE)
+    cluster, first = made("follower", lease_enabled=lease)
+    leader = cluster.nodes[cluster.leader()]
+    readers = [Client(cluster, first.number) for _ in range(30)]
+    leader.on_busy(first.number, True)
+    for reader in readers:
+        reader.send("GET", "k1")
+    readers[-1].send("SET", "k1", "later")
+    cluster.pass_s(6)
+    assert len(leader.links.outgoing(first.number).replies) <= 10
+    leader.on_busy(first.number, False)
+    cluster.pass_ms(500)
+    assert {reader.replies[1] for reader in readers} <= {bulk(value(1)), bulk(b"later")}
+    assert readers[-1].replies == {1: bulk(value(1)), 2: OK}
+    assert cluster.idle()
+
+
 def test_little_is_sent_again():
     cluster, reader = made("follower")
     before = reader.node.counters["forwards"]
