@@ -48,7 +48,7 @@ USER_MUTANTS = [
     ),
     _mutant(
         7, "a removed password still works", "gateways.passwords:Passwords._answer",
-        "self._right.get(mark) not in hashes", "mark not in self._right",
+        "self._right.get(mark) in hashes", "mark in self._right",
         "tests/users/test_users.py::test_a_removed_password_stops_working_at_once",
     ),
     _mutant(
@@ -145,5 +145,11 @@ USER_MUTANTS = [
         module="quoit.gateways.admin.guard", function="Guard._check",
         old="await await_users(logins)", new="return await await_users(logins)", checks="test",
         test="tests/users/test_starting_admin_port.py::test_a_wrong_password_is_refused_after_the_wait",
+    ),
+    Mutant(
+        id="xbds1", what="a password whose check has failed counts as right",
+        module="quoit.gateways.passwords", function="Passwords._answer",
+        old="RIGHT if is_right else FAILED", new="RIGHT", checks="test",
+        test="tests/users/test_failed_hashing.py::test_the_admin_port_lets_nobody_in_and_asks_to_try_again",
     ),
 ]  # fmt: skip

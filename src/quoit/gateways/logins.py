@@ -30,8 +30,25 @@ def _thread() -> ThreadPoolExecutor:
 
 def on_a_thread(work: Callable[[], Any], done: Callable[[Any], None]) -> None:
     """The Offload of a node with an event loop. One thread is enough, and leaves the other cores alone."""
-    future = asyncio.get_running_loop().run_in_executor(_thread(), work)
-    future.add_done_callback(lambda ended: done(ended.result()))
+    loop = asyncio.get_running_loop()
+
+    def failed(error: BaseException) -> None:
+        import structlog  # This is slow to import, and stores in memory seldom need it.
+
+        structlog.get_logger("quoit").error("password_thread_failed", exc_info=error)
+        done(None)
+
+    def ended(future: asyncio.Future[Any]) -> None:
+        if (error := future.exception()) is None:
+            done(future.result())
+        else:
+            failed(error)
+
+    try:
+        loop.run_in_executor(_thread(), work).add_done_callback(ended)
+    except RuntimeError as error:  # The thread could not be started.
+        _thread.cache_clear()  # The next thread must not find this work in its queue.
+        loop.call_soon(failed, error)
 
 
 class AuditLog(Protocol):

@@ -25,6 +25,7 @@ from quoit.base import limits
 from quoit.data.users import NO_SUCH_PASSWORD, modifier_error
 
 __all__ = [
+    "FAILED",
     "RIGHT",
     "TOO_MANY",
     "WRONG",
@@ -35,11 +36,13 @@ __all__ = [
     "load_hashing",
 ]
 
-RIGHT, WRONG, TOO_MANY = range(3)
-"""The results of a check. TOO_MANY means that the password was not looked at."""
+RIGHT, WRONG, TOO_MANY, FAILED = range(4)
+"""The results of a check. TOO_MANY means that the password was not looked at, and FAILED that the node could
+not check it, for instance because it had no memory."""
 
 Offload = Callable[[Callable[[], Any], Callable[[Any], None]], None]
-"""`offload(work, done)` runs slow work elsewhere, and then calls `done` with its result."""
+"""`offload(work, done)` runs slow work elsewhere, and then calls `done` with its result, or with None if the
+work has failed."""
 
 _MEMORY_KIB, _ROUNDS = 19 * 1024, 2
 _HASH = re.compile(r"\$argon2id\$v=19\$m=19456,t=2,p=1\$[A-Za-z0-9+/]{22}\$[A-Za-z0-9+/]{43}")
@@ -165,7 +168,7 @@ class Passwords:
         address: str,
         done: Callable[[int], None],
     ) -> None:
-        """Call `done` with RIGHT, WRONG or TOO_MANY, at once or later."""
+        """Call `done` with RIGHT, WRONG, TOO_MANY or FAILED, at once or later."""
         name = user.encode("latin-1")
         mark = hmac.digest(self._key, b"%d:%b%b" % (len(name), name, password), "sha256")
         attempt = (mark, address)
@@ -203,10 +206,10 @@ class Passwords:
         _remember(self._spent, address, (spent, now_s))
         return True
 
-    def _checked(self, mark: bytes, hashes: tuple[str, ...], same: list[str]) -> None:
+    def _checked(self, mark: bytes, hashes: tuple[str, ...], same: list[str] | None) -> None:
         if same:
             _remember(self._right, mark, same[0])
-        else:
+        elif same is not None:
             _remember(self._wrong, mark, hashes)
         for answer in self._waiting.pop((mark, hashes)):
             answer()
@@ -215,14 +218,16 @@ class Passwords:
         self, attempt: tuple[bytes, str], hashes: tuple[str, ...], done: Callable[[int], None]
     ) -> None:
         mark, address = attempt
-        if self._right.get(mark) not in hashes:
+        is_right = self._right.get(mark) in hashes
+        if not is_right and (not hashes or self._wrong.get(mark) == hashes):
             done(WRONG)
             return
         if attempt in self._tried:
             del self._tried[attempt]
             self._spend(address, -1)
-        _remember(self._welcome, attempt, None)
-        done(RIGHT)
+        if is_right:
+            _remember(self._welcome, attempt, None)
+        done(RIGHT if is_right else FAILED)
 
 
 def _remember(memory: dict[_Key, _Value], key: _Key, value: _Value) -> None:

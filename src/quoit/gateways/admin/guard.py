@@ -27,7 +27,7 @@ from quoit.gateways.admin.relay import Relay
 from quoit.gateways.admin.sessions import Sessions, token_of
 from quoit.gateways.admin.trust import Trust
 from quoit.gateways.logins import Logins
-from quoit.gateways.passwords import RIGHT, TOO_MANY
+from quoit.gateways.passwords import FAILED, RIGHT, TOO_MANY
 
 __all__ = ["HEALTH", "SESSION", "Guard", "needed_right"]
 
@@ -150,6 +150,8 @@ class Guard:
         if result != RIGHT and logins.expects_news():
             await await_users(logins)
             user, result = logins.user(name), await checked(logins, name, password, address)
+        if result == FAILED:
+            raise Wrong(error(503, "NOT_YET", "this node could not check the password; try again"))
         if result != RIGHT:
             self._note(request, Denial("auth", b"AUTH"), name)
             text = "too many wrong passwords came from this address; try again in 3 seconds"

@@ -10,7 +10,7 @@ from quoit.data.rights import LISTS_KEYS, Denial, Rights, rights_of
 from quoit.data.table import COMMANDS, Spec, keys_of, subcommand_error
 from quoit.data.users import DEFAULT, User
 from quoit.gateways.logins import Logins
-from quoit.gateways.passwords import RIGHT, TOO_MANY
+from quoit.gateways.passwords import FAILED, RIGHT, TOO_MANY
 from quoit.gateways.resp.commands.client import describe
 from quoit.gateways.resp.own import full_name
 from quoit.gateways.resp.splice import elements
@@ -140,6 +140,9 @@ class Access:
                 checked(result)
 
         def checked(result: int) -> None:
+            if result == FAILED:
+                connection.drop()  # Clients take an error as final. Now they try another node.
+                return
             if result == RIGHT:
                 self._become(connection, name)
                 answers.append(reply())

@@ -66,6 +66,7 @@ _SUBCOMMANDS = {
     "CAT": -2, "DELUSER": -3, "DRYRUN": -4, "GENPASS": -2, "GETUSER": 3, "HELP": 2, "LIST": 2, "LOAD": 2,
     "LOG": -2, "SAVE": 2, "SETUSER": -3, "USERS": 2, "WHOAMI": 2,
 }  # fmt: skip
+_FAILED = "ERR this node could not prepare the change, and its log says why; nothing was changed"
 _MAYBE = (
     "UNKNOWN maybe applied: the outcome of this change was not learned in time; look at ACL LIST"
 )
@@ -194,8 +195,10 @@ def _change(
             return resp.error(str(error))
         return change
 
-    def propose(change: AclChange | bytes) -> None:
-        if isinstance(change, bytes):
+    def propose(change: AclChange | bytes | None) -> None:
+        if change is None:
+            answer(resp.error(_FAILED))
+        elif isinstance(change, bytes):
             answer(change)
         elif not is_owner and (denial := _denial(by, access.logins.user(by), change)):
             # Hashing can take long, and whoever took the right away meanwhile has not waited for it.
