@@ -28,6 +28,8 @@ _ID_BYTES_MAX = 4096
 """A longer key does not fit into the line of a request."""
 _READ_BYTES = 1024 * 1024
 _SEARCH_S = 0.5
+_PART_S = 2.0
+"""A part ends after this time. Each step takes a round trip to the leader, and the console waits 10 s."""
 _CURSOR_MAX = 2**64 - 1
 _LAST_ID = f"{_CURSOR_MAX}-{_CURSOR_MAX}"
 """XRANGE refuses to look for entries after this one."""
@@ -175,10 +177,12 @@ async def value(request: web.Request, client: DataClient) -> ValuePart:
     if kind != "stream":
         place = number(request, "offset", 0, _CURSOR_MAX)
     part.rows, part.next = [], place
+    until_s = time.monotonic() + _PART_S
     for _ in range(_ROWS_MAX):
         rows, part.next = await _STEPS[kind](client, key, part.next)
         part.rows += rows
-        if part.next is None or len(part.rows) >= size or client.received > _READ_BYTES:
+        is_enough = len(part.rows) >= size or client.received > _READ_BYTES
+        if part.next is None or is_enough or time.monotonic() > until_s:
             break
     if kind in ("list", "zset") and part.next == part.count:
         part.next = None
@@ -223,9 +227,18 @@ async def _set_step(client: DataClient, key: bytes, place: _Place) -> _Step:
 async def _hash_step(client: DataClient, key: bytes, place: _Place) -> _Step:
     cursor, fields = await client.run("HSCAN", key, place, "COUNT", 1, "NOVALUES")
     sizes = await client.each([("HSTRLEN", key, field) for field in fields])
+    short = [
+        field
+        for field, size in zip(fields, sizes, strict=True)
+        if size is not None and size <= _SHOWN_BYTES
+    ]
+    values = await client.each([("HGET", key, field) for field in short])
+    known = dict(zip(short, values, strict=True))
     rows = []
     for field, size in zip(fields, sizes, strict=True):
-        if size is not None and size > _TEXT_BYTES_MAX:
+        if (found := known.get(field)) is not None:
+            rows.append((shown(field), shown(found)))
+        elif size is not None and size > _TEXT_BYTES_MAX:
             rows.append((shown(field), f"… ({size:,} bytes)"))
         elif (found := await client.run("HGET", key, field)) is not None:
             rows.append((shown(field), shown(found)))
