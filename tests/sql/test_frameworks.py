@@ -202,7 +202,7 @@ def test_the_test_runner_of_django_prints_no_password() -> None:
 
 
 _DJANGO_PASSWORD = """
-import sys, django
+import sys, django, redis
 from django.conf import settings
 PASSWORD = "ses" + "ame/%41"
 database = {"ENGINE": "quoit.client.sql.django", "NAME": "rediss://ada@a,b/shop"}
@@ -230,6 +230,18 @@ def debug_page():
 
 assert "sesame" not in debug_page()
 assert logins == [("ada", PASSWORD)] * 4, logins
+
+def log_in(*arguments, password=PASSWORD):
+    raise redis.TimeoutError
+
+def pull(since):
+    try:
+        log_in()
+    except redis.TimeoutError:
+        log_in()
+
+connection.connection._session.shared.remote.pull = pull
+assert "sesame" not in debug_page()
 shell = connection.client.settings_to_cmd_args_env(connection.settings_dict, [])
 assert shell[1] == {"QUOIT_URL": "rediss://ada:sesame%2F%2541@a,b"}
 """

@@ -161,6 +161,8 @@ class Session:
                 self._abort(give_back=_has_answered(error))
                 if translated is error:
                     raise
+                # Error pages show the variables of all frames, and redis-py's login has the password in one.
+                error.__cause__ = error.__traceback__ = None
                 raise translated from (None if isinstance(error, Conflict) else error)
 
     def _fail_statement(self, error: BaseException) -> BaseException:
