@@ -289,6 +289,34 @@ def test_each_worker_of_pytest_django_gets_a_database_in_the_same_store(query: s
     assert found == f"redis://a,b/{{shop}}test_gw0{query}"
 
 
+_DJANGO_MIRROR = """
+import django
+from django.conf import settings
+def database(user):
+    options = {"password": f"of-{user}", "timeout": 0}
+    return {"ENGINE": "quoit.client.sql.django", "NAME": f"redis://{user}@a/shop", "OPTIONS": options}
+mirror = database("reader") | {"TEST": {"MIRROR": "default"}}
+settings.configure(DATABASES={"default": database("ada"), "mirror": mirror})
+django.setup()
+from django.db import transaction
+from django.test.utils import setup_databases
+from quoit.client.pool import Pool
+
+def client(url):
+    assert url == "redis://ada:of-ada@a", url
+    return real("memory:")
+
+real, Pool.client = Pool.client, client
+setup_databases(0, False)
+with transaction.atomic(), transaction.atomic("mirror"):  # as a TestCase does
+    pass
+"""
+
+
+def test_a_mirror_in_tests_has_the_login_of_its_primary_and_does_not_wait_for_it() -> None:
+    _run(_DJANGO_MIRROR)
+
+
 _DJANGO_CACHES = """
 import django
 from django.conf import settings

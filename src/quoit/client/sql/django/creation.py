@@ -72,6 +72,17 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
         with self._client(store) as client:
             client.copy(name, clone, replace=not keepdb)
 
+    def set_as_test_mirror(self, primary_settings_dict: dict[str, Any]) -> None:
+        super().set_as_test_mirror(primary_settings_dict)
+        settings = self.connection.settings_dict
+        settings["OPTIONS"] = {
+            # A TestCase opens an atomic block on both at once, and only one can be the writer.
+            "transaction_mode": "DEFERRED",
+            **settings["OPTIONS"],
+            # NAME now has the primary's user.
+            "password": primary_settings_dict["OPTIONS"].get("password"),
+        }
+
     def test_db_signature(self) -> tuple[str, str]:
         return self.connection.settings_dict["NAME"], self._get_test_db_name()
 
