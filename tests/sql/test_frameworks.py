@@ -289,6 +289,16 @@ def test_each_worker_of_pytest_django_gets_a_database_in_the_same_store(query: s
     assert found == f"redis://a,b/{{shop}}test_gw0{query}"
 
 
+@pytest.mark.parametrize(("tox", "suffix"), [("", "_gw0"), ("py3", "_py3_gw0")])
+def test_the_suffix_of_pytest_django_does_not_end_up_in_an_option(
+    monkeypatch: pytest.MonkeyPatch, tox: str, suffix: str
+) -> None:
+    monkeypatch.setenv("TOX_PARALLEL_ENV", tox)
+    monkeypatch.setenv("PYTEST_XDIST_WORKER", "gw0")
+    creation = _creation("redis://a/shop", f"rediss://b/{{shop}}test?ssl_ca_certs=a_b.pem{suffix}")
+    assert creation._get_test_db_name() == f"rediss://b/{{shop}}test{suffix}?ssl_ca_certs=a_b.pem"
+
+
 _DJANGO_MIRROR = """
 import django
 from django.conf import settings

@@ -3,6 +3,7 @@
 The name of a test's database is `{shop}test` for `shop`, so the same keys can commit together with it.
 """
 
+import os
 import sys
 from typing import Any
 
@@ -15,6 +16,8 @@ from quoit.client.pool import Pool
 from quoit.client.sql.django.address import renamed, split, with_password
 
 __all__ = ["DatabaseCreation"]
+
+_SUFFIX_VARIABLES = ("TOX_PARALLEL_ENV", "PYTEST_XDIST_WORKER")
 
 
 class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
@@ -31,7 +34,12 @@ class DatabaseCreation(BaseDatabaseCreation):  # type: ignore[misc]
         # With xdist or tox, pytest-django chooses the whole NAME between `test_` and a suffix.
         if chosen.startswith(made_up := f"test_{settings['NAME']}"):
             return renamed(settings["NAME"], own + chosen.removeprefix(made_up))
-        return chosen if "/" in chosen else renamed(settings["NAME"], chosen or own)
+        if "/" not in chosen:
+            return renamed(settings["NAME"], chosen or own)
+        # It also appends the suffix to the NAME of TEST, even if that ends with the store's options.
+        suffix = "".join(f"_{part}" for part in map(os.environ.get, _SUFFIX_VARIABLES) if part)
+        bare = chosen.removesuffix(suffix)
+        return renamed(bare, split(bare)[1] + chosen.removeprefix(bare))
 
     def _get_database_display_str(self, verbosity: int, database_name: str) -> str:
         # The address of the store may contain a password.
