@@ -332,21 +332,23 @@ import django
 from django.conf import settings
 from django.core import checks
 REDIS = "django.core.cache.backends.redis.RedisCache"
+POOL = {"pool_class": "quoit.client.Pool"}
 settings.configure(
-    DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": "redis://127.0.0.1,127.0.0.2/shop"}},
+    DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": "redis://a,b,c:6379/shop"}},
     CACHES={
-        "default": {"BACKEND": REDIS, "LOCATION": ["redis://127.0.0.2,127.0.0.3"]},
-        "text": {"BACKEND": REDIS, "LOCATION": "redis://127.0.0.1:7379/0,redis://127.0.0.3"},
-        "numbered": {"BACKEND": REDIS, "LOCATION": ["redis://127.0.0.1,127.0.0.2/1"]},
-        "option": {"BACKEND": REDIS, "LOCATION": "redis://127.0.0.1", "OPTIONS": {"db": "1"}},
-        "elsewhere": {"BACKEND": REDIS, "LOCATION": "redis://127.0.0.1:6379"},
+        "default": {"BACKEND": REDIS, "LOCATION": ["redis://d,b"], "OPTIONS": POOL},
+        "text": {"BACKEND": REDIS, "LOCATION": "redis://a:7379/0,redis://d"},
+        "plain": {"BACKEND": REDIS, "LOCATION": "redis://c"},
+        "numbered": {"BACKEND": REDIS, "LOCATION": ["redis://a,b/1"], "OPTIONS": POOL},
+        "option": {"BACKEND": REDIS, "LOCATION": "redis://a:7379", "OPTIONS": {"db": "1"}},
+        "elsewhere": {"BACKEND": REDIS, "LOCATION": "redis://a:6379,redis://b/0"},
         "socket": {"BACKEND": REDIS, "LOCATION": "unix:///redis.sock"},
         "local": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
     },
 )
 django.setup()
 found = checks.run_checks(tags=["database"], databases=["default"])
-assert [one.msg.split("'")[1] for one in found] == ["default", "text"], found
+assert [one.msg.split("'")[1] for one in found] == ["default", "text", "plain"], found
 """
 
 

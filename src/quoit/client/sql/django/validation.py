@@ -1,5 +1,6 @@
 """Django's system checks of the settings, which `migrate` and `check --database` run."""
 
+import re
 from contextlib import suppress
 from typing import Any
 
@@ -12,6 +13,8 @@ from quoit.client.place import NODES, parse
 from quoit.client.sql.django.address import split
 
 __all__ = ["DatabaseValidation"]
+
+_WITHOUT_PORT = re.compile(r"^rediss?://(?![^/?#]*:\d+(?:[/?#]|$))[^/?#]*")
 
 
 class DatabaseValidation(BaseDatabaseValidation):  # type: ignore[misc]
@@ -38,8 +41,11 @@ class DatabaseValidation(BaseDatabaseValidation):  # type: ignore[misc]
 def _cache_places(cache: dict[str, Any]) -> set[tuple[object, str]]:
     location = cache.get("LOCATION") or []
     urls = location.replace(";", ",").split(",") if isinstance(location, str) else location
-    db = cache.get("OPTIONS", {}).get("db", 0)
-    return {place for url in urls for place in _places(str(url), db)}
+    options = cache.get("OPTIONS", {})
+    if not any("pool_class" in name.lower() for name in options):
+        # redis-py's own pool has another default port than quoit's.
+        urls = [_WITHOUT_PORT.sub(r"\g<0>:6379", str(url)) for url in urls]
+    return {place for url in urls for place in _places(str(url), options.get("db", 0))}
 
 
 def _places(url: str, db: object = 0) -> set[tuple[object, str]]:
