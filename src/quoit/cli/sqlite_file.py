@@ -55,7 +55,10 @@ def steady(path: Path) -> Iterator[IO[bytes]]:
                 copy = _temporary(stack)
                 _convert(source, copy)
                 source.rollback()
-                file = stack.enter_context(copy.open("rb", buffering=0))
+                file = stack.enter_context(copy.open("r+b", buffering=0))
+                # An import of its export has to know, too, that the schema may need a newer SQLite.
+                file.seek(_LAST_WRITER.start)
+                file.write(head[_LAST_WRITER])
         except sqlite3.Error as error:
             raise Unsuitable(f"SQLite says: {error}") from None
         file.seek(0)

@@ -78,6 +78,7 @@ def test_a_file_of_a_newer_sqlite_may_have_syntax_that_pythons_lacks(sql, tmp_pa
     assert sql("import", "shop", file) == 2
     file.write_bytes(content)
     assert sql("import", "shop", file) == sql("export", "shop", tmp_path / "out.db") == 0
+    assert sql("import", "again", tmp_path / "out.db") == 0
     with closing(sqlite3.connect(tmp_path / "out.db")) as copy:
         copy.execute("pragma writable_schema = on")
         assert copy.execute("select sql from sqlite_master where name = 'v'").fetchone() == (view,)
