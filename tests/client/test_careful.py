@@ -86,7 +86,8 @@ def test_an_error_that_the_caller_wants_to_retry_repeats_no_other_write(
     queued = [b"+OK\r\n", b"+QUEUED\r\n", b"+QUEUED\r\n", b"*2\r\n:1\r\n" + AGAIN]
     node = FakeNode(*(queued if transaction else [b":1\r\n", AGAIN]))
     db = connect(f"redis://{node.address}", retry_on_error=[redis.ResponseError])
-    with pytest.raises(redis.ResponseError, match="send it again"):
+    # For asyncio, redis-py 6.4 drops the server's text from the message.
+    with pytest.raises(redis.ResponseError, match=r"Command # 2 \(DECRBY m 1\)"):
         db.pipeline(transaction=transaction).incr("n").decr("m").execute()
     assert node.names.count(b"INCRBY") == 1
 
