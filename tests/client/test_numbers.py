@@ -15,6 +15,7 @@ import quoit
 from quoit.client import numbers
 from quoit.client.nodes import Hosts
 from quoit.client.numbers import BATCH_MAX, Numbers
+from quoit.client.rule import Rule
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from quoit.gateways.resp.commands.client import _UPGRADE
@@ -516,3 +517,33 @@ def test_a_pipeline_of_several_transactions_is_recognized_as_a_whole(
     losses.left = 1
     assert pipeline.execute()[-1] == [2]
     assert int(db.get("n")) == 2
+
+
+@pytest.mark.parametrize("rebuild", [list, iter, lambda chunks: [b"".join(chunks)]])
+@pytest.mark.parametrize("transaction", [False, True])
+def test_a_pipeline_counts_once_if_a_wrapper_rebuilds_its_chunks(
+    db: Any, losses: Losses, monkeypatch: pytest.MonkeyPatch, rebuild: Any, transaction: bool
+) -> None:
+    pack = Rule.pack_commands
+    monkeypatch.setattr(Rule, "pack_commands", lambda *given: rebuild(pack(*given)))
+    with pytest.raises(redis.DataError):
+        db.get(None)  # The pipeline must not be taken for this read.
+    losses.left = 1
+    assert db.pipeline(transaction=transaction).incr("a").incr("b").execute() == [1, 1]
+    losses.left = 1
+    assert db.incr("a") == 2
+    assert db.mget("a", "b") == [b"2", b"1"]
+
+
+def test_a_write_counts_once_after_commands_that_a_library_has_packed(
+    cluster: SimulatedCluster, losses: Losses
+) -> None:
+    db: Any = cluster.client(single_connection_client=True)
+    db.flushall()
+    connection = db.connection
+    connection.send_packed_command([*connection.pack_command("INCR", "a")] * 2)
+    assert [connection.read_response(), connection.read_response()] == [1, 2]
+    losses.left = 1
+    assert db.pipeline().incr("a").execute() == [3]
+    losses.left = 1
+    assert db.incr("a") == 4

@@ -618,4 +618,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_versions.py::"
         "test_a_policy_with_a_rule_does_not_hide_that_a_transaction_may_have_been_applied",
     ),
+    Mutant(
+        id="xBDCLIENT1",
+        what="a pipeline whose chunks a library has rebuilt counts as one command",
+        module="quoit.client.rule",
+        function="Rule._describe",
+        old="single is not Sent.PIPELINE and ",
+        new="",
+        checks="test",
+        test="tests/client/test_numbers.py::"
+        "test_a_write_counts_once_after_commands_that_a_library_has_packed",
+    ),
 ]

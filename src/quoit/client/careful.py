@@ -187,21 +187,25 @@ class Careful(Rule, ConnectionBase):
 
     def send_command(self, *args: Any, **kwargs: Any) -> None:
         name = args[0]
-        if not (words := state_words(name)):
-            self._next = kind_of(name)
-            super().send_command(*args, **kwargs)
-            if name == "PING" and not self._logs_in and has_subscriber(self):
-                self._listen()
-            if self._wait_longer(args):
-                self.update_current_socket_timeout(self.socket_timeout)
-        elif not self._is_for_nobody(words[0]):
-            self._next = kind_of(name)
-            super().send_command(*args, **kwargs)
-            self._note((*words, *args[1:]))
+        try:
+            if not (words := state_words(name)):
+                self._next = kind_of(name)
+                super().send_command(*args, **kwargs)
+                if name == "PING" and not self._logs_in and has_subscriber(self):
+                    self._listen()
+                if self._wait_longer(args):
+                    self.update_current_socket_timeout(self.socket_timeout)
+            elif not self._is_for_nobody(words[0]):
+                self._next = kind_of(name)
+                super().send_command(*args, **kwargs)
+                self._note((*words, *args[1:]))
+        finally:
+            # The command is not sent if it cannot be packed.
+            self._next = Sent.PIPELINE
         self._name = name
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        sending, replies, blocks_s = self._describe(command)
+        command, sending, replies, blocks_s = self._describe(command)
         if self._must_connect():
             # The caller tries again after a failure, so connecting must not retry by itself.
             self.connect_check_health(check_health=False, retry_socket_connect=False)

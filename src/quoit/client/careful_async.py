@@ -175,20 +175,23 @@ class AsyncCareful(Rule, AsyncConnectionBase):
 
     async def send_command(self, *args: Any, **kwargs: Any) -> None:
         name = args[0]
-        if not (words := state_words(name)):
-            self._next = kind_of(name)
-            await super().send_command(*args, **kwargs)
-            if name == "PING" and not self._logs_in and has_subscriber(self):
-                self._listen()
-            self._wait_longer(args)
-        elif not self._is_for_nobody(words[0]):
-            self._next = kind_of(name)
-            await super().send_command(*args, **kwargs)
-            self._note((*words, *args[1:]))
+        try:
+            if not (words := state_words(name)):
+                self._next = kind_of(name)
+                await super().send_command(*args, **kwargs)
+                if name == "PING" and not self._logs_in and has_subscriber(self):
+                    self._listen()
+                self._wait_longer(args)
+            elif not self._is_for_nobody(words[0]):
+                self._next = kind_of(name)
+                await super().send_command(*args, **kwargs)
+                self._note((*words, *args[1:]))
+        finally:
+            self._next = Sent.PIPELINE
         self._name = name
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        sending, replies, blocks_s = self._describe(command)
+        command, sending, replies, blocks_s = self._describe(command)
         if self._opening is not None:
             await self._await_opening()
         if self._must_connect():

@@ -17,7 +17,7 @@ from redis.connection import AbstractConnection
 
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.kinds import HARMLESS, Sent, kind_of, kind_of_pipeline
-from quoit.client.packing import PackedPipeline, Packer
+from quoit.client.packing import PackedPipeline, Packer, as_pipeline
 from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
 from quoit.client.rule import has_subscriber
 from quoit.client.signals import uninterrupted
@@ -32,8 +32,6 @@ _NEWS = (b"invalidate", "invalidate", b"tracking-redir-broken", "tracking-redir-
 _MAYBE = "maybe applied"
 """The beginning of the errors for commands that were run, and whose reply is gone."""
 _LOST = f"{_MAYBE}: the connection was closed before the reply"
-_UNNAMED = ("",)
-"""The name of a command that a library has packed by itself. It counts as a write."""
 
 
 def _is_news(message: PushNotification) -> bool:
@@ -204,14 +202,13 @@ class _Common:
     _begins  whether the next thing to be sent is a new command or pipeline of redis-py, which has read all
              earlier replies unless it was interrupted. Libraries may send several commands before they read
     _was_bound  whether the connection was closed after WATCH or MULTI, and the program has not learned that
-    _next, _sent  the name of the single command that will be sent next, and the names of those sent last
+    _sent    the names of the commands that were sent last
     """
 
     db: Any
     _policy: type[SingleAttempt | AsyncSingleAttempt]
     _begins = False
     _was_bound = False
-    _next: Sequence[Any] = _UNNAMED
     _sent: Sequence[Any] = ()
 
     def __init__(self, **options: Any) -> None:
@@ -232,11 +229,6 @@ class _Common:
     def pack_commands(self, commands: Any) -> Any:
         commands = list(commands)
         return PackedPipeline(super().pack_commands(commands), commands)  # type: ignore[misc]
-
-    def _take_names(self, packed: Any) -> Sequence[Any]:
-        """The names of the commands that are about to be sent."""
-        single, self._next = self._next, _UNNAMED
-        return packed.names if isinstance(packed, PackedPipeline) else single
 
     def _check_outcome(self, error: redis.ConnectionError) -> None:
         """Raise OutcomeUnknown if `error` says that the reply to a write is gone, or if it has ended a
@@ -354,12 +346,12 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
         return replies + self._sock.owes if self.has_cache and self._sock is not None else 1
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        names = self._take_names(command)
+        command = as_pipeline(command)
         if self._sock is None:
             self._check_transaction()
             self.connect_check_health(check_health=False)
-        uninterrupted(self._send, command, len(names))
-        self._sent = names
+        uninterrupted(self._send, command, len(command.names))
+        self._sent = command.names
 
     def is_ready(self) -> bool:
         """Whether the connection can take a command at once (see quick.py)."""
@@ -470,9 +462,13 @@ class MemoryConnection(_Common, ConnectionBase, AbstractConnection):
 
 class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnection):
     """A connection for redis.asyncio.Redis. Only subscribers wait, so other tasks do not run during a
-    command."""
+    command.
+
+    _next  the name of the single command that `send_packed_command` will send next, if it is one
+    """
 
     _policy = AsyncSingleAttempt
+    _next: Sequence[Any] = ()
 
     def __init__(self, name: str = "", host: str = "memory", port: int = 0, **options: Any) -> None:
         self.name = name
@@ -518,10 +514,16 @@ class AsyncMemoryConnection(_Common, AsyncConnectionBase, AsyncAbstractConnectio
 
     async def send_command(self, *words: Any, **options: Any) -> None:
         self._next = words[:1]
-        await super().send_command(*words, **options)
+        try:
+            await super().send_command(*words, **options)
+        finally:
+            self._next = ()
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
-        names = self._take_names(command)
+        names, self._next = self._next, ()
+        if not names:
+            command = as_pipeline(command)
+            names = command.names
         if self._writer is not None and self._must_reopen(self._channel):
             await self.disconnect(nowait=True)
         if self._writer is None:

@@ -1,11 +1,12 @@
 """Packs commands for redis-py's connections."""
 
+import contextlib
 from typing import Any
 
 import hiredis
 import redis
 
-__all__ = ["PackedPipeline", "Packer"]
+__all__ = ["PackedPipeline", "Packer", "as_pipeline"]
 
 _PACKED_AS_THEY_ARE = frozenset((str, bytes))
 
@@ -24,6 +25,24 @@ class PackedPipeline(list[bytes]):
         super().__init__(chunks)
         self.commands = commands
         self.names = [next(iter(command)) for command in commands]
+
+
+def as_pipeline(packed: Any) -> PackedPipeline:
+    """The chunks in `packed`, together with their commands. A library may have packed these by itself, or
+    have copied or joined the result of `pack_commands`. They are then read back from the bytes, because the
+    connection must count as the node does. What is not RESP counts as one write."""
+    if isinstance(packed, PackedPipeline):
+        return packed
+    if isinstance(packed, str):
+        packed = packed.encode()
+    chunks = [packed] if isinstance(packed, bytes) else list(packed)
+    reader, commands = hiredis.Reader(), []
+    with contextlib.suppress(hiredis.ProtocolError):
+        for chunk in chunks:
+            reader.feed(chunk)
+            while isinstance(words := reader.gets(), list) and words:
+                commands.append(words)
+    return PackedPipeline(chunks, commands or [("",)])
 
 
 class Packer:

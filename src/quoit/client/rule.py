@@ -24,7 +24,7 @@ from quoit.client.kinds import (
     name_of,
 )
 from quoit.client.numbers import Numbers
-from quoit.client.packing import PackedPipeline
+from quoit.client.packing import PackedPipeline, as_pipeline
 from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
 
@@ -103,7 +103,7 @@ class _Connection:
 class Rule(_Connection):
     """What synchronous and asyncio connections share.
 
-    _next      the kind of the single command that `send_packed_command` will send next
+    _next      the kind of the single command that `send_packed_command` will send next, or PIPELINE
     numbers    what makes its commands recognizable
     _logs_in   whether the connection is being opened
     _is_sending  whether a command is being sent, so that the connection must not be opened
@@ -218,14 +218,16 @@ class Rule(_Connection):
         commands = list(commands)
         return PackedPipeline(super().pack_commands(commands), commands)
 
-    def _describe(self, packed: Any) -> tuple[Sent, int, float]:
-        """The kind of what is about to be sent, the number of replies to it, and how long it may block if it
-        is a pipeline. Call this once, before a login or a health check can send something else."""
+    def _describe(self, packed: Any) -> tuple[Any, Sent, int, float]:
+        """The chunks to send, their kind, the number of replies to them, and how long they may block if they
+        are a pipeline. Call this once, before a login or a health check can send something else."""
         single, self._next = self._next, Sent.PIPELINE
-        if not isinstance(packed, PackedPipeline):
-            return single, 1, 0.0
+        if single is not Sent.PIPELINE and not isinstance(packed, PackedPipeline):
+            return packed, single, 1, 0.0
+        packed = as_pipeline(packed)
         names = packed.names
-        return kind_of_pipeline(names), len(names), seconds_of_pipeline(names, packed.commands)
+        blocks_s = seconds_of_pipeline(names, packed.commands)
+        return packed, kind_of_pipeline(names), len(names), blocks_s
 
     def _begin(self, packed: Any, sending: Sent, replies: int) -> None:
         """Number the commands that will be sent next. Those of a login are not counted."""
