@@ -84,3 +84,16 @@ def test_a_cache_changes_no_reply(kind: str, tmp_path: Path) -> None:
         if rng.random() < 0.5:
             agree = partial(_agree, rng.choice(clients), plain, rng.sample(_KEYS, 2))
             assert agree() or (kind == "file" and until(agree, "the news")), step
+
+
+def test_an_interrupted_read_does_not_make_a_later_write_fail(tmp_path: Path) -> None:
+    """Since 8.2, the cache has an index of its keys, and updates it in a separate step."""
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+    for place in range(1, _PLACES):
+        db.mget("a", "b")
+        with suppress(InterruptedByLimit), interrupted(place, _interrupt):
+            db.get("a")
+        assert db.incr("a") == place
+        assert db.get("a") == b"%d" % place
+        db.delete("b")
+        db.set("a", place)

@@ -146,5 +146,9 @@ class Caching(CacheProxyConnection):
         # redis-py raises KeyError if a message names two keys of the same reply, such as that to an MGET.
         kind, keys = data
         for part in [None] if keys is None else [[key] for key in keys]:
-            super()._on_invalidation_callback([kind, part])
+            try:
+                super()._on_invalidation_callback([kind, part])
+            except KeyError:
+                # An exception of the program has left a key in the cache's index without its entry.
+                super()._on_invalidation_callback([kind, None])
         return NEWS
