@@ -672,3 +672,30 @@ def test_a_task_overwrites_nothing_if_plain_redis_py_replaces_every_connection(
             with pytest.raises(redis.ConnectionError, match=r"10 attempts.*nothing was changed"):
                 deliver()
             assert other.mget("count", "once:1") == [b"100", None]
+
+
+def test_a_task_begins_again_if_a_read_breaks_after_its_writes_were_queued(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """redis-py 5.0 then closes the pipeline for asyncio, which is no mistake of the task."""
+    send, faults = _Channel.sendall, [ConnectionResetError("reset")]
+
+    def sendall(channel: _Channel, data: bytes) -> None:
+        if b"late" in data and faults:
+            raise faults.pop()
+        send(channel, data)
+
+    async def writes(tx: Any) -> None:
+        read = tx.get("late")
+        tx.multi()
+        tx.incr("n")
+        with suppress(redis.WatchError):
+            await read
+
+    async def main() -> None:
+        async with SimulatedCluster(nodes=1).async_client() as db:
+            assert await quoit.once(db, 1, writes, "n")
+            assert (await db.get("n"), faults) == (b"1", [])
+
+    monkeypatch.setattr(_Channel, "sendall", sendall)
+    asyncio.run(main())

@@ -92,7 +92,7 @@ def commit_if(
                 before = reads.dump(watches) if attempts.is_last else None
                 if not watches:
                     _begin(tx)
-                with guarded(tx, reads.run):
+                with guarded(tx, reads, reads.run):
                     result = writes(tx)
                 check_finished(result)
                 if reads.has_lost_watch:
@@ -139,7 +139,7 @@ async def commit_if_async(
                 before = await turns.dump_async(watches) if attempts.is_last else None
                 if not watches:
                     _begin(tx)
-                with guarded(tx, turns.run_in_turn):
+                with guarded(tx, turns, turns.run_in_turn):
                     async with turns:
                         if inspect.isawaitable(result := writes(tx)):
                             await result

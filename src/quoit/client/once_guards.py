@@ -7,12 +7,13 @@ from contextlib import contextmanager
 from typing import Any
 
 from quoit.client.kinds import ENDINGS, HARMLESS, kind_of, name_of
+from quoit.client.once_reads import Reads
 
 __all__ = ["check_finished", "guarded"]
 
 
 @contextmanager
-def guarded(tx: Any, run: Callable[..., Any]) -> Iterator[None]:
+def guarded(tx: Any, reads: Reads, run: Callable[..., Any]) -> Iterator[None]:
     """Refuse writes that would take effect without the key. A write to a watched key would even make the
     transaction begin again for ever."""
 
@@ -32,7 +33,8 @@ def guarded(tx: Any, run: Callable[..., Any]) -> Iterator[None]:
     # Python looks for the methods of `with` in the class. The caller's own `with` has found them already.
     tx.__class__ = _lent(tx.__class__)
     yield
-    if tx.has_closed_writes:
+    # redis-py 5.0 closes a pipeline for asyncio by itself when a read loses the connection.
+    if tx.has_closed_writes and not reads.has_lost_watch:
         raise ValueError("only queue the writes, without closing tx; nothing was changed")
     _check_queued(tx.command_stack)
     # After an exception the guards stay, because other parts of a `gather` may still use the pipeline.
