@@ -822,7 +822,7 @@ def test_a_flush_leaves_nothing_of_keys_that_would_have_expired(name: str) -> No
     db.select(1)
     db.set("string", 1, ex=3600)
     db.hset("hash", "field", 1)
-    db.hexpire("hash", 3600, "field")
+    db.execute_command("HEXPIRE", "hash", 3600, "FIELDS", 1, "field")
     db.flushdb()
     assert set(data) == before
 
