@@ -18,6 +18,7 @@ founder without a record also asks the other hosts whether its number was remove
 
 import asyncio
 import os
+import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -79,9 +80,13 @@ def placed(values: dict[str, Any]) -> dict[str, Any]:
         others = [_admin_of(one) for one in founders if one is not entry]
         return own | {"peers": [], "join": _first_ready([config.join] if config.join else others)}
     if view.own in view.founders:
-        has_moved = "host" in values and _is_listed_elsewhere(view.own, config.host, founders)
-        # Like a node that has joined, it then has its address from `host`, and the others from its directory.
-        return own | {"node_id": view.own} | ({"peers": []} if has_moved else {})
+        if "host" in values and entry is None:
+            _warn_if_listed_elsewhere(view.own, config.host, founders)
+        elif "host" in values and entry is not None and entry.id != view.own:
+            # Its disk is in another founder's machine. Like a node that has joined, it has its address from
+            # `host` now, and the others from its directory.
+            own["peers"] = []
+        return own | {"node_id": view.own}
     return own | {"peers": []} if view.own else own | {"node_id": entry.id if entry else 0}
 
 
@@ -116,10 +121,15 @@ def _admin_of(node: PeerAddress) -> str:
     return f"{url_host(node.host)}:{node.admin_port}"
 
 
-def _is_listed_elsewhere(number: int, host: str, founders: list[PeerAddress]) -> bool:
-    """Whether the list has another host for this founder. A wildcard address fits every host."""
+def _warn_if_listed_elsewhere(number: int, host: str, founders: list[PeerAddress]) -> None:
+    """The founder may have moved. But the list still counts, because behind NAT only its address works."""
     listed = next((one.host for one in founders if one.id == number), host)
-    return host not in (listed, "0.0.0.0", "::")
+    if host not in (listed, "0.0.0.0", "::"):
+        print(
+            f"quoit: warning: host is {host}, but the other nodes look for node {number} at {listed}; if it "
+            "has moved, correct its entry in peers on every node",
+            file=sys.stderr,
+        )
 
 
 def _own_entry(config: ServeConfig, founders: list[PeerAddress]) -> PeerAddress | None:

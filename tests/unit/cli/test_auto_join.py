@@ -90,8 +90,7 @@ def test_the_directory_says_who_the_node_is(tmp_path: Path, ready: set[str], own
     assert (node_options(config).node.own.id, config.peer_port) == (own, 8401)
 
 
-@pytest.mark.parametrize("host", ["d.test", "c.test"])
-def test_a_founder_that_has_moved_tells_the_others_its_new_host(tmp_path: Path, host: str) -> None:
+def test_a_founder_on_the_machine_of_another_one_tells_the_others_so(tmp_path: Path) -> None:
     """They would look for it at the host in the list. That may be old for another founder, too."""
     has_run(tmp_path, 2)
     disk = RealDisk(str(tmp_path))
@@ -99,19 +98,35 @@ def test_a_founder_that_has_moved_tells_the_others_its_new_host(tmp_path: Path, 
     other = msgspec.structs.replace(view.nodes[2], host="e.test", moves=1)
     view = msgspec.structs.replace(view, nodes=(*view.nodes[:2], other))
     write_view(disk, view)
-    node = completed(node_options(joined(config_at(tmp_path, host))).node, view)
-    assert (node.own.id, node.own.host, node.own.peer_port, node.own.moves) == (2, host, 7401, 1)
+    node = completed(node_options(joined(config_at(tmp_path, "c.test"))).node, view)
+    assert (node.own.id, node.own.host, node.own.peer_port, node.own.moves) == (
+        2,
+        "c.test",
+        7401,
+        1,
+    )
     assert other in node.nodes
     assert (node.founders, node.founder_zones) == (view.founders, view.founder_zones)
 
 
-@pytest.mark.parametrize("host", ["0.0.0.0", "::", None])
-def test_a_founder_without_a_host_of_its_own_keeps_that_of_the_list(
-    tmp_path: Path, host: str | None
+def test_a_founder_whose_host_is_not_listed_keeps_its_entry_and_warns(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Behind NAT, the others reach it only at the address in the list."""
+    has_run(tmp_path, 2)
+    own = node_options(joined(config_at(tmp_path, "10.0.0.2", peer_port=7401))).node.own
+    assert (own.id, own.host, own.peer_port) == (2, "b.test", 8401)
+    assert "look for node 2 at b.test" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("host", ["b.test", "0.0.0.0", "::", None])
+def test_a_founder_without_another_host_keeps_that_of_the_list(
+    tmp_path: Path, host: str | None, capsys: pytest.CaptureFixture[str]
 ) -> None:
     has_run(tmp_path, 2)
     values = {name: value for name, value in given(tmp_path, host).items() if value is not None}
     assert node_options(joined(settled(placed(values)))).node.own.host == "b.test"
+    assert not capsys.readouterr().err
 
 
 def test_a_refused_empty_disk_is_set_aside_and_the_founder_joins(tmp_path: Path) -> None:
