@@ -162,4 +162,15 @@ MEMBER_MUTANTS = [
         test="tests/agreement/test_raft_members.py::"
         "test_a_removed_replica_campaigns_although_it_has_forgotten_that_it_was_a_voter",
     ),
+    Mutant(
+        id="xBDM1",
+        what="auto_join sets a directory with data aside, because a peer knows another one",
+        module="quoit.cli.auto_join",
+        function="replaces_lost_disk",
+        old=" and not has_served(directory)",
+        new="",
+        checks="test",
+        test="tests/unit/cli/test_auto_join.py::"
+        "test_a_directory_with_data_stays_although_a_peer_knows_another_one",
+    ),
 ]

@@ -8,8 +8,8 @@
 
 A founder that has lost its disk cannot know that. The other nodes refuse it (node/rollback_guard.py), or it
 waits for them (cluster/founding.py). After a refusal it moves its files into the folder `refused-TIME` and
-joins. It does so only if the directory has never had the cluster's record: with any other one, a person must
-decide which data are the right ones. The node that answers removes the old number
+joins. It does so only if the directory has never been a part of the cluster: with any other one, a person
+must decide which data are the right ones. The node that answers removes the old number
 (gateways/admin/predecessor.py).
 
 If the other founders have been replaced as well, nobody refuses it, because nodes connect by number. So a
@@ -36,6 +36,7 @@ from quoit.cluster.state import REMOVED
 from quoit.node.config import PeerAddress
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.former_peers import has_served
 from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
 
@@ -43,7 +44,19 @@ __all__ = ["placed", "removed_by", "replaces_lost_disk"]
 
 _ASIDE = "refused-"
 _MARKS = "peers.json"
-_OF_A_NODE = ("log", "data", "node.json*", "nodes.json*", "upgraded.json", "join.nonce", _MARKS)
+_RECORD = "record.json*"
+_EMPTIED = "was emptied or replaced"
+"""Part of the refusal of a peer that knows another directory with this node's number."""
+_OF_A_NODE = (
+    "log",
+    "data",
+    "node.json*",
+    "nodes.json*",
+    "upgraded.json",
+    "join.nonce",
+    _RECORD,
+    _MARKS,
+)
 """What is set aside. The refusal comes last, so that the next start completes an interrupted move."""
 _PATIENCE_S = 30.0
 _ASK_AGAIN_S = 0.5
@@ -96,7 +109,12 @@ def replaces_lost_disk(config: ServeConfig) -> bool:
     if not config.auto_join or not (directory / _MARKS).exists():
         return False
     marks = read_peer_marks(RealDisk(config.data_dir))
-    return marks is not None and bool(marks.refused) and not any(directory.glob("record.json*"))
+    if marks is None or not marks.refused:
+        return False
+    if not any(directory.glob(_RECORD)):
+        return True
+    # A node that has never met the lost disk may have sent the record before the refusal came.
+    return _EMPTIED in marks.refused and not has_served(directory)
 
 
 async def removed_by(config: ServeConfig, has_record: Callable[[], bool]) -> int:

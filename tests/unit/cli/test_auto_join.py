@@ -15,11 +15,13 @@ from quoit.cli.join import joined
 from quoit.cli.listening import Unusable
 from quoit.cli.securing import protect
 from quoit.cluster.state import ClusterState
+from quoit.node.rollback_guard import RollbackGuard, Standing
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import completed, read_view, view_of, write_view
 from quoit.runtime.record_file import write_record
-from quoit.storage.peer_marks import PeerMarks, write_peer_marks
+from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
 from quoit.wire.handshake import join_proof
+from tests.unit.runtime.test_former_peers import run_cluster
 
 PEERS = ["1=a.test:7401", "2=b.test:8401/8379/8400@west", "3=c.test:7401"]
 
@@ -146,6 +148,31 @@ def test_a_refused_directory_that_was_part_of_the_cluster_stays(tmp_path: Path) 
     write_record(RealDisk(str(tmp_path)), ClusterState())
     assert config_at(tmp_path, "b.test").node_id == 2
     assert not list(tmp_path.glob("refused-*"))
+
+
+def refuse_as_emptied(directory: Path) -> None:
+    guard = RollbackGuard(Standing(1, 1, 0), {2: PeerMark(2, 2, 0)})
+    refusal = guard.refusal(2, Standing(3, 3, 0))
+    write_peer_marks(RealDisk(str(directory)), PeerMarks(refused=refusal))
+
+
+def test_an_emptied_founder_joins_although_a_newer_node_has_sent_it_the_record(
+    tmp_path: Path,
+) -> None:
+    """A node that has never met the founder's old disk does not refuse the new one."""
+    has_run(tmp_path, 2)
+    write_record(RealDisk(str(tmp_path)), ClusterState())
+    refuse_as_emptied(tmp_path)
+    assert config_at(tmp_path, "b.test").join == "c.test:7400"
+    assert not list(tmp_path.glob("record.json*"))
+
+
+def test_a_directory_with_data_stays_although_a_peer_knows_another_one(tmp_path: Path) -> None:
+    """The lost disk may have come back, after that peer had met the empty one."""
+    run_cluster(tmp_path, 1)
+    refuse_as_emptied(tmp_path / "n1")
+    assert config_at(tmp_path / "n1", "a.test").node_id == 1
+    assert not list(tmp_path.glob("n1/refused-*"))
 
 
 def test_a_node_that_has_lost_only_its_list_of_nodes_does_not_replace_itself(
