@@ -87,6 +87,7 @@ def test_changes_say_what_became_of_each_key():
     assert sorted([lower["slots"], upper["slots"]]) == ["0-8191", "8192-16383"]
     other = Consumer(cluster, stream="__keyspace@3__:else*").read()
     assert [one["type"] for one in other] == ["string", "flush"]
+    assert other[-1]["slots"] == "0-16383"
 
 
 @pytest.mark.slow

@@ -133,6 +133,7 @@ class FeedReader:
         is_ours: bool,
     ) -> None:
         self.shards = shards
+        self.db = db
         self.prefix = MAIN + bytes((db,))
         self.wants = wants
         self.told = self.after = place
@@ -349,6 +350,9 @@ class FeedReader:
         for low, end in effects.ranges:
             if low.startswith(self.prefix):
                 slots = (int.from_bytes(low[2:], "big"), int.from_bytes(end[2:], "big") - 1)
+                if self.db:
+                    # Its home slot has all keys, whatever their own slots are.
+                    slots = (0, SLOTS - 1)
                 yield 0, None, [b"type", b"flush", b"slots", b"%d-%d" % slots]
         for number, (physical, raw) in islice(enumerate(effects.items.items(), 1), skipped, None):
             if physical.startswith(self.prefix) and self.wants(key := physical[HEAD_BYTES:]):
