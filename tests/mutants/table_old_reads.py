@@ -81,4 +81,14 @@ OLD_READ_MUTANTS = [
         test="tests/unit/node/test_old_reads.py::"
         "test_a_client_reads_what_xread_has_shown_of_streams_that_are_named_like_changes",
     ),
+    Mutant(
+        id="xBDM1",
+        what="an old read lacks changes from before the present ID of the stream of changes",
+        module="quoit.node.services.feed",
+        function="_keys_to_read",
+        old="not read.count or ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_old_reads.py::test_a_client_reads_all_changes_before_the_present_id",
+    ),
 ]

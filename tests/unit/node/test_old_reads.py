@@ -323,11 +323,17 @@ def test_counting_the_keys_for_info_holds_up_no_read(cluster):
     assert at_once(client, "GET", "a") == ONE
 
 
-@pytest.mark.parametrize("has_news", [False, True])
-def test_a_consumer_of_changes_holds_up_no_read(has_news):
+def with_changes():
+    """A cluster that has the stream of changes."""
     cluster = Cluster(meta_shard=True, sealed=PROTOCOL)
     while any(member.cluster.state.level < PROTOCOL for member in cluster.members.values()):
         cluster.pass_s(1)
+    return cluster
+
+
+@pytest.mark.parametrize("has_news", [False, True])
+def test_a_consumer_of_changes_holds_up_no_read(has_news):
+    cluster = with_changes()
     writer = Client(cluster, cluster.leader())
     writer.ask("SET", "a", "1")
     client = reader(cluster, age_ms=3_600_000)
@@ -344,10 +350,9 @@ def test_a_consumer_of_changes_holds_up_no_read(has_news):
     assert at_once(client, "GET", "a") == ONE
 
 
-def test_a_client_reads_a_change_that_its_node_has_delivered():
-    cluster = Cluster(meta_shard=True, sealed=PROTOCOL)
-    while any(member.cluster.state.level < PROTOCOL for member in cluster.members.values()):
-        cluster.pass_s(1)
+@pytest.mark.parametrize(("change", "value"), [("SET a 1", ONE), ("FLUSHDB", NIL)])
+def test_a_client_reads_a_change_that_its_node_has_delivered(change, value):
+    cluster = with_changes()
     writer = Client(cluster, cluster.leader())
     writer.ask("SET", "a", "0")
     client = reader(cluster, age_ms=3_600_000)
@@ -355,12 +360,36 @@ def test_a_client_reads_a_change_that_its_node_has_delivered():
     consumer.send("BLOCK", "7000")
     cluster.pass_ms(100)
     cluster.edit = without_entries_for(client.number)
-    writer.ask("SET", "a", "1")
+    writer.ask(*change.split())
     assert consumer.take()
     ticket = client.send("GET", "a")
     cluster.edit = None
     cluster.pass_ms(600)
+    assert client.replies[ticket] == value
+
+
+def test_a_client_reads_all_changes_before_the_present_id():
+    cluster = with_changes()
+    client = reader(cluster, age_ms=3_600_000)
+    cluster.edit = without_entries_for(client.number)
+    Client(cluster, cluster.leader()).ask("SET", "a", "1")
+    assert Consumer(cluster, client.number, "+").read()
+    ticket = client.send("GET", "a")
+    cluster.edit = None
+    cluster.pass_ms(600)
     assert client.replies[ticket] == ONE
+
+
+def test_a_report_of_progress_holds_up_no_read():
+    cluster = with_changes()
+    writer = Client(cluster, cluster.leader())
+    consumer = Consumer(cluster, cluster.follower(), "+", "__keyspace@0__:b")
+    consumer.read()
+    writer.ask("SET", "a", "1")
+    cluster.clock.wall_shift_ms += 61_000
+    client = reader(cluster, consumer.node)
+    assert consumer.read() == [{"progress": "1"}]
+    assert at_once(client, "GET", "a") == ONE
 
 
 def test_a_client_reads_what_xread_has_shown_of_streams_that_are_named_like_changes(cluster):

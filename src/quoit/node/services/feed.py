@@ -380,7 +380,7 @@ class Feed(Service):
             read.stalled_us and now_us - read.stalled_us >= self.commands.config.leader_wait_us
         )
         if changes:
-            self.commands.old_reads.changed([one.key for one in changes if one.key is not None])
+            self.commands.old_reads.changed(_keys_to_read(read, changes))
             self._end(read, _reply(item, changes))
         elif is_late and self.commands.level < HISTORY_LEVEL:
             self._end(read, resp.error(_NO_LEVEL))
@@ -501,6 +501,14 @@ def _session(attempt: Item) -> Session:
 def _has_ended(read: _Read) -> bool:
     """Whether the client has said that it sends nothing more, and has had one look."""
     return _session(read.attempt).ended and not read.is_first
+
+
+def _keys_to_read(read: _Read, changes: list[Change]) -> list[bytes] | None:
+    """The keys whose older values the client must not read after this reply, or None for all. No later entry
+    would correct them. A client that asks for the present ID reads its keys next."""
+    if not read.count or any(change.is_flush for change in changes):
+        return None
+    return [change.key for change in changes if change.key is not None]
 
 
 def _is_wanted(glob: Glob, rights: bytes, key: bytes) -> bool:

@@ -64,6 +64,7 @@ _ROUNDS_MAX = 16
 """After so many parts of each log, a reader says how far it has got, even if nothing has matched."""
 _QUIET_US = 60_000_000
 _ENDLESS = 1 << 62
+_PROGRESS = resp.bulk_array((b"progress", b"1"))
 
 
 class Gone(Exception):
@@ -81,10 +82,14 @@ class Change(NamedTuple):
     key: bytes | None
     fields: bytes
 
+    @property
+    def is_flush(self) -> bool:
+        return self.key is None and self.fields != _PROGRESS
+
 
 def progress(place: Place) -> Change:
     """An entry that only has a newer ID."""
-    return Change(place, None, resp.bulk_array((b"progress", b"1")))
+    return Change(place, None, _PROGRESS)
 
 
 def index_of(reply: bytes) -> int | None:
