@@ -73,10 +73,10 @@ OLD_READ_MUTANTS = [
     Mutant(
         id="xBAE1",
         what="an XREAD of keys that are named like streams of changes counts only for the first",
-        module=_OLD_READS,
-        function="OldReads._note_answer",
-        old="item.args.args.words",
-        new="list(args.args)",
+        module="quoit.node.services.feed",
+        function="Feed._show_keys",
+        old="keys_of(_XREAD, words)",
+        new="keys_of(_XREAD, words)[:1]",
         checks="test",
         test="tests/unit/node/test_old_reads.py::"
         "test_a_client_reads_what_xread_has_shown_of_streams_that_are_named_like_changes",

@@ -331,13 +331,13 @@ def with_changes():
     return cluster
 
 
-@pytest.mark.parametrize("has_news", [False, True])
-def test_a_consumer_of_changes_holds_up_no_read(has_news):
+@pytest.mark.parametrize(("pattern", "has_news"), [("*", False), ("*", True), ("{a}*", False)])
+def test_a_consumer_of_changes_holds_up_no_read(pattern, has_news):
     cluster = with_changes()
     writer = Client(cluster, cluster.leader())
     writer.ask("SET", "a", "1")
     client = reader(cluster, age_ms=3_600_000)
-    consumer = Consumer(cluster, client.number, "$")
+    consumer = Consumer(cluster, client.number, "$", f"__keyspace@0__:{pattern}")
     consumer.read()
     consumer.send("BLOCK", "1000")
     if has_news:

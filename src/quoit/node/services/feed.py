@@ -289,8 +289,13 @@ class Feed(Service):
             if rights and decode_rights(rights).denial(_XREAD, words):
                 self._answer(item, _DENIED)
                 return
-        origin = _Command(item, partial(self._answer, item))
+        origin = _Command(item, partial(self._show_keys, item, words))
         self.waiting.returns.send(Item(origin, 0, _XREAD, words, item.db, item.proto))
+
+    def _show_keys(self, item: Item, words: list[bytes], reply: bytes) -> None:
+        if not reply.startswith(b"-CLUSTERDOWN"):
+            self.commands.old_reads.changed(keys_of(_XREAD, words))
+        self._answer(item, reply)
 
     def _open(self, item: Item) -> _Read:
         request: _Request = item.args

@@ -222,8 +222,8 @@ class OldReads:
             inner = COMMANDS.get(args[3].upper(), spec)
             commands = [] if inner.group == "scripting" else [(inner, args[3:])]
         elif type(args) is Blocked:
-            # A stream of changes reports its keys to `changed`, but a key may have the same name.
-            commands = [(args.spec, item.args.args.words if args.spec is FOLLOW else args.args)]
+            # The feed tells `changed` which keys it has shown, because its stream is usually not a key.
+            commands = [] if args.spec is FOLLOW else [(args.spec, args.args)]
         else:
             commands = [(spec, args)]
         for spec, args in commands:
