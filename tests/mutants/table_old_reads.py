@@ -82,7 +82,7 @@ OLD_READ_MUTANTS = [
         "test_a_client_reads_what_xread_has_shown_of_streams_that_are_named_like_changes",
     ),
     Mutant(
-        id="xBDM1",
+        id="xBDE1",
         what="an old read lacks changes from before the present ID of the stream of changes",
         module="quoit.node.services.feed",
         function="_keys_to_read",
