@@ -873,4 +873,15 @@ DISK_MUTANTS = [
         test="tests/unit/node/test_membership.py::"
         "test_a_disk_that_hangs_before_it_has_its_whole_copy_does_not_block_other_operations",
     ),
+    Mutant(
+        id="xBDF1",
+        what="a log write for which the disk has no room stops the node",
+        module="quoit.node.disk",
+        function="Disk._hand_out",
+        old="lacks_room or ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_full_log.py::"
+        + "test_a_log_without_room_for_an_election_waits_for_room",
+    ),
 ]

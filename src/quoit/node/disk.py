@@ -5,7 +5,7 @@ What may be said only once something is durable waits here, too.
 
 If the engine's flush falls far behind, a log write begins only when the flush has ended. The node then
 behaves as if that write hung: it acknowledges nothing, so leaders stop sending, and it hands its leaderships
-over.
+over. The same happens if a full disk has no room for a log write, because a write that fails stops the node.
 """
 
 from collections.abc import Callable
@@ -41,7 +41,7 @@ _HISTORY_SHARE = 4
 class Disk:
     """updates  for the next log write; marks and after: what to tell the cores and the peers behind it
     write    the log write that is not durable yet, or None; write_marks and write_after belong to it
-    is_withheld  whether `write` waits for the engine's flush, so that the runtime has not got it yet
+    is_withheld  whether `write` waits for the engine's flush or for room, and the runtime has not got it yet
     stuck    shards that hold old segments, because entries of theirs can be neither applied nor removed
     ends_segment  whether the log should begin a new segment, and has not done so yet
     _removes     whether a write is wanted even without updates, because it removes old segments
@@ -172,7 +172,7 @@ class Disk:
     def next_write(self) -> Write | None:
         """The log write to start now, if there is something to write and nothing under way."""
         if self.write is not None:
-            return self._hand_out() if self.is_withheld else None
+            return self._hand_out(self.write) if self.is_withheld else None
         self._claimed = 0
         # On a small disk, entries may have counted on the rest of the present segment.
         ends = self.ends_segment and self.has_room and (self.is_ample or not self.updates)
@@ -195,12 +195,13 @@ class Disk:
         size = len(write.data)
         self.counters["log_bytes"] += size
         self.compaction.logged(size)
-        return self._hand_out()
+        return self._hand_out(write)
 
-    def _hand_out(self) -> Write | None:
-        """The prepared log write, unless it has to wait for the engine's flush."""
-        self.is_withheld = self.compaction.is_overrun(self.engine)
-        return None if self.is_withheld else self.write
+    def _hand_out(self, write: Write) -> Write | None:
+        """The prepared log write, unless it has to wait for the engine's flush or for room."""
+        lacks_room = write.new_segment and not self.log.can_begin(write)
+        self.is_withheld = lacks_room or self.compaction.is_overrun(self.engine)
+        return None if self.is_withheld else write
 
     def _move_stuck(self, updates: list[ShardUpdate]) -> list[ShardUpdate]:
         """Write the entries of stuck shards again. Otherwise a shard without a quorum would keep the segments

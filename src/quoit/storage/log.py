@@ -243,6 +243,7 @@ class Log:
         fresh = self._ends or end > self._segments.capacity
         if fresh:
             self._ends = False
+            self._segments.end()
             self._sizes[self._segment] = self._offset
             self._segment += 1
             self._offset = 0
@@ -380,6 +381,10 @@ class Log:
         if self.amnesia:
             offset = item(parts, segment, offset, form.AMNESIA, 0, 0, 0, 0, b"")
         return offset
+
+    def can_begin(self, write: Write) -> bool:
+        """Whether the disk has room for the new segment that `write` begins. If not, `commit` would fail."""
+        return self._segments.can_begin(len(write.data))
 
     def commit(self, write: Write) -> None:
         """Write and sync a record, on the log thread. After a DiskFault the log is dead. Call `note` next."""

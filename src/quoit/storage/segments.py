@@ -42,6 +42,15 @@ class Segments:
         self.capacity = segment_bytes
         self.keep_free = segment_bytes // 64
 
+    def end(self) -> None:
+        """The current segment gets no more records. Until `begin`, only the room of the spare is certain."""
+        self.capacity = self._spare
+
+    def can_begin(self, size: int) -> bool:
+        """Whether the disk has room for a new segment with at least `size` bytes."""
+        lacking = max(size, self._segment_bytes // _SMALLEST) - self._spare
+        return lacking <= 0 or lacking <= self._disk.free_bytes()
+
     def begin(self, number: int, size: int) -> None:
         """Switch to a new segment with room for at least `size` bytes."""
         name = form.segment_name(number)

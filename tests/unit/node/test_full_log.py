@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.shard.receipts import UNCHANGED
+from quoit.storage.api import ShardUpdate
 from quoit.storage.log import Log
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
@@ -164,3 +165,43 @@ def test_a_follower_leaves_out_small_entries_before_its_log_overflows():
         assert client.ask("SET", f"key{number}", "v" * 20) == b"+OK\r\n"
     log = cluster.nodes[follower].disk.log
     assert 0 < log.left_bytes < log.scarce_bytes
+
+
+def test_a_log_without_room_for_an_election_waits_for_room():
+    cluster = Cluster(segment_bytes=1 << 13)
+    client = Client(cluster, 1)
+    client.ask("SET", "key", "x")
+    fill(cluster)
+    for _ in range(100):
+        for node in cluster.nodes.values():
+            for replica in node.serving.values():
+                replica.core.transfer(node.config.node_id % 3 + 1, cluster.clock.us)
+                replica.wake()
+        cluster.pass_ms(100, tick_ms=50)
+    assert any(node.disk.is_withheld for node in cluster.nodes.values())
+    for disk in cluster.disks.values():
+        disk.full(False)
+    cluster.pass_s(3)
+    assert client.ask("APPEND", "key", "y") == b":2\r\n"
+
+
+def test_a_single_node_whose_log_is_used_up_answers_and_recovers():
+    cluster = Cluster(size=1, segment_bytes=1 << 13)
+    client = Client(cluster, 1)
+    client.ask("SET", "key", "x")
+    fill(cluster)
+    node = cluster.nodes[1]
+    for _ in range(300):
+        node.disk.append(ShardUpdate(0, None, [], None, (0, 0)))
+        cluster.pass_ms(50, tick_ms=50)
+    assert node.disk.is_withheld
+    assert node.disk.log.left_bytes == 0
+    assert client.ask("GET", "key") == b"$1\r\nx\r\n"
+    assert client.ask("DEL", "key").startswith(b"-DISKFULL")
+    cluster.disks[1].full(False)
+    cluster.pass_s(2)
+    assert client.ask("APPEND", "key", "y") == b":2\r\n"
+    cluster.power_off(1)
+    cluster.start(1)
+    cluster.settle()
+    assert Client(cluster, 1).ask("GET", "key") == b"$2\r\nxy\r\n"
