@@ -884,4 +884,15 @@ DISK_MUTANTS = [
         test="tests/unit/node/test_full_log.py::"
         + "test_a_log_without_room_for_an_election_waits_for_room",
     ),
+    Mutant(
+        id="xBDF2",
+        what="the receipt of a repeated blocking pop uses up the log of a full disk",
+        module="quoit.shard.replica",
+        function="Replica._propose_own",
+        old="len(data) > self.host.entry_bytes_max(ends=False)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_full_log.py::"
+        + "test_a_large_receipt_is_not_written_again_into_a_full_log",
+    ),
 ]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.node.dispatcher import UNKNOWN
 from quoit.shard.receipts import UNCHANGED
 from quoit.storage.api import ShardUpdate
 from quoit.storage.log import Log
@@ -205,3 +206,23 @@ def test_a_single_node_whose_log_is_used_up_answers_and_recovers():
     cluster.start(1)
     cluster.settle()
     assert Client(cluster, 1).ask("GET", "key") == b"$2\r\nxy\r\n"
+
+
+def test_a_large_receipt_is_not_written_again_into_a_full_log():
+    cluster = Cluster(size=1, segment_bytes=1 << 17)
+    worker = Client(cluster, 1)
+    worker.ask("RPUSH", "queue", "x" * 50_000)
+    count(worker, 1)
+    job = worker.ask("BLPOP", "queue", "0")
+
+    def repeat():
+        again = Client(cluster, 1)
+        count(again, 1, again=1)
+        return again.ask("BLPOP", "queue", "0")
+
+    fill(cluster)
+    assert [repeat() for _ in range(4)] == [UNKNOWN] * 4
+    assert Client(cluster, 1).ask("DEL", "missing") == b":0\r\n"
+    cluster.disks[1].full(False)
+    cluster.pass_s(2)
+    assert repeat() == job
