@@ -895,4 +895,15 @@ DISK_MUTANTS = [
         test="tests/unit/node/test_full_log.py::"
         + "test_a_large_receipt_is_not_written_again_into_a_full_log",
     ),
+    Mutant(
+        id="xBDF3",
+        what="deletions behind the end of a transaction use the room that a full log keeps for elections",
+        module="quoit.shard.replica",
+        function="Replica._propose",
+        old="ends and not self.host.has_room",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_full_log.py::"
+        + "test_deletions_behind_the_end_of_a_transaction_leave_room_for_elections",
+    ),
 ]

@@ -3,6 +3,8 @@
 import pytest
 
 from quoit.node.dispatcher import UNKNOWN
+from quoit.node.services.participant import run_step
+from quoit.shard.intents import ABORT, Change, Intent
 from quoit.shard.receipts import UNCHANGED
 from quoit.storage.api import ShardUpdate
 from quoit.storage.log import Log
@@ -226,3 +228,23 @@ def test_a_large_receipt_is_not_written_again_into_a_full_log():
     cluster.disks[1].full(False)
     cluster.pass_s(2)
     assert repeat() == job
+
+
+def test_deletions_behind_the_end_of_a_transaction_leave_room_for_elections(monkeypatch):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 14)
+    cluster = Cluster(size=1, shards=2, segment_bytes=1 << 16)
+    client = Client(cluster, 1)
+    other = key_in(cluster, 1)
+    keys = [f"{{{other}}}{number}".ljust(60, "x") for number in range(1500)]
+    for first in range(0, len(keys), 100):
+        client.ask("MSET", *(word for key in keys[first : first + 100] for word in (key, "x")))
+    fill(cluster)
+    node = cluster.nodes[1]
+    replica = node.replicas[1]
+    for number, key in enumerate(keys):
+        if number % 100 == 0:
+            step = Change(1, (0, 1, number), Intent([], [], {}))
+            run_step(node.commands, replica, ABORT, step, lambda reply: None)
+        client.send("DEL", key)
+    cluster.pass_ms(100)
+    assert node.disk.log.left_bytes >= node.disk.log.scarce_bytes // 3
