@@ -263,13 +263,14 @@ class Disk:
             self._flush_us = now_us + _ROOM_RETRY_US
             compaction.want_flush()
 
-    def takes(self, size: int) -> bool:
+    def takes(self, size: int, *, elects: bool = False) -> bool:
         """Whether the log can take entries of so many bytes from a leader. If not, treat them as lost on
-        their way. The leader sends them again, and this node does not have to stop."""
+        their way. The leader sends them again, and this node does not have to stop. If they end with
+        the entry that a new leader needs before it serves reads, they may use the last room."""
         if self.is_ample:
             return True
         # This must be more than the share that a leader takes, or it would wait for ever.
-        kept = 0 if self.has_room else self.log.scarce_bytes // 4
+        kept = 0 if self.has_room or elects else self.log.scarce_bytes // 4
         if size > max(0, self._left - self._claimed - kept) * 3 // 4:
             return False
         self.claim(size)

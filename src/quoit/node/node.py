@@ -28,7 +28,7 @@ from quoit.node.services.shared_beats import SharedBeats
 from quoit.node.session import Session
 from quoit.node.shards import Shards
 from quoit.placement.shard_map import ShardRange
-from quoit.quorum.agreement import Ready
+from quoit.quorum.agreement import EMPTY, Entry, Ready
 from quoit.quorum.silence import NEVER_US
 from quoit.shard.replica import Replica
 from quoit.storage.api import Engine, Group, Recovery, ShardUpdate
@@ -209,8 +209,9 @@ class Node:
 
     def _takes(self, message: CoreMessage) -> bool:
         """Whether a small or full disk has room for the entries in `message`."""
-        entries = getattr(message, "entries", ())
-        return self.disk.takes(sum(len(entry.data) + _ENTRY_HEAD_BYTES for entry in entries))
+        entries: Sequence[Entry] = getattr(message, "entries", ())
+        size = sum(len(entry.data) + _ENTRY_HEAD_BYTES for entry in entries)
+        return self.disk.takes(size, elects=bool(entries) and entries[-1].kind == EMPTY)
 
     def _deliver(self, peer: int, letters: list[tuple[int, bytes]], now: int) -> None:
         for number, letter in letters:

@@ -248,3 +248,26 @@ def test_deletions_behind_the_end_of_a_transaction_leave_room_for_elections(monk
         client.send("DEL", key)
     cluster.pass_ms(100)
     assert node.disk.log.left_bytes >= node.disk.log.scarce_bytes // 3
+
+
+def test_two_full_followers_still_elect_a_leader_that_serves_reads(monkeypatch):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 14)
+    cluster = Cluster(segment_bytes=1 << 15)
+    leader, followers = cluster.leader(), cluster.followers()
+    client = Client(cluster, leader)
+    client.ask("SET", "a", "b")
+    fill(cluster, *followers)
+    assert not all(client.ask("SET", f"key{number}", "v") for number in range(2000))
+    cluster.stop(leader)
+    cluster.pass_s(3)
+    assert Client(cluster, followers[0]).ask("GET", "a") == b"$1\r\nb\r\n"
+
+
+def test_digests_leave_room_for_elections(monkeypatch):
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 12)
+    cluster = Cluster(size=1, shards=8, segment_bytes=1 << 14, digest_interval_us=100_000)
+    fill(cluster)
+    cluster.pass_s(10)
+    disk = cluster.nodes[1].disk
+    assert disk.log.left_bytes > 1 << 11
+    assert not disk.is_withheld
