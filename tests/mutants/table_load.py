@@ -230,15 +230,4 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_stuck_flush.py"
         "::test_writes_wait_for_a_flush_that_has_fallen_behind_and_go_on_at_its_end",
     ),
-    Mutant(
-        id="xBCLOAD1",
-        what="reads that wait at the leader fill its memory with replies for another node",
-        module="quoit.node.dispatcher",
-        function="Dispatcher.hold_reads",
-        old="item.origin.owner.hold()",
-        new="pass",
-        checks="test",
-        test="tests/unit/node/test_flow.py"
-        "::test_replies_for_many_clients_of_another_node_do_not_pile_up_at_the_leader",
-    ),
 ]

@@ -7,9 +7,7 @@ told that the outcome is unknown.
 
 A pipeline's commands keep their order, because they run in bursts (session.py). The leader's node keeps an
 account for each pipeline of another node (`RemoteOrigin`). After it has refused a command, or sent more
-replies than a client should get at once, it refuses the pipeline's commands until the next burst. It also
-refuses reads while many large replies wait for the connection to their node. Otherwise the replies for many
-clients would fill its memory, and come too late.
+replies than a client should get at once, it refuses the pipeline's commands until the next burst.
 
 A read is sent again only if no later write of its session is in progress and no later command of its session
 was answered. Otherwise the read could see changes that were made after those commands.
@@ -58,8 +56,6 @@ __all__ = ["Forwarder", "RemoteOrigin"]
 
 WATCH_VERSIONS = 4
 """Forward flag: the reply is the versions of the keys (WATCH)."""
-_UNSENT_TURNS = 4
-"""No new read of a peer runs while more large replies wait for it than so many turns can send."""
 _TOO_LARGE = (
     b"-ERR the reply is too large to be forwarded; ask for less, or connect to the node that leads this "
     b"key's shard\r\n"
@@ -108,10 +104,6 @@ class Network(Protocol):
         """Run a peer's command. False if this node does not lead the shard. May raise Overloaded."""
         ...
 
-    def hold_reads(self, peer: int) -> None:
-        """Close the accounts of the peer's pipelines whose reads wait at a replica."""
-        ...
-
     def leader_of(self, shard: int) -> int:
         """The shard's leader as far as this node knows, or 0."""
         ...
@@ -140,12 +132,11 @@ class RemoteOrigin(Origin, Account):
     given_up     how often `peer` may have given up the commands that it had sent before (Dispatcher.give_up)
     """
 
-    __slots__ = ("_forwarder", "burst", "first", "given_up", "has_moved", "network", "peer")
+    __slots__ = ("burst", "first", "given_up", "has_moved", "network", "peer")
 
-    def __init__(self, forwarder: "Forwarder", peer: int) -> None:
+    def __init__(self, network: Network, peer: int) -> None:
         super().__init__()
-        self._forwarder = forwarder
-        self.network = forwarder.network
+        self.network = network
         self.peer = peer
         self.burst = -1
         self.has_moved = False
@@ -159,13 +150,6 @@ class RemoteOrigin(Origin, Account):
     def begin_burst(self) -> None:
         super().begin_burst()
         self.has_moved = False
-
-    def use(self, size: int, took_us: int) -> None:
-        super().use(size, took_us)
-        if size > limits.REPLY_BYTES_SMALL and self._forwarder.add_unsent(self.peer, size):
-            # The replica then sends back what waits there for these accounts.
-            self.hold()
-            self.network.hold_reads(self.peer)
 
     def deliver(self, ticket: int, reply: bytes) -> None:
         replies = self.network.outgoing(self.peer).replies
@@ -198,14 +182,13 @@ class Forwarder:
               leader may need that node to commit it
     arrived   (peer, commands) that wait for a later turn, because there were too many for this one
     _room     how many more commands of peers this turn may run
-    _unsent   peer -> the bytes of the large replies that waited for it at `_count_unsent`, or were made since
     next_id   the id of the next request. Ids are never reused, not even after a restart
     _by_shard  shard -> the ids that were in `sent` while `next_id` was `_by_shard_id`. Some may have left it
     """
 
     __slots__ = (
-        "_by_shard", "_by_shard_id", "_room", "_unsent", "arrived", "forget_us", "network", "next_id",
-        "older", "origins", "patience_us", "sent", "shortened",
+        "_by_shard", "_by_shard_id", "_room", "arrived", "forget_us", "network", "next_id", "older",
+        "origins", "patience_us", "sent", "shortened",
     )  # fmt: skip
 
     def __init__(self, network: Network, first_id: int) -> None:
@@ -221,7 +204,6 @@ class Forwarder:
         self.patience_us = 0
         self.arrived: deque[tuple[int, list[Forward]]] = deque()
         self._room = limits.TURN_COMMANDS_MAX
-        self._unsent: dict[int, int] = {}
 
     def send(
         self, owner: Pipeline, shard: int, peer: int, item: Item, after_write: bool, until_us: int
@@ -315,22 +297,7 @@ class Forwarder:
             self._room -= len(forwards)
             self._run(peer, forwards)
 
-    def add_unsent(self, peer: int, size: int) -> bool:
-        """A large reply for `peer` was made. Returns whether its further reads have to wait."""
-        self._unsent[peer] = self._unsent.get(peer, 0) + size
-        return self._is_backed_up(peer)
-
-    def _is_backed_up(self, peer: int) -> bool:
-        return self._unsent.get(peer, 0) > _UNSENT_TURNS * limits.REPLIES_TURN_BYTES_MAX
-
-    def _count_unsent(self, peer: int) -> None:
-        """Leave those replies out of `_unsent` that have gone to `peer`."""
-        if self._unsent.get(peer):
-            sizes = (len(reply) for _, reply in self.network.outgoing(peer).replies)
-            self._unsent[peer] = sum(size for size in sizes if size > limits.REPLY_BYTES_SMALL)
-
     def _run(self, peer: int, forwards: list[Forward]) -> None:
-        self._count_unsent(peer)
         for request, shard, flags, db, args in forwards:
             origin = self._account(peer, flags)
             if not flags & FOLLOWS:
@@ -360,9 +327,6 @@ class Forwarder:
             if spec.waits is not None and _cannot_wait(spec, args, flags):
                 origin.deliver(request, _CANNOT_WAIT)
                 continue
-            if not (spec.write or origin.under_way) and self._is_backed_up(peer):
-                origin.refuse(request, THROTTLED)
-                continue
             item = Item(origin, request, spec, args, db, 3 if flags & PROTO3 else 2, once)
             self._receive(origin, shard, item, bool(flags & AFTER_WRITE))
 
@@ -371,7 +335,7 @@ class Forwarder:
         key = (peer, flags >> SESSION_SHIFT)
         origin = self.origins.get(key)
         if origin is None:
-            origin = self.older.pop(key, None) or RemoteOrigin(self, peer)
+            origin = self.older.pop(key, None) or RemoteOrigin(self.network, peer)
             self.origins[key] = origin
         # This number includes the pipeline's id, which does not change.
         burst = flags >> BURST_SHIFT

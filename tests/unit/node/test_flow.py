@@ -130,25 +130,48 @@ def test_a_client_that_does_not_read_gets_little_and_later_everything_in_order(p
     assert cluster.idle()
 
 
-@pytest.mark.parametrize("lease", [True, False])
-def test_replies_for_many_clients_of_another_node_do_not_pile_up_at_the_leader(monkeypatch, lease):
-    """All of them read a large value at once, which takes longer than a node waits for a reply."""
-    monkeypatch.setattr(limits, "REPLIES_TURN_BYTES_MAX", SIZE)
-    monkeypatch.setattr(limits, "REPLIES_BYTES_MAX", SIZE)
-    cluster, first = made("follower", lease_enabled=lease)
-    leader = cluster.nodes[cluster.leader()]
-    readers = [Client(cluster, first.number) for _ in range(30)]
-    leader.on_busy(first.number, True)
-    for reader in readers:
-        reader.send("GET", "k1")
-    readers[-1].send("SET", "k1", "later")
-    cluster.pass_s(6)
-    assert len(leader.links.outgoing(first.number).replies) <= 10
-    leader.on_busy(first.number, False)
-    cluster.pass_ms(500)
-    assert {reader.replies[1] for reader in readers} <= {bulk(value(1)), bulk(b"later")}
-    assert readers[-1].replies == {1: bulk(value(1)), 2: OK}
-    assert cluster.idle()
+def crowd(monkeypatch, line):
+    """A cluster whose leader sends a follower replies only in `send_one_reply`, and twelve clients of that
+    follower. The limits are so low that these stand for hundreds. Each has sent `line`."""
+    monkeypatch.setattr(limits, "REPLIES_TURN_BYTES_MAX", SIZE // 2)
+    cluster, first = made("follower")
+    cluster.nodes[cluster.leader()].on_busy(first.number, True)
+    clients = [Client(cluster, first.number) for _ in range(12)]
+    for client in clients:
+        client.send(*line.split())
+    return cluster, clients
+
+
+def send_one_reply(cluster, peer):
+    leader = cluster.leader()
+    cluster.nodes[leader].on_busy(peer, False)
+    cluster.turn(leader)
+    cluster.nodes[leader].on_busy(peer, True)
+
+
+def test_a_small_read_gets_its_turn_among_writes_with_large_replies(monkeypatch):
+    line = "GETEX k1 EX 99"
+    cluster, clients = crowd(monkeypatch, line)
+    small = Client(cluster, clients[0].number)
+    cluster.pass_ms(50)
+    ticket = small.send("GET", "none")
+    for _ in range(3 * len(clients)):
+        send_one_reply(cluster, small.number)
+        cluster.run()
+        for client in clients:
+            if client.ticket in client.replies:
+                client.send(*line.split())
+        cluster.pass_ms(20)
+    assert small.replies == {ticket: b"$-1\r\n"}
+
+
+def test_reads_end_although_the_link_is_too_slow_for_their_replies(monkeypatch):
+    cluster, clients = crowd(monkeypatch, "GET k1")
+    for _ in range(6):
+        cluster.pass_s(2)
+        send_one_reply(cluster, clients[0].number)
+    cluster.run()
+    assert all(client.replies for client in clients)
 
 
 def test_little_is_sent_again():
