@@ -173,4 +173,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cli/test_auto_join.py::"
         "test_a_directory_with_data_stays_although_a_peer_knows_another_one",
     ),
+    Mutant(
+        id="xBEM1",
+        what="auto_join sets a directory with data aside, because it has no log and no replica of the record",
+        module="quoit.runtime.former_peers",
+        function="has_served",
+        old=" or _has_applied(engine)",
+        new="",
+        checks="test",
+        test="tests/unit/cli/test_auto_join.py::"
+        "test_a_directory_without_a_log_stays_if_its_engine_has_data",
+    ),
 ]

@@ -26,7 +26,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import RECORD_FILE, read_record
 from quoit.runtime.salvage import read_log, voters_of
 from quoit.runtime.spares import read_own
-from quoit.shard.state import state_key
+from quoit.shard.state import decode_state, state_key
 from quoit.storage.api import Recovery
 from quoit.storage.log_format import segment_number
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks
@@ -41,7 +41,8 @@ def has_log(place: Path) -> bool:
 
 def has_served(place: Path) -> bool:
     """Whether the engine or the log of the directory is from a cluster that has begun. Changes no data."""
-    return RECORD_KEY in read_own(place / "data") or _has_term(_log_in(place))
+    engine = read_own(place / "data")
+    return RECORD_KEY in engine or _has_applied(engine) or _has_term(_log_in(place))
 
 
 def check_founders(place: Path, config: NodeConfig) -> None:
@@ -78,6 +79,10 @@ def check_founders(place: Path, config: NodeConfig) -> None:
 
 def _log_in(place: Path) -> Recovery:
     return read_log(RealDisk(str(place / "log"))) if has_log(place) else Recovery({})
+
+
+def _has_applied(engine: dict[bytes, bytes]) -> bool:
+    return any(decode_state(raw).applied_index for key, raw in engine.items() if key[:1] == b"!")
 
 
 def _has_term(log: Recovery) -> bool:

@@ -1,5 +1,6 @@
 """With `auto_join`, nodes that have the same settings find their places."""
 
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,8 @@ from quoit.node.rollback_guard import RollbackGuard, Standing
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import completed, read_view, view_of, write_view
 from quoit.runtime.record_file import write_record
+from quoit.runtime.spares import SparedEngine
+from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
 from quoit.wire.handshake import join_proof
 from tests.unit.runtime.test_former_peers import run_cluster
@@ -173,6 +176,21 @@ def test_a_directory_with_data_stays_although_a_peer_knows_another_one(tmp_path:
     refuse_as_emptied(tmp_path / "n1")
     assert config_at(tmp_path / "n1", "a.test").node_id == 1
     assert not list(tmp_path.glob("n1/refused-*"))
+
+
+@pytest.mark.parametrize("applied", [0, 7])
+def test_a_directory_without_a_log_stays_if_its_engine_has_data(
+    tmp_path: Path, applied: int
+) -> None:
+    """In a large cluster, most engines do not have the cluster's record."""
+    has_run(tmp_path, 2)
+    write_record(RealDisk(str(tmp_path)), ClusterState())
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        engine.write([([], {state_key(0): encode_state(ShardState(applied_index=applied))})])
+        engine.flush()
+    refuse_as_emptied(tmp_path)
+    config_at(tmp_path, "b.test")
+    assert (tmp_path / "data").exists() == bool(applied)
 
 
 def test_a_node_that_has_lost_only_its_list_of_nodes_does_not_replace_itself(
