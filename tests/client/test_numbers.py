@@ -547,3 +547,34 @@ def test_a_write_counts_once_after_commands_that_a_library_has_packed(
     assert db.pipeline().incr("a").execute() == [3]
     losses.left = 1
     assert db.incr("a") == 4
+
+
+@pytest.mark.parametrize("size", [7, 24, 50, 100, 256])
+def test_a_library_may_send_commands_in_blocks_of_any_size(
+    cluster: SimulatedCluster, losses: Losses, size: int
+) -> None:
+    db: Any = cluster.client(single_connection_client=True)
+    db.flushall()
+    connection = db.connection
+    data = b"".join(connection.pack_command("INCR", "many")) * 60
+    for start in range(0, len(data), size):
+        connection.send_packed_command([data[start : start + size]])
+    assert [connection.read_response() for _ in range(60)] == list(range(1, 61))
+    connection.disconnect()
+    assert db.incr("many") == 61
+    losses.left = 1
+    assert db.incr("many") == 62
+
+
+def test_a_write_counts_once_after_an_inline_command(
+    cluster: SimulatedCluster, losses: Losses
+) -> None:
+    db: Any = cluster.client()
+    db.flushall()
+    connection = db.connection_pool.get_connection()
+    connection.send_packed_command([b"PING\r\n"])
+    assert connection.read_response() == b"PONG"
+    db.connection_pool.release(connection)
+    db.ping()
+    losses.left = 1
+    assert db.incr("a") == 1

@@ -629,4 +629,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_numbers.py::"
         "test_a_write_counts_once_after_commands_that_a_library_has_packed",
     ),
+    Mutant(
+        id="xBECLIENT1",
+        what="a connection goes on numbering after it has sent parts of commands",
+        module="quoit.client.rule",
+        function="Rule._begin",
+        old="self.numbers.lose_count()",
+        new="pass",
+        checks="test",
+        test="tests/client/test_numbers.py::test_a_library_may_send_commands_in_blocks_of_any_size",
+    ),
 ]

@@ -84,6 +84,12 @@ class Numbers:
         self._due_s = math.inf
         self._pause_s = _ASK_AGAIN_S
 
+    def lose_count(self) -> None:
+        """An unknown number of commands is about to be sent. The node would take later numbers for old ones,
+        so it is told none until the next login, which a pool causes before it hands out the connection."""
+        self.rename()
+        self._due_s = -math.inf
+
     def begin(self, count: int, depth: int, *, watched: bool) -> None:
         """`count` commands are about to be sent on an open connection. If they were sent before, they keep
         their numbers."""

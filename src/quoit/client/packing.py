@@ -9,6 +9,10 @@ import redis
 __all__ = ["PackedPipeline", "Packer", "as_pipeline"]
 
 _PACKED_AS_THEY_ARE = frozenset((str, bytes))
+_END = b"+END\r\n"
+"""hiredis does not tell whether it is in the middle of a command. Only if it is not, it returns this word."""
+_FEED_BYTES = 16 * 1024
+"""hiredis moves everything that it has not parsed yet after each command, so it gets small pieces."""
 
 
 class PackedPipeline(list[bytes]):
@@ -17,9 +21,12 @@ class PackedPipeline(list[bytes]):
     Packing must not change the connection. Since 8.2, redis-py packs long pipelines for asyncio in a thread.
     If their task is cancelled, the thread goes on while the connection serves other commands.
 
-    commands  the words of each command
-    names     the first word of each
+    commands    the words of each command
+    names       the first word of each
+    is_counted  whether the chunks are known to be exactly these commands
     """
+
+    is_counted = True
 
     def __init__(self, chunks: list[bytes], commands: list[Any]) -> None:
         super().__init__(chunks)
@@ -30,19 +37,32 @@ class PackedPipeline(list[bytes]):
 def as_pipeline(packed: Any) -> PackedPipeline:
     """The chunks in `packed`, together with their commands. A library may have packed these by itself, or
     have copied or joined the result of `pack_commands`. They are then read back from the bytes, because the
-    connection must count as the node does. What is not RESP counts as one write."""
+    connection must count as the node does. Anything but whole commands in RESP is taken for one write."""
     if isinstance(packed, PackedPipeline):
         return packed
     if isinstance(packed, str):
         packed = packed.encode()
     chunks = [packed] if isinstance(packed, bytes) else list(packed)
-    reader, commands = hiredis.Reader(), []
-    with contextlib.suppress(hiredis.ProtocolError):
-        for chunk in chunks:
-            reader.feed(chunk)
-            while isinstance(words := reader.gets(), list) and words:
-                commands.append(words)
-    return PackedPipeline(chunks, commands or [("",)])
+    commands = _read_back(chunks)
+    pipeline = PackedPipeline(chunks, commands or [("",)])
+    pipeline.is_counted = bool(commands)
+    return pipeline
+
+
+def _read_back(chunks: list[bytes]) -> list[Any]:
+    """The words of each command, or [] if the chunks contain anything else, such as a part of a command."""
+    reader = hiredis.Reader()
+    commands: list[Any] = []
+    # The rest of a value may look like a map whose key is a list.
+    with contextlib.suppress(hiredis.ProtocolError, TypeError):
+        for chunk in (*chunks, _END):
+            for start in range(0, len(chunk), _FEED_BYTES):
+                reader.feed(chunk[start : start + _FEED_BYTES])
+                while (words := reader.gets()) is not False:
+                    if not (isinstance(words, list) and words and isinstance(words[0], bytes)):
+                        return commands if chunk is _END and words == b"END" else []
+                    commands.append(words)
+    return []
 
 
 class Packer:

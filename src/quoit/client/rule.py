@@ -235,6 +235,8 @@ class Rule(_Connection):
         self._retry.has_written = sending not in HARMLESS
         if self._logs_in:
             return
+        if sending is Sent.PIPELINE and not packed.is_counted:
+            self.numbers.lose_count()
         depth, watched = 1, False
         if self._multi or sending is Sent.STATE:
             # The server only queues the commands, also the one that announces a pipeline.
