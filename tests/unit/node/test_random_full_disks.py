@@ -194,6 +194,8 @@ def jobs_in(reply):
 @pytest.mark.parametrize("seed", [25, 31])
 def test_a_cluster_survives_full_disks(seed, monkeypatch):
     monkeypatch.setattr(Log, "scarce_bytes", SCARCE_BYTES)
+    # When room comes back, the backlog can take many turns.
+    monkeypatch.setattr(Cluster, "turns_max", 5000)
     run = Run(seed)
     run.play(150)
     run.recover()
