@@ -597,6 +597,13 @@ def test_command_table_is_described(client: Client) -> None:
     assert all(spec.summary for spec in COMMANDS.values())
 
 
+def test_the_description_of_all_commands_is_made_once(client: Client, monkeypatch) -> None:
+    """Hundreds of Cluster clients that start together would stall the node."""
+    first = client.run("COMMAND")
+    monkeypatch.delattr("quoit.gateways.resp.commands.command._details")
+    assert client.run("COMMAND") == client.run("COMMAND", "INFO") == first
+
+
 def test_info_has_what_exporters_read(client: Client) -> None:
     client.run("SET", "a", "1")
     text = client.run("INFO", "everything").decode()

@@ -1,5 +1,6 @@
 """COMMAND: describes all commands to clients."""
 
+from functools import cache
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -114,6 +115,12 @@ def _details(spec: Spec, proto: int) -> bytes:
     )
 
 
+@cache
+def _all_details(proto: int) -> bytes:
+    """The reply to COMMAND. It takes 10 ms to make, and clients of Redis Cluster ask whenever they start."""
+    return resp.array([_details(spec, proto) for spec in COMMANDS.values()])
+
+
 def _docs(spec: Spec, proto: int) -> bytes:
     facts = [
         (b"summary", resp.bulk(spec.summary.encode())),
@@ -154,13 +161,13 @@ def command_(connection: "RespConnection", args: list[bytes], ticket: int) -> by
     """COMMAND [COUNT | DOCS | GETKEYS | INFO | LIST | HELP]."""
     proto = connection.session.proto
     if len(args) == 1:
-        return resp.array([_details(spec, proto) for spec in COMMANDS.values()])
+        return _all_details(proto)
     name = args[1].upper()
     if name == b"COUNT":
         return resp.integer(len(COMMANDS))
     if name == b"INFO":
         if len(args) == 2:
-            return resp.array([_details(spec, proto) for spec in COMMANDS.values()])
+            return _all_details(proto)
         # The reply has a null for each command that does not exist.
         found = [_find(wanted) for wanted in args[2:]]
         return resp.array([_details(spec, proto) if spec else resp.null(proto) for spec in found])
