@@ -40,7 +40,7 @@ def repair(
         bool,
         typer.Option(
             "--stop-at-gap",
-            help="With --accept-loss: also give up all later changes, to get a state that once existed.",
+            help="With --accept-loss: also give up all later changes, so that each shard has an earlier state.",
         ),
     ] = False,
     json: Annotated[bool, typer.Option("--json", help="Machine-readable output.")] = False,
