@@ -40,7 +40,7 @@ def repair(
         bool,
         typer.Option(
             "--stop-at-gap",
-            help="With --accept-loss: also give up all later changes, so that each shard has an earlier state.",
+            help="With --accept-loss: also give up all later changes of each shard that has a gap.",
         ),
     ] = False,
     json: Annotated[bool, typer.Option("--json", help="Machine-readable output.")] = False,
