@@ -639,4 +639,14 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_numbers.py::test_a_library_may_send_commands_in_blocks_of_any_size",
     ),
+    Mutant(
+        id="xBFCLIENT1",
+        what="a connection collects a library's chunks without copying their buffer",
+        module="quoit.client.packing",
+        function="as_pipeline",
+        old="bytes(memoryview(chunk))",
+        new="chunk",
+        checks="test",
+        test="tests/client/test_packing.py::test_a_library_may_read_its_chunks_into_one_buffer",
+    ),
 ]

@@ -42,7 +42,10 @@ def as_pipeline(packed: Any) -> PackedPipeline:
         return packed
     if isinstance(packed, str):
         packed = packed.encode()
-    chunks = [packed] if isinstance(packed, bytes) else list(packed)
+    if isinstance(packed, bytes):
+        packed = [packed]
+    # A generator may use the same buffer for its next chunk.
+    chunks = [chunk if isinstance(chunk, bytes) else bytes(memoryview(chunk)) for chunk in packed]
     commands = _read_back(chunks)
     pipeline = PackedPipeline(chunks, commands or [("",)])
     pipeline.is_counted = bool(commands)
