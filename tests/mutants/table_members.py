@@ -184,4 +184,14 @@ MEMBER_MUTANTS = [
         test="tests/unit/cli/test_auto_join.py::"
         "test_a_directory_without_a_log_stays_if_its_engine_has_data",
     ),
+    Mutant(
+        id="xBFM1",
+        what="between two steps of a job, one zone has the quorum of a shard",
+        module="quoit.placement.plan",
+        function="_crosses",
+        old="return to != source and",
+        new="return False and",
+        checks="test",
+        test="tests/unit/cluster/test_zones.py::test_no_step_gives_a_zone_two_replicas_of_a_shard",
+    ),
 ]

@@ -533,8 +533,10 @@ def _place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
         (node for node in target if node not in voters),
         key=lambda node: (node in full, node in away),
     )
+    zone = state.zones[add[0]] if add else None
     remove = sorted(
-        (node for node in voters if node not in target), key=lambda node: _health(state, seen, node)
+        (node for node in voters if node not in target),
+        key=lambda node: (_health(state, seen, node), state.zones.get(node) != zone),
     )
     if leftover := [node for node in report.members.learners if node not in target]:
         # As in a job, these go first, because a change of the voters may have to wait for a node.

@@ -44,7 +44,9 @@ def preview(state: ClusterState, seen: Observed) -> Plan:
         if node.state == DECOMMISSIONING and node.id in seen.connected
     ]
     away = {node.id for node in nodes} - seen.connected
-    planned = plan(before, nodes, min(factor, len(nodes)), seen.sizes, leaving, seen.blocked, away)
+    planned = plan(
+        before, nodes, min(factor, len(nodes)), seen.sizes, leaving, seen.blocked, away, state.zones
+    )
     return _with_learners(_without_losses(planned, factor), state, seen)
 
 
@@ -96,7 +98,7 @@ def begin_revert(state: ClusterState, seen: Observed, job: int = 0) -> Change:
     current = ShardMap.of(current_shards(state, seen), state.epoch)
     before = ShardMap.of(done.before)
     back = revert(
-        Plan(before, current, (), {}, 0, 0, 0, 0), current, sorted(here), seen.sizes
+        Plan(before, current, (), {}, 0, 0, 0, 0), current, sorted(here), seen.sizes, state.zones
     )  # fmt: skip
     back = _with_learners(back, state, seen)
     what = _job("revert", done.node, back)

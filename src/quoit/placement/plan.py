@@ -7,6 +7,7 @@ only on the arguments.
 """
 
 from collections.abc import Collection, Mapping, Sequence
+from itertools import product
 
 import msgspec
 
@@ -62,13 +63,14 @@ def plan(
     leaving: Sequence[NodeId] = (),
     full: Collection[NodeId] = (),
     away: Collection[NodeId] = (),
+    zones: Mapping[NodeId, str] | None = None,
 ) -> Plan:
     """The plan that adapts the map `before` to `nodes`.
 
     A node with weight 0 is being drained, so it is alive but must give away all its replicas. So must the
     nodes in `leaving`, which are not listed. The replicas of all other nodes are lost, and are replaced
     first. `sizes` contains the size of a replica of each shard in bytes. Shards that are not in it count as
-    empty. `avoid_full` explains `full` and `away`.
+    empty. `avoid_full` explains `full` and `away`. `zones` has the zones of nodes that are not listed.
     """
     after = before.rebalance(nodes, replication_factor, full, away)
     alive = {node.id for node in nodes}
@@ -78,7 +80,8 @@ def plan(
     per_replica = sorted(
         sizes.get(shard.id, 0) for shard in before.shards for _ in range(replication_factor)
     )
-    steps = _steps(before, after, alive | set(leaving), sizes, full, away)
+    zones = {**(zones or {}), **{node.id: node.zone for node in nodes}}
+    steps = _steps(before, after, alive | set(leaving), sizes, zones, full, away)
     copies, size = sum(1 for step in steps if step.add), sum(step.bytes for step in steps)
     # A plan that avoids full nodes may leave the bounds, and copy less.
     return Plan(
@@ -94,7 +97,11 @@ def plan(
 
 
 def revert(
-    done: Plan, current: ShardMap, alive: Sequence[NodeId], sizes: Mapping[ShardId, int]
+    done: Plan,
+    current: ShardMap,
+    alive: Sequence[NodeId],
+    sizes: Mapping[ShardId, int],
+    zones: Mapping[NodeId, str] | None = None,
 ) -> Plan:
     """The plan that returns from the `current` map to the one before `done`, which may be only partly
     complete.
@@ -105,7 +112,7 @@ def revert(
     wanted = {node for shard in done.before.shards for node in shard.replicas}
     invariant(wanted <= set(alive), "the nodes to go back to are alive", gone=wanted - set(alive))
     after = ShardMap.of(done.before.shards, current.epoch + 1)
-    steps = _steps(current, after, set(alive), sizes)
+    steps = _steps(current, after, set(alive), sizes, zones or {})
     copies = sum(1 for step in steps if step.add)
     size = sum(step.bytes for step in steps)
     return Plan(current, after, steps, _leaders(current, after), copies, copies, size, size)
@@ -121,11 +128,12 @@ def _steps(
     after: ShardMap,
     alive: set[NodeId],
     sizes: Mapping[ShardId, int],
+    zones: Mapping[NodeId, str],
     full: Collection[NodeId] = (),
     away: Collection[NodeId] = (),
 ) -> tuple[Step, ...]:
     """The moves as steps in their order. Within a shard, replicas on dead nodes are replaced first, and nodes
-    that are `away` or `full` get theirs last."""
+    that are `away` or `full` get theirs last. If that allows it, a replica replaces one in its zone."""
     adds: dict[ShardId, list[NodeId]] = {}
     removes: dict[ShardId, list[NodeId]] = {}
     for move in moves_between(before, after):
@@ -138,12 +146,18 @@ def _steps(
     keyed: list[tuple[tuple[int, int, int, ShardId], Step]] = []
     received: dict[NodeId, int] = {}
     for old, new in zip(before.shards, after.shards, strict=True):
-        come = sorted(adds.get(new.id, []), key=lambda node: (node in full, node in away))
-        gone = sorted(removes.get(new.id, []), key=lambda node: (node in alive, node))
+        come, gone = adds.get(new.id, []), sorted(removes.get(new.id, []))
         living = sum(node in alive for node in old.replicas)
         for number in range(max(len(come), len(gone))):
-            add = come[number] if number < len(come) else 0
-            remove = gone[number] if number < len(gone) else 0
+            ranks = {
+                (add, remove): (
+                    add in full, add in away, remove in alive, _crosses(add, remove, come, gone, zones),
+                )
+                for add, remove in product(come or [0], gone or [0])
+            }  # fmt: skip
+            add, remove = min(ranks, key=ranks.__getitem__)
+            come = [node for node in come if node != add]
+            gone = [node for node in gone if node != remove]
             missing = max(0, len(new.replicas) - living) if add else 0
             living += bool(add) - (remove in alive)
             # Steps that only remove a replica come last, after everything has been added.
@@ -152,3 +166,12 @@ def _steps(
             step = Step(new.id, add, remove, sizes.get(new.id, 0) if add else 0)
             keyed.append(((-missing, turn, number, new.id), step))
     return tuple(step for _, step in sorted(keyed, key=lambda pair: pair[0]))
+
+
+def _crosses(
+    add: NodeId, remove: NodeId, come: list[NodeId], gone: list[NodeId], zones: Mapping[NodeId, str]
+) -> bool:
+    """Whether the step pairs two zones although one of its nodes has a partner in its own. That zone would
+    have a replica too many until the shard's next step, and its failure could take the quorum."""
+    to, source = zones.get(add), zones.get(remove)
+    return to != source and (to in map(zones.get, gone) or source in map(zones.get, come))

@@ -1,0 +1,56 @@
+"""The rule for zones holds between the steps of a job, too, or one zone would have a quorum."""
+
+import pytest
+from msgspec.structs import replace
+
+from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import EndJob, Found, change_cluster
+from quoit.cluster.decide import begin_plan, begin_revert, decide, preview
+from quoit.cluster.state import ClusterState, NodeRecord, Settings, holders
+from quoit.placement.shard_map import ShardMap
+from quoit.quorum.members import Members
+from tests.unit.cluster.test_decide import after, look, seen_as
+
+
+def grown(zones: str, *old: str) -> ClusterState:
+    """Nodes in these zones. The first three have all shards, and the states in `old`."""
+    nodes = [
+        NodeRecord(id=number, name=f"n{number}", zone=zone, state="live")
+        for number, zone in enumerate(zones, 1)
+    ]
+    placed = ShardMap.create(24, holders(ClusterState(nodes=tuple(nodes[:3]))), 3).shards
+    nodes[: len(old)] = [
+        replace(node, state=state) for node, state in zip(nodes, old, strict=False)
+    ]
+    return change_cluster(ClusterState(), Found(tuple(nodes), placed, Settings()), 0)
+
+
+def check_steps(state: ClusterState, steps, zones: str) -> None:
+    """Any step of a shard may be its first."""
+    assert steps
+    for step in steps:
+        voters = {*state.shard(step.shard).replicas, step.add} - {step.remove}
+        assert len({zones[node - 1] for node in voters}) == 3, step
+
+
+@pytest.mark.parametrize("zones", ["abcabc", "abccba", "abcbde"])
+@pytest.mark.parametrize(
+    "old", [(), ("decommissioning",) * 3, ("dead", "decommissioning", "decommissioning")]
+)
+def test_no_step_gives_a_zone_two_replicas_of_a_shard(zones: str, old: tuple[str, ...]) -> None:
+    state = grown(zones, *old)
+    check_steps(state, preview(state, look(state)).steps, zones)
+
+
+def test_no_step_of_a_revert_does_that() -> None:
+    state = grown("abccba")
+    state = after(after(state, begin_plan(state, look(state))), EndJob(1, "done"))
+    check_steps(state, begin_revert(state, look(state)).change.job.steps, "abccba")
+
+
+@pytest.mark.parametrize("zones", ["abcabc", "abcbca", "abccab"])
+def test_a_replica_of_the_record_moves_within_its_zone(zones: str) -> None:
+    state = grown(zones, *["decommissioning"] * 3)
+    seen = seen_as(look(state), META_SHARD, members=Members((1, 2, 3)))
+    (move,) = decide(state, seen).requests
+    assert zones[move.node - 1] == zones[move.source - 1]
