@@ -906,4 +906,15 @@ DISK_MUTANTS = [
         test="tests/unit/node/test_full_log.py::"
         + "test_deletions_behind_the_end_of_a_transaction_leave_room_for_elections",
     ),
+    Mutant(
+        id="xBFS1",
+        what="a salvage passes good blocks between two bad ones",
+        module=_SALVAGE,
+        function="_pass_bad_blocks",
+        old='"big")) == error',
+        new='"big"))',
+        checks="test",
+        test="tests/unit/runtime/test_several_bad_blocks.py::"
+        + "test_the_blocks_between_two_bad_ones_are_copied",
+    ),
 ]

@@ -66,6 +66,8 @@ _EDGE_BYTES = 64
 """How many bytes of a key the search for the end of a bad block distinguishes at first."""
 _EDGE_BYTES_MAX = 1024
 """It looks at more of them if it has to, but not at more than these."""
+_CLOSE = 1 << 8 * (_EDGE_BYTES - 18)
+"""No block fits between positions that are so close, because keys differ within 17 bytes (data/keys.py)."""
 _RECORDS_AT_ONCE = 10_000
 _BYTES_AT_ONCE = 16 * 1024 * 1024
 INDEX_RANGE = (b"x", b"y")
@@ -311,16 +313,7 @@ def next_readable(source: Engine, low: bytes) -> bytes:
     """The first key behind the damage at `low` from which a scan can go on. Keys of more than _EDGE_BYTES_MAX
     bytes may be in front of it."""
     size = _EDGE_BYTES
-    last = (1 << 8 * size) - 1
-    bad = _padded(low, size)
-    step = 1
-    while True:
-        good = min(bad + step, last)
-        if good == last or _can_seek(source, good.to_bytes(size, "big")):
-            break
-        bad = good
-        step *= 2
-    bad, good = _first_good(source, bad, good, size)
+    bad, good = _first_good(source, *_pass_bad_blocks(source, low), size)
     while size < _EDGE_BYTES_MAX:
         start = bad.to_bytes(size, "big")
         if not _can_seek(source, start + b"\xff" * size):
@@ -334,6 +327,28 @@ def next_readable(source: Engine, low: bytes) -> bytes:
     while key[-1] == 0 and key[:-1] > low and _can_seek(source, key[:-1]):
         key = key[:-1]
     return key
+
+
+def _pass_bad_blocks(source: Engine, low: bytes) -> tuple[int, int]:
+    """Two close positions between which the damage at `low` ends. Passes one bad block at a time, because
+    a longer step could also pass the good blocks between two bad ones. Each error names its block."""
+    last = (1 << 8 * _EDGE_BYTES) - 1
+    bad, error = _padded(low, _EDGE_BYTES), _seek_error(source, low)
+    close = _CLOSE
+    while True:
+        start, good = bad, last
+        while good - bad > close:
+            middle = (good + bad) // 2
+            if error and _seek_error(source, middle.to_bytes(_EDGE_BYTES, "big")) == error:
+                bad = middle
+            else:
+                good = middle
+        error = _seek_error(source, good.to_bytes(_EDGE_BYTES, "big"))
+        if good == last or not error:
+            return bad, good
+        # The search must also end if a disk returns other garbage each time.
+        close = 2 * close if bad == start else _CLOSE
+        bad = good
 
 
 def _padded(key: bytes, size: int) -> int:
@@ -352,11 +367,16 @@ def _first_good(source: Engine, bad: int, good: int, size: int) -> tuple[int, in
 
 
 def _can_seek(source: Engine, key: bytes) -> bool:
+    return not _seek_error(source, key)
+
+
+def _seek_error(source: Engine, key: bytes) -> str:
+    """Why a scan cannot begin at `key`, or ""."""
     try:
         next(source.scan(key, _END), None)
-    except EngineDamaged:
-        return False
-    return True
+    except EngineDamaged as error:
+        return str(error)
+    return ""
 
 
 def _fill_gaps(data: Path, source: RocksEngine, target: Engine, gaps: list[Gap]) -> None:

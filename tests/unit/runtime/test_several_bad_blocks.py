@@ -1,0 +1,46 @@
+"""A salvage copies all that can be read between bad blocks. No read would report the loss of these keys."""
+
+import random
+from contextlib import closing
+from pathlib import Path
+
+from quoit.data.keys import generation_prefix, physical_key
+from quoit.runtime.lost import Loss, marks_of
+from quoit.runtime.salvage import salvage
+from quoit.runtime.spares import SparedEngine
+from quoit.storage.engine import RocksEngine
+
+
+def store(engine: RocksEngine, keys: list[bytes]) -> None:
+    engine.write([([], {key: value_of(key) for key in keys})])
+    engine.flush()
+
+
+def value_of(key: bytes) -> bytes:
+    return random.Random(key).randbytes(400)
+
+
+def check(path: Path, keys: list[bytes], spoiled: list[bytes]) -> None:
+    """Damage the blocks of some keys. After a salvage, each key has its value or counts as lost."""
+    for table in (path / "data").glob("*.sst"):
+        content = table.read_bytes()
+        for key in spoiled:
+            content = content.replace(value_of(key)[100:120], bytes(20))
+        table.write_bytes(content)
+    gaps, _ = salvage(path / "data", path / "new", 1, marks_of(1))
+    with (
+        closing(RocksEngine(str(path / "new"))) as new,
+        closing(RocksEngine(str(path / "data"), read_only=True)) as old,
+    ):
+        missing = [key for key in keys if new.get(key) != value_of(key)]
+        assert set(spoiled) <= set(missing)
+        assert missing == list(filter(Loss(1, gaps, old).has, missing))
+
+
+def test_the_blocks_between_two_bad_ones_are_copied(tmp_path: Path) -> None:
+    """Both bad blocks reach from one collection to the next, so they cover most of the key space."""
+    prefixes = sorted(generation_prefix(physical_key(0, name), 1) for name in (b"a", b"b", b"c"))
+    keys = [prefix + number.to_bytes(5, "big") for prefix in prefixes for number in range(45)]
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        store(engine, keys)
+    check(tmp_path, keys, [keys[45], keys[90]])
