@@ -917,4 +917,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_several_bad_blocks.py::"
         + "test_the_blocks_between_two_bad_ones_are_copied",
     ),
+    Mutant(
+        id="xBFS2",
+        what="a damaged table does not fill the gaps of another one",
+        module=_SALVAGE,
+        function="_fill_gaps",
+        old="len(damaged) > 1",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_several_bad_blocks.py::"
+        + "test_a_damaged_table_fills_the_gap_of_another_one",
+    ),
 ]

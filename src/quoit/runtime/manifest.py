@@ -89,15 +89,20 @@ def _is_torn(data: bytes, start: int) -> bool:
     return all(kind in (_MIDDLE, _LAST) or size <= _SHORT_BYTES for _, size, kind in heads)
 
 
-def without_tables(directory: Path, names: list[str]) -> tuple[str, bytes]:
-    """The name of the manifest, and its content with one more record, which removes these tables of level 0.
+def without_tables(
+    directory: Path, names: list[str], levels: dict[str, int] | None = None
+) -> tuple[str, bytes]:
+    """The name of the manifest, and its content with one more record, which removes these tables. Without
+    `levels`, they are of level 0.
 
     The payload is _DELETED_FILE, level and number for each table, all as varints (db/version_edit.cc)."""
     path, data = _read(directory)
     # RocksDB refuses a record behind the first parts of one that a power cut has torn.
     data = data[: _valid_end(data, (_FULL, _LAST))]
     payload = b"".join(
-        bytes((_DELETED_FILE, 0)) + _varint(int(name.removesuffix(".sst"))) for name in names
+        bytes((_DELETED_FILE, levels[name] if levels else 0))
+        + _varint(int(name.removesuffix(".sst")))
+        for name in names
     )
     left = _BLOCK_BYTES - len(data) % _BLOCK_BYTES
     if left < _head.size:
@@ -106,7 +111,11 @@ def without_tables(directory: Path, names: list[str]) -> tuple[str, bytes]:
     room = left - _head.size
     if len(payload) <= room:
         return path.name, data + _record(_FULL, payload)
-    return path.name, data + _record(_FIRST, payload[:room]) + _record(_LAST, payload[room:])
+    data += _record(_FIRST, payload[:room])
+    size = _BLOCK_BYTES - _head.size
+    for at in range(room, len(payload), size):
+        data += _record(_MIDDLE if at + size < len(payload) else _LAST, payload[at : at + size])
+    return path.name, data
 
 
 def _record(kind: int, payload: bytes) -> bytes:

@@ -17,6 +17,7 @@ The damaged files stay where they are, because they know which reads need a bad 
 
 import contextlib
 import shutil
+from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -239,9 +240,11 @@ def _link(data: Path, tables: list[str], place: Path) -> None:
 
 
 @contextlib.contextmanager
-def _opened_without(data: Path, older: Path, names: list[str]) -> Iterator[Engine]:
+def _opened_without(
+    data: Path, older: Path, names: list[str], levels: dict[str, int] | None = None
+) -> Iterator[Engine]:
     """The engine in `older`, which has the tables of `data` except for these. Raises EngineDamaged."""
-    manifest, content = without_tables(data, names)
+    manifest, content = without_tables(data, names, levels)
     (older / manifest).write_bytes(content)
     (older / "CURRENT").write_text(f"{manifest}\n")
     engine = RocksEngine(str(older), read_only=True)
@@ -380,7 +383,7 @@ def _seek_error(source: Engine, key: bytes) -> str:
 
 
 def _fill_gaps(data: Path, source: RocksEngine, target: Engine, gaps: list[Gap]) -> None:
-    """Copy the keys in the gaps whose newest value is in an undamaged table."""
+    """Copy the keys in the gaps whose newest value is in an undamaged block."""
     tables = [
         name
         for name, first, last in source.tables()
@@ -399,14 +402,43 @@ def _fill_gaps(data: Path, source: RocksEngine, target: Engine, gaps: list[Gap])
         gather_tables(str(beside))
         others = RocksEngine(str(beside), read_only=True)
         try:
+            damaged = sorted(set(tables) - others.levels().keys())
             for low, high in gaps:
                 keys = (key for key, _ in others.scan(low, high))
                 for pairs in _batches(_each(source, keys)):
                     target.write([([], pairs)])
         finally:
             others.close()
+        # If only one table is damaged, all that it has in the gaps is in its bad blocks.
+        for name in damaged if len(damaged) > 1 else ():
+            readable = _keys_of(data, beside / "alone", name, source.levels())
+            in_gaps = (key for key in readable if _is_in(key, gaps))
+            for pairs in _batches(_each(source, in_gaps)):
+                target.write([([], pairs)])
     finally:
         shutil.rmtree(beside, ignore_errors=True)
+
+
+def _keys_of(data: Path, place: Path, name: str, levels: dict[str, int]) -> Iterator[bytes]:
+    """The keys that can be read in one damaged table. It is opened by itself in the directory `place`."""
+    shutil.rmtree(place, ignore_errors=True)
+    others = [one for one in levels if one != name]
+    try:
+        place.mkdir()
+        _link(data, [name], place)
+        with (
+            contextlib.suppress(EngineDamaged),
+            _opened_without(data, place, others, levels) as table,
+        ):
+            yield from (key for key, _ in _readable(table, []))
+    except OSError as error:
+        raise fault(f"filling {place}", error) from error
+
+
+def _is_in(key: bytes, gaps: list[Gap]) -> bool:
+    """Whether `key` is in one of these gaps, which are in order."""
+    at = bisect_right(gaps, key, key=lambda gap: gap[0])
+    return at > 0 and key < gaps[at - 1][1]
 
 
 def _each(source: Engine, keys: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:

@@ -522,6 +522,10 @@ class RocksEngine:
             for table in self._db.live_files()
         ]
 
+    def levels(self) -> dict[str, int]:
+        """File name -> level of each table."""
+        return {table["name"].lstrip("/"): table["level"] for table in self._db.live_files()}
+
     def new_tables(self) -> list[str]:
         """The names of the tables that are not merged with others yet. Each has newer data than the next one,
         and all of them have newer data than the other tables."""

@@ -4,6 +4,8 @@ import random
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from quoit.data.keys import generation_prefix, physical_key
 from quoit.runtime.lost import Loss, marks_of
 from quoit.runtime.salvage import salvage
@@ -44,3 +46,14 @@ def test_the_blocks_between_two_bad_ones_are_copied(tmp_path: Path) -> None:
     with closing(SparedEngine(str(tmp_path / "data"))) as engine:
         store(engine, keys)
     check(tmp_path, keys, [keys[45], keys[90]])
+
+
+@pytest.mark.parametrize("is_merged", [False, True])
+def test_a_damaged_table_fills_the_gap_of_another_one(tmp_path: Path, is_merged: bool) -> None:
+    keys = sorted(physical_key(0, b"k%d" % number) for number in range(200))
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        store(engine, keys[::2])
+        if is_merged:
+            engine.erase()
+        store(engine, keys[1::2])
+    check(tmp_path, keys, [keys[50], keys[151]])
