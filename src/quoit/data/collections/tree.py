@@ -21,10 +21,15 @@ from quoit.data.collections.pages import (
     TOGETHER_MIN,
     Pages,
 )
+from quoit.data.errors import CommandError
 
 __all__ = ["Inner", "Leaf", "Tree"]
 
 _SAMPLES = 32
+_INCOMPLETE = (
+    "LOST a part of this value was in a damaged part of a disk; delete the key to use it again"
+)
+"""After an operator has accepted a loss, pages can be missing that the counts still include."""
 
 _encode = msgspec.msgpack.Encoder().encode
 
@@ -189,11 +194,13 @@ class Tree:
     # Writing
 
     def splice(self, rank: int, gone: int, entries: list[bytes]) -> None:
-        """Replace `gone` entries, starting at a rank, by others. They must exist."""
+        """Replace `gone` entries, starting at a rank, by others. Raises CommandError if they do not exist."""
         appended = len(entries) == 1 and rank == len(self)
         while True:
             path, page, at = self._seek(rank, inserting=not gone)
             here = min(gone, len(page.entries) - at)
+            if gone and here <= 0 and (page.entries or not path):
+                raise CommandError(_INCOMPLETE)
             gone -= here
             page.entries[at : at + here] = [] if gone else entries
             if not gone:
