@@ -578,3 +578,22 @@ def test_a_write_counts_once_after_an_inline_command(
     db.ping()
     losses.left = 1
     assert db.incr("a") == 1
+
+
+def test_a_write_counts_once_if_a_library_appends_it_to_packed_reads(
+    cluster: SimulatedCluster, losses: Losses
+) -> None:
+    db: Any = cluster.client(single_connection_client=True)
+    db.flushall()
+    connection = db.connection
+
+    def run() -> list[Any]:
+        chunks = connection.pack_commands([("GET", "b")])
+        chunks += connection.pack_commands([("INCR", "a"), ("INCR", "a")])
+        connection.send_packed_command(chunks)
+        return [connection.read_response() for _ in range(3)]
+
+    losses.left = 1
+    assert connection.retry.call_with_retry(run, lambda _: connection.disconnect()) == [None, 1, 2]
+    losses.left = 1
+    assert db.incr("a") == 3

@@ -24,13 +24,14 @@ class PackedPipeline(list[bytes]):
     commands    the words of each command
     names       the first word of each
     is_counted  whether the chunks are known to be exactly these commands
+    original    the chunks as they were packed. A library may have changed the list since
     """
 
     is_counted = True
 
     def __init__(self, chunks: list[bytes], commands: list[Any]) -> None:
         super().__init__(chunks)
-        self.commands = commands
+        self.original, self.commands = chunks, commands
         self.names = [next(iter(command)) for command in commands]
 
 
@@ -38,7 +39,7 @@ def as_pipeline(packed: Any) -> PackedPipeline:
     """The chunks in `packed`, together with their commands. A library may have packed these by itself, or
     have copied or joined the result of `pack_commands`. They are then read back from the bytes, because the
     connection must count as the node does. Anything but whole commands in RESP is taken for one write."""
-    if isinstance(packed, PackedPipeline):
+    if isinstance(packed, PackedPipeline) and packed == packed.original:
         return packed
     if isinstance(packed, str):
         packed = packed.encode()
