@@ -12,6 +12,7 @@ import json
 import sys
 
 import msgspec
+import redis
 
 from quoit.base.errors import BadRequest
 from quoit.sim.command import shrink_first
@@ -51,6 +52,9 @@ def hunt_all(mutants: list[Mutant], as_json: bool) -> int:
     """Hunt the mutants and print a table. Returns the exit code."""
     survivors = 0
     for mutant in mutants:
+        if mutant.redis_py_before and mutant.redis_py_before <= redis.VERSION:
+            print(f"{mutant.id} is skipped: it needs an older redis-py", file=sys.stderr)
+            continue
         hunted = hunt(mutant)
         survivors += hunted.failure is None
         if as_json:

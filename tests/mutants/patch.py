@@ -34,6 +34,7 @@ class Mutant(msgspec.Struct, frozen=True, kw_only=True):
     nodes     the size of the cluster in runs that are drawn
     options   options that replace the drawn ones, or those of the scenario: a fault that never happens cannot
               expose anything
+    redis_py_before  the first release of redis-py with which the mutant does no harm, if there is one
     """
 
     id: str
@@ -47,6 +48,7 @@ class Mutant(msgspec.Struct, frozen=True, kw_only=True):
     test: str = ""
     nodes: int = 3
     options: dict[str, Any] = {}
+    redis_py_before: tuple[int, ...] = ()
 
 
 @contextmanager

@@ -341,6 +341,7 @@ CLIENT_MUTANTS = [
     ),
     Mutant(
         id="xA14",
+        redis_py_before=(8, 2),
         what="a client in memory with a cache gets the replies to an interrupted pipeline",
         module="quoit.client.memory",
         function="MemoryConnection._owed",
@@ -352,6 +353,7 @@ CLIENT_MUTANTS = [
     ),
     Mutant(
         id="xA15",
+        redis_py_before=(8, 2),
         what="a late reply replaces a newer value in redis-py's cache",
         module="quoit.client.caching",
         function="_View.set",
