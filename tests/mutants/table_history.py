@@ -185,4 +185,36 @@ HISTORY_MUTANTS = [
         test="tests/real/test_backup_places.py::"
         "test_a_shorter_time_to_keep_makes_room_on_a_full_disk[True]",
     ),
+    Mutant(
+        id="xRESCUE1",
+        what="in a rescue, the longest log counts, even if it is that of a deposed leader",
+        module="quoit.backup.survivors",
+        function="Remains.__init__",
+        old="one: one.last",
+        new="one: one.last[1]",
+        checks="test",
+        test="tests/unit/node/test_survivors.py::"
+        "test_the_longer_log_of_a_deposed_leader_does_not_count",
+    ),
+    Mutant(
+        id="xRESCUE2",
+        what="in a rescue, a replica that has missed a split keeps both halves",
+        module="quoit.backup.survivors",
+        function="Remains.__init__",
+        old="claim: claim.rank",
+        new="claim: -claim.rank[0]",
+        checks="test",
+        test="tests/unit/node/test_survivors.py::"
+        "test_a_replica_that_has_missed_a_split_revives_nothing_of_the_other_half",
+    ),
+    Mutant(
+        id="xRESCUE3",
+        what="in a rescue, half a snapshot counts as data",
+        module="quoit.backup.survivors",
+        function="Survivor.replicas",
+        old=" or state.incomplete",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_survivors.py::test_half_a_snapshot_is_not_taken_for_data",
+    ),
 ]

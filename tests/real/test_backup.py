@@ -111,11 +111,11 @@ def test_a_directory_is_backed_up_and_restored(tmp_path, backup, capsys):
 
 HANGS_UP = """
 import signal, sys
-from quoit.backup import restore
+from quoit.backup import new_store
 from quoit.cli.main import dispatch
 
 signal.signal(signal.SIGHUP, signal.Handlers(int(sys.argv[1])))
-restore._index = lambda engine: signal.raise_signal(signal.SIGHUP) or {}
+new_store._index = lambda engine: signal.raise_signal(signal.SIGHUP) or {}
 sys.exit(dispatch(["backup", "restore", *sys.argv[2:]]))
 """
 

@@ -10,5 +10,8 @@ create.py    makes a backup
 prune.py     removes old backups
 verify.py    reads all objects, and finds the moments that damage has taken
 restore.py   builds a data directory as of a moment
+survivors.py finds the newest data that the remaining nodes of a cluster have
+rescue.py    builds a data directory from those
+new_store.py creates the store for a restore or a rescue
 errors.py    what can go wrong
 """

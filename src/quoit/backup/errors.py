@@ -6,7 +6,9 @@ __all__ = [
     "BackupError",
     "Conflict",
     "Damaged",
+    "Incomplete",
     "NoRoom",
+    "NoStore",
     "NoSuchMoment",
     "Refused",
     "Unavailable",
@@ -29,6 +31,14 @@ class Damaged(BackupError):
 
 class NoRoom(BackupError):
     """The disk of a directory is full, or the quota is used up."""
+
+
+class Incomplete(BackupError):
+    """The remaining nodes are known to lack data, and nobody has accepted that."""
+
+
+class NoStore(BackupError):
+    """A directory is not the data directory of a node."""
 
 
 class NoSuchMoment(BackupError):

@@ -7,7 +7,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from pathlib import Path
@@ -42,10 +42,10 @@ from quoit.cli import shared
 from quoit.cli.any_node import AnyNode
 from quoit.cli.clients import for_commands
 from quoit.cli.cluster_client import size
+from quoit.cli.new_store import building, interrupted_by, print_next
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.progress import showing
 from quoit.cli.shared import fail, new_app, print_json, run_app, warn_if_address
-from quoit.client.directory_server import log_to
 from quoit.client.place import DIRECTORY, NODES, parse
 from quoit.runtime.paths import expanded
 from quoit.runtime.sealed_directory import master_key
@@ -144,7 +144,7 @@ def create(
         with _errors(place, json):
             run()
         return
-    with suppress(KeyboardInterrupt), _interrupted_by(signal.SIGTERM):
+    with suppress(KeyboardInterrupt), interrupted_by(signal.SIGTERM):
         while True:
             began_s, pause_s = time.monotonic(), every_s
             try:
@@ -206,32 +206,15 @@ def restore(
     warn_if_address(directory, "a new directory", "`quoit copy` brings its keys into another store")
     moment = _moment(at, json) if at else None
     key = _key(key_file, key_command, json)
-    has_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
-    output = log_to(sys.stderr)
-    try:
-        with (
-            _interrupted_by(signal.SIGTERM),
-            nullcontext() if has_nohup else _interrupted_by(signal.SIGHUP),
-            _errors(place, json),
-            showing("restoring", quiet=json) as progress,
-        ):
-            archive = Archive(open_place(place), key)
-            restored = restore_backup(archive, Path(expanded(directory)), moment, progress)
-    finally:
-        output.finish()
+    with building(), _errors(place, json), showing("restoring", quiet=json) as progress:
+        archive = Archive(open_place(place), key)
+        restored = restore_backup(archive, Path(expanded(directory)), moment, progress)
     if json:
         print_json("Restore", msgspec.structs.asdict(restored))
         return
     keys = "1 key" if restored.keys == 1 else f"{restored.keys:,} keys"
     print(f"restored {keys} as of {_time(restored.moment)}")
-    if restored.needed_tls:
-        print(
-            "the old store refused connections without TLS, and this one accepts them; when it has"
-        )
-        print("certificates, run: quoit settings plain off")
-    if key is not None:
-        print("the new directory is not encrypted")
-    print(f"  quoit serve --data-dir {directory}")
+    print_next(directory, needed_tls=restored.needed_tls, was_encrypted=key is not None)
 
 
 def _key(file: str, command: str, as_json: bool) -> bytes | None:
@@ -258,16 +241,6 @@ def _make_room(source: Source, archive: Archive, keep_s: float) -> str:
     if keep_s < math.inf and not source.has_lost_keys() and (removed := prune(archive, keep_s)):
         return f"{_removal(removed)}, so try again"
     return "set a shorter --keep, add room, or name another place"
-
-
-@contextmanager
-def _interrupted_by(number: signal.Signals) -> Iterator[None]:
-    """Let this signal raise KeyboardInterrupt, so that unfinished files are removed."""
-    before = signal.signal(number, signal.default_int_handler)
-    try:
-        yield
-    finally:
-        signal.signal(number, before)
 
 
 def _connect(url: str, as_json: bool) -> redis.Redis | AnyNode:

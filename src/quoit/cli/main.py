@@ -33,6 +33,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "contract": ("quoit.cli.contract", "list the rules for writes, or try new ones on the keys"),
     "copy": ("quoit.cli.copy", "copy keys from or to Redis, also while it is in use"),
     "repair": ("quoit.cli.repair", "repair the log of a node that has no peers"),
+    "rescue": ("quoit.cli.rescue", "save the data of a cluster that has lost its majority"),
     "bench": ("quoit.cli.bench", "measure the throughput and latency of a running cluster"),
     "sim": ("quoit.cli.sim", "run simulated clusters with faults"),
     "completion": ("quoit.cli.completion", "print a completion script for bash, zsh or fish"),

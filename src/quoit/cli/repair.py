@@ -130,7 +130,8 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
                 "this command is only for a node without peers. If a majority of each shard's voters still "
                 "have their data, the node needs no repair: start it, and they bring it up to date. If not, "
                 "or if it is the only voter of a shard that stays damaged, it cannot go on alone: bring back "
-                "a lost disk, or begin a new cluster from a backup (quoit backup restore)"
+                "a lost disk, or begin a new cluster from this directory (quoit rescue) or from a backup "
+                "(quoit backup restore)"
             )
         if lacks_salvaged_data(directory):
             raise BadRequest(

@@ -92,5 +92,5 @@ def _refusal(peer: int, what: str) -> str:
         "refused. Start a new node instead (quoit serve --join ANY_NODE, with an empty "
         f"directory), then give it node {peer}'s replicas (quoit node decommission {peer}). That needs a "
         "majority of the nodes with their data. Without one, bring back a lost disk, or begin a new cluster "
-        "from a backup (quoit backup restore)"
+        "from the remaining data (quoit rescue) or from a backup (quoit backup restore)"
     )

@@ -28,7 +28,7 @@ from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
 from quoit.data.effects import index_keys
 from quoit.data.keys import MAIN, PREFIXES, shard_ranges
-from quoit.quorum.agreement import CONFIG, Entry
+from quoit.quorum.agreement import CONFIG
 from quoit.quorum.members import decode_members
 from quoit.runtime.disk import fault
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
@@ -37,12 +37,9 @@ from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.shard.intents import transactions_range
 from quoit.shard.receipts import receipts_range
 from quoit.shard.state import ShardState, decode_state
-from quoit.storage import log_format as form
 from quoit.storage.api import LOSSES, Engine, Recovery
 from quoit.storage.engine import RocksEngine, gather_tables
-from quoit.storage.mark import MarkFile
-from quoit.storage.recovery import recover
-from quoit.storage.shard_scan import ShardScan
+from quoit.storage.recovery import look_at
 
 __all__ = [
     "INDEX_RANGE",
@@ -463,18 +460,7 @@ def _restore_own(data: Path, target: Engine, gaps: list[Gap]) -> None:
 def read_log(disk: Disk) -> Recovery:
     """What the log has. Changes nothing in it, because only the engine shows whether damage to the log
     matters (storage/salvage.py)."""
-    mark_file, mark = MarkFile.open(disk)
-    mark_file.close()
-    found = recover(disk, mark)
-    for item in found.unproven:
-        kind, entry_kind, shard, index, term, data, _ = item
-        if kind == form.ENTRY:
-            scan = found.scans.setdefault(shard, ShardScan())
-            scan.entry(Entry(index, term, entry_kind, data), 0)
-        elif kind not in (form.ORIGIN, form.AMNESIA):
-            found.scans.setdefault(shard, ShardScan()).take(item)
-    for scan in found.scans.values():
-        scan.finish()
+    found = look_at(disk)
     shards = {shard: scan.result(shard) for shard, scan in found.scans.items()}
     return Recovery(shards, found.damaged, amnesia=found.amnesia)
 

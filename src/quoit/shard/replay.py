@@ -141,11 +141,12 @@ class Replay:
             self.transactions.update(pair for pair in part if pair[0][:1] == _TRANSACTIONS)
             self.engine.write([([], dict(pair for pair in part if pair[0][:1] != _TRANSACTIONS))])
 
-    def finish(self, current: Container[int]) -> None:
+    def finish(self, current: Container[int], decisions: Iterable[bytes] = ()) -> None:
         """End the transactions that are under way. `current` are the shards whose steps are known up to the
-        moment. Others have ended earlier, and so have their transactions."""
+        moment. Others have ended earlier, and so have their transactions. `decisions` are the engine keys of
+        further decisions."""
         known = {key: raw for key, raw in self.transactions.items() if _shard_of(key) in current}
-        decided = {split_key(key) for key in known if not is_intent(key)}
+        decided = {split_key(key) for key in (*known, *decisions) if not is_intent(key)}
         for key, record in known.items():
             if is_intent(key) and split_key(key) in decided:
                 self._commit(decode_intent(record), *self.slots[_shard_of(key)])

@@ -28,11 +28,20 @@ from quoit.base.ids import Index, ShardId, Term
 from quoit.base.seams import Disk
 from quoit.quorum.agreement import Entry, HardState
 from quoit.storage import log_format as form
-from quoit.storage.mark import Mark
+from quoit.storage.mark import Mark, MarkFile
 from quoit.storage.segment_reader import Record, SegmentReader
 from quoit.storage.shard_scan import ShardScan
 
-__all__ = ["VOID", "Found", "newer", "origin_of", "recover", "segment_limits", "segment_numbers"]
+__all__ = [
+    "VOID",
+    "Found",
+    "look_at",
+    "newer",
+    "origin_of",
+    "recover",
+    "segment_limits",
+    "segment_numbers",
+]
 
 VOID = -1
 """In `segment_limits`: nothing in the segment counts."""
@@ -67,6 +76,23 @@ class Found(msgspec.Struct):
 def recover(disk: Disk, mark: Mark) -> Found:
     """Read all segments of the log in `disk`."""
     return _Recovery(disk, mark, segment_numbers(disk)).run()
+
+
+def look_at(disk: Disk) -> Found:
+    """Read the log in `disk` without opening it. The scans are finished, and include the unproven items."""
+    mark_file, mark = MarkFile.open(disk)
+    mark_file.close()
+    found = recover(disk, mark)
+    for item in found.unproven:
+        kind, entry_kind, shard, index, term, data, _ = item
+        if kind == form.ENTRY:
+            scan = found.scans.setdefault(shard, ShardScan())
+            scan.entry(Entry(index, term, entry_kind, data), 0)
+        elif kind not in (form.ORIGIN, form.AMNESIA):
+            found.scans.setdefault(shard, ShardScan()).take(item)
+    for scan in found.scans.values():
+        scan.finish()
+    return found
 
 
 def segment_numbers(disk: Disk) -> list[int]:

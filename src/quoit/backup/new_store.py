@@ -1,0 +1,132 @@
+"""Builds the directory of a new store from the data of an old one.
+
+The store has one node and one shard, like any new `file:` directory. It is built beside its final place and
+renamed at the end, so that no node starts with half of the data.
+"""
+
+import asyncio
+import os
+import shutil
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable
+from contextlib import closing
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+
+from quoit.backup.errors import BackupError, Conflict
+from quoit.backup.place import sync
+from quoit.base.limits import SLOTS
+from quoit.base.slots import META_DB
+from quoit.cluster.command import RECORD_KEY, record_in
+from quoit.cluster.state import ClusterState, decode_cluster, encode_cluster
+from quoit.data.effects import index_keys
+from quoit.data.keys import MAIN
+from quoit.data.record import decode_record, encode_record
+from quoit.data.scripts.library import libraries_range
+from quoit.data.tally import keys_of_databases
+from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.driver import Driver
+from quoit.runtime.options import NodeOptions
+from quoit.runtime.record_file import write_record
+from quoit.runtime.spares import SparedEngine
+from quoit.shard.history_clock import HISTORY_LEVEL
+from quoit.shard.splitting import Census
+from quoit.shard.state import decode_state, encode_state, state_key
+from quoit.storage.api import Engine
+
+__all__ = ["build_store"]
+
+_RECORDS = 5000
+_START_S = 120.0
+_POLL_S = 0.005
+
+
+def build_store(
+    directory: Path, fill: Callable[[Engine], int], moment: int, old: ClusterState
+) -> int:
+    """Build a store with the users and settings of `old` in a directory that is empty or missing, and return
+    the number of its keys. `fill` writes the records and pages as of `moment`, and returns a write counter
+    that is not below any of their versions and generations. Raises BackupError or OSError."""
+    directory = directory.resolve()
+    if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
+        raise Conflict(f"{directory} is not empty, so nothing was restored; name a new directory")
+    if os.path.ismount(directory):
+        raise Conflict(f"{directory} is a mount point; name a new directory inside it")
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    building = Path(tempfile.mkdtemp(prefix=f".{directory.name}.restoring-", dir=directory.parent))
+    try:
+        shard = asyncio.run(_run_node(building))
+        with closing(
+            SparedEngine(str(building / "data"), RealDisk(str(building)).free_bytes)
+        ) as engine:
+            seq = fill(engine)
+            state = decode_state(engine.get(state_key(shard)))
+            # The old store has gone on counting. Clients that still have pages of a SQLite
+            # database from there must never meet the same version again.
+            seq = max(seq, time.time_ns() // 1000)
+            # Without an origin, the store's own history begins with its first write.
+            state.counts, state.seq, state.moment = _index(engine), seq, moment
+            # The data count as an entry that no log has. Otherwise a node that loses its engine would apply
+            # its log again, and believe that it has everything.
+            state.applied_index += 1
+            engine.write([([], {state_key(shard): encode_state(state)})])
+            write_record(RealDisk(str(building)), _restore_record(engine, old))
+            engine.flush()
+        asyncio.run(_run_node(building))  # This lets the log begin after that entry.
+        building.rename(directory)
+        sync(directory.parent)
+    finally:
+        shutil.rmtree(building, ignore_errors=True)
+    return sum(keys_of_databases(state.counts).values())
+
+
+async def _run_node(directory: Path) -> int:
+    """Run the directory's node, or a new one, until it serves at a level that allows moments and users.
+    Returns the id of its shard."""
+    config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),))
+    driver = Driver(NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0))
+    await driver.start()
+    try:
+        member, end_s = driver.member, time.monotonic() + _START_S
+        (shard,) = member.commands.router.all_shards
+        while member.commands.level < HISTORY_LEVEL or shard not in member.shards.serving:
+            if driver.failed.done() or time.monotonic() > end_s:
+                reason = driver.failed.result() if driver.failed.done() else "it does not start"
+                raise BackupError(f"cannot create the new store: {reason}")
+            await asyncio.sleep(_POLL_S)
+        return shard
+    finally:
+        await driver.stop()
+
+
+def _index(engine: Engine) -> dict[int, int]:
+    """Write the expiry index, and delete the libraries of all shards but the first. Returns the counts."""
+    copies = [libraries_range(slot) for slot in range(1, SLOTS)]
+    engine.write([([pair for pair in copies if next(engine.scan(*pair), None)], {})])
+    records = engine.scan(MAIN, MAIN + bytes((META_DB,)))
+    counts: Counter[int] = Counter()
+    while part := dict(islice(records, _RECORDS)):
+        census = Census(iter(part.items()))
+        census.step(_RECORDS)
+        counts.update(census.total())
+        engine.write([([], index_keys(part))])
+    return dict(counts)
+
+
+def _restore_record(engine: Engine, old: ClusterState) -> ClusterState:
+    """Put the users and the settings into the new store's record, and return that."""
+    raw = engine.get(RECORD_KEY) or b""
+    record, stored = decode_cluster(record_in(raw) or b""), decode_record(raw)
+    # The new store has no certificates, so it could not be reached without plain connections.
+    settings = msgspec.structs.replace(old.settings, plain=True)
+    record = msgspec.structs.replace(
+        record, version=record.version + 1, users=old.users, settings=settings
+    )
+    raw = encode_record(stored.type, stored.version, 0, encode_cluster(record))
+    engine.write([([], {RECORD_KEY: raw})])
+    return record

@@ -1,0 +1,126 @@
+"""Builds the directory of a new store from those of a cluster's remaining nodes, whose data it only reads."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import msgspec
+
+from quoit.backup.create import Progress
+from quoit.backup.errors import BackupError, Conflict, Incomplete, NoStore
+from quoit.backup.new_store import build_store
+from quoit.backup.survivors import Remains, Survivor
+from quoit.base.errors import BadRequest
+from quoit.cluster.state import ClusterState
+from quoit.node.shards import first_places
+from quoit.runtime.directory import DirectoryLock
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.manifest import check_manifest
+from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
+from quoit.runtime.record_file import read_record
+from quoit.runtime.sealed_directory import is_encrypted, is_sealed
+from quoit.storage.engine import RocksEngine
+from quoit.storage.identity import IDENTITY_FILE
+
+__all__ = ["Rescued", "Share", "rescue"]
+
+_SHOWN = 8
+
+
+class Share(msgspec.Struct):
+    """How many slots came from a directory, and the Unix time of the newest write to them, or 0."""
+
+    directory: str
+    slots: int = 0
+    newest_ms: int = 0
+
+
+class Rescued(msgspec.Struct, frozen=True):
+    """keys           the number of keys, including those that have expired since
+    losses         what is known to be missing, for people
+    needed_tls     whether `plain` was off in the old store; it is on in the new one
+    was_encrypted  whether an old directory is encrypted, and the new one is not
+    """
+
+    keys: int
+    shares: list[Share]
+    losses: list[str]
+    needed_tls: bool
+    was_encrypted: bool
+
+
+def rescue(
+    sources: list[Path],
+    directory: Path,
+    *,
+    accept_loss: bool = False,
+    progress: Progress = lambda part, size: None,
+) -> Rescued:
+    """Build the store in a directory that is empty or missing. Raises QuoitError or OSError, and then the
+    directory is as it was."""
+    paths = list({path.resolve(): path for one in sources for path in _nodes_in(one)}.values())
+    views = [_view(path) for path in paths]
+    for path, view in zip(paths, views, strict=True):
+        if view.cluster_id != views[0].cluster_id:
+            raise Conflict(f"{paths[0]} and {path} belong to different clusters")
+    with ExitStack() as opened:
+        remains = Remains([_open(*pair, opened) for pair in zip(paths, views, strict=True)])
+        if not remains.claims:
+            raise BackupError("no directory has the whole data of any shard; restore a backup")
+        records = [record for path in paths if (record := read_record(RealDisk(str(path))))]
+        record = max(records, key=lambda one: one.version, default=ClusterState())
+        losses = list(dict.fromkeys(_losses(remains, has_record=bool(records))))
+        if losses and not accept_loss:
+            raise Incomplete("; ".join(losses))
+        moment = max(claim.replica.end.moment for claim in remains.claims)
+        keys = build_store(directory, lambda to: remains.write(to, progress), moment, record)
+    shares = {str(path): Share(str(path)) for path in paths}
+    for low, high, _, replica in remains.claims:
+        share = shares[replica.node.name]
+        share.slots += high + 1 - low
+        share.newest_ms = max(share.newest_ms, replica.stamp_ms)
+    was_encrypted = any(map(is_encrypted, paths)) and not is_encrypted(directory)
+    return Rescued(keys, list(shares.values()), losses, not record.settings.plain, was_encrypted)
+
+
+def _nodes_in(path: Path) -> list[Path]:
+    """The directories of the nodes that were started with this data directory."""
+    if is_sealed(path):
+        if view_file(path / "sealed") is None:
+            raise NoStore(f"{path} is encrypted; start and stop its node once, which opens it")
+        return [path / "sealed"]
+    workers = sorted(one for one in path.glob("worker-*") if is_sealed(one) or view_file(one))
+    return [node for worker in workers for node in _nodes_in(worker)] or [path]
+
+
+def _view(path: Path) -> ClusterView:
+    view = read_view(RealDisk(str(path))) if view_file(path) else None
+    if view is None:
+        raise NoStore(f"{path} is not the data directory of a node")
+    IDENTITY_FILE.read(RealDisk(str(path)))  # This refuses the directory of a newer release.
+    return view
+
+
+def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
+    try:
+        opened.callback(DirectoryLock(path).release)
+    except BadRequest:
+        raise Conflict(f"a node uses {path}; stop it first") from None
+    check_manifest(path / "data")
+    engine = opened.enter_context(closing(RocksEngine(str(path / "data"), read_only=True)))
+    first = first_places(config_of(view, view.nodes[0]))
+    return Survivor(str(path), engine, RealDisk(str(path / "log")), first)
+
+
+def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
+    if remains.missing:
+        runs = [f"{low}-{high}" for low, high in remains.missing]
+        more = f" and {len(runs) - _SHOWN} more ranges" if len(runs) > _SHOWN else ""
+        yield f"no directory has the slots {', '.join(runs[:_SHOWN])}{more}"
+    for replica in (claim.replica for claim in remains.claims):
+        if replica.has_damaged_log:
+            yield f"the log of {replica.node.name} is damaged or incomplete"
+        if any(Path(replica.node.name).glob("data.damaged-*/lost.json")):
+            yield f"{replica.node.name} has lost keys to earlier damage"
+    if not has_record:
+        yield "no directory has record.json, with the users and the settings"

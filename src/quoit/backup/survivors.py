@@ -1,0 +1,252 @@
+"""Finds the newest data that the remaining nodes of a cluster have, and writes them into one engine.
+
+A replica's data are its part of the engine and all later entries of its log, because a minority cannot know
+which of these were committed. Of several replicas of one shard, the one that would win an election counts.
+
+Replicas of different shards may claim the same slots, if one has missed a split or a merge. Whenever slots
+change hands, their epoch rises (shard/state.py), so the claim with the greatest epoch wins.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import closing
+from itertools import groupby
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from quoit.backup.create import Progress
+from quoit.backup.errors import Conflict
+from quoit.base.limits import SLOTS
+from quoit.base.seams import Disk
+from quoit.base.slots import META_SHARD
+from quoit.data.effects import Effects
+from quoit.data.keys import MAIN, shard_ranges
+from quoit.data.tally import keys_of_databases
+from quoit.placement.shard_map import ShardRange
+from quoit.quorum.agreement import Entry
+from quoit.shard.intents import is_intent, transactions_range
+from quoit.shard.merging import Take
+from quoit.shard.replay import Base, Position, Replay, Step, steps
+from quoit.shard.state import ShardState, decode_state, state_key
+from quoit.storage.api import Engine
+from quoit.storage.entry_reader import EntryFiles, ShardReader
+from quoit.storage.recovery import look_at
+from quoit.storage.shard_scan import ShardScan
+
+__all__ = ["Remains", "Survivor"]
+
+_PART_BYTES = 1024 * 1024
+
+
+class Survivor:
+    """What a stopped node has. Reading it may raise Corruption or DiskFault.
+
+    name    how people know the node's directory
+    states  shard -> its state record. The engine has none for a first shard until its first flush
+    scans   shard -> what the log has of it
+    """
+
+    def __init__(self, name: str, engine: Engine, log: Disk, first: Iterable[ShardRange]) -> None:
+        self.name = name
+        self.engine = engine
+        self.log = log
+        self.scans = look_at(log).scans
+        self.states = {
+            place.id: ShardState(slot_low=place.slot_low, slot_high=place.slot_high)
+            for place in first
+            if self.has_entries(place.id)
+        }
+        for key, raw in engine.scan(state_key(0), state_key((1 << 32) - 1)):
+            self.states[int.from_bytes(key[1:], "big")] = decode_state(raw)
+
+    def has_entries(self, shard: int) -> bool:
+        """Whether the log has entries of the shard."""
+        return shard in self.scans and bool(self.scans[shard].entries)
+
+    def replicas(self) -> Iterator["Replica"]:
+        """The replicas of users' shards whose data are whole."""
+        for shard, state in self.states.items():
+            scan = self.scans.get(shard) or ShardScan()
+            is_whole = not (state.removed or state.incomplete or state.applied_index < scan.base)
+            if is_whole and shard != META_SHARD:
+                yield Replica(self, shard, state, scan)
+
+
+class Claim(NamedTuple):
+    """A replica has the data of the slots from `low` to `high`."""
+
+    low: int
+    high: int
+    rank: tuple[int, bool, int]
+    """The epoch, whether the replica's shard still has the slots, and the moment."""
+    replica: "Replica"
+
+
+class Replica:
+    """One replica of a survivor.
+
+    last       the term and index of its last entry
+    end        its position after that entry
+    stamp_ms   the time of its last write
+    claims     the slots that it has, and those that it has passed on but whose data it still has
+    decisions  the engine keys of the transactions that it has decided, even if it has forgotten them since.
+               The replica of another shard may have missed their end
+    """
+
+    def __init__(self, node: Survivor, shard: int, state: ShardState, scan: ShardScan) -> None:
+        self.node = node
+        self.shard = shard
+        self.state = state
+        self._scan = scan
+        applied = state.applied_index - scan.base
+        # The engine can be ahead of the log, whose entries are then those of an earlier leader.
+        continues = applied < len(scan.entries) and (
+            not applied or scan.entries[applied - 1].term == state.applied_term
+        )
+        self.last = (state.applied_term, state.applied_index)
+        if continues:
+            self.last = (scan.entries[-1].term, scan.last_index)
+        self.end = Position.of(shard, state)
+        self.stamp_ms = state.stamp_ms
+        self.claims: list[Claim] = []
+        stored = node.engine.scan(*transactions_range(shard))
+        self.decisions = {key for key, _ in stored if not is_intent(key)}
+        self._follow_log()
+
+    @property
+    def has_damaged_log(self) -> bool:
+        """Whether the log has lost entries that the engine may lack."""
+        scan = self._scan
+        return not self.node.scans or (scan.damaged and scan.must_reach > self.last[1])
+
+    def steps(self) -> Iterator[Step]:
+        """The steps that follow the engine's data."""
+        return steps(Position.of(self.shard, self.state), self._entries())
+
+    def _entries(self) -> Iterator[Entry]:
+        scan, index = self._scan, self.state.applied_index + 1
+        loaded = min(scan.base + scan.unloaded, self.last[1]) + 1
+        with closing(EntryFiles(self.node.log)) as files:
+            reader = ShardReader(self.shard, files, lambda _: (scan.base, scan.locations))
+            while index < loaded:
+                entries = reader.entries(index, loaded, _PART_BYTES)
+                index += len(entries)
+                yield from entries
+        yield from scan.entries[index - scan.base - 1 : self.last[1] - scan.base]
+
+    def _follow_log(self) -> None:
+        for at, what in self.steps():
+            self.end = at
+            if isinstance(what, Effects):
+                self.stamp_ms = max(self.stamp_ms, what.stamp_ms)
+                self.decisions.update(key for key in what.transactions if not is_intent(key))
+            elif isinstance(what, Position) and not self.node.has_entries(what.shard):
+                # The new half of a split has not begun on this node.
+                self._claim(what.slot_low, what.slot_high, what)
+        end = self.end
+        self._claim(end.slot_low, end.slot_high, end, is_own=True)
+        if end.given is not None and (self.state.given is None or self._has_gift(*end.given[1:])):
+            self._claim(*end.given[1:], end)
+
+    def _claim(self, low: int, high: int, at: Position, *, is_own: bool = False) -> None:
+        if low <= high:
+            self.claims.append(Claim(low, high, (at.epoch, is_own, at.moment), self))
+
+    def _has_gift(self, low: int, high: int) -> bool:
+        """Whether the data that the shard gave away are still there. A snapshot for their taker deletes them,
+        and so does its removal."""
+        states = self.node.states.values()
+        if any(one.incomplete and one.slot_low <= high and low <= one.slot_high for one in states):
+            return False
+        ranges = [pair for pair in shard_ranges(low, high) if pair[0][:1] == MAIN]
+        keys = sum(1 for pair in ranges for _ in self.node.engine.scan(*pair))
+        return keys == sum(keys_of_databases(self.state.counts).values())
+
+
+class Remains:
+    """The newest data of some survivors. Raises Conflict if these belong to different stores.
+
+    claims   the winning claims, which do not overlap, in the order of their slots
+    missing  the first and last slot of each run that no survivor has
+    """
+
+    def __init__(self, survivors: Iterable[Survivor]) -> None:
+        replicas = [replica for node in survivors for replica in node.replicas()]
+        _check_origins(replicas)
+        self._newest = {one.shard: one for one in sorted(replicas, key=lambda one: one.last)}
+        claims = [claim for replica in self._newest.values() for claim in replica.claims]
+        winners: list[Claim | None] = [None] * SLOTS
+        for claim in sorted(claims, key=lambda claim: claim.rank):
+            winners[claim.low : claim.high + 1] = [claim] * (claim.high + 1 - claim.low)
+        self.claims: list[Claim] = []
+        self.missing: list[tuple[int, int]] = []
+        for winner, run in groupby(range(SLOTS), winners.__getitem__):
+            slots = list(run)
+            if winner is None:
+                self.missing.append((slots[0], slots[-1]))
+            else:
+                self.claims.append(winner._replace(low=slots[0], high=slots[-1]))
+
+    def write(self, engine: Engine, progress: Progress = lambda part, size: None) -> int:
+        """Write the records and pages into `engine`. Returns a write counter that is not below any of their
+        versions and generations."""
+        replay, size = Replay(engine), 0
+
+        def parts(claim: Claim) -> Iterator[list[tuple[bytes, bytes]]]:
+            nonlocal size
+            part, full = [], size + _PART_BYTES
+            for low, high in (transactions_range(claim.replica.shard), *shard_ranges(*claim[:2])):
+                for key, value in claim.replica.node.engine.scan(low, high):
+                    part.append((key, value))
+                    size += len(key) + len(value)
+                    if size >= full:
+                        yield part
+                        part, full = [], size + _PART_BYTES
+                        progress(min(max(_slot(key), claim.low), claim.high) / SLOTS, size)
+            yield part
+
+        for claim in self.claims:
+            replica = claim.replica
+            start = Position(replica.shard, 0, claim.low, claim.high)
+            replay.apply((start, Base(replica.state.seq, parts(claim))))
+            for at, what in replica.steps():
+                replay.apply((at, _within(what, claim.low, claim.high)))
+        # The intents of a replica that has missed a split would overwrite the newer data of the other half.
+        current = {
+            replica.shard
+            for low, high, _, replica in self.claims
+            if (low, high) == (replica.end.slot_low, replica.end.slot_high)
+        }
+        replay.finish(current, [key for one in self._newest.values() for key in one.decisions])
+        return replay.seq
+
+
+def _check_origins(replicas: list[Replica]) -> None:
+    seen: dict[int, Replica] = {}
+    for one in (one for one in replicas if one.state.origin):
+        other = seen.setdefault(one.shard, one)
+        if other.state.origin != one.state.origin:
+            raise Conflict(f"{other.node.name} and {one.node.name} belong to different clusters")
+
+
+def _within(what: object, low: int, high: int) -> Effects | Take | None:
+    """What a step does to the slots from `low` to `high`."""
+    if isinstance(what, Effects):
+        ranges = [
+            (max(start, first), min(end, last))
+            for start, end in what.ranges
+            for first, last in shard_ranges(low, high)
+            if start < last and first < end
+        ]
+        items = {key: raw for key, raw in what.items.items() if low <= _slot(key) <= high}
+        return replace(what, ranges=ranges, items=items)
+    if isinstance(what, Take) and what.slot_low <= high and low <= what.slot_high:
+        records = [pair for pair in what.records if low <= _slot(pair[0]) <= high]
+        low, high = max(low, what.slot_low), min(high, what.slot_high)
+        return replace(what, slot_low=low, slot_high=high, records=records)
+    return None
+
+
+def _slot(key: bytes) -> int:
+    """The slot in the engine key of a record or a page (data/keys.py)."""
+    return int.from_bytes(key[2:4], "big")

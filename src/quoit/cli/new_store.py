@@ -1,0 +1,49 @@
+"""What `quoit backup restore` and `quoit rescue` do around the building of a new store."""
+
+import shlex
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+
+from quoit.client.directory_server import log_to
+from quoit.runtime.paths import expanded
+
+__all__ = ["building", "interrupted_by", "print_next"]
+
+
+@contextmanager
+def interrupted_by(number: signal.Signals) -> Iterator[None]:
+    """Let this signal raise KeyboardInterrupt, so that unfinished files are removed."""
+    before = signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        signal.signal(number, before)
+
+
+@contextmanager
+def building() -> Iterator[None]:
+    """Send the new node's log to standard error, and let signals end the work in an orderly way."""
+    has_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    output = log_to(sys.stderr)
+    try:
+        with (
+            interrupted_by(signal.SIGTERM),
+            nullcontext() if has_nohup else interrupted_by(signal.SIGHUP),
+        ):
+            yield
+    finally:
+        output.finish()
+
+
+def print_next(directory: str, *, needed_tls: bool, was_encrypted: bool) -> None:
+    """Say which protection the new store lacks, and how to start it."""
+    if needed_tls:
+        print(
+            "the old store refused connections without TLS, and this one accepts them; when it has"
+        )
+        print("certificates, run: quoit settings plain off")
+    if was_encrypted:
+        print("the new directory is not encrypted")
+    print(f"  quoit serve --data-dir {shlex.quote(expanded(directory))}")

@@ -1,0 +1,65 @@
+"""`quoit rescue` with the directories of real nodes."""
+
+import json
+import shutil
+from contextlib import closing
+
+import pytest
+
+import quoit
+from quoit.cli.main import dispatch
+from tests.real.nodes import Cluster, port_of, sure, until
+from tests.real.test_backup import LIBRARY
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def rescue(capsys, tmp_path):
+    """Runs `quoit rescue ... --into new --json`, and returns its exit code and its data or error."""
+
+    def run(*words):
+        code = dispatch(["rescue", *map(str, words), "--into", str(tmp_path / "new"), "--json"])
+        out, err = capsys.readouterr()
+        return code, json.loads(out)["data"] if out else json.loads(err)["error"]
+
+    return run
+
+
+def contents(directory):
+    return {path: hash(path.read_bytes()) for path in directory.rglob("*") if path.is_file()}
+
+
+def test_a_new_store_gets_what_killed_nodes_have(tmp_path, rescue):
+    with Cluster(tmp_path / "old").started(shards=3) as cluster:
+        # Any two nodes have each acknowledged write, however slow the machine is.
+        left = sorted(path.parent for path in tmp_path.rglob("nodes.json"))[1:]
+        url = f"redis://127.0.0.1:{port_of(cluster.nodes[0])}"
+        with closing(quoit.connect(url)) as db, closing(quoit.connect(url, db=3)) as third:
+            sure(lambda: db.execute_command("ACL", "SETUSER", "reader", "on", "nopass"))
+            until(lambda: any("reader" in one.read_text() for one in left[0].glob("record.json")))
+            sure(lambda: db.function_load(LIBRARY, replace=True))
+            sure(lambda: db.sadd("set", *range(3000)))
+            sure(lambda: third.set("passing", "v", ex=100_000))
+            sure(lambda: db.mset({f"key:{number}": "v" for number in range(100)}))
+        assert "stop it first" in rescue(*left)[1]["message"]
+    before = contents(left[0])
+    code, rescued = rescue(*left)
+    assert (code, rescued["keys"], rescued["losses"]) == (0, 102, [])
+    assert sum(share["slots"] for share in rescued["shares"]) == 16384
+    assert contents(left[0]) == before
+    assert rescue(*left)[1]["code"] == "CONFLICT"
+    shutil.move(tmp_path / "new", tmp_path / "whole")
+    with closing(quoit.connect(f"file:{tmp_path}/whole")) as db:
+        assert db.dbsize() == 101 and len(db.smembers("set")) == 3000
+        assert db.fcall("answer", 0) == 42 and "reader" in db.acl_users()
+
+    (left[0] / "record.json").unlink()
+    code, error = rescue(left[0])
+    assert (code, error["code"]) == (5, "DATA_LOST") and not (tmp_path / "new").exists()
+    assert "users" in rescue(left[0], "--accept-loss")[1]["losses"][-1]
+
+
+def test_a_directory_without_a_node_is_refused_and_not_created(tmp_path, rescue):
+    assert rescue(tmp_path / "typo")[0] == 4
+    assert not list(tmp_path.iterdir())
