@@ -230,4 +230,15 @@ LOAD_MUTANTS = [
         test="tests/unit/node/test_stuck_flush.py"
         "::test_writes_wait_for_a_flush_that_has_fallen_behind_and_go_on_at_its_end",
     ),
+    Mutant(
+        id="xMOVEDACL1",
+        what="a script of a user with limited rights overtakes a write that got MOVED",
+        module="quoit.gateways.resp.cluster_port",
+        function="ClusterCommands.submit_script",
+        old="self._moved(session, spec, args)",
+        new="None",
+        checks="test",
+        test="tests/unit/gateways/test_cluster_port.py"
+        "::test_a_script_of_a_user_with_limited_rights_does_not_overtake_a_redirected_write",
+    ),
 ]

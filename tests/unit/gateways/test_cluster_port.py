@@ -388,6 +388,21 @@ def test_a_client_that_is_sent_elsewhere_keeps_the_order_of_its_commands() -> No
     assert [reply[:6] for reply in replies] == [b"-MOVED", b"+OK", b"-MOVED", b"-MOVED"]
 
 
+def test_a_script_of_a_user_with_limited_rights_does_not_overtake_a_redirected_write() -> None:
+    cluster = Cluster()
+    client = ClusterClient(cluster)
+    shop = changed(User(), ["on", "nopass", "+@all", "~shop:*"])
+    for node, expected in ((cluster.follower(), b"-MOVED"), (cluster.leader(), b"+OK")):
+        client.connections[node].gateway.access.logins.replace({"shop": shop})
+        client.send(node, "AUTH", "shop", "any")
+        client.send(node, "SET", "shop:a", "old")
+        client.send(node, "EVAL", "return redis.call('SET', KEYS[1], 'new')", 1, "shop:a")
+        replies = client.replies(node).splitlines()
+        assert [reply[:6] for reply in replies] == [b"+OK", expected, expected]
+    client.send(cluster.leader(), "EVAL", "return redis.call('GET', 'other')", 1, "shop:a")
+    assert client.replies(cluster.leader()).startswith(b"-ERR ACL failure in script")
+
+
 def test_a_replica_in_the_map_answers_reads_of_clients_that_ask_for_that() -> None:
     """Such a client spreads its reads over the replicas. With MOVED, it would read the map each time."""
     cluster = Cluster()

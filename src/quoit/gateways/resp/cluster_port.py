@@ -121,7 +121,6 @@ class ClusterCommands:
         self.room = self._inner.room
         self.has_room_behind = self._inner.has_room_behind
         self.submit_transaction = self._inner.submit_transaction
-        self.submit_script = self._inner.submit_script
         self.submit_aside = self._inner.submit_aside
         self.reply = self._inner.reply
         self.watch = self._inner.watch
@@ -163,6 +162,13 @@ class ClusterCommands:
                     _client(session).change_reply(ticket, _deleted)
                 return reply
         return self._inner.submit(session, ticket, spec, args)
+
+    def submit_script(
+        self, session: Session, ticket: int, spec: Spec, args: list[bytes]
+    ) -> bytes | None:
+        """See Commands."""
+        moved = self._moved(session, spec, args)
+        return moved or self._inner.submit_script(session, ticket, spec, args)
 
     # Commands for other nodes
 
