@@ -544,6 +544,16 @@ ONCE_MUTANTS = [
         + "test_a_release_is_not_confirmed_if_a_push_has_given_the_element_back",
     ),
     Mutant(
+        id="xTXS1",
+        what="a write whose reply is a set in RESP3 gets no receipt",
+        module=_REPLICA,
+        function="Replica._receipts",
+        old="not is_nothing(reply) and not (",
+        new='reply[:1] != b"~" and not (',
+        checks="test",
+        test=_KNOWN + "test_a_write_that_returns_a_set_in_resp3_counts_once",
+    ),
+    Mutant(
         id="xBAT2",
         what="a repetition can take an element after another one has told the client that the time is over",
         module="quoit.node.services.waiting",

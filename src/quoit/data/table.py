@@ -23,13 +23,13 @@ __all__ = [
     "COMMANDS",
     "Context",
     "Handler",
-    "NOTHING",
     "Nothing",
     "REDIS_VERSION",
     "Spec",
     "command",
     "decode_nothing",
     "ignore",
+    "is_nothing",
     "keys_of",
     "numbered_keys",
     "subcommand_error",
@@ -43,7 +43,7 @@ def ignore(event: str, /, **facts: object) -> None:
     """The default trace, which discards all events."""
 
 
-NOTHING = b"~"
+_NOTHING = b"~"
 """The first byte of a reply that only nodes see. An encoded Nothing follows."""
 
 
@@ -64,6 +64,11 @@ class Nothing(msgspec.Struct, array_like=True):
 
 _encode = msgspec.msgpack.Encoder().encode
 decode_nothing = msgspec.msgpack.Decoder(Nothing).decode
+
+
+def is_nothing(reply: bytes) -> bool:
+    """Whether the reply is a Nothing. A set in RESP3 has the same first byte, but a digit follows it."""
+    return reply[:1] == _NOTHING and not reply[1:2].isdigit()
 
 
 class Context(msgspec.Struct):
@@ -111,7 +116,7 @@ class Context(msgspec.Struct):
         if not versions:
             found = {key: view.version(self.db, key) for key in dict.fromkeys(keys)}
             versions = [found[key] for key in keys]
-        return NOTHING + _encode(Nothing(keys, versions, null, args))
+        return _NOTHING + _encode(Nothing(keys, versions, null, args))
 
 
 Handler = Callable[["View", list[bytes], Context], bytes]

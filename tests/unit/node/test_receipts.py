@@ -284,3 +284,32 @@ def test_a_reply_that_does_not_fit_beside_its_changes_is_not_kept(monkeypatch):
     count(second, 1, again=1)
     assert b"a" * 5000 in first.ask("GETSET", "key", "b" * 9000)
     assert second.ask("GETSET", "key", "b" * 9000).startswith(b"-UNKNOWN this was applied")
+
+
+@pytest.mark.parametrize("spans", [False, True])
+def test_a_write_that_returns_a_set_in_resp3_counts_once(spans):
+    cluster = Cluster(shards=4)
+    key, far = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    script = "redis.setresp(3) return redis.call('SPOP', KEYS[1], 2)"
+    words = ("EVAL", script, "2", key, far) if spans else ("SPOP", key, "2")
+    Client(cluster, 1).ask("SADD", key, *"abcdef")
+    replies = []
+    for again in (0, 1):
+        client = Client(cluster, 1 + again)
+        client.session.proto = 3
+        count(client, 1, again=again)
+        replies.append(client.ask(*words))
+    assert replies[0].startswith(b"~2\r\n")
+    assert replies[1] == replies[0]
+    assert Client(cluster, 1).ask("SCARD", key) == b":4\r\n"
+
+
+def test_a_repeated_pipeline_gets_the_set_that_it_has_read_and_deleted(cluster):
+    Client(cluster, 1).ask("SADD", "set", "a")
+    for again in (0, 2):
+        client = Client(cluster, 1)
+        client.session.proto = 3
+        count(client, 1, depth=2, again=again)
+        client.send("SMEMBERS", "set")
+        client.ask("DEL", "set")
+        assert client.replies == {1: b"~1\r\n$1\r\na\r\n", 2: b":1\r\n"}

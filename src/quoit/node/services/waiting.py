@@ -37,7 +37,7 @@ import msgspec
 from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.keys import physical_key, split_physical
-from quoit.data.table import COMMANDS, NOTHING, Spec, decode_nothing, keys_of
+from quoit.data.table import COMMANDS, Spec, decode_nothing, is_nothing, keys_of
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
 from quoit.node.numbering import Forwards
@@ -303,7 +303,7 @@ class Waiting(Service):
         if not reply.startswith(_REFUSALS):
             wait.stuck_us = 0
         versions: list[int] = []
-        if reply[:1] == NOTHING:
+        if is_nothing(reply):
             nothing = decode_nothing(reply[1:])
             wait.null, wait.args = nothing.null, nothing.args or wait.args
             if wait.once is not None:
