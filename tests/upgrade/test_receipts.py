@@ -93,3 +93,19 @@ def test_an_older_leader_answers_from_the_receipt_of_a_large_pop(releases):
         cluster.lead(number)
         assert job in repeating(cluster, releases, 2).ask("BLPOP", "queue", "0")
     cluster.check_replicas()
+
+
+@pytest.mark.parametrize(("leader", "node"), [(1, NEW), (NEW, 1)])
+def test_a_pop_waits_for_two_shards_that_another_release_leads(releases, leader, node):
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(NEW)
+    for shard in change(cluster, releases, "BeginSplit", 0, HALF):
+        cluster.lead(leader, shard)
+    client = cluster.client(node)
+    for key in KEYS.values():
+        ticket = client.send("BLPOP", *KEYS.values(), "0")
+        cluster.pass_ms(100)
+        cluster.client(leader).ask("RPUSH", key, "job")
+        cluster.run()
+        assert client.replies[ticket].endswith(b"job\r\n")

@@ -54,12 +54,19 @@ class Nothing(msgspec.Struct, array_like=True):
     versions  their versions (View.version) when it looked, or for SQL.BEGIN the turn (Writers.turn)
     null      the client's reply if the time is over
     args      the arguments for the next attempt, if they change
+    is_lent   whether the shards have lent these versions to a transaction. In releases up to 09719bd5, the
+              versions from a transaction are of no use
     """
 
     keys: list[bytes]
     versions: list[int]
     null: bytes
     args: list[bytes] | None = None
+    is_lent: bool = False
+
+    def as_reply(self) -> bytes:
+        """The reply for the client's node."""
+        return _NOTHING + _encode(self)
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -116,7 +123,7 @@ class Context(msgspec.Struct):
         if not versions:
             found = {key: view.version(self.db, key) for key in dict.fromkeys(keys)}
             versions = [found[key] for key in keys]
-        return _NOTHING + _encode(Nothing(keys, versions, null, args))
+        return Nothing(keys, versions, null, args).as_reply()
 
 
 Handler = Callable[["View", list[bytes], Context], bytes]

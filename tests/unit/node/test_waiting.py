@@ -1123,3 +1123,28 @@ def test_readers_of_a_stream_are_woken_once_for_a_change_that_each_of_them_has_m
     cluster.run()
     assert all(b"1-1" in one.replies[ticket] for one, ticket in zip(readers, tickets, strict=True))
     assert len(woken) == 1
+
+
+@pytest.mark.parametrize(
+    ("line", "push"),
+    [
+        ("BLPOP {0} {1} 1", "RPUSH {1} job"),
+        ("BLMOVE {0} {1} LEFT LEFT 1", "RPUSH {0} job"),
+        ("XREAD BLOCK 1000 STREAMS {0} {1} $ $", "XADD {1} * name job"),
+        ("XREADGROUP GROUP g c BLOCK 1000 STREAMS {0} {1} > >", "XADD {0} * name job"),
+    ],
+)
+def test_a_wait_for_several_shards_gets_what_comes_right_after_it_has_looked(line, push):
+    cluster = Cluster(shards=4)
+    far = another_leaders_shard(cluster)
+    keys = key_in(cluster, 0), key_in(cluster, far)
+    (node,) = set(cluster.followers(0)) & set(cluster.followers(far))
+    client, other = Client(cluster, node), Client(cluster, cluster.leader(0))
+    for key in keys if line.startswith("X") else ():
+        other.ask("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")
+    cluster.slow.add((other.number, node))
+    client.ask(*line.format(*keys).split())
+    assert other.ask(*push.format(*keys).split())
+    cluster.release()
+    cluster.run()
+    assert b"job" in client.replies.get(1, b"")

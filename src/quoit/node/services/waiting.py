@@ -65,8 +65,8 @@ _LOOK_US = 200_000
 _REPEAT_US = 5_000_000
 """How often a leader is told again what this node waits for."""
 _GUESS_US = 1_000_000
-"""How often a command looks by itself if the versions of its keys are not known. That is so if they are in
-several shards."""
+"""How often a command looks by itself if the versions of its keys are not known. That is so after an
+error, or if an older release has run it on several shards."""
 _STUCK_US = 1_000_000
 """A command is stuck if no leader has run it for so long. An ordinary election takes less time."""
 _GRACE_US = 200_000
@@ -119,7 +119,7 @@ class _Wait(Origin):
     over      the reply if the wait has ended during an attempt, and that finds nothing
     close     disconnects the client in the same case, because the node stops
     null      the reply when the time is over
-    spans     whether the latest attempt is a transaction over several shards, which does not know versions
+    spans     whether the latest attempt is a transaction over several shards
     seals     whether the latest attempt seals it
     follows   whether its attempt has found no changes, and waits for some (feed.py)
     """
@@ -309,7 +309,7 @@ class Waiting(Service):
             if wait.once is not None:
                 # No attempt has taken anything so far, so there is no receipt that could be forgotten.
                 wait.once.since_us = 0
-            if not wait.spans:
+            if nothing.is_lent or not wait.spans:
                 versions = nothing.versions
         elif not (
             reply in _NULLS
