@@ -1148,3 +1148,24 @@ def test_a_wait_for_several_shards_gets_what_comes_right_after_it_has_looked(lin
     cluster.release()
     cluster.run()
     assert b"job" in client.replies.get(1, b"")
+
+
+@pytest.mark.parametrize("comes_again", [False, True])
+def test_a_node_repeats_a_pop_with_an_unknown_outcome_in_its_clients_protocol(cluster, comes_again):
+    first, second = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    second.ask("ZADD", "z", "1.5", "m")
+    first.session.proto = second.session.proto = 3
+    count(first, 1)
+    cluster.edit = lambda source, target, frame: msgspec.structs.replace(frame, forwards=[])
+    first.ask("BZPOPMIN", "z", "0")
+    cluster.pass_s(6)
+    assert first.replies[1].startswith(b"-UNKNOWN")
+    lose_replies(cluster, first.number)
+    cluster.pass_s(4)
+    assert second.ask("ZCARD", "z") == b":0\r\n"
+    if comes_again:
+        count(second, 1, again=1)
+        assert second.ask("BZPOPMIN", "z", "0").endswith(b"m\r\n,1.5\r\n")
+    cluster.edit = None
+    cluster.pass_s(5)
+    assert second.ask("ZSCORE", "z", "m") == (b"_\r\n" if comes_again else b",1.5\r\n")

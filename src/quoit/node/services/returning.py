@@ -70,19 +70,23 @@ class Return(Origin):
     """One element, or those of one command, on the way back. It keeps the pipeline of the blocking command.
 
     db, args   the command under way: first the pop, then the push
+    proto      the client's version of RESP, because it may get the pop's reply from the receipt
     once       its number, or None
     first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
     sent_us    when the command was sent first
     releases   whether the push waits until the element is released in the receipt
     """
 
-    __slots__ = ("_owner", "args", "db", "first_key", "once", "releases", "returns", "sent_us")
+    __slots__ = (
+        "_owner", "args", "db", "first_key", "once", "proto", "releases", "returns", "sent_us",
+    )  # fmt: skip
 
     def __init__(
         self,
         returns: Returns,
         owner: Pipeline,
         db: int,
+        proto: int,
         pop: list[bytes],
         once: Once | None,
         first_key: bytes | None,
@@ -90,6 +94,7 @@ class Return(Origin):
         self.returns = returns
         self._owner = owner
         self.db = db
+        self.proto = proto
         self.args = pop
         self.once = once
         self.first_key = first_key
@@ -135,7 +140,7 @@ class Return(Origin):
 
     def _send(self) -> None:
         db, args, first_key = self.db, self.args, self.first_key
-        item = Item(self, 0, COMMANDS[args[0].upper()], args, db, 2, self.once)
+        item = Item(self, 0, COMMANDS[args[0].upper()], args, db, self.proto, self.once)
         if first_key is None or self._pops or first_key == args[1]:
             self.returns.send(item)
             return

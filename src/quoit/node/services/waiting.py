@@ -508,7 +508,8 @@ class Waiting(Service):
     def _return_of(self, wait: _Wait) -> Return:
         counted = wait.item.once is not None
         first_key = wait.keys[0][1] if counted else None
-        return Return(self.returns, wait.owner, wait.item.db, wait.args, wait.once, first_key)
+        db, proto = wait.item.db, wait.item.proto
+        return Return(self.returns, wait.owner, db, proto, wait.args, wait.once, first_key)
 
     def _give_back(self, wait: _Wait, reply: bytes) -> None:
         """Put back what was taken for a client that has gone."""
