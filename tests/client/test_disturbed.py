@@ -170,6 +170,32 @@ def test_a_process_that_python_did_not_fork_gets_its_own_replies(url: str) -> No
     subprocess.run([sys.executable, "-c", _FORKED, url], check=True, timeout=120)
 
 
+_FORKED_ASYNC = """
+import asyncio, ctypes, os, sys
+import quoit
+
+db = quoit.connect_async(sys.argv[1])
+
+async def count():
+    async with db:
+        return await db.incr(sys.argv[2])
+
+asyncio.run(count())
+child = ctypes.PyDLL(None).fork()
+if not child:
+    asyncio.run(count())
+    os._exit(0)
+assert os.waitpid(child, 0)[1] == 0 and asyncio.run(count()) == 3
+"""
+
+
+@pytest.mark.slow
+def test_asyncio_clients_can_write_after_a_fork_that_python_missed(url: str) -> None:
+    """Even a closed connection has a name and a next number, which two processes must not share."""
+    words = [sys.executable, "-c", _FORKED_ASYNC, url, secrets.token_hex(4)]
+    subprocess.run(words, check=True, timeout=120)
+
+
 @pytest.mark.long
 def test_no_interruption_does_harm(connect: Connect, url: str) -> None:
     disturb(connect(url, decode_responses=True), lambda all: all[::3])

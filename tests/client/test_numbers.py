@@ -1,6 +1,7 @@
 """Nodes recognize the commands that a connection sends again, so each takes effect once."""
 
 import asyncio
+import os
 import socket
 import threading
 from collections.abc import Callable, Iterator
@@ -597,3 +598,16 @@ def test_a_write_counts_once_if_a_library_appends_it_to_packed_reads(
     assert connection.retry.call_with_retry(run, lambda _: connection.disconnect()) == [None, 1, 2]
     losses.left = 1
     assert db.incr("a") == 3
+
+
+def test_a_connection_has_another_name_in_another_process(
+    db: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    single = db.client()
+    single.incr("n")
+    name, child = single.connection.numbers._name, os.getpid() + 1
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "getpid", lambda: child)
+        assert single.incr("n") == 2
+        assert single.connection.numbers._name != name
+    (single.aclose if isinstance(single, Plain) else single.close)()

@@ -651,4 +651,14 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_packing.py::test_a_library_may_read_its_chunks_into_one_buffer",
     ),
+    Mutant(
+        id="xCFORK1",
+        what="a forked child numbers its writes under its parent's name",
+        module="quoit.client.rule",
+        function="Rule._forget_command",
+        old="self.numbers.rename()",
+        new="pass",
+        checks="test",
+        test="tests/client/test_numbers.py::test_a_connection_has_another_name_in_another_process",
+    ),
 ]

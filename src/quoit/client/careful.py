@@ -39,7 +39,6 @@ from typing import Any
 import redis
 import redis.retry
 
-from quoit.client import rule
 from quoit.client.careful_async import AsyncCareful
 from quoit.client.duplex import while_reading
 from quoit.client.interrupts import raise_own
@@ -104,13 +103,11 @@ class Careful(Rule, ConnectionBase):
             self.disconnect()
         self._forget_command()
         # redis-py does not shut down the connection of another process. From now on it is this one's.
-        if self.pid != os.getpid():
-            self.pid = os.getpid()
-            self.numbers.rename()
+        self.pid = os.getpid()
 
     def connect(self) -> None:
         # The pool calls this before it hands out the connection.
-        if self._is_interrupted() or self._born != rule.forks or self._must_renew():
+        if self._is_interrupted() or self._is_inherited() or self._must_renew():
             # The previous user was interrupted, for example, or has left a transaction open.
             self._start_anew()
             self._bound = self._multi = False

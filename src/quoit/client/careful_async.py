@@ -10,7 +10,6 @@ from typing import Any
 import redis
 import redis.asyncio.retry
 
-from quoit.client import rule
 from quoit.client.duplex import send_in_parts
 from quoit.client.interrupts import raise_own
 from quoit.client.kinds import Sent, kind_of, state_words
@@ -65,14 +64,14 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         """Whether the connection belongs to the parent process or to another event loop. Each asyncio.run has
         a loop of its own. A command would still be sent, but its reply could not be read."""
         reader: Any = getattr(self, "_reader", None)  # redis-py sets it last.
-        return self._born != rule.forks or (
+        return self._is_inherited() or (
             reader is not None and reader._loop is not asyncio._get_running_loop()
         )
 
     def _start_anew(self) -> None:
         reader: Any = self._reader
         writer: Any = self._writer
-        if self._born != rule.forks:
+        if self._is_inherited():
             # Closing the stream here would stop the parent process from reading it.
             _INHERITED.append(writer)
         elif writer is not None and not self._is_foreign():
@@ -85,13 +84,13 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         self._forget_command()
 
     def __del__(self, *args: Any) -> None:
-        if self._born != rule.forks:
+        if self._is_inherited():
             self._start_anew()
         super().__del__(*args)
 
     def _close(self) -> None:
         """The finalizer of a client with a single connection calls this."""
-        if self._born != rule.forks:
+        if self._is_inherited():
             self._start_anew()
         super()._close()
 

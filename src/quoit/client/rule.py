@@ -28,7 +28,7 @@ from quoit.client.packing import PackedPipeline, as_pipeline
 from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
 
-__all__ = ["CLOSED", "Rule", "forks", "has_subscriber"]
+__all__ = ["CLOSED", "Rule", "has_subscriber"]
 
 _PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY ", "DISKFULL")
 """What nodes answer if they did not run a write, or do not know. Earlier attempts may have been applied. The
@@ -40,16 +40,6 @@ _BEFORE_RECEIPTS = (
 """Parts of other errors that a node sends without looking whether a write has run before. The first attempt
 may have met other rights, other limits or another release."""
 CLOSED = "the connection was closed while a command was being sent"
-forks = 0
-"""How often this process and those before it have forked. Asking for the process's id takes longer."""
-
-
-def _count_fork() -> None:
-    global forks
-    forks += 1
-
-
-os.register_at_fork(after_in_child=_count_fork)
 
 
 def has_subscriber(connection: Any) -> bool:
@@ -121,7 +111,7 @@ class Rule(_Connection):
     _outer     the exception that the program was handling then (its id)
     _answered  whether the next reply is OK, although nothing was sent
     _deadline  the clock of its commands, if their time is limited
-    _born      the value of `forks` when the connection was last opened or created
+    _born      the id of the process that owns the connection; 0 if its constructor has failed early
     _age_ms    how old the data of its reads may be (max_age.py)
     """
 
@@ -148,7 +138,7 @@ class Rule(_Connection):
 
     def __init__(self, *args: Any, wait: float | str | None = None, **options: Any) -> None:
         """`wait` is the time in seconds after which each command has ended."""
-        self._born = forks
+        self._born = os.getpid()
         self.numbers = Numbers()
         if wait_s := float(wait or 0):
             self._deadline = deadline = Deadline(wait_s)
@@ -373,6 +363,11 @@ class Rule(_Connection):
         its number."""
         return self._unread > 0 or self.numbers.owed
 
+    def _is_inherited(self) -> bool:
+        """Whether the connection and its name belong to the parent process. This asks the system each time,
+        because uWSGI forks without calling the functions of os.register_at_fork."""
+        return self._born not in (os.getpid(), 0)
+
     def _forget_command(self) -> None:
         """Forget what was sent on a connection that is being closed."""
         self._unread = 0
@@ -380,9 +375,9 @@ class Rule(_Connection):
         self.numbers.leave()
         if self._usual_s:
             self._wait_as_usual()
-        if self._born != forks:
+        if self._is_inherited():
             self.numbers.rename()
-        self._born = forks
+        self._born = os.getpid()
 
     def _wait_longer(self, words: tuple[Any, ...]) -> bool:
         """Change the time-out for a blocking command. Returns whether that is necessary."""
