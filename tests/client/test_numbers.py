@@ -86,6 +86,19 @@ def test_a_write_whose_reply_got_lost_counts_once(db: Any, losses: Losses, lost:
     assert (losses.left, db.incr("n")) == (0, 2)
 
 
+@pytest.mark.parametrize("transaction", [False, True])
+def test_one_lost_reply_does_not_prove_that_a_pipeline_was_applied(
+    db: Any, losses: Losses, transaction: bool
+) -> None:
+    """The client hangs up after this error, so the node may never run the later commands."""
+    db.set("large", bytes(70_000))
+    pipeline = db.pipeline(transaction=transaction).getset("large", "").incr("n")
+    losses.left = 1
+    beginning = "^this was applied" if transaction else "^maybe applied"
+    with pytest.raises(quoit.OutcomeUnknown, match=beginning):
+        pipeline.execute()
+
+
 def test_a_write_counts_once_after_a_failed_login_with_health_checks(
     db: Any, losses: Losses
 ) -> None:

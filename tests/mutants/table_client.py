@@ -661,4 +661,14 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_numbers.py::test_a_connection_has_another_name_in_another_process",
     ),
+    Mutant(
+        id="xCPART1",
+        what="the client says that a pipeline was applied because one of its commands was",
+        module="quoit.client.rule",
+        function="_refused",
+        old="if sent is Sent.PIPELINE and unread > 0:",
+        new="if False:",
+        checks="test",
+        test="tests/client/test_numbers.py::test_one_lost_reply_does_not_prove_that_a_pipeline_was_applied",
+    ),
 ]

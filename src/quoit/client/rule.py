@@ -70,7 +70,12 @@ def _refused(sent: Sent, error: redis.ResponseError, unread: float) -> Exception
             else redis.DataError(text)
         )
     if text.startswith("UNKNOWN "):
-        return OutcomeUnknown(text.removeprefix("UNKNOWN").strip())
+        reason = text.removeprefix("UNKNOWN").strip()
+        if sent is Sent.PIPELINE and unread > 0:
+            # The reply may say that its command was applied. But the connection is closed next, and the node
+            # drops the commands that it has not begun.
+            reason = f"maybe applied: a pipeline stopped at a command with this reply: {reason}"
+        return OutcomeUnknown(reason)
     if isinstance(error, redis.exceptions.ClusterDownError) and sent is not Sent.PIPELINE:
         return redis.ConnectionError(text)
     return error
