@@ -194,4 +194,15 @@ MEMBER_MUTANTS = [
         checks="test",
         test="tests/unit/cluster/test_zones.py::test_no_step_gives_a_zone_two_replicas_of_a_shard",
     ),
+    Mutant(
+        id="xMb1H",
+        what="a move stays half done when its job ends, so one zone has half of the voters",
+        module="quoit.cluster.decide",
+        function="_finish_move",
+        old="if has_extra and",
+        new="if False and",
+        checks="test",
+        test="tests/unit/cluster/test_zones.py::"
+        "test_a_move_of_a_leader_is_finished_before_the_next_job_begins",
+    ),
 ]

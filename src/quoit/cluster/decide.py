@@ -218,10 +218,10 @@ def _decide_without_job(state: ClusterState, seen: Observed, out: Decision) -> N
     if _is_due(state, seen):
         if under_way:
             out.why.append(f"an operation on shard {under_way[0]} is under way")
-        elif not _splits_first(state, seen, out):
+        elif not (_finish_move(state, seen, out) or _splits_first(state, seen, out)):
             out.change = begin_plan(state, seen)
         return
-    if under_way or seen.quiet_us < _QUIET_US:
+    if under_way or seen.quiet_us < _QUIET_US or _finish_move(state, seen, out):
         return
     shards = current_shards(state, seen)
     if [set(shard.replicas) for shard in shards] != [set(shard.replicas) for shard in state.shards]:
@@ -229,6 +229,23 @@ def _decide_without_job(state: ClusterState, seen: Observed, out: Decision) -> N
         return
     if not _remove_learner(state, seen, out) and (change := needed_change(state, seen)) is not None:
         out.propose(state, change)
+
+
+def _finish_move(state: ClusterState, seen: Observed, out: Decision) -> bool:
+    """Finish a move whose old and new replicas both vote. False if there is none that can go on now.
+
+    A leader that moves its own replica leaves the last step to its successor. If the job or the command has
+    ended meanwhile, nobody asks for that step, and one zone may keep half of the voters."""
+    for shard, move in seen.moves.items():
+        report, node = seen.shards[shard], state.node(move.node)
+        if shard == META_SHARD or shard in seen.silent or node is None or not node.is_holder:
+            continue
+        voters = report.members.voters
+        has_extra = node.id in voters and len(voters) > state.settings.replication_factor
+        if has_extra and seen.connected.issuperset(voters):
+            out.requests.append(msgspec.structs.replace(move, index=report.index))
+            return True
+    return False
 
 
 def _remove_learner(state: ClusterState, seen: Observed, out: Decision) -> bool:

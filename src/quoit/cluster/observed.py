@@ -37,6 +37,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     away_us      node -> how long it has been unreachable
     hot_us       node -> how long it has been overloaded
     asked        shard -> the operation that was just requested, until its leader reports it
+    moves        shard -> its latest operation, if that is a move which is not done and has not failed
     backing_off  shard -> why no operation is requested yet: the last one failed
     quiet_us     how long no members have changed and no operation has run
     same_slots_us  how long no split or merge has begun or ended
@@ -57,6 +58,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     away_us: dict[int, int] = {}
     hot_us: dict[int, int] = {}
     asked: dict[int, OperationRequest] = {}
+    moves: dict[int, OperationRequest] = {}
     backing_off: dict[int, str] = {}
     quiet_us: int = 0
     same_slots_us: int = 0

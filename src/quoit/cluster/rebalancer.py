@@ -2,8 +2,9 @@
 
 It runs on every node, but acts only on the leader of the meta shard. There it collects the nodes'
 reports, lets decide.py judge, proposes the change of the record, and requests operations from the shards'
-leaders. It keeps nothing that a successor would need: the members of the shards show what is done, and
-the reports show what is running and what it has cost.
+leaders. A successor can go on without its memory: the members of the shards show what is done, and
+the reports show what is running and what it has cost. Only `moves` is lost, which may leave a shard with a
+replica too many until the next job.
 """
 
 import msgspec
@@ -70,6 +71,7 @@ class Rebalancer(Service):
     hot        node -> since when it has been overloaded
     asked      shard -> the requested operation and when it was requested, until the shard's leader
                reports a change, or another node leads
+    moves      see `Observed`
     backoffs   shard -> why no operation is requested now
     cooled     shard -> when its preferred leader was changed
     slots      the splits and merges that were under way at the last look, and since when
@@ -118,6 +120,7 @@ class Rebalancer(Service):
         self.nodes: dict[int, tuple[NodeReport, int]] = {}
         self.hot: dict[int, int] = {}
         self.asked: dict[int, tuple[OperationRequest, int]] = {}
+        self.moves: dict[int, OperationRequest] = {}
         self.backoffs: dict[int, Backoff] = {}
         self.cooled: dict[int, int] = {}
         self.slots: tuple[object, int] = ((), now_us)
@@ -223,6 +226,8 @@ class Rebalancer(Service):
                 last = self.backoffs.get(shard)
                 wait = min(_BACKOFF_US_MAX, 2 * last.wait_us) if last is not None else _BACKOFF_US
                 self.backoffs[shard] = Backoff(newest.failure[1], now_us + wait, wait)
+                self.moves.pop(shard, None)
+            self._note_move(shard, newest)
             if (newest.members, newest.operation, newest.failure) != (
                 known.members,
                 known.operation,
@@ -238,11 +243,19 @@ class Rebalancer(Service):
             self.shards[shard] = newest
             self.heard_us[shard] = now_us
 
+    def _note_move(self, shard: int, report: ShardReport) -> None:
+        """Remember a move until its source has left. The shard's next leader knows nothing of it."""
+        earlier = self.moves.pop(shard, None)
+        move = report.operation or earlier
+        if move is not None and move.kind == "move" and move.source in report.members.voters:
+            self.moves[shard] = move
+
     def observed(self, now_us: int) -> Observed:
         """The cluster as this node sees it. It is `complete` only on the leader of the meta shard."""
         state = self.cluster.state
         for shard in [shard for shard in self.shards if state.has_ended(shard)]:
             del self.shards[shard]
+            self.moves.pop(shard, None)
             self.asked.pop(shard, None)
         if (changing := (state.splits, state.merges)) != self.slots[0]:
             self.slots = (changing, now_us)
@@ -269,6 +282,7 @@ class Rebalancer(Service):
             away_us={node: now_us - since for node, since in self.lost.items()},
             hot_us={node: now_us - since for node, since in self.hot.items() if node in connected},
             asked=asked,
+            moves=dict(self.moves),
             backing_off={
                 shard: backoff.reason
                 for shard, backoff in self.backoffs.items()

@@ -6,9 +6,11 @@ from msgspec.structs import replace
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import EndJob, Found, change_cluster
 from quoit.cluster.decide import begin_plan, begin_revert, decide, preview
+from quoit.cluster.messages import OperationRequest
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, holders
 from quoit.placement.shard_map import ShardMap
 from quoit.quorum.members import Members
+from tests.unit.cluster.model import Model, Shard
 from tests.unit.cluster.test_decide import after, look, seen_as
 
 
@@ -54,3 +56,58 @@ def test_a_replica_of_the_record_moves_within_its_zone(zones: str) -> None:
     seen = seen_as(look(state), META_SHARD, members=Members((1, 2, 3)))
     (move,) = decide(state, seen).requests
     assert zones[move.node - 1] == zones[move.source - 1]
+
+
+def moving_leader() -> tuple[Model, Shard, int]:
+    """A job has begun to move the replica of a shard's leader. Returns that node, too."""
+    model = Model(1, shards=24, zones=3)
+    model.join()
+    while True:
+        model.step()
+        for shard in model.shards.values():
+            if shard.operation is not None and shard.id != META_SHARD:
+                shard.leader = shard.operation.ask.source
+                return model, shard, shard.leader
+
+
+def hand_over(model: Model, shard: Shard) -> None:
+    while shard.operation is not None:
+        model.step()
+    assert len(shard.members.voters) == 4
+
+
+def test_a_move_of_a_leader_is_finished_before_the_next_job_begins() -> None:
+    model, shard, source = moving_leader()
+    model.join()
+    hand_over(model, shard)
+    while model.state.job(2) is None:
+        model.step()
+    assert source not in shard.members.voters
+
+
+def test_a_move_of_a_leader_is_finished_although_its_job_was_cancelled() -> None:
+    model, shard, source = moving_leader()
+    model.cancel()
+    hand_over(model, shard)
+    model.run(10)
+    assert source not in shard.members.voters
+    model.set(shard, shard.members.with_learner(source).with_voter(source))
+    model.run(10)
+    assert source in shard.members.voters, "somebody has added it again"
+
+
+@pytest.mark.parametrize("trouble", ["failure", "away", "decommissioned"])
+def test_a_move_that_cannot_be_finished_does_not_hold_up_the_next_job(trouble: str) -> None:
+    model, shard, source = moving_leader()
+    model.cancel()
+    hand_over(model, shard)
+    if trouble == "failure":
+        model.end(shard, "the remaining replicas would have no quorum")
+    elif trouble == "away":
+        model.kill(4)
+    else:
+        model.decommission(4)
+    model.join()
+    model.run(0.3)
+    assert model.state.job(2) is not None
+    assert OperationRequest("move", shard.id, 4, source, shard.index) not in model.asks
