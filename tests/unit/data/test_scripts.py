@@ -195,6 +195,28 @@ def test_scripts_that_were_sent_once_do_not_pile_up_in_the_interpreter(shard, mo
     assert shard.run("EVALSHA", name, 0) == b":7\r\n"
 
 
+@pytest.mark.parametrize("is_replaced", [True, False])
+def test_old_copies_of_a_library_do_not_pile_up_in_the_interpreter(shard, is_replaced):
+    source = """#!lua name=cache
+        local kept = {}
+        redis.register_function('fill', function() for n = 1, 20000 do kept[n] = n end return %d end)"""
+    shard.run("FUNCTION", "LOAD", source % 0)
+    for number in range(20):
+        if is_replaced:
+            shard.run("FUNCTION", "LOAD", "REPLACE", source % number)
+        else:
+            shard.scripts.renew_libraries()
+        assert shard.run("FCALL", "fill", 0) == b":%d\r\n" % (number * is_replaced)
+    assert int(evaluate(shard, "return gcinfo()")[1:]) < 2000
+
+
+def test_a_library_still_runs_after_its_replacement_was_refused(shard):
+    source = "#!lua name=one\nredis.register_function('seven', function() return 7 end)"
+    shard.run("FUNCTION", "LOAD", source)
+    assert shard.run("FUNCTION", "LOAD", "REPLACE", "#!lua name=one\n").startswith(b"-ERR")
+    assert shard.run("FCALL", "seven", 0) == b":7\r\n"
+
+
 def test_a_long_message_is_cut_before_it_waits_for_the_log(shard):
     logged = []
     context = Context(

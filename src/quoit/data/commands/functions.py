@@ -126,9 +126,8 @@ def _load(view: View, options: list[bytes], context: Context) -> bytes:
         raise CommandError(f"ERR Library '{_plain(name)}' already exists")
     check_branches(source)
     known = digest(source)
-    functions, registered = interpreter(context.scripts).load(
-        known + context.scripts.token, body(source), view, context
-    )
+    lua, copy = interpreter(context.scripts), known + context.scripts.token
+    functions, registered = lua.load(copy, body(source), view, context)
     own = [Contract(contract, keys, name, known) for contract, keys in registered]
     if own:
         _check_contracts(view, name, own, context)
@@ -141,6 +140,7 @@ def _load(view: View, options: list[bytes], context: Context) -> bytes:
     if old is not None:
         delete(view, name, old)
     put(view, name, Library(known, source, functions), own)
+    lua.keep_only(name, copy)
     return resp.bulk(name)
 
 

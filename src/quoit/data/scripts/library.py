@@ -133,6 +133,7 @@ def loaded(view: View, name: bytes, digest: bytes, context: Context) -> bytes:
         if kept is None or kept.digest != digest:
             raise CommandError("ERR Function not found")
         lua.load(known, body(kept.source), view, context)
+        lua.keep_only(name, known)
     return known
 
 

@@ -1153,10 +1153,12 @@ local function call_function(digest, name, keys, argv, client_proto)
   end, located))
 end
 
--- Collect garbage. With `all`, drop all scripts and libraries first.
-local function clear(all)
+-- Collect garbage. With `all`, drop all scripts and libraries first, and with `digest` only that library.
+local function clear(all, digest)
   if all then
     functions, loaded = {}, {}
+  elseif digest then
+    loaded[digest] = nil
   end
   collectgarbage()
 end
