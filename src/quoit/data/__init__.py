@@ -43,7 +43,8 @@ Where it deviates from Redis 7.2, on purpose:
   - SUBSCRIBE, UNSUBSCRIBE, their forms for patterns and sharded channels, HELLO, AUTH and MONITOR are refused
     inside a MULTI. EXEC then answers EXECABORT, and nothing is changed.
   - The variables of a function library are set anew when the effects of a call may be lost: after an error,
-    after a call with keys of several shards, and when another node becomes the leader.
+    after a call with keys of several shards, and when another node becomes the leader. Each node has its own
+    variables, and may keep them if the library is deleted and then loaded again with the same source.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected.
@@ -58,6 +59,8 @@ Where it deviates from Redis 7.2, on purpose:
     nothing in a library such as `redis`. `table.insert` refuses positions below -10,000.
   - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So
     `(.*),(.*);` needs about a second to find no match in 3,000 bytes with 1,500 commas.
+  - Lua hashes at most 32 bytes of a string, so a script is slow with many long strings that have the same
+    length and differ in only a few bytes. Reading 50,000 such JSON texts can exceed the time limit.
   - If the keys of a script are in several shards, it costs least when KEYS names them all. Otherwise the
     node first runs the script without any effect to find its keys. That takes a few rounds if the names
     contain elements of a list (`'user:' .. id`) or a number that counts up, and one round for each key that
