@@ -217,6 +217,25 @@ def test_a_library_still_runs_after_its_replacement_was_refused(shard):
     assert shard.run("FCALL", "seven", 0) == b":7\r\n"
 
 
+def test_a_garbage_collection_does_not_hide_why_a_script_was_stopped(make_shard):
+    """The hook may stop the script again in its last instructions. lupa then builds an error message, and a
+    collection at that moment lets the hook run a third time."""
+    shard = make_shard(0, 100)
+    source = "for n = 1, ARGV[1] do end return redis.call('get', 'elsewhere')"
+    expected = shard.run("EVAL", source, 0, 0)
+    lua = shard.scripts.interpreter
+    unhook, collections = lua._unhook, []
+
+    def after_a_collection():
+        collections.append(lua._clear(False))
+        unhook()
+
+    lua._unhook = after_a_collection
+    for instructions in range(0, interpreter._FIRST_LOOK, 5):
+        assert shard.run("EVAL", source, 0, instructions) == expected
+    assert collections
+
+
 def test_a_long_message_is_cut_before_it_waits_for_the_log(shard):
     logged = []
     context = Context(
