@@ -6,6 +6,7 @@ import pytest
 
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
+from tests.unit.node.test_merging import lead
 
 INCREMENT = "return redis.call('incr', KEYS[1])"
 
@@ -337,3 +338,19 @@ def test_scripts_of_the_same_millisecond_get_different_random_numbers(cluster, c
     ]
     assert all(reply[:1] == b"$" for reply in replies)
     assert len(set(replies)) == len(replies)
+
+
+def test_a_node_that_leads_again_does_not_go_on_with_its_old_variables():
+    cluster = Cluster()
+    client = Client(cluster, 1)
+    source = """#!lua name=numbers
+        local last
+        redis.register_function('next', function(keys)
+          last = (last or redis.call('get', keys[1]) or 0) + 1
+          redis.call('set', keys[1], last)
+          return last
+        end)"""
+    client.ask("FUNCTION", "LOAD", source)
+    for number, node in enumerate([1, 2, 1], 1):
+        lead(cluster, 0, node)
+        assert client.ask("FCALL", "next", "1", "k") == b":%d\r\n" % number
