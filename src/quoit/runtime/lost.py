@@ -30,7 +30,7 @@ import structlog
 
 from quoit.base.errors import Corruption, DiskFault
 from quoit.data.effects import WHOLE
-from quoit.data.errors import CommandError
+from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, split_index_key
 from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk
@@ -44,10 +44,6 @@ from quoit.storage.kept_file import KeptFile
 
 __all__ = ["Loss", "LossyEngine", "kept_at", "marks_of", "next_kept", "note_loss", "open_engine"]
 
-LOST = (
-    "LOST the value was in a damaged part of the disk, and no other node had it; write or delete the key to "
-    "go on without it (`quoit status` says more)"
-)
 _KEPT = "data.damaged-"
 _MOST = 255
 _MAIN_BYTE, _PAGE_BYTE = MAIN[0], PAGE[0]

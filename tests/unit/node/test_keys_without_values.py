@@ -68,3 +68,11 @@ def test_a_lost_key_can_be_deleted_together_with_keys_of_other_shards(
     assert client.ask(command, *keys, lost) == b":3\r\n"
     assert any(items.get(physical_key(0, lost.encode()), b"") is None for items in written)
     assert client.ask("DBSIZE") == b":0\r\n"
+
+
+@pytest.mark.parametrize("command", ["EXISTS", "TOUCH"])
+def test_a_lost_key_does_not_count_as_existing_among_keys_of_other_shards(cluster, command):
+    client, lost, other = Client(cluster, 1), key_in(cluster, 0, "lost"), key_of(cluster, 1)
+    lose(cluster, lost)
+    assert client.ask(command, other, lost).startswith(b"-LOST")
+    assert b"-LOST" in client.transact(f"DEL {other}", f"{command} {lost}")

@@ -2,9 +2,8 @@
 
 import pytest
 
-from quoit.data.errors import CommandError
+from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import physical_key
-from quoit.runtime.lost import LOST
 from quoit.shard.borrowed import Borrowed
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
