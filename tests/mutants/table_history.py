@@ -217,4 +217,15 @@ HISTORY_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_survivors.py::test_half_a_snapshot_is_not_taken_for_data",
     ),
+    Mutant(
+        id="xRESCUEHIDDEN",
+        what="in a rescue, an older replica hides the damage in a newer log",
+        module="quoit.backup.survivors",
+        function="Survivor.has_lost_more_than",
+        old="scan.keeps_promises and ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_survivors.py::"
+        "test_an_older_replica_does_not_hide_that_a_damaged_log_had_more",
+    ),
 ]

@@ -117,9 +117,9 @@ def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
         runs = [f"{low}-{high}" for low, high in remains.missing]
         more = f" and {len(runs) - _SHOWN} more ranges" if len(runs) > _SHOWN else ""
         yield f"no directory has the slots {', '.join(runs[:_SHOWN])}{more}"
+    for node in remains.damaged:
+        yield f"the log of {node.name} is damaged or incomplete"
     for replica in (claim.replica for claim in remains.claims):
-        if replica.has_damaged_log:
-            yield f"the log of {replica.node.name} is damaged or incomplete"
         if any(Path(replica.node.name).glob("data.damaged-*/lost.json")):
             yield f"{replica.node.name} has lost keys to earlier damage"
     if not has_record:

@@ -7,7 +7,7 @@ Replicas of different shards may claim the same slots, if one has missed a split
 change hands, their epoch rises (shard/state.py), so the claim with the greatest epoch wins.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import groupby
 from typing import NamedTuple
@@ -63,6 +63,15 @@ class Survivor:
         """Whether the log has entries of the shard."""
         return shard in self.scans and bool(self.scans[shard].entries)
 
+    def has_lost_more_than(self, replica: "Replica") -> bool:
+        """Whether the log has lost entries that this replica, of any node, may lack."""
+        scan = self.scans.get(replica.shard)
+        if scan is None:
+            return not self.scans and replica.node is self
+        # A new replica counts as damaged, too, until it has caught up.
+        is_new = scan.keeps_promises and replica.node is not self
+        return scan.damaged and not is_new and scan.must_reach > replica.last[1]
+
     def replicas(self) -> Iterator["Replica"]:
         """The replicas of users' shards whose data are whole."""
         for shard, state in self.states.items():
@@ -113,12 +122,6 @@ class Replica:
         self.decisions = {key for key, _ in stored if not is_intent(key)}
         self._follow_log()
 
-    @property
-    def has_damaged_log(self) -> bool:
-        """Whether the log has lost entries that the engine may lack."""
-        scan = self._scan
-        return not self.node.scans or (scan.damaged and scan.must_reach > self.last[1])
-
     def steps(self) -> Iterator[Step]:
         """The steps that follow the engine's data."""
         return steps(Position.of(self.shard, self.state), self._entries())
@@ -168,9 +171,10 @@ class Remains:
 
     claims   the winning claims, which do not overlap, in the order of their slots
     missing  the first and last slot of each run that no survivor has
+    damaged  the survivors whose logs have lost entries that the claims may lack
     """
 
-    def __init__(self, survivors: Iterable[Survivor]) -> None:
+    def __init__(self, survivors: Sequence[Survivor]) -> None:
         replicas = [replica for node in survivors for replica in node.replicas()]
         _check_origins(replicas)
         self._newest = {one.shard: one for one in sorted(replicas, key=lambda one: one.last)}
@@ -186,6 +190,8 @@ class Remains:
                 self.missing.append((slots[0], slots[-1]))
             else:
                 self.claims.append(winner._replace(low=slots[0], high=slots[-1]))
+        used = [claim.replica for claim in self.claims]
+        self.damaged = [node for node in survivors if any(map(node.has_lost_more_than, used))]
 
     def write(self, engine: Engine, progress: Progress = lambda part, size: None) -> int:
         """Write the records and pages into `engine`. Returns a write counter that is not below any of their

@@ -12,6 +12,7 @@ from quoit.data.record import decode_record
 from quoit.node.services.splitting import Splitting
 from quoit.shard.state import decode_state, encode_state, state_key
 from quoit.storage import shard_scan
+from quoit.storage.log_format import segment_name
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_splitting import HALF, keys, merge, split
@@ -140,6 +141,22 @@ def test_slots_that_were_given_but_not_taken_are_rescued(monkeypatch, is_flushed
     if is_flushed:
         node.engine.write([([(b"m\0" + HALF.to_bytes(2, "big"), b"n")], {})])
         assert Remains([node]).missing == [(HALF, 16383)]
+
+
+def test_an_older_replica_does_not_hide_that_a_damaged_log_had_more():
+    cluster = Cluster()
+    write(cluster, "first")
+    write(cluster, "old")
+    behind = survivor(cluster, cluster.follower())
+    write(cluster, "new")
+    cluster.pass_ms(200)
+    first = cluster.nodes[cluster.leader()].shards.first
+    node = survivor(cluster, cluster.follower())
+    segment, offset = divmod(node.scans[0].locations[-2], 1 << 32)
+    node.log.flip_at(segment_name(segment), offset)
+    node = Survivor(node.name, node.engine, node.log, first)
+    assert rescued(node, behind) == dict.fromkeys(KEYS, "old")
+    assert Remains([node]).damaged == Remains([node, behind]).damaged == [node]
 
 
 def test_half_a_snapshot_is_not_taken_for_data():
