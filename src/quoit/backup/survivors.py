@@ -4,7 +4,8 @@ A replica's data are its part of the engine and all later entries of its log, be
 which of these were committed. Of several replicas of one shard, the one that would win an election counts.
 
 Replicas of different shards may claim the same slots, if one has missed a split or a merge. Whenever slots
-change hands, their epoch rises (shard/state.py), so the claim with the greatest epoch wins.
+change hands, their epoch rises (shard/state.py), so the claim with the greatest epoch wins. Slots that are
+still missing then come from the older replicas.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -177,11 +178,14 @@ class Remains:
     def __init__(self, survivors: Sequence[Survivor]) -> None:
         replicas = [replica for node in survivors for replica in node.replicas()]
         _check_origins(replicas)
-        self._newest = {one.shard: one for one in sorted(replicas, key=lambda one: one.last)}
+        replicas.sort(key=lambda one: one.last)
+        self._newest = {one.shard: one for one in replicas}
+        spare = [claim for replica in replicas for claim in replica.claims]
         claims = [claim for replica in self._newest.values() for claim in replica.claims]
         winners: list[Claim | None] = [None] * SLOTS
-        for claim in sorted(claims, key=lambda claim: claim.rank):
-            winners[claim.low : claim.high + 1] = [claim] * (claim.high + 1 - claim.low)
+        for group in (spare, claims):
+            for claim in sorted(group, key=lambda claim: claim.rank):
+                winners[claim.low : claim.high + 1] = [claim] * (claim.high + 1 - claim.low)
         self.claims: list[Claim] = []
         self.missing: list[tuple[int, int]] = []
         for winner, run in groupby(range(SLOTS), winners.__getitem__):
@@ -211,19 +215,16 @@ class Remains:
                         progress(min(max(_slot(key), claim.low), claim.high) / SLOTS, size)
             yield part
 
+        decisions = [key for one in self._newest.values() for key in one.decisions]
         for claim in self.claims:
             replica = claim.replica
             start = Position(replica.shard, 0, claim.low, claim.high)
             replay.apply((start, Base(replica.state.seq, parts(claim))))
             for at, what in replica.steps():
                 replay.apply((at, _within(what, claim.low, claim.high)))
-        # The intents of a replica that has missed a split would overwrite the newer data of the other half.
-        current = {
-            replica.shard
-            for low, high, _, replica in self.claims
-            if (low, high) == (replica.end.slot_low, replica.end.slot_high)
-        }
-        replay.finish(current, [key for one in self._newest.values() for key in one.decisions])
+            # The intents of a replica that has missed a split would overwrite the other half's newer data.
+            is_current = claim[:2] == (replica.end.slot_low, replica.end.slot_high)
+            replay.finish([replica.shard] if is_current else [], decisions)
         return replay.seq
 
 

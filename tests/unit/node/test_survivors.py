@@ -102,6 +102,18 @@ def test_a_replica_that_has_missed_a_split_revives_nothing_of_the_other_half():
     assert rescued(behind, node) == {key: "old" for key in KEYS if key not in UPPER}
 
 
+def test_a_replica_that_has_missed_a_split_has_the_half_that_no_other_has():
+    cluster = Cluster()
+    write(cluster, "old")
+    behind = survivor(cluster, cluster.follower())
+    split(cluster)
+    write(cluster, "new")
+    flush(cluster)
+    node = survivor(cluster, cluster.follower())
+    node.states[1].removed = True
+    assert rescued(behind, node) == {key: "old" if key in UPPER else "new" for key in KEYS}
+
+
 def test_a_replica_that_has_missed_a_merge_does_not_count():
     cluster = Cluster()
     split(cluster)
