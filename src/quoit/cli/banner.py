@@ -6,7 +6,7 @@ from pathlib import Path
 
 from quoit.base.version import VERSION
 from quoit.cli.config import ServeConfig, is_exposed
-from quoit.cli.securing import Protection, plain_is_off
+from quoit.cli.securing import Protection, needs_password, plain_is_off
 from quoit.gateways.admin.access import is_loopback
 from quoit.quorum.members import quorums
 from quoit.runtime.nodes_file import ClusterView
@@ -32,7 +32,7 @@ def banner(
     rows = [
         ("redis", redis),
         ("admin", f"{admin}/v1/status   metrics /metrics   health /livez /readyz"),
-        *_data_and_note(settings, protection, plain),
+        *_data_and_note(settings, protection, plain, needs_password(settings)),
         _next(settings, own.host, own.resp_port, protection, plain),
     ]
     head = f"quoit {VERSION}  node {own.name} · cluster {view.cluster_id} · {_redundancy(view)}"
@@ -58,7 +58,7 @@ def machine_banner(
     if len(workers) > WORKERS_SHOWN:
         rows.append(("", f"and {len(workers) - WORKERS_SHOWN} more, to {workers[-1].name}"))
     first = workers[0]
-    rows += _data_and_note(settings, protection, plain)
+    rows += _data_and_note(settings, protection, plain, needs_password(first))
     rows.append(_next(first, first.host, first.resp_port, protection, plain))
     head = (
         f"quoit {VERSION}  {len(workers)} workers · cluster {view.cluster_id} · zone {first.zone} · "
@@ -93,7 +93,7 @@ def _addresses(
 
 
 def _data_and_note(
-    settings: ServeConfig, protection: Protection, plain: bool
+    settings: ServeConfig, protection: Protection, plain: bool, has_password: bool
 ) -> list[tuple[str, str]]:
     free = shutil.disk_usage(settings.data_dir).free
     rows = [("data", f"{settings.data_dir}  ({human_bytes(free)} free)")]
@@ -119,7 +119,7 @@ def _data_and_note(
             f"connections without TLS are accepted; safer: rediss:// with {ca}, then "
             "quoit settings plain off"
         )
-    elif not settings.password:
+    elif not has_password:
         rest = " and no TLS" if tls is None else ""
         notes.append(f"only this machine can connect; there is no password{rest}")
     return rows + [("note", text) for text in notes]
@@ -135,7 +135,7 @@ def _next(
     if everywhere and protection.secured:
         where = "" if admin == "127.0.0.1:7400" else f" --admin {admin}"
         return "next", f"quoit node token{where}   prints the command that adds a machine"
-    words = "-a PASSWORD " if settings.password else ""
+    words = "-a PASSWORD " if needs_password(settings) else ""
     if tls:
         words += f"--tls --cacert {protection.home / 'ca.pem'} "
     where = "" if host == "127.0.0.1" else f"-h {host} "

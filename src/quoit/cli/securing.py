@@ -26,6 +26,8 @@ from quoit.cli.config import WORKER, ServeConfig, is_exposed, node_options, sett
 from quoit.cli.credentials import known
 from quoit.cli.listening import first_known, known_cluster
 from quoit.cli.password import without_password
+from quoit.cluster.state import ClusterState
+from quoit.data.users import DEFAULT
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
@@ -37,7 +39,7 @@ from quoit.runtime.record_file import read_record
 from quoit.storage.small_file import replace_file
 from quoit.wire.handshake import STRONG_SECRET_BYTES
 
-__all__ = ["Protection", "plain_is_off", "protect"]
+__all__ = ["Protection", "needs_password", "plain_is_off", "protect"]
 
 _NAMES = ("secret", "password")
 _EVERYWHERE = ("0.0.0.0", "::")
@@ -172,12 +174,23 @@ def _stored(path: Path) -> str:
 
 def plain_is_off(data_dir: str | Path) -> bool:
     """Whether the copy of the cluster's record in this directory has the setting `plain` off."""
+    record = _record(data_dir)
+    return record is not None and not record.settings.plain
+
+
+def needs_password(config: ServeConfig) -> bool:
+    """Whether the node's settings or its copy of the cluster's record demand a log-in."""
+    record = _record(config.data_dir)
+    user = record.users.get(DEFAULT) if record is not None else None
+    return bool(config.password) or (user is not None and not (user.on and user.nopass))
+
+
+def _record(data_dir: str | Path) -> ClusterState | None:
     if view_file(data_dir) is None:
-        return False
+        return None
     with suppress(QuoitError):  # The node reports that when it opens the directory.
-        record = read_record(RealDisk(str(data_dir)))
-        return record is not None and not record.settings.plain
-    return False
+        return read_record(RealDisk(str(data_dir)))
+    return None
 
 
 def _made(

@@ -7,7 +7,11 @@ import pytest
 
 from quoit.cli.banner import LINES_MAX, banner, human_bytes
 from quoit.cli.config import load, node_options
+from quoit.cluster.state import ClusterState
+from quoit.data.users import User
+from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of
+from quoit.runtime.record_file import write_record
 
 
 def _lines(tmp_path: Path, **flags: Any) -> list[str]:
@@ -50,3 +54,15 @@ def test_a_secret_is_never_shown(tmp_path: Path) -> None:
 )
 def test_bytes_for_people(count: int, text: str) -> None:
     assert human_bytes(count) == text
+
+
+@pytest.mark.parametrize("is_open", [False, True])
+def test_the_stored_user_default_decides_whether_there_is_a_password(
+    tmp_path: Path, is_open: bool
+) -> None:
+    (tmp_path / "nodes.json").touch()
+    record = ClusterState(users={"default": User(on=True, nopass=is_open)})
+    write_record(RealDisk(str(tmp_path)), record)
+    text = "\n".join(_lines(tmp_path))
+    assert ("there is no password" in text) == is_open
+    assert ("-a PASSWORD" in text) != is_open
