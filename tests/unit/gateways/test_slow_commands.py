@@ -3,7 +3,9 @@
 import pytest
 
 from quoit.data.slow_log import SlowLog
+from quoit.shard import batch
 from tests.unit.gateways.harness import Client, Place
+from tests.unit.node import harness as nodes
 
 
 @pytest.fixture
@@ -68,3 +70,14 @@ def test_which_changes_are_published(place: Place) -> None:
     assert client.run("CONFIG", "SET", setting, "Exg") == b"+OK\r\n"
     assert client.run("CONFIG", "GET", setting).endswith(b"\r\n$3\r\ngxE\r\n")
     assert client.run("CONFIG", "SET", setting, "Q")[:1] == b"-"
+
+
+def test_a_command_over_several_shards_is_named(monkeypatch) -> None:
+    """It runs as a transaction, like every script of a user with limited rights."""
+    monkeypatch.setattr(batch, "LONG_US", -1)
+    cluster = nodes.Cluster(1, shards=2)
+    log = cluster.nodes[1].commands.slow_log
+    log.than_us = 0
+    words = [b"EVAL", b"return 1", b"2", b"a", b"b"]
+    nodes.Client(cluster, 1).ask(*words)
+    assert words in [one.words for one in log.kept]
