@@ -193,3 +193,23 @@ def test_a_write_all_leader_also_waits_for_the_voter_that_an_open_change_adds():
     assert core.is_leader
     cluster.run(T)
     assert core.can_serve()
+
+
+def test_the_time_of_its_own_slow_promise_does_not_count_against_a_write_all_leader():
+    """Its follower says only after a whole time-out that it is still writing."""
+    cluster = Cluster(2, protocol="paxos", quorum="all")
+    core = cluster.core(1)
+
+    def pass_without_writes(until_us):
+        while cluster.now_us < until_us:
+            cluster.tick(1)
+            while cluster.bus:
+                cluster.deliver(cluster.bus.pop(0))
+            cluster.now_us += 10_000
+
+    core.rng = SimpleNamespace(randrange=lambda start, stop: stop - 1)
+    pass_without_writes(core.election_us + 2 * T - 10_000)
+    cluster.persist(1)
+    assert core.is_leader
+    pass_without_writes(cluster.now_us + 4 * T)
+    assert core.is_leader
