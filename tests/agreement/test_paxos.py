@@ -581,6 +581,21 @@ def test_a_damaged_replica_counts_again_once_the_others_brought_it_past_what_it_
     assert max(cluster.committed) >= index, "two of three, one of them healed, are enough"
 
 
+def test_with_write_all_a_replica_that_stays_alone_adds_ever_fewer_entries() -> None:
+    cluster = Cluster(2, protocol="paxos", quorum="all")
+    core = cluster.elect(1)
+    cluster.crash(2)
+    while cluster.now_us < 600_000_000:
+        cluster.now_us = core.next_deadline_us()
+        cluster.tick(1)
+        cluster.settle()
+        assert core.lease_valid(cluster.now_us)
+    assert core.last_index < 300
+    cluster.start(2)
+    cluster.run(3 * T)
+    assert cluster.leader()
+
+
 def test_with_write_all_the_other_one_of_two_voters_heals_a_damaged_leader() -> None:
     cluster = Cluster(2, protocol="paxos", quorum="all")
     cluster.elect(1)
