@@ -922,10 +922,21 @@ DISK_MUTANTS = [
         what="a damaged table does not fill the gaps of another one",
         module=_SALVAGE,
         function="_fill_gaps",
-        old="len(damaged) > 1",
-        new="False",
+        old="name in damaged:",
+        new="name in ():",
         checks="test",
         test="tests/unit/runtime/test_several_bad_blocks.py::"
         + "test_a_damaged_table_fills_the_gap_of_another_one",
+    ),
+    Mutant(
+        id="xSGF1",
+        what="a salvage leaves out the only table that has keys in a gap",
+        module=_SALVAGE,
+        function="_fill_gaps",
+        old="not tables",
+        new="len(tables) < 2",
+        checks="test",
+        test="tests/unit/runtime/test_several_bad_blocks.py::"
+        + "test_the_keys_in_front_of_a_damaged_table_are_copied",
     ),
 ]

@@ -380,13 +380,14 @@ def _seek_error(source: Engine, key: bytes) -> str:
 
 
 def _fill_gaps(data: Path, source: RocksEngine, target: Engine, gaps: list[Gap]) -> None:
-    """Copy the keys in the gaps whose newest value is in an undamaged block."""
+    """Copy the keys in the gaps whose newest value is in an undamaged block. Even a single table can have
+    some, because the bad block may be the first one of a table behind the gap."""
     tables = [
         name
         for name, first, last in source.tables()
         if any(first < high and low <= last for low, high in gaps)
     ]
-    if len(tables) < 2:
+    if not tables:
         return
     beside = data / "beside"
     shutil.rmtree(beside, ignore_errors=True)
@@ -406,8 +407,7 @@ def _fill_gaps(data: Path, source: RocksEngine, target: Engine, gaps: list[Gap])
                     target.write([([], pairs)])
         finally:
             others.close()
-        # If only one table is damaged, all that it has in the gaps is in its bad blocks.
-        for name in damaged if len(damaged) > 1 else ():
+        for name in damaged:
             readable = _keys_of(data, beside / "alone", name, source.levels())
             in_gaps = (key for key in readable if _is_in(key, gaps))
             for pairs in _batches(_each(source, in_gaps)):

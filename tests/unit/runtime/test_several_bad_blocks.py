@@ -22,13 +22,17 @@ def value_of(key: bytes) -> bytes:
     return random.Random(key).randbytes(400)
 
 
-def check(path: Path, keys: list[bytes], spoiled: list[bytes]) -> None:
-    """Damage the blocks of some keys. After a salvage, each key has its value or counts as lost."""
+def spoil(path: Path, keys: list[bytes]) -> None:
     for table in (path / "data").glob("*.sst"):
         content = table.read_bytes()
-        for key in spoiled:
+        for key in keys:
             content = content.replace(value_of(key)[100:120], bytes(20))
         table.write_bytes(content)
+
+
+def check(path: Path, keys: list[bytes], spoiled: list[bytes]) -> None:
+    """Damage the blocks of some keys. After a salvage, each key has its value or counts as lost."""
+    spoil(path, spoiled)
     gaps, _ = salvage(path / "data", path / "new", 1, marks_of(1))
     with (
         closing(RocksEngine(str(path / "new"))) as new,
@@ -57,3 +61,18 @@ def test_a_damaged_table_fills_the_gap_of_another_one(tmp_path: Path, is_merged:
             engine.erase()
         store(engine, keys[1::2])
     check(tmp_path, keys, [keys[50], keys[151]])
+
+
+@pytest.mark.parametrize("count", [0, 1])
+def test_the_keys_in_front_of_a_damaged_table_are_copied(tmp_path: Path, count: int) -> None:
+    """Its first block stops all scans that begin earlier. The gap ends in front of the table, because scans
+    pass over a deleted collection without reading it."""
+    keys = sorted(physical_key(0, b"k%d" % number) for number in range(200))
+    prefix = generation_prefix(keys[0], 1)
+    pages = [prefix + number.to_bytes(5, "big") for number in range(45)]
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        store(engine, pages)
+        engine.write([([], {prefix: None})])
+        store(engine, keys)
+    spoil(tmp_path, pages[:1])
+    check(tmp_path, keys, keys[100 : 100 + count])
