@@ -16,7 +16,7 @@ from quoit.node.compaction import Behind, Compaction
 from quoit.node.config import NodeConfig
 from quoit.node.frames import CoreMessage
 from quoit.node.links import Links
-from quoit.quorum.agreement import HardState, Ready
+from quoit.quorum.agreement import Entry, HardState, Ready
 from quoit.shard.replica import Replica
 from quoit.storage.api import Engine, ShardUpdate
 from quoit.storage.log import Log, Write
@@ -55,6 +55,7 @@ class Disk:
     _most_free   the most free space that the disk has had since the start
     _growth      how many bytes the log's next segment can have besides those that are reserved for it
     _spare       the room that the node does not need, with that of the history
+    _replays     shard -> the last index that earlier processes have written, until the replica has got there
     _retired     removed replica -> (index, term) up to which its log on the disk is committed
     """
 
@@ -69,6 +70,7 @@ class Disk:
         "_most_free",
         "_owes_members",
         "_removes",
+        "_replays",
         "_retired",
         "_slowest_us",
         "_spare",
@@ -130,6 +132,7 @@ class Disk:
         self._growth = 0
         self._most_free = 0
         self._spare = 1 << 62
+        self._replays = log.last_indexes()
         self._retired: dict[int, tuple[int, int]] = {}
         self._listeners: list[Callable[[int], None]] = []
         self._waiting: list[tuple[int, Callable[[int], None]]] = []
@@ -147,6 +150,8 @@ class Disk:
     def take(self, replica: Replica, ready: Ready) -> None:
         """Make durable what `ready` asks for, and then send the messages that have to wait for it."""
         shard = replica.id
+        if shard in self._replays and ready.committed:
+            self._count_replayed(shard, ready.committed)
         if ready.hard_state is not None or ready.entries or ready.snapshot is not None:
             entries = ready.entries
             self.updates.append(
@@ -168,6 +173,13 @@ class Disk:
                     self.write_after.append((shard, peer, message))
                 else:
                     self.links.outgoing(peer).core.append((shard, message))
+
+    def _count_replayed(self, shard: int, entries: list[Entry]) -> None:
+        """The next flush also needs room for the entries that no log write of this process has counted."""
+        last = self._replays[shard]
+        self.compaction.filled_bytes += sum(len(one.data) for one in entries if one.index <= last)
+        if entries[-1].index >= last:
+            del self._replays[shard]
 
     def next_write(self) -> Write | None:
         """The log write to start now, if there is something to write and nothing under way."""

@@ -543,6 +543,10 @@ class Log:
             keeps_promises=damaged and known.keeps_promises,
         )  # fmt: skip
 
+    def last_indexes(self) -> dict[ShardId, Index]:
+        """Shard -> the index of its last entry."""
+        return {shard: known.last_index for shard, known in self._shards.items()}
+
     def reach(self, shard: ShardId) -> Index:
         """The greatest index of the shard in any segment, or 0."""
         return max((highest.get(shard, 0) for highest in self._highest.values()), default=0)

@@ -40,6 +40,10 @@ class VolatileLog:
     def release(self) -> None:
         """See Log. There are no segments."""
 
+    def last_indexes(self) -> dict[ShardId, Index]:
+        """See Log. No earlier process has left entries."""
+        return {}
+
     def holding(self, keep: int) -> list[ShardId]:
         """See Log. There are no segments."""
         return []

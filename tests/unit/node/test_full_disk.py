@@ -249,3 +249,19 @@ def test_the_log_has_its_reserve_right_after_a_write_that_fills_a_segment(size):
     assert client.ask("SET", "k", "v" * size) == OK
     fill(cluster)
     assert client.ask("DEL", "k") == b":1\r\n"
+
+
+@pytest.mark.parametrize("size", [1, 3])
+def test_what_was_replayed_after_a_crash_is_flushed_while_there_is_room(size, monkeypatch):
+    monkeypatch.setattr(limits, "DISK_RESERVE_BYTES", 50_000)
+    cluster = Cluster(size=size)
+    for number in range(4):
+        assert Client(cluster, 1).ask("SET", f"k{number}", "v" * 100_000) == OK
+    cluster.power_off(1)
+    cluster.start(1)
+    cluster.pass_s(2)
+    counters = cluster.nodes[1].counters
+    assert counters["flushes"] == 0
+    monkeypatch.setattr(type(cluster.disks[1]), "free_bytes", lambda disk: 600_000)
+    cluster.pass_s(1)
+    assert counters["flushes"] == 1
