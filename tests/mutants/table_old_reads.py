@@ -91,4 +91,15 @@ OLD_READ_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_old_reads.py::test_a_client_reads_all_changes_before_the_present_id",
     ),
+    Mutant(
+        id="xSQE1",
+        what="an old read shows an element of a list that a blocking command has found empty",
+        module=_OLD_READS,
+        function="OldReads._note_answer",
+        old="self.changed(decode_nothing(reply[1:]).keys)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_old_reads.py::"
+        "test_a_client_reads_no_element_of_a_list_that_its_wait_has_found_empty",
+    ),
 ]

@@ -417,3 +417,35 @@ def test_a_read_at_the_leader_does_not_wait_for_a_tick(cluster):
         if not effects.more:
             break
     assert replies == [(client.session, ticket, TWO)]
+
+
+@pytest.mark.parametrize("wait", ["BLPOP {a}jobs 1", "XREAD BLOCK 1000 STREAMS {a}news $"])
+def test_a_wait_that_times_out_at_a_node_that_is_cut_off_holds_up_no_read(cluster, wait):
+    client = reader(cluster, age_ms=3_600_000)
+    worker = Client(cluster, client.number)
+    for _ in range(2):
+        ticket = worker.send(*wait.split())
+        cluster.pass_ms(500)
+        isolate(cluster, client.number)
+        cluster.pass_s(2)
+        assert worker.replies[ticket] == b"*-1\r\n"
+        assert at_once(client, "GET", "a") == ONE
+
+
+@pytest.mark.parametrize("keys", [["a"], ["b", "a"]])
+def test_a_client_reads_no_element_of_a_list_that_its_wait_has_found_empty(keys):
+    cluster = Cluster(shards=2)
+    shard = cluster.nodes[1].commands.router.shard(0, b"a")
+    (behind, *_) = sorted(cluster.nodes.keys() - {cluster.leader(0), cluster.leader(1)})
+    writer = Client(cluster, cluster.leader(shard))
+    writer.ask("RPUSH", "a", "1")
+    client = reader(cluster, behind, 3_600_000)
+    cluster.edit = without_entries_for(behind)
+    writer.ask("LPOP", "a")
+    wait = client.send("BLPOP", *keys, "0.05")
+    cluster.pass_ms(100)
+    assert client.replies[wait] == b"*-1\r\n"
+    ticket = client.send("LLEN", "a")
+    cluster.edit = None
+    cluster.pass_ms(600)
+    assert client.replies[ticket] == b":0\r\n"

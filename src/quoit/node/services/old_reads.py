@@ -17,16 +17,17 @@ from collections.abc import Callable
 
 from quoit.base.slots import home_slot, slot_of
 from quoit.data.commands.keyspace import WITHIN
-from quoit.data.table import COMMANDS, Spec, keys_of
+from quoit.data.table import COMMANDS, Spec, decode_nothing, is_nothing, keys_of
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
 from quoit.node.parking import FOLLOW
 from quoit.node.services.freshness import Age, Freshness
-from quoit.node.session import BY_SETTING, Session
+from quoit.node.session import BY_SETTING, Pipeline, Session
 from quoit.quorum.members import quorums
 from quoit.shard.batch import Blocked, Transaction
 from quoit.shard.items import Item, OldRead
 from quoit.shard.replica import Replica
+from quoit.wire import resp
 
 __all__ = ["OldReads"]
 
@@ -210,6 +211,10 @@ class OldReads:
     def _note_answer(self, item: Item, reply: bytes) -> None:
         """A command has its reply. If that is for a client here, no later read may see an older state."""
         session, spec, args = item.origin.owner, item.spec, item.args
+        may_wait = spec.waits is not None or type(args) is Transaction
+        if may_wait and isinstance(session, Pipeline) and is_nothing(reply):
+            # An attempt of a blocking command has seen what its client learns when the time is over.
+            self.changed(decode_nothing(reply[1:]).keys)
         if not isinstance(session, Session) or reply.startswith(b"-CLUSTERDOWN"):
             return
         if type(item) is OldRead and item.is_local:
@@ -223,7 +228,8 @@ class OldReads:
             commands = [] if inner.group == "scripting" else [(inner, args[3:])]
         elif type(args) is Blocked:
             # The feed tells `changed` which keys it has shown, because its stream is usually not a key.
-            commands = [] if args.spec is FOLLOW else [(args.spec, args.args)]
+            is_noted = args.spec is FOLLOW or _has_timed_out(item, reply)
+            commands = [] if is_noted else [(args.spec, args.args)]
         else:
             commands = [(spec, args)]
         for spec, args in commands:
@@ -241,6 +247,14 @@ class OldReads:
         if self.freshness.until_us:
             slots = [_ALL] if keys is None else map(slot_of, keys)
             self.shown.update(dict.fromkeys(slots, self.freshness.stamp()))
+
+
+def _has_timed_out(item: Item, reply: bytes) -> bool:
+    """Whether the reply to a blocking command shows no more than this node's attempts have seen. That of a
+    repeated command may come from a receipt. SQL.BEGIN times out with a number."""
+    if item.once is not None and item.once.is_again:
+        return False
+    return reply in (resp.NULL2, resp.NULL3, resp.NULL_ARRAY2) or reply[:1] == b":"
 
 
 def _uses_any_key(spec: Spec) -> bool:
