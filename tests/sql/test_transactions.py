@@ -833,3 +833,9 @@ def test_a_client_that_would_spoil_pages_is_refused(option: dict[str, Any]) -> N
 def test_a_client_that_could_commit_twice_is_refused() -> None:
     with pytest.raises(ValueError, match=r"quoit\.connect"):
         quoit.sql.connect(redis.Redis("127.0.0.1", 1), "shop")
+
+
+def test_autocommit_is_refused_instead_of_being_ignored(con: Connection) -> None:
+    with pytest.raises(AttributeError, match="isolation_level"):
+        con.autocommit = True
+    assert not hasattr(con, "autocommit")

@@ -18,6 +18,7 @@ from quoit.client.sql.tasks import Queued
 __all__ = ["Connection", "Cursor", "connect"]
 
 _LEVELS = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
+_NO_AUTOCOMMIT = "autocommit is not supported; with isolation_level=None, each statement commits"
 _Store = str | redis.Redis
 _T = TypeVar("_T")
 
@@ -179,6 +180,15 @@ class Connection:
         if level is None:
             self.commit()
         self._isolation_level = _checked_level(level)
+
+    @property
+    def autocommit(self) -> bool:
+        """Raises AttributeError. If setting it did nothing, a program would never commit."""
+        raise AttributeError(_NO_AUTOCOMMIT)
+
+    @autocommit.setter
+    def autocommit(self, value: bool) -> None:
+        raise AttributeError(_NO_AUTOCOMMIT)
 
     @property
     def in_transaction(self) -> bool:
