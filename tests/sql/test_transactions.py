@@ -835,7 +835,13 @@ def test_a_client_that_could_commit_twice_is_refused() -> None:
         quoit.sql.connect(redis.Redis("127.0.0.1", 1), "shop")
 
 
-def test_autocommit_is_refused_instead_of_being_ignored(con: Connection) -> None:
-    with pytest.raises(AttributeError, match="isolation_level"):
-        con.autocommit = True
-    assert not hasattr(con, "autocommit")
+@pytest.mark.parametrize(("autocommit", "rows"), [(True, 2), (False, 0)])
+def test_with_autocommit_each_statement_commits(
+    con: Connection, autocommit: bool, rows: int
+) -> None:
+    con.execute("create table notes (text)")
+    con.execute("insert into notes values ('before')")
+    con.autocommit = autocommit
+    con.execute("insert into notes values ('after')")
+    con.rollback()
+    assert con.execute("select count(*) from notes").fetchone() == (rows,)

@@ -18,7 +18,7 @@ from quoit.client.sql.tasks import Queued
 __all__ = ["Connection", "Cursor", "connect"]
 
 _LEVELS = ("", "DEFERRED", "IMMEDIATE", "EXCLUSIVE")
-_NO_AUTOCOMMIT = "autocommit is not supported; with isolation_level=None, each statement commits"
+_LEGACY_TRANSACTION_CONTROL = -1
 _Store = str | redis.Redis
 _T = TypeVar("_T")
 
@@ -155,6 +155,7 @@ class Connection:
         self.row_factory: Any = None
         self.text_factory: Callable[[bytes], Any] = str
         self._isolation_level = _checked_level(isolation_level)
+        self._autocommit = _LEGACY_TRANSACTION_CONTROL
         self._detect_types = detect_types
         self._thread = threading.get_ident() if check_same_thread else None
         self._trace: Callable[[str], object] | None = None
@@ -182,13 +183,19 @@ class Connection:
         self._isolation_level = _checked_level(level)
 
     @property
-    def autocommit(self) -> bool:
-        """Raises AttributeError. If setting it did nothing, a program would never commit."""
-        raise AttributeError(_NO_AUTOCOMMIT)
+    def autocommit(self) -> int:
+        """With True, only BEGIN begins a transaction. With any other value, `isolation_level` decides."""
+        return self._autocommit
 
     @autocommit.setter
-    def autocommit(self, value: bool) -> None:
-        raise AttributeError(_NO_AUTOCOMMIT)
+    def autocommit(self, value: int) -> None:
+        if value is True:
+            self.commit()
+        self._autocommit = value
+
+    @property
+    def _begins_by_itself(self) -> bool:
+        return self._isolation_level is not None and self._autocommit is not True
 
     @property
     def in_transaction(self) -> bool:
@@ -314,7 +321,7 @@ class Connection:
     def _run(self, sql: str, bindings: Any = (), *, begins: bool = False) -> Result:
         session = self._open()
         with session.turn():
-            begins = begins and self._isolation_level is not None and not session.in_transaction
+            begins = begins and self._begins_by_itself and not session.in_transaction
             if begins:
                 self._run(f"BEGIN {self._isolation_level}")
             if self._trace is not None:
@@ -341,7 +348,7 @@ class Connection:
                 session.queue(task)
                 return
             self._run("BEGIN IMMEDIATE")
-            if self._isolation_level is not None:
+            if self._begins_by_itself:
                 session.queue(task)
             else:
                 with self:
