@@ -263,7 +263,10 @@ def _errors(place: str, as_json: bool) -> Iterator[None]:
     """End the command with the exit code that fits an error."""
     try:
         yield
-    except (redis.AuthenticationError, PermissionError) as error:
+    except redis.AuthenticationError:
+        message = "wrong or missing password"
+        fail(shared.AUTH, "UNAUTHENTICATED", message, HOW_TO_GIVE, as_json=as_json)
+    except PermissionError as error:
         fail(shared.AUTH, "UNAUTHENTICATED", str(error), HOW_TO_GIVE, as_json=as_json)
     except NoPermissionError as error:
         hint = "a backup needs a user with +history +quoit|admin %R~*"

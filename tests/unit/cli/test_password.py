@@ -122,6 +122,21 @@ def test_kv_says_how_to_give_a_password(
     assert "QUOIT_PASSWORD_FILE" in error["hint"] and "redis://:PASSWORD@" in error["hint"]
 
 
+def test_a_backup_without_a_password_says_so_in_plain_words(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def refuse(*_: Any) -> None:
+        raise redis.AuthenticationError(
+            "HELLO must be called with the client already authenticated"
+        )
+
+    monkeypatch.setattr("quoit.cli.any_node.AnyNode.execute_command", refuse)
+    assert dispatch(["backup", "create", str(tmp_path), "--json"]) == 7
+    error = json.loads(capsys.readouterr().err)["error"]
+    assert error["message"] == "wrong or missing password"
+    assert "QUOIT_PASSWORD_FILE" in error["hint"]
+
+
 @pytest.mark.parametrize(
     "address",
     [
