@@ -257,8 +257,8 @@ def _silent_nodes(status: dict[str, Any]) -> list[str]:
         return []
     return [
         f"{peer['name']} does not answer. Check its process and network, and start it with the same data. "
-        "If those are lost, join a new node (`quoit node token`), and then run "
-        f"`quoit node decommission {peer['name']}`."
+        "If those are lost, run `quoit settings rebalance off`, join a new node (`quoit node token`), and "
+        f"then run `quoit node decommission {peer['name']}` and `quoit settings rebalance on`."
         for peer in _voting(status)
         if peer.get("state") == "unreachable"
     ]

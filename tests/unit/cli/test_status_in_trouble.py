@@ -156,6 +156,8 @@ def test_status_says_what_to_do_about_a_node_that_does_not_answer(
     said = warnings(_status("live", state, "live"))
     assert said.startswith("n2 does not answer.")
     assert "`quoit node decommission n2`" in said
+    # A fourth node would split the data, although one of the four is dead.
+    assert said.index("rebalance off") < said.index("node token") < said.index("rebalance on")
     assert not warnings(_status("live", "live", "live"))
     # Without a quorum no node can be replaced, and the summary names those that must return.
     assert not warnings(_status("live", state, state, leader=0))
