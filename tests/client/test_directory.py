@@ -554,3 +554,26 @@ def test_the_log_of_an_older_release_is_recognized_by_its_start(
     path.write_text(start + _EVENT % "slow_disk" * 20_000)
     open_log(path).close()
     assert (path.stat().st_size < 100) == is_ours
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+def test_root_starts_the_server_as_the_owner_and_else_as_itself(directory, monkeypatch) -> None:
+    with contextlib.closing(_client(directory)) as client:
+        client.set("key", "v")
+        server = _server(client)
+    _kill(server)
+    until(lambda: has_ended(server))
+    (directory / "server.log").unlink()
+    for path in (directory, *directory.rglob("*")):
+        os.chown(path, 1234, 5678)
+    directory.parent.chmod(0o700)  # So the owner's server fails.
+    starts, start = [], subprocess.Popen
+    monkeypatch.setattr(
+        subprocess, "Popen", lambda words, **how: starts.append(how) or start(words, **how)
+    )
+    with contextlib.closing(_client(directory)) as client:
+        assert client.get("key") == b"v"
+    assert [(how.get("user"), how.get("group")) for how in starts] == [(1234, 5678), (None, None)]
+    assert list(starts[0]["env"]) == ["PYTHONPATH"]
+    assert (directory / "server.log").stat().st_uid == 1234

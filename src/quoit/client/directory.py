@@ -24,6 +24,7 @@ from redis.connection import UnixDomainSocketConnection
 from quoit.client.careful import AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.deadline import Deadline
 from quoit.client.errors import DirectoryUnusable
+from quoit.client.owner import Owner, other_owner
 from quoit.client.server_log import open_log
 from quoit.runtime.directory import StartLock, connected_socket, network_file_system
 
@@ -86,6 +87,8 @@ class _Start:
     process  the process that this client has started
     reason   the pipe on which the process writes why no server can run, or -1
     starts   the number of processes that this client has started
+    owner    the user as whom root starts the first of them. If that fails, for example because this user
+             cannot run root's Python, root runs the server itself
     """
 
     def __init__(self, directory: Path, idle_s: float) -> None:
@@ -109,6 +112,7 @@ class _Start:
         self.process: subprocess.Popen[bytes] | None = None
         self.reason = -1
         self.starts = 0
+        self.owner = other_owner(directory)
 
     def go_on(self) -> bool:
         """Take the next step: get the lock, start the server, or check whether it has failed. Returns whether
@@ -169,22 +173,27 @@ class _Start:
         self.reason, writing = os.pipe()
         os.set_blocking(self.reason, False)
         try:
-            with open_log(self.directory / _LOG) as log:
+            with open_log(self.directory / _LOG, self.owner) as log:
                 self.process = subprocess.Popen(
                     [_interpreter(), "-P", "-m", "quoit.client", self.directory, str(self.idle_s)],
                     stdin=subprocess.DEVNULL,
                     stdout=writing,
                     stderr=log,
                     cwd="/",
-                    env={**os.environ, "PYTHONPATH": _module_path()},
                     start_new_session=True,
+                    **_identity(self.owner),
                 )
+        except OSError:
+            if self.owner is None:
+                raise
+            self._ended("")
         finally:
             os.close(writing)
 
     def _ended(self, reason: str) -> None:
         self._forget()
-        if reason:
+        owner, self.owner = self.owner, None
+        if reason and owner is None:
             raise _unusable(self.directory, reason)
 
     def _forget(self) -> None:
@@ -195,6 +204,14 @@ class _Start:
             # This process ends at once. The server itself is its child (see __main__.py).
             self.process.wait()
             self.process = None
+
+
+def _identity(owner: Owner | None) -> dict[str, Any]:
+    """The server's user and environment. Another user must not see root's variables."""
+    environment = {"PYTHONPATH": _module_path()}
+    if owner is None:
+        return {"env": {**os.environ, **environment}}
+    return {"env": environment, "user": owner.user, "group": owner.group, "extra_groups": ()}
 
 
 def _has_only_backups(directory: Path) -> bool:

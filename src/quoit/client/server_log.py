@@ -2,9 +2,12 @@
 file of the same name, so only a log that quoit has begun is ever replaced."""
 
 import contextlib
+import os
 import re
 from pathlib import Path
 from typing import IO
+
+from quoit.client.owner import Owner
 
 __all__ = ["open_log"]
 
@@ -29,12 +32,19 @@ _OLD_STARTS = (
 )
 
 
-def open_log(path: Path) -> IO[bytes]:
-    """Open the log for appending. A large one is replaced, unless another program has begun it."""
+def open_log(path: Path, owner: Owner | None = None) -> IO[bytes]:
+    """Open the log for appending. A large one is replaced, unless another program has begun it. If the
+    server is to run as `owner`, a new log belongs to that user, and one of somebody else is not used."""
     with contextlib.suppress(FileNotFoundError):
         if path.stat().st_size > _BYTES_MAX and _is_ours(path):
             path.unlink()
+    if owner is not None:
+        with contextlib.suppress(FileExistsError), path.open("xb") as new:
+            os.fchown(new.fileno(), *owner)
     log = path.open("ab", buffering=0)
+    if owner is not None and os.fstat(log.fileno()).st_uid != owner.user:
+        log.close()
+        return Path(os.devnull).open("ab")
     with contextlib.suppress(OSError):  # The disk may be full.
         if not log.tell():
             log.write(_HEAD)

@@ -1,0 +1,35 @@
+"""Whose store a directory is. If root ran its server, for example for a nightly backup, the owner's programs
+could open neither the socket nor the new files."""
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+__all__ = ["Owner", "other_owner"]
+
+
+class Owner(NamedTuple):
+    """The numbers of a user and a group."""
+
+    user: int
+    group: int
+
+
+def other_owner(directory: Path) -> Owner | None:
+    """The owner of the store, if this process is root's and one other user has all files of the log and the
+    engine."""
+    if os.geteuid() == 0:
+        with suppress(OSError):
+            found = (directory / "node.json").lstat()
+            files = (file for name in ("log", "data") for file in (directory / name).iterdir())
+            if found.st_uid and all(_is_owned(file, found.st_uid) for file in files):
+                return Owner(found.st_uid, found.st_gid)
+    return None
+
+
+def _is_owned(file: Path, user: int) -> bool:
+    try:
+        return file.lstat().st_uid == user
+    except FileNotFoundError:  # A server that is ending has removed it.
+        return True
