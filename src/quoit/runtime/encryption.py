@@ -66,7 +66,10 @@ class Encryption:
         self.plain_peers: Callable[[], list[str]] = list
         self.certificates: Certificates | None = None
         if options.tls is not None:
-            self.certificates = self._made(options.tls, self._sources(options.tls, options.secret))
+            from quoit.runtime.certificates import Sources
+
+            sources = self._with_company_files(options.tls, Sources(options.secret))
+            self.certificates = self._made(options.tls, sources)
 
     @property
     def plain(self) -> bool:
@@ -154,9 +157,8 @@ class Encryption:
     async def _keep(self, tls: TlsOptions) -> None:
         while True:
             await asyncio.sleep(_LOOK_S)
-            problem = ""
             try:
-                renewed = await asyncio.to_thread(self._renewed, tls)
+                renewed, problem = await asyncio.to_thread(self._renewed, tls)
             except (BadRequest, OSError, RuntimeError) as error:  # The last: no more threads.
                 problem, renewed = str(error), None
             if problem and problem != self._problem:
@@ -166,41 +168,44 @@ class Encryption:
                 self.certificates, self._options.secret = renewed, renewed.sources.secret
                 logger.info("certificates_renewed", expires_s=renewed.expires_s)
 
-    def _renewed(self, tls: TlsOptions) -> "Certificates | None":
-        """New certificates if the present ones are out of date. Raises BadRequest if a file is unfit."""
-        present = self.certificates
-        if present is None:
-            return None
-        try:
-            sources = self._sources(tls, self._secret(tls))
-            if sources != present.sources:
-                return self._made(tls, sources)
-        except BadRequest:
-            # An unfit file must not let the node's own certificate expire.
-            if not present.is_old(int(time.time())):
-                raise
-        return self._made(tls, present.sources) if present.is_old(int(time.time())) else None
+    def _renewed(self, tls: TlsOptions) -> "tuple[Certificates | None, str]":
+        """New certificates if the present ones are out of date, and why a file is unfit, or "". An unfit file
+        holds up nothing else: a certificate would expire, or the peers would get a secret that this node
+        lacks."""
+        present = made = self.certificates
+        problem = ""
+        if made is None:
+            return None, problem
+        for read in (self._with_secret, self._with_company_files):
+            try:
+                sources = read(tls, made.sources)
+                if sources != made.sources:
+                    made = self._made(tls, sources)
+            except BadRequest as error:
+                problem = problem or str(error)
+        if made.is_old(int(time.time())):
+            made = self._made(tls, made.sources)
+        return (None if made is present else made), problem
 
-    def _secret(self, tls: TlsOptions) -> bytes:
-        present = self._options.secret
+    def _with_secret(self, tls: TlsOptions, present: "Sources") -> "Sources":
         # A pipe can be read only once, and some people delete the file after the start.
         if not tls.authority or not os.path.isfile(tls.secret_file):
             return present
         text = pem.read(tls.secret_file).decode("utf-8", "surrogateescape")
         secret = text.replace("\r\n", "\n").strip().encode("utf-8", "surrogateescape")
-        if not set(secrets_in(secret)) & set(secrets_in(present)):
+        if not set(secrets_in(secret)) & set(secrets_in(present.secret)):
             raise BadRequest(
                 f"{tls.secret_file} has none of the secrets that are in use; keep the old one in a line of "
                 f"its own, and give each line at least {STRONG_SECRET_BYTES} characters"
             )
-        return secret
+        return present._replace(secret=secret)
 
-    def _sources(self, tls: TlsOptions, secret: bytes) -> "Sources":
-        from quoit.runtime.certificates import Sources
-
+    def _with_company_files(self, tls: TlsOptions, present: "Sources") -> "Sources":
         if not tls.cert_file:
-            return Sources(secret)
-        return Sources(secret, pem.read(tls.cert_file), pem.read(tls.key_file or tls.cert_file))
+            return present
+        certificates = pem.read(tls.cert_file)
+        key = pem.read(tls.key_file or tls.cert_file)
+        return present._replace(certificates=certificates, key=key)
 
     def _made(self, tls: TlsOptions, sources: "Sources") -> "Certificates":
         from quoit.runtime.authority import fingerprint_of

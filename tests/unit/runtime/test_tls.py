@@ -289,6 +289,27 @@ async def test_a_changed_company_certificate_is_used_once_its_key_fits(tmp_path)
         assert (await ping(driver.port, own, ANY_NODE))[0] == b"+PONG\r\n"
 
 
+@pytest.mark.parametrize("unfit", ["secret", "company"])
+@in_loop
+async def test_an_unfit_file_does_not_hold_up_the_change_of_another(tmp_path, unfit):
+    secret, both = tmp_path / "secret", tmp_path / "company"
+    secret.write_bytes(SECRET)
+    both.write_bytes(b"".join(company(5)))
+    made = secured(tmp_path, secret_file=str(secret), cert_file=str(both))
+    async with running(made) as (driver,):
+        status = driver.encryption.status
+        before = status().expires_s
+        (tmp_path / unfit).write_bytes(b"unfit")
+        await until(lambda: status().problem)
+        if unfit == "secret":
+            both.write_bytes(b"".join(company(90)))
+            await until(lambda: status().expires_s > before)
+        else:
+            secret.write_bytes(SECRET + b"\n" + OTHER)
+            await until(lambda: OTHER in made.secret)
+        assert str(tmp_path / unfit) in status().problem
+
+
 @pytest.mark.parametrize(
     "form",
     [
