@@ -203,8 +203,9 @@ class Encryption:
     def _with_company_files(self, tls: TlsOptions, present: "Sources") -> "Sources":
         if not tls.cert_file:
             return present
-        certificates = pem.read(tls.cert_file)
-        key = pem.read(tls.key_file or tls.cert_file)
+        certificates = _content(tls.cert_file, present.certificates)
+        is_apart = tls.key_file not in ("", tls.cert_file)
+        key = _content(tls.key_file, present.key) if is_apart else certificates
         return present._replace(certificates=certificates, key=key)
 
     def _made(self, tls: TlsOptions, sources: "Sources") -> "Certificates":
@@ -221,6 +222,15 @@ class Encryption:
             except OSError as error:  # A node must also start on a full disk.
                 logger.warning("not_saved", reason=f"{tls.ca_file}: {error.strerror}")
         return made
+
+
+def _content(path: str, known: bytes) -> bytes:
+    """The content of a file, or what is `known` of a pipe. Reading that again would find nothing, or wait
+    for ever."""
+    with suppress(OSError):
+        if known and Path(path).is_fifo():
+            return known
+    return pem.read(path)
 
 
 def write_ca(path: str, text: str) -> None:

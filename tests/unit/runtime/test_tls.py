@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import datetime as dt
 import math
+import os
 import socket
 import ssl
 import threading
@@ -308,6 +309,26 @@ async def test_an_unfit_file_does_not_hold_up_the_change_of_another(tmp_path, un
             secret.write_bytes(SECRET + b"\n" + OTHER)
             await until(lambda: OTHER in made.secret)
         assert str(tmp_path / unfit) in status().problem
+
+
+@pytest.mark.parametrize("with_certificate", [False, True])
+@in_loop
+async def test_a_key_from_a_pipe_is_read_only_once(tmp_path, with_certificate):
+    secret, cert = tmp_path / "secret", tmp_path / "cert"
+    certificate, key = company(5)
+    secret.write_bytes(SECRET)
+    cert.write_bytes(certificate)
+    reading, writing = os.pipe()
+    os.write(writing, certificate + key)
+    os.close(writing)
+    pipe = f"/dev/fd/{reading}"
+    files = {"cert_file": pipe} if with_certificate else {"cert_file": str(cert), "key_file": pipe}
+    made = secured(tmp_path, secret_file=str(secret), **files)
+    with os.fdopen(reading):
+        async with running(made) as (driver,):
+            secret.write_bytes(SECRET + b"\n" + OTHER)
+            await until(lambda: OTHER in made.secret)
+            assert not driver.encryption.status().problem
 
 
 @pytest.mark.parametrize(
