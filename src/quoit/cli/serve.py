@@ -19,7 +19,7 @@ from quoit.cli.listening import Unusable, known_cluster, open_ports
 from quoit.cli.securing import protect
 from quoit.cli.shared import FAILED, USAGE, new_app, run_app
 from quoit.cli.shown_settings import shown_settings
-from quoit.cli.worker_settings import check_directory, check_free, workers_of
+from quoit.cli.worker_settings import check_directory, check_files, check_free, workers_of
 from quoit.runtime.foreign_data import keep_foreign_data
 
 __all__ = ["main"]
@@ -75,6 +75,7 @@ def serve(
             _warn(f"{settings.password_file} is empty, so it sets no password")
         if settings.workers > 1:
             passed = {**flags, **({"config": config} if config else {})}
+            check_files({**named, "config": config})
             machine = workers_of(passed, values, _warn)
             check_free(machine)
             protection.save()

@@ -18,9 +18,20 @@ from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.storage.small_file import replace_file
 
-__all__ = ["Worker", "as_words", "check_directory", "check_free", "remember_workers", "workers_of"]
+__all__ = [
+    "Worker",
+    "as_words",
+    "check_directory",
+    "check_files",
+    "check_free",
+    "remember_workers",
+    "workers_of",
+]
 
 _NAME = "workers.json"
+_FILES = ("config", "secret_file", "password_file", "tls_cert_file", "tls_key_file")
+"""The settings that name a file which each worker reads."""
+_DESCRIPTORS = ("/dev/stdin", "/dev/fd/", "/proc/self/fd/")
 
 
 class Worker(msgspec.Struct, kw_only=True):
@@ -115,6 +126,14 @@ def _strangers(base: ServeConfig, configs: list[ServeConfig]) -> list[ServeConfi
     if view is None:
         return [] if base.node_id else new
     return [config for config in new if config.node_id not in view.founders]
+
+
+def check_files(values: Mapping[str, Any]) -> None:
+    """Raise BadRequest if a setting names a descriptor of this process, as a shell's `<(...)` does. Workers
+    do not inherit it, and would wait for ever for their own standard input."""
+    for name in _FILES:
+        if str(values.get(name)).startswith(_DESCRIPTORS):
+            raise BadRequest(f"workers cannot read {values[name]}; give {name} an ordinary file")
 
 
 def check_free(workers: list[Worker]) -> None:

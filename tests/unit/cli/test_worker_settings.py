@@ -1,5 +1,6 @@
 """The settings of workers that join a cluster: each gets its number from the cluster, and finds it again."""
 
+import os
 import socket
 from pathlib import Path
 from typing import Any
@@ -177,6 +178,25 @@ def test_no_worker_founds_a_cluster_if_the_port_of_another_is_in_use(
     with socket.create_server(("127.0.0.1", resp + 10)):
         assert dispatch(["serve", "--data-dir", str(tmp_path), "--workers", "2", *ports]) == 1
     assert f"port {resp + 10} of 127.0.0.1 is in use" in capsys.readouterr().err
+    assert not any(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize(
+    "flag", ["--config", "--password-file", "--secret-file", "--tls-cert-file"]
+)
+def test_workers_are_not_started_with_a_file_that_only_their_supervisor_can_read(
+    flag: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    resp, admin, peer = choose(20, 0)[0]
+    ports = ["--resp-port", str(resp), "--admin-port", str(admin), "--peer-port", str(peer)]
+    monkeypatch.setattr(supervisor, "run_workers", lambda *_: pytest.fail("workers were started"))
+    reading, writing = os.pipe()
+    os.write(writing, b"#" * 32)
+    os.close(writing)
+    words = ["--data-dir", str(tmp_path), "--workers", "2", flag, f"/dev/fd/{reading}"]
+    with os.fdopen(reading):
+        assert dispatch(["serve", *words, *ports]) == 2
+    assert f"workers cannot read /dev/fd/{reading}" in capsys.readouterr().err
     assert not any(tmp_path.iterdir())
 
 
