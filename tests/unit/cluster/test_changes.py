@@ -352,6 +352,12 @@ def test_a_split_gets_an_id_that_was_never_used(state):
     refused(ended, EndSplit(0, 50), "not being split")
 
 
+@pytest.mark.parametrize("splitting", [0, 1])
+def test_no_merge_begins_while_one_of_its_shards_splits(state, splitting):
+    """After a split of the lower shard, the upper one would give its slots to one that cannot take them."""
+    refused(change_cluster(state, BeginSplit(splitting), 0), BeginMerge(1), "being split already")
+
+
 def test_a_merge_ends_the_upper_shard_for_good(state):
     after = change_cluster(state, BeginMerge(1), 0)
     refused(after, BeginMerge(1), "is being merged")
