@@ -25,8 +25,8 @@ NEEDS_TLS = b"-ERR this port needs TLS; use a rediss:// address and the cluster'
 
 _HANDSHAKE = 22
 _RECORD_BYTES = 16 * 1024
-_SLICE_BYTES = 64 * 1024
-"""A MemoryBIO never shrinks, so large writes go through it in slices."""
+_SLICE_BYTES = 32 * 1024
+"""A MemoryBIO never shrinks, so large reads and writes go through it in slices."""
 _PATIENCE_S = 10.0
 """How long a new connection may take for its first bytes and its handshake."""
 _NOBODY = asyncio.Protocol()
@@ -76,14 +76,23 @@ class Tls(asyncio.Protocol, asyncio.Transport):
             self._shake()
 
     def data_received(self, data: bytes) -> None:
-        incoming = self._incoming
-        incoming.write(data)
-        if self._make is not None and not self._shake():
-            return
         # The inner protocol gets one call for each read, because it may pause reading in that call.
-        parts = []
+        parts: list[bytes] = []
+        for at in range(0, len(data), _SLICE_BYTES):
+            self._incoming.write(data[at : at + _SLICE_BYTES])
+            if self._make is None or self._shake():
+                self._decrypt(parts)
+            if self._transport.is_closing():
+                return
+        if parts:
+            self._inner.data_received(b"".join(parts))
+        if self._ended:
+            self._report_end()
+
+    def _decrypt(self, parts: list[bytes]) -> None:
+        """Add the content of the complete records to `parts`. A damaged one ends the connection."""
         try:
-            while incoming.pending:
+            while self._incoming.pending:
                 part = self._tls.read(_RECORD_BYTES)
                 if not part:
                     self._ended = True
@@ -96,11 +105,6 @@ class Tls(asyncio.Protocol, asyncio.Transport):
         except ssl.SSLError as error:
             self.failure = _reason(error)
             self._transport.abort()
-            return
-        if parts:
-            self._inner.data_received(b"".join(parts))
-        if self._ended:
-            self._report_end()
 
     def _shake(self) -> bool:
         """Go on with the handshake. Returns whether the connection can carry data now."""

@@ -445,6 +445,38 @@ async def test_a_silent_connection_stays_but_half_a_handshake_ends(tmp_path, mon
         await until(lambda: inner.data == b"late")
 
 
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_a_large_read_does_not_leave_a_large_buffer_behind(tmp_path, is_damaged):
+    """The buffer never shrinks, and the limit for the memory of all clients does not count it."""
+
+    def sent(transport):
+        data = b"".join(call.args[0] for call in transport.write.call_args_list)
+        transport.write.reset_mock()
+        return data
+
+    made = secured(tmp_path)
+    contexts = Certificates(made, made.tls, Sources(SECRET), int(time.time()))
+    inner, up, down = Mock(), Mock(is_closing=lambda: False), Mock()
+    down.is_closing = lambda: down.abort.called
+    client = tls.Tls(Kept, contexts.dialing, server=False)
+    server = tls.Tls(lambda: inner, contexts.accepting, server=True)
+    real = server._incoming
+    server._incoming = buffer = Mock(wraps=real)
+    type(buffer).pending = property(lambda _: real.pending)
+    client.connection_made(up)
+    server.connection_made(down)
+    server.data_received(sent(up))
+    client.data_received(sent(down))
+    value = bytes(range(256)) * 1000
+    client.write(value)
+    data = bytearray(sent(up))
+    data[100_000] ^= is_damaged
+    server.data_received(bytes(data))
+    got = [call.args[0] for call in inner.data_received.call_args_list]
+    assert got == ([] if is_damaged else [value]) and down.abort.called == is_damaged
+    assert max(len(call.args[0]) for call in buffer.write.call_args_list) <= 32 * 1024
+
+
 @in_loop
 async def test_a_paused_protocol_hears_of_the_end_only_when_it_reads_again(tmp_path):
     class Pausing(Kept):
