@@ -13,6 +13,7 @@ A node whose disk is full serves no writes. As long as another one has room, it 
 leadership.
 """
 
+from quoit.base import limits
 from quoit.base.seams import Trace
 from quoit.cluster.decide import preferred_leader
 from quoit.cluster.founding import Founding
@@ -32,6 +33,8 @@ __all__ = ["Leadership"]
 
 _CHECK_US = 1_000_000
 _LOST_FACTOR = 60
+_FASTER = 3
+"""A node whose log write hangs hands over only to nodes that are so many times as fast."""
 
 
 class Leadership(Service):
@@ -138,9 +141,15 @@ class Leadership(Service):
             return
         self.next_check_us = now_us + _CHECK_US
         self.shards.favoured = self.cluster.state.in_lead_zones
-        if self.hangs or not self.commands.has_room:
+        if self.hangs:
+            # Nodes with equally slow disks would pass leaderships around. But what a quiet shard knows of its
+            # followers may be outdated, so in the end any of them will do.
+            writing_us = self.disk.writing_us(now_us)
+            within_us = writing_us // _FASTER if writing_us < limits.LONG_WORK_US else 0
+            self.shards.hand_over(now_us, within_us=within_us)
+        elif not self.commands.has_room:
             # Two full nodes would pass leaderships to each other for ever.
-            self.shards.hand_over(now_us, needs_room=not self.hangs)
+            self.shards.hand_over(now_us, needs_room=True)
         own = self.cluster.state.node(self.config.node_id)
         leaves = own is not None and own.state != LIVE
         serving = self.shards.serving

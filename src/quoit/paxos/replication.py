@@ -25,6 +25,7 @@ def append(core: Core, data: bytes, kind: int, now_us: int) -> Index:
     log.append(Entry(index, core.term, kind, data))
     core.wake()
     for peer, follower in core.progress.items():
+        follower.start_timing(index, now_us)
         replicate(core, peer, follower, now_us)
     return index
 
@@ -190,6 +191,7 @@ def on_accepted(core: Core, sender: NodeId, message: Accepted, now_us: int) -> N
             return
         if follower.matched(message.match):
             maybe_choose(core)
+        follower.stop_timing(now_us)
         follower.time_lap(log.last_index, now_us, core.config.election_timeout_us)
         if core.transfer_to == sender:
             hand_over(core)
@@ -273,4 +275,5 @@ def on_snapshot_reply(core: Core, sender: NodeId, message: TakeSnapshotReply, no
         return
     if follower.matched(message.match):
         maybe_choose(core)
+    follower.stop_timing(now_us)
     replicate(core, sender, follower, now_us)

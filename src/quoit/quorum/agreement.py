@@ -308,6 +308,10 @@ class Agreement(Protocol):
         else shows that its disk hangs."""
         ...
 
+    def delay_us(self, peer: NodeId, now_us: int) -> int:
+        """Leader: how long `peer` has lately needed to acknowledge an entry, or 0 if that is unknown."""
+        ...
+
     def keeps_up(self, peer: NodeId) -> bool:
         """Leader: whether `peer` has all but the newest entries."""
         ...

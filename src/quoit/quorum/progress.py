@@ -63,12 +63,16 @@ class Progress:
     lap_index    the leader's last entry when the current lap began (see `time_lap`); 0 if none is under way
     lap_us       when that lap began
     paced_us     until when the follower counts as keeping pace, however many entries it lacks
+    timed_index  the entry whose acknowledgement is being timed, or 0. A lap would not do, because it may
+                 begin when its entries are almost stored
+    timed_us     when the leader added that entry
+    took_us      how long the follower needed for the previous such entry
     """
 
     __slots__ = (
         "empties", "heard_us", "inflight", "lap_index", "lap_us", "lost", "match_index", "missed_us",
-        "mode", "next_index", "paced_us", "paused", "probing", "pushed", "retry_us", "round", "voting",
-        "window",
+        "mode", "next_index", "paced_us", "paused", "probing", "pushed", "retry_us", "round",
+        "timed_index", "timed_us", "took_us", "voting", "window",
     )  # fmt: skip
 
     def __init__(self, next_index: Index, window: int) -> None:
@@ -87,6 +91,8 @@ class Progress:
         self.lap_index: Index = 0
         self.lap_us = 0
         self.paced_us = _NEVER
+        self.timed_index: Index = 0
+        self.timed_us = self.took_us = 0
         self.window = window
 
     def may_send(self, *, from_disk: bool = False) -> bool:
@@ -124,6 +130,16 @@ class Progress:
         if self.next_index <= self.match_index:
             self.next_index = self.match_index + 1
         return news
+
+    def start_timing(self, index: Index, now_us: int) -> None:
+        """The leader has added the entry at `index`. Only one entry is timed at once."""
+        if not self.timed_index:
+            self.timed_index, self.timed_us = index, now_us
+
+    def stop_timing(self, now_us: int) -> None:
+        """Note whether the follower has the timed entry now. Call this after `matched`."""
+        if 0 < self.timed_index <= self.match_index:
+            self.timed_index, self.took_us = 0, now_us - self.timed_us
 
     def time_lap(self, last_index: Index, now_us: int, election_timeout_us: int) -> None:
         """Measure how long the follower needs to get what the leader has, up to `last_index` (Ongaro's

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.node.harness import Cluster
+from tests.unit.node.harness import Client, Cluster
 
 STEP_MS = 50
 
@@ -64,3 +64,36 @@ def test_a_candidate_whose_disk_hangs_holds_up_no_election():
     cluster.held = {first}
     cluster.nodes[first].replicas[0].core.campaign_soon(0)
     assert gets_leaders(cluster, 150, others)
+
+
+def write_slowly(cluster, client, count):
+    """Each disk needs 1.2 s for each of these writes."""
+    for _ in range(count):
+        cluster.held = set(cluster.nodes)
+        client.send("INCR", "n")
+        cluster.pass_ms(1_200, STEP_MS)
+        cluster.held = set()
+        cluster.pass_ms(STEP_MS, STEP_MS)
+
+
+def test_a_leader_stays_if_all_disks_are_equally_slow():
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    term = client.node.replicas[0].core.term
+    write_slowly(cluster, client, 3)
+    assert client.node.replicas[0].core.term == term
+    assert list(client.replies.values()) == [b":1\r\n", b":2\r\n", b":3\r\n"]
+
+
+@pytest.mark.parametrize("which", [0, 1])
+def test_a_slow_leader_hands_over_to_the_first_follower_that_is_fast_again(which):
+    cluster = Cluster()
+    client = Client(cluster, cluster.leader())
+    fast = cluster.followers()[which]
+    write_slowly(cluster, client, 1)
+    cluster.held = set(cluster.nodes) - {fast}
+    client.send("INCR", "n")
+    cluster.pass_ms(1_100, STEP_MS)
+    cluster.held = set()
+    cluster.pass_ms(STEP_MS, STEP_MS)
+    assert cluster.leader() == fast
