@@ -53,6 +53,10 @@ Where it deviates from Redis 7.2, on purpose:
   - CONFIG SET notify-keyspace-events changes all nodes, until all of them have been restarted. The events for
     new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
     changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
+  - INFO does not wait while a shard has no leader, as for a moment during a split. It leaves out the section
+    `keyspace`, and `INFO keyspace` answers CLUSTERDOWN.
+  - An EXEC with arguments, or from a RESP2 subscriber, gets ERR instead of EXECABORT, and ends no MULTI.
+  - RESET is answered even after CLIENT REPLY SKIP.
   - INFO in a script only has the section `server`, with what is the same on every node.
   - Scripts cannot call PUBSUB, COMMAND, SLOWLOG, CLUSTER or LOLWUT, nor MEMORY except for MEMORY USAGE.
   - In a script, `pairs(_G)` and `next` miss globals that the script has not used yet, and `next` finds
