@@ -445,6 +445,22 @@ def test_a_shard_that_has_lost_keys_gives_the_right_counts_away(offers, pause_ms
     assert Client(cluster, 1).ask("DBSIZE") == b":%d\r\n" % len(keys())
 
 
+@pytest.mark.slow
+@pytest.mark.only("paxos")
+def test_a_write_all_leader_that_cannot_serve_lets_a_voter_begin_its_replica_again():
+    cluster = Cluster(4, founders=(1, 2, 3), quorum="all")
+    begin(cluster, "add-replica", 4)
+    cluster.pass_s(3)
+    leader, shards = cluster.leader(), cluster.nodes[4].shards
+    cluster.power_off(leader)
+    shards.make_free(1, 0, 1, -1)
+    cluster.pass_ms(100)
+    assert not shards.replicas
+    cluster.start(leader)
+    cluster.pass_s(5)
+    write(cluster, "new", leader)
+
+
 def restart_without(cluster, gone):
     """Node 1 starts with an engine from which damage has taken these engine keys."""
     cluster.stop(1)

@@ -211,6 +211,17 @@ class Announcements(Service):
             else:
                 to = new
             self._announce(replica, to)
+        if self.shards.config.quorum == "all":
+            self._call_missing_voters(now_us)
+
+    def _call_missing_voters(self, now_us: int) -> None:
+        """A write-all leader cannot serve while a voter has no replica, and only an announcement creates
+        one. Its members are current unless a change is open, because none is chosen without it."""
+        for replica in self.shards.replicas.values():
+            core = replica.core
+            if replica.id not in self.paces and core.takes_proposals() and core.has_applied:
+                voters = [peer for peer in core.members.voters if peer in self.links.connected]
+                self._announce(replica, [one for one in voters if not core.hears((one,), now_us)])
 
     def _look(self, replica: Replica, now_us: int) -> _Pace:
         """Find out which voters of a shard that this node leads are behind."""
