@@ -240,8 +240,8 @@ DISK_MUTANTS = [
     Mutant(
         id="xE5g",
         what="a salvage leaves out the last record of the log",
-        module=_SALVAGE,
-        function="read_log",
+        module="quoit.storage.recovery",
+        function="look_at",
         old="for item in found.unproven:",
         new="for item in ():",
         checks="test",
