@@ -242,7 +242,7 @@ def _finish_move(state: ClusterState, seen: Observed, out: Decision) -> bool:
             continue
         voters = report.members.voters
         has_extra = node.id in voters and len(voters) > state.settings.replication_factor
-        if has_extra and seen.connected.issuperset(voters):
+        if has_extra and seen.connected.issuperset(set(voters) - {move.source}):
             out.requests.append(msgspec.structs.replace(move, index=report.index))
             return True
     return False

@@ -234,8 +234,13 @@ class Rebalancer(Service):
                 known.failure,
             ):
                 self.asked.pop(shard, None)
-                self.changed_us = now_us
                 self.decide_us = 0
+                # The last step of a move cannot wait for quiet again: its new leader may not lead for long.
+                is_last_step = (
+                    shard in self.moves and self.moves[shard].node in known.members.voters
+                )
+                if newest.members != known.members or not is_last_step:
+                    self.changed_us = now_us
             if newest.term != known.term and shard in self.asked:
                 # The new leader has to do the rest, before it passes the leadership back.
                 del self.asked[shard]

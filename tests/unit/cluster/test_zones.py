@@ -111,3 +111,31 @@ def test_a_move_that_cannot_be_finished_does_not_hold_up_the_next_job(trouble: s
     model.run(0.3)
     assert model.state.job(2) is not None
     assert OperationRequest("move", shard.id, 4, source, shard.index) not in model.asks
+
+
+def test_a_move_is_finished_although_the_new_replica_passes_the_leadership_back() -> None:
+    """It does so within a second if it drains, or if it is outside of `lead_zones`."""
+    model, shard, source = moving_leader()
+    model.cancel()
+    hand_over(model, shard)
+    for _ in range(300):
+        if shard.leader != source:
+            model.run(1)
+            if source not in shard.members.voters:
+                return
+            shard.leader, shard.term, shard.operation = source, shard.term + 1, None
+        model.step()
+    pytest.fail("the leadership goes back and forth")
+
+
+def test_a_move_is_finished_although_its_source_has_stopped() -> None:
+    model, shard, source = moving_leader()
+    if model.rebalancer.own == source:
+        model.crash()
+        model.step()
+        model.report(source)
+    model.cancel()
+    hand_over(model, shard)
+    model.kill(source)
+    model.run(10)
+    assert source not in shard.members.voters
