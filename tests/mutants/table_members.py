@@ -205,4 +205,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_zones.py::"
         "test_a_move_of_a_leader_is_finished_before_the_next_job_begins",
     ),
+    Mutant(
+        id="xMb2W",
+        what="a job is planned from members that a move of a cancelled job is about to change",
+        module="quoit.cluster.planning",
+        function="_require_no_other_move",
+        old="if shard != META_SHARD and",
+        new="if False and",
+        checks="test",
+        test="tests/unit/cluster/test_zones.py::"
+        "test_a_job_does_not_begin_while_a_move_that_it_lacks_is_under_way",
+    ),
 ]

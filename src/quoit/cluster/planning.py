@@ -2,6 +2,7 @@
 
 import msgspec
 
+from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import (
     BeginJob,
     Change,
@@ -55,6 +56,7 @@ def begin_plan(state: ClusterState, seen: Observed) -> Change:
     Raises Refused if a job is running or nothing can be planned."""
     _require_idle(state)
     planned = preview(state, seen)
+    _require_no_other_move(planned, seen)
     placed_for = fingerprint(state)
     stay = kept(state, planned.after)
     if not planned.steps and not stay:
@@ -101,6 +103,7 @@ def begin_revert(state: ClusterState, seen: Observed, job: int = 0) -> Change:
         Plan(before, current, (), {}, 0, 0, 0, 0), current, sorted(here), seen.sizes, state.zones
     )  # fmt: skip
     back = _with_learners(back, state, seen)
+    _require_no_other_move(back, seen)
     what = _job("revert", done.node, back)
     return Guarded(state.version, BeginJob(what, back.after.shards, fingerprint(state)))
 
@@ -143,6 +146,18 @@ def _require_idle(state: ClusterState) -> None:
     running = state.running()
     if running is not None:
         raise Refused(f"job {running.id} ({running.kind}) is under way; wait for it, or cancel it")
+
+
+def _require_no_other_move(planned: Plan, seen: Observed) -> None:
+    """Raise NotYet while an operation runs that is not a step of the plan, such as one of a cancelled job. It
+    will change the members from which the plan starts."""
+    steps = {(step.shard, step.remove, step.add) for step in planned.steps}
+    for shard, request in seen.under_way().items():
+        if shard != META_SHARD and (shard, *request.pair) not in steps:
+            raise NotYet(
+                f"an operation on shard {shard} is still under way; nothing was changed, try again when it "
+                "has ended"
+            )
 
 
 def _require_reports(state: ClusterState, seen: Observed) -> None:

@@ -4,9 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import EndJob, Found, change_cluster
+from quoit.cluster.changes import EndJob, Found, NotYet, change_cluster
 from quoit.cluster.decide import begin_plan, begin_revert, decide, preview
 from quoit.cluster.messages import OperationRequest
+from quoit.cluster.planning import cancel_job
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, holders
 from quoit.placement.shard_map import ShardMap
 from quoit.quorum.members import Members
@@ -139,3 +140,17 @@ def test_a_move_is_finished_although_its_source_has_stopped() -> None:
     model.kill(source)
     model.run(10)
     assert source not in shard.members.voters
+
+
+@pytest.mark.parametrize("begin", [begin_plan, begin_revert])
+def test_a_job_does_not_begin_while_a_move_that_it_lacks_is_under_way(begin) -> None:
+    state = grown("abcabc")
+    seen = look(state)
+    state = after(state, begin_plan(state, seen))
+    step = state.running().steps[0]
+    state = after(state, cancel_job(state, seen, 1, "by request"))
+    other = OperationRequest("move", step.shard, step.add, step.remove % 3 + 1)
+    with pytest.raises(NotYet, match=f"operation on shard {step.shard} is still under way"):
+        begin(state, seen_as(seen, step.shard, operation=other))
+    begin(state, seen_as(seen, META_SHARD, operation=replace(other, shard=META_SHARD)))
+    begin_plan(state, seen_as(seen, step.shard, operation=replace(other, source=step.remove)))
