@@ -216,4 +216,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_zones.py::"
         "test_a_job_does_not_begin_while_a_move_that_it_lacks_is_under_way",
     ),
+    Mutant(
+        id="xMb2Z",
+        what="an extra voter gives one zone half of the votes until the end of a job",
+        module="quoit.cluster.decide",
+        function="_crowds_zone",
+        old="and needs_one_zone(voters)",
+        new="and False",
+        checks="test",
+        test="tests/unit/cluster/test_zones.py::"
+        "test_a_job_first_removes_the_extra_voter_that_gives_a_zone_half_of_the_votes",
+    ),
 ]

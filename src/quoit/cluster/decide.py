@@ -6,6 +6,7 @@ when the shard's members say so, a job ends when its steps are done, and a plan 
 was made for other nodes. A new leader of the meta shard therefore decides as its predecessor would have.
 """
 
+from collections.abc import Iterable
 from functools import lru_cache
 
 import msgspec
@@ -462,13 +463,31 @@ def _is_stalled(seen: Observed, step: Step) -> bool:
 
 def _turn(state: ClusterState, seen: Observed, step: Step) -> int:
     """The sort key of a step. Leftover learners are removed first, because they only take up space. Voters
-    without a replacement are removed last."""
+    without a replacement are removed last, unless they crowd a zone."""
     if step.add:
         return 1
     report = seen.shards.get(step.shard)
     if report is not None and step.remove in report.members.learners:
         return 0
+    if report is not None and _crowds_zone(state, seen, step.remove, report.members.voters):
+        return 0
     return 2 + _health(state, seen, step.remove)
+
+
+def _crowds_zone(state: ClusterState, seen: Observed, node: int, voters: tuple[int, ...]) -> bool:
+    """Whether `node` is a voter too many among healthy ones, and the only reason why the loss of a zone would
+    stop the shard. An interrupted move leaves such a voter."""
+
+    def needs_one_zone(nodes: Iterable[int]) -> bool:
+        zones = [state.zones.get(one) for one in nodes]
+        return 2 * max(map(zones.count, zones)) >= len(zones)
+
+    return (
+        len(voters) > state.settings.replication_factor
+        and needs_one_zone(voters)
+        and not needs_one_zone(one for one in voters if one != node)
+        and all(_health(state, seen, one) == 2 for one in voters)
+    )
 
 
 def _health(state: ClusterState, seen: Observed, node: int) -> int:
@@ -555,7 +574,9 @@ def _place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
         (node for node in voters if node not in target),
         key=lambda node: (_health(state, seen, node), state.zones.get(node) != zone),
     )
-    if leftover := [node for node in report.members.learners if node not in target]:
+    leftover = [node for node in report.members.learners if node not in target]
+    leftover += [node for node in remove if _crowds_zone(state, seen, node, voters)]
+    if leftover:
         # As in a job, these go first, because a change of the voters may have to wait for a node.
         add, remove = [], leftover
     if not add and not remove:

@@ -154,3 +154,19 @@ def test_a_job_does_not_begin_while_a_move_that_it_lacks_is_under_way(begin) -> 
         begin(state, seen_as(seen, step.shard, operation=other))
     begin(state, seen_as(seen, META_SHARD, operation=replace(other, shard=META_SHARD)))
     begin_plan(state, seen_as(seen, step.shard, operation=replace(other, source=step.remove)))
+
+
+@pytest.mark.parametrize("away", [0, 2])
+def test_a_job_first_removes_the_extra_voter_that_gives_a_zone_half_of_the_votes(away: int) -> None:
+    state = grown("abcabc")
+    seen = seen_as(look(state), 23, members=Members((1, 2, 3, 4)), leader=3)
+    state = after(state, begin_plan(state, seen))
+    first = decide(state, replace(seen, connected=seen.connected - {away})).requests[0]
+    assert (first.kind == "remove-replica" and first.node in (1, 4)) == (not away)
+
+
+def test_the_record_does_so_although_its_next_move_has_to_wait() -> None:
+    state = grown("abcabc", *["decommissioning"] * 3)
+    seen = look(state, connected=frozenset((1, 2, 3, 4)))
+    (request,) = decide(state, seen_as(seen, META_SHARD, members=Members((1, 2, 3, 4)))).requests
+    assert (request.kind, request.node) == ("remove-replica", 1)
