@@ -188,7 +188,7 @@ MEMBER_MUTANTS = [
         id="xBFM1",
         what="between two steps of a job, one zone has the quorum of a shard",
         module="quoit.placement.plan",
-        function="_crosses",
+        function="crosses_zones",
         old="return to != source and",
         new="return False and",
         checks="test",

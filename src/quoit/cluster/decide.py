@@ -8,6 +8,7 @@ was made for other nodes. A new leader of the meta shard therefore decides as it
 
 from collections.abc import Iterable
 from functools import lru_cache
+from itertools import product
 
 import msgspec
 
@@ -54,7 +55,7 @@ from quoit.cluster.state import (
 )
 from quoit.placement.assign import assign
 from quoit.placement.full import avoid_full
-from quoit.placement.plan import Step
+from quoit.placement.plan import Step, crosses_zones
 from quoit.placement.ring import NodeInfo
 from quoit.placement.shard_map import ShardRange, shard_name
 from quoit.quorum.members import Members
@@ -565,15 +566,8 @@ def _place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
     target = _meta_target(nodes, min(factor, len(nodes)), voters)
     full, away = seen.blocked, {node.id for node in nodes} - seen.connected
     (target,) = avoid_full([voters], [target], nodes, full, away)
-    add = sorted(
-        (node for node in target if node not in voters),
-        key=lambda node: (node in full, node in away),
-    )
-    zone = state.zones[add[0]] if add else None
-    remove = sorted(
-        (node for node in voters if node not in target),
-        key=lambda node: (_health(state, seen, node), state.zones.get(node) != zone),
-    )
+    add = [node for node in target if node not in voters]
+    remove = [node for node in voters if node not in target]
     leftover = [node for node in report.members.learners if node not in target]
     leftover += [node for node in remove if _crowds_zone(state, seen, node, voters)]
     if leftover:
@@ -581,9 +575,16 @@ def _place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
         add, remove = [], leftover
     if not add and not remove:
         return
-    step = Step(META_SHARD, add[0] if add else 0, remove[0] if remove else 0, 0)
-    if not add and remove[0] in voters:
-        if len(voters) <= factor or not _can_lose(state, seen, remove[0], report.members):
+    ranks = {
+        Step(META_SHARD, new, old, 0): (
+            new in full, new in away, _health(state, seen, old),
+            crosses_zones(new, old, add, remove, state.zones),
+        )
+        for new, old in product(add or [0], remove or [0])
+    }  # fmt: skip
+    step = min(ranks, key=ranks.__getitem__)
+    if not add and step.remove in voters:
+        if len(voters) <= factor or not _can_lose(state, seen, step.remove, report.members):
             return
     if _is_blocked(META_SHARD, report, seen, out):
         return

@@ -17,7 +17,7 @@ from quoit.placement.moves import moves_between, moves_lost, moves_min
 from quoit.placement.ring import NodeInfo
 from quoit.placement.shard_map import ShardMap
 
-__all__ = ["Plan", "Step", "plan", "revert"]
+__all__ = ["Plan", "Step", "crosses_zones", "plan", "revert"]
 
 
 class Step(msgspec.Struct, frozen=True):
@@ -151,7 +151,7 @@ def _steps(
         for number in range(max(len(come), len(gone))):
             ranks = {
                 (add, remove): (
-                    add in full, add in away, remove in alive, _crosses(add, remove, come, gone, zones),
+                    add in full, add in away, remove in alive, crosses_zones(add, remove, come, gone, zones),
                 )
                 for add, remove in product(come or [0], gone or [0])
             }  # fmt: skip
@@ -168,7 +168,7 @@ def _steps(
     return tuple(step for _, step in sorted(keyed, key=lambda pair: pair[0]))
 
 
-def _crosses(
+def crosses_zones(
     add: NodeId, remove: NodeId, come: list[NodeId], gone: list[NodeId], zones: Mapping[NodeId, str]
 ) -> bool:
     """Whether the step pairs two zones although one of its nodes has a partner in its own. That zone would

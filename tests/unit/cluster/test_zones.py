@@ -170,3 +170,15 @@ def test_the_record_does_so_although_its_next_move_has_to_wait() -> None:
     seen = look(state, connected=frozenset((1, 2, 3, 4)))
     (request,) = decide(state, seen_as(seen, META_SHARD, members=Members((1, 2, 3, 4)))).requests
     assert (request.kind, request.node) == ("remove-replica", 1)
+
+
+@pytest.mark.parametrize("zones", ["abcabc", "abcbca", "abcbde"])
+@pytest.mark.parametrize("away", [1, 2, 3])
+def test_the_record_keeps_its_zones_when_an_absent_replica_moves_first(
+    zones: str, away: int
+) -> None:
+    state = grown(zones, *["decommissioning"] * 3)
+    seen = look(state, connected=frozenset(range(1, 7)) - {away})
+    (move,) = decide(state, seen_as(seen, META_SHARD, members=Members((1, 2, 3)))).requests
+    assert move.source == away
+    assert len({zones[node - 1] for node in {1, 2, 3, move.node} - {away}}) == 3
