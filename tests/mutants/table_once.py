@@ -564,4 +564,26 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_late_repetitions.py::"
         + "test_a_repetition_whose_time_is_over_gets_what_another_one_has_taken",
     ),
+    Mutant(
+        id="xTXF1",
+        what="a full disk refuses an element that goes back",
+        module="quoit.node.dispatcher",
+        function="deletes",
+        old="item.once.gives_back",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_waiting.py::"
+        + "test_a_pop_that_never_ran_costs_no_element_on_a_full_disk",
+    ),
+    Mutant(
+        id="xTXF2",
+        what="a node takes an element for a client that cannot fetch it",
+        module="quoit.node.services.returning",
+        function="Return._send",
+        old="self.returns.seal(item)",
+        new="self.returns.send(item)",
+        checks="test",
+        test="tests/unit/node/test_waiting.py::"
+        + "test_a_pop_that_never_ran_costs_no_element_on_a_full_disk",
+    ),
 ]

@@ -11,6 +11,7 @@ from quoit.shard.items import Item
 from quoit.shard.receipts import LEVEL, receipts_range
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.test_full_disk import fill
 from tests.unit.node.test_receipts import count, lose_replies
 from tests.unit.node.test_splitting import HALF, split
 
@@ -1169,3 +1170,19 @@ def test_a_node_repeats_a_pop_with_an_unknown_outcome_in_its_clients_protocol(cl
     cluster.edit = None
     cluster.pass_s(5)
     assert second.ask("ZSCORE", "z", "m") == (b"_\r\n" if comes_again else b",1.5\r\n")
+
+
+@pytest.mark.parametrize("counts", [False, True])
+def test_a_pop_that_never_ran_costs_no_element_on_a_full_disk(cluster, counts):
+    Client(cluster, 1).ask("RPUSH", "q", "a", "b")
+    fill(cluster)
+    client = Client(cluster, cluster.follower())
+    if counts:
+        count(client, 1)
+    cluster.edit = lambda source, target, frame: msgspec.structs.replace(frame, forwards=[])
+    client.ask("BLPOP", "q", "0")
+    cluster.pass_s(6)
+    assert client.replies[1].startswith(b"-UNKNOWN")
+    cluster.edit = None
+    cluster.pass_s(6)
+    assert left_in(cluster) == BOTH

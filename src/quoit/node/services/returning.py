@@ -1,8 +1,9 @@
 """Puts back the elements that blocking commands have taken for clients that will never get them.
 
 Nobody waits for the reply to these commands, so nobody else would repeat them. If the outcome of a pop is
-unknown, the node first sends it again, until the leader answers from its receipt or runs it. Then it pushes
-what the pop has taken, and repeats that in the same way. The receipts make each of them count once.
+unknown, the node first seals it (waiting.py), which returns its reply if it has run. If the client may still
+want an element under that number, the node sends the pop itself again instead. Then it pushes what the pop
+has taken. It repeats each of these commands until a leader answers. The receipts make them count once.
 
 A client that counts its commands may have got the element through another node. So the push has the number of
 the pop, whose receipt says who else has the element (shard/holders.py). Below level 9, only the leader of
@@ -15,10 +16,12 @@ be lent. Then one command releases the element in the receipt, and an ordinary p
 from msgspec.structs import replace
 
 from quoit.data.errors import TOO_MUCH_LENT
-from quoit.data.table import COMMANDS
+from quoit.data.table import COMMANDS, keys_of
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.session import Pipeline
+from quoit.node.watching import NEVER
 from quoit.shard.batch import EXEC, SPANNING, Transaction
+from quoit.shard.holders import HOLDERS_LEVEL
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import FORGET_MS, Once
 from quoit.wire import resp
@@ -58,6 +61,13 @@ class Returns:
             commands = [(item.db, item.spec, item.args)]
             item = item.becomes(SPANNING, Transaction({}, commands, alone=True))
         self.commands.dispatch(shards[0], item, False)
+
+    def seal(self, item: Item) -> None:
+        """Answer a blocking command from its receipt. Without one, store null, so that it never runs."""
+        # A transaction whose WATCH fails answers null, and its receipt is in the shard of its first key.
+        db, key = item.db, keys_of(item.spec, item.args)[0]
+        seal = Transaction({(db, key): NEVER}, [(db, COMMANDS[b"EXISTS"], [b"EXISTS", key])])
+        self.commands.dispatch(self.commands.router.shard(db, key), item.becomes(EXEC, seal), False)
 
     def resume(self) -> None:
         """Repeat the commands that have failed."""
@@ -141,6 +151,9 @@ class Return(Origin):
     def _send(self) -> None:
         db, args, first_key = self.db, self.args, self.first_key
         item = Item(self, 0, COMMANDS[args[0].upper()], args, db, self.proto, self.once)
+        if first_key is None and self._pops and self.returns.commands.level >= HOLDERS_LEVEL:
+            self.returns.seal(item)
+            return
         if first_key is None or self._pops or first_key == args[1]:
             self.returns.send(item)
             return

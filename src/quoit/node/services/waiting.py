@@ -37,7 +37,7 @@ import msgspec
 from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.keys import physical_key, split_physical
-from quoit.data.table import COMMANDS, Spec, decode_nothing, is_nothing, keys_of
+from quoit.data.table import Spec, decode_nothing, is_nothing, keys_of
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
 from quoit.node.numbering import Forwards
@@ -45,8 +45,7 @@ from quoit.node.service import Service, reader
 from quoit.node.services.returning import RETURNABLE, Return, Returns
 from quoit.node.session import FIRST_WAITING, Pipeline, Session
 from quoit.node.shards import Shards
-from quoit.node.watching import NEVER
-from quoit.shard.batch import EXEC, MOVING, Transaction
+from quoit.shard.batch import MOVING
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import LEVEL, Once
@@ -364,11 +363,7 @@ class Waiting(Service):
         wait.once, wait.tried_us = item.once, self.clock.now_us()
         wait.owner.given_up = wait.owner.may_finish = False
         self._end_at(wait.tried_us + _OVERTIME_US, wait)
-        # A transaction whose WATCH fails answers null, and its receipt is in the shard of its first key.
-        db, key = wait.keys[0]
-        seal = Transaction({(db, key): NEVER}, [(db, COMMANDS[b"EXISTS"], [b"EXISTS", key])])
-        attempt = Item(wait, 0, EXEC, seal, db, item.proto, item.once)
-        self.commands.dispatch(self.commands.router.shard(db, key), attempt, False)
+        self.returns.seal(Item(wait, 0, wait.spec, wait.args, item.db, item.proto, item.once))
         # It takes nothing more, so the next ones need not wait for its receipt.
         self._leave_lines(wait)
         for line in wait.lines:
