@@ -225,3 +225,23 @@ def test_exec_fails_if_a_watched_key_expires_while_other_keys_are_locked(scene, 
     assert scene.end().startswith(b"*-1" if waited_ms > 300 else b"*2")
     scene.cluster.pass_ms(200)
     assert scene.reader.ask("EXISTS", scene.home) == b":0\r\n"
+
+
+@pytest.mark.parametrize("lists_keys", [False, True])
+def test_a_busy_coordinator_does_not_change_the_expiry_times_that_a_transaction_sets(lists_keys):
+    cluster = Cluster(size=1, shards=2)
+    client, keys = Client(cluster, 1), [key_in(cluster, shard) for shard in (0, 1)]
+    coordinator = cluster.members[1].coordinator
+    granted = coordinator._granted
+
+    def after_a_long_command(message, running):
+        if message.shard == 1 and bool(running.item.args.patterns) == lists_keys:
+            cluster.clock.us += 1_500_000
+            coordinator._granted = granted
+        granted(message, running)
+
+    coordinator._granted = after_a_long_command
+    lines = [f"SET {key} v PXAT 1800000000000" for key in keys]
+    assert client.transact(*["KEYS x*"] * lists_keys, *lines).endswith(OK * 2)
+    for key in keys:
+        assert client.ask("PEXPIRETIME", key) == b":1800000000000\r\n"
