@@ -7,6 +7,8 @@ the same moment. FUNCTION also writes: a transaction over all shards changes the
 from collections.abc import Callable
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from quoit.base.seams import Clock, Rng
 from quoit.data.commands.functions import CHANGES_LIBRARIES, FUNCTION_ALL
 from quoit.data.commands.keyspace import WITHIN, scan_count, within
@@ -319,7 +321,7 @@ class _Gather(_FanOut):
     def _combined(self) -> bytes:
         errors = [part for part in self.parts if part[:1] == b"-"]
         if self.kind == "all-alike" and not self.write and len(errors) < len(self.parts):
-            # For SCRIPT, some shards are enough. The others will answer NOSCRIPT, which clients can handle.
+            # Some shards are enough. All have the same libraries, and clients can handle NOSCRIPT.
             parts = [part for part in self.parts if part[:1] != b"-"]
             if self.spec.name == "SCRIPT" and self.args[1].upper() == b"EXISTS":
                 # Each leader knows other scripts.
@@ -538,5 +540,7 @@ def fan_out(
     if kind == "any":
         _Any(dispatcher, session, ticket, spec, args).ask()
         return None
+    if spec.name == "FUNCTION" and not _changes_libraries(spec, args):
+        spec = replace(spec, write=False)
     _Gather(dispatcher, session, ticket, spec, args).ask()
     return None

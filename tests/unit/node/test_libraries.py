@@ -3,7 +3,8 @@
 import pytest
 
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_receipts import count
+from tests.unit.node.test_full_disk import fill
+from tests.unit.node.test_receipts import count, lose_replies
 from tests.unit.node.test_spanning import OK, settled
 
 KEYS = [f"key{number}" for number in range(40)]
@@ -135,3 +136,23 @@ def test_a_pipeline_that_loads_a_loaded_library_gets_the_same_replies_again():
     count(second, 1, depth=2, again=2)
     for client in (first, second):
         assert [client.ask(*command) for command in pipeline] == [b"$4\r\nshop\r\n", OK]
+
+
+@pytest.mark.parametrize("shards", [1, 4])
+@pytest.mark.parametrize("name", ["LIST", "DUMP", "STATS"])
+def test_libraries_can_be_read_on_a_full_disk(shards, name):
+    cluster = Cluster(shards=shards)
+    client = Client(cluster, 1)
+    client.ask("FUNCTION", "LOAD", library(1))
+    before = client.ask("FUNCTION", name)
+    fill(cluster)
+    assert client.ask("FUNCTION", name) == before
+
+
+def test_a_list_of_libraries_is_never_said_to_be_maybe_applied():
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    lose_replies(cluster, client.number)
+    ticket = client.send("FUNCTION", "LIST")
+    cluster.pass_s(9)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
