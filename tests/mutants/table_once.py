@@ -586,4 +586,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_waiting.py::"
         + "test_a_pop_that_never_ran_costs_no_element_on_a_full_disk",
     ),
+    Mutant(
+        id="xTXF3",
+        what="a reused number makes a node write a key that the client has not named",
+        module="quoit.node.services.returning",
+        function="_push",
+        old="key not in keys_of(COMMANDS[name], pop)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_waiting.py::"
+        + "test_nothing_goes_back_if_a_pop_has_the_number_of_another_command",
+    ),
 ]

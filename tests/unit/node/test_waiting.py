@@ -1186,3 +1186,35 @@ def test_a_pop_that_never_ran_costs_no_element_on_a_full_disk(cluster, counts):
     cluster.edit = None
     cluster.pass_s(6)
     assert left_in(cluster) == BOTH
+
+
+@pytest.mark.parametrize("pop", ["BLPOP", "BZPOPMIN"])
+@pytest.mark.parametrize("result", ["{}", "{'q'}", "{false, 1}", "{'other', 'a', '1'}"])
+def test_nothing_goes_back_if_a_pop_has_the_number_of_another_command(cluster, pop, result):
+    first, second = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
+    count(first, 1, depth=2)
+    first.ask("EVAL", f"return {result}", "1", "q")
+    count(second, 1, depth=2, again=2)
+    second.send(pop, "q", "0")
+    second.node.commands.close_session(second.session)
+    cluster.slow.add((first.number, second.number))
+    cluster.run()
+    # Only the leader's memory says that somebody else has got the reply, too.
+    first.node.replicas[0].receipts.stop_forgetting(0)
+    cluster.release()
+    cluster.pass_ms(100)
+    assert Client(cluster, 1).ask("DBSIZE") == b":0\r\n"
+
+
+def test_a_wait_does_not_take_busygroup_in_another_commands_receipt_for_a_refusal(cluster):
+    first, second = Client(cluster, cluster.leader()), Client(cluster, cluster.follower())
+    first.ask("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM")
+    count(first, 1, depth=2)
+    error = first.ask("XGROUP", "CREATE", "s", "g", "0")
+    count(second, 1, depth=2, again=2)
+    cluster.slow.add((second.number, first.number))
+    second.ask("XREADGROUP", "GROUP", "g", "c", "BLOCK", "1", "STREAMS", "s")
+    cluster.pass_ms(250)
+    cluster.release()
+    cluster.run()
+    assert second.replies[1] == error

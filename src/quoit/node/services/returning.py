@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from quoit.data.errors import TOO_MUCH_LENT
 from quoit.data.table import COMMANDS, keys_of
-from quoit.node.dispatcher import UNKNOWN, Dispatcher
+from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
 from quoit.node.session import Pipeline
 from quoit.node.watching import NEVER
 from quoit.shard.batch import EXEC, SPANNING, Transaction
@@ -32,7 +32,6 @@ RETURNABLE = ("BLPOP", "BRPOP", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
 """What these have taken can be put back. It is safe in another list or in a group after the others."""
 _PATIENCE_US = FORGET_MS * 250
 """How long a command is repeated. Its receipt lives much longer."""
-_REFUSALS = (b"-BUSY", b"-CLUSTERDOWN", b"-DISKFULL")
 _TOO_LARGE = resp.error(TOO_MUCH_LENT)
 
 
@@ -129,7 +128,10 @@ class Return(Origin):
     def put_back(self, reply: bytes) -> None:
         """Put back what the pop has taken according to its reply. If the client has numbered the pop, the
         leader refuses this while somebody else has the element, too."""
-        self.args = _push(self.args, reply)
+        try:
+            self.args = _push(self.args, reply)
+        except ValueError:
+            return  # The client has reused the number of another command, and got that one's reply.
         self._begin_push()
 
     def _begin_push(self) -> None:
@@ -174,7 +176,7 @@ class Return(Origin):
         """See Origin."""
         if self.first_key is not None and not self.can_repeat:
             return
-        if reply.startswith(_REFUSALS) or (reply == UNKNOWN and self.can_repeat):
+        if reply.startswith(REFUSALS) or (reply == UNKNOWN and self.can_repeat):
             self.returns.paused.append(self)
         elif self._pops and reply[:1] == b"*" and reply[1:2] != b"-":
             self.put_back(reply)
@@ -187,9 +189,12 @@ class Return(Origin):
 
 
 def _push(pop: list[bytes], reply: bytes) -> list[bytes]:
-    """The command that puts back what a blocking command has taken."""
+    """The command that puts back what a blocking command has taken. Raises ValueError if the reply is not
+    that of such a command."""
     name = pop[0].upper()
     key, *taken = _strings(reply)
+    if not taken or key not in keys_of(COMMANDS[name], pop):
+        raise ValueError("the reply has no elements of these keys")
     if name.startswith(b"BZ"):
         pairs = zip(taken[::2], taken[1::2], strict=True)
         # A member that somebody has added again meanwhile keeps its new score.
@@ -199,16 +204,18 @@ def _push(pop: list[bytes], reply: bytes) -> list[bytes]:
 
 
 def _strings(reply: bytes) -> list[bytes]:
-    """All strings and numbers in a reply, however deep they are in its arrays."""
+    """All strings and scores in a reply, however deep in its arrays. Raises ValueError for anything else."""
     found = []
     at = 0
     while at < len(reply):
         end = reply.index(b"\r\n", at)
         kind, head = reply[at : at + 1], reply[at + 1 : end]
         at = end + 2
-        if kind == b"$":
+        if kind == b"$" and head.isdigit():
             found.append(reply[at : at + int(head)])
             at += int(head) + 2
-        elif kind != b"*":
+        elif kind == b",":
             found.append(head)
+        elif kind != b"*":
+            raise ValueError("no pop returns this type")
     return found

@@ -80,7 +80,7 @@ _KEY_HEAD_BYTES = 16
 """What a key takes in a message besides its name."""
 _ALL = b""
 """The kind of those that take nothing away, or have stepped aside. They all look at once."""
-_REFUSALS = (b"-BUSY", b"-CLUSTERDOWN")
+_REFUSALS = (b"-BUSY ", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
 _NULLS = (resp.NULL2, resp.NULL3, resp.NULL_ARRAY2)
 _ENDED_BY_TYPE = (*MOVING, "XREADGROUP")
