@@ -210,6 +210,27 @@ def test_old_copies_of_a_library_do_not_pile_up_in_the_interpreter(shard, is_rep
     assert int(evaluate(shard, "return gcinfo()")[1:]) < 2000
 
 
+def test_loading_many_libraries_again_does_not_collect_garbage_for_each_of_them(shard):
+    """That would take seconds with some hundred libraries. A weak table shows each collection."""
+    source = "#!lua name=l%d\nredis.register_function('f%d', function() end)"
+    for number in range(20):
+        shard.run("FUNCTION", "LOAD", source % (number, number))
+    shard.scripts.renew_libraries()
+    watcher = """#!lua name=watcher
+        local weak = setmetatable({{}}, {__mode = 'v'})
+        redis.register_function('collected', function()
+          local is_gone = weak[1] == nil
+          weak[1] = {}
+          return is_gone and 1 or 0
+        end)"""
+    shard.run("FUNCTION", "LOAD", watcher)
+    collections = 0
+    for number in range(20):
+        shard.run("FCALL", f"f{number}", 0)
+        collections += int(shard.run("FCALL", "collected", 0)[1:])
+    assert collections < 5
+
+
 def test_a_library_still_runs_after_its_replacement_was_refused(shard):
     source = "#!lua name=one\nredis.register_function('seven', function() return 7 end)"
     shard.run("FUNCTION", "LOAD", source)

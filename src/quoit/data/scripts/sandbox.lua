@@ -1153,12 +1153,14 @@ local function call_function(digest, name, keys, argv, client_proto)
   end, located))
 end
 
--- Collect garbage. With `all`, drop all scripts and libraries first, and with `digest` only that library.
+-- Collect garbage. With `all`, drop all scripts and libraries first. With `digest`, only drop that library, because
+-- hundreds of others may follow.
 local function clear(all, digest)
   if all then
     functions, loaded = {}, {}
   elseif digest then
     loaded[digest] = nil
+    return
   end
   collectgarbage()
 end
