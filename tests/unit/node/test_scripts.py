@@ -9,6 +9,13 @@ from tests.unit.node.held_letters import another_leaders_shard, key_in
 from tests.unit.node.test_merging import lead
 
 INCREMENT = "return redis.call('incr', KEYS[1])"
+NUMBERS = """#!lua name=numbers
+    local last
+    redis.register_function('next', function(keys)
+      last = (last or redis.call('get', keys[1]) or 0) + 1
+      redis.call('set', keys[1], last)
+      return last
+    end)"""
 
 
 @pytest.fixture
@@ -343,14 +350,25 @@ def test_scripts_of_the_same_millisecond_get_different_random_numbers(cluster, c
 def test_a_node_that_leads_again_does_not_go_on_with_its_old_variables():
     cluster = Cluster()
     client = Client(cluster, 1)
-    source = """#!lua name=numbers
-        local last
-        redis.register_function('next', function(keys)
-          last = (last or redis.call('get', keys[1]) or 0) + 1
-          redis.call('set', keys[1], last)
-          return last
-        end)"""
-    client.ask("FUNCTION", "LOAD", source)
+    client.ask("FUNCTION", "LOAD", NUMBERS)
     for number, node in enumerate([1, 2, 1], 1):
         lead(cluster, 0, node)
         assert client.ask("FCALL", "next", "1", "k") == b":%d\r\n" % number
+
+
+@pytest.mark.slow
+def test_variables_are_set_anew_if_another_node_is_the_first_to_lead_a_new_shard():
+    cluster = Cluster()
+    lead(cluster, 0, 1)
+    client = Client(cluster, 1)
+    client.ask("FUNCTION", "LOAD", NUMBERS)
+    assert client.ask("FCALL", "next", "1", "a") == b":1\r\n"
+    cluster.still.add(1)
+    cluster.members[1].splitting.begin(0, 8192, 1, 0)
+    cluster.pass_s(8)
+    cluster.still.clear()
+    cluster.pass_s(2)
+    assert cluster.leader(0) == 1 != cluster.leader(1)
+    assert client.ask("FCALL", "next", "1", "a") == b":2\r\n"
+    lead(cluster, 1, 1)
+    assert client.ask("FCALL", "next", "1", "a") == b":3\r\n"
