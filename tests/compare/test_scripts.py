@@ -259,6 +259,8 @@ return cmsgpack.unpack(cmsgpack.pack({a = {b = 'c'}})).a.b
 return {cmsgpack.unpack_one(cmsgpack.pack(1, 2, 3))}
 return {cmsgpack.unpack_one(cmsgpack.pack(1, 2, 3), 2)}
 return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 2)}
+return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 0)}
+return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 0, 1)}
 return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 2, 1)}
 return cmsgpack.unpack('\193')
 return cmsgpack.unpack('\217')
@@ -279,6 +281,8 @@ return struct.pack('i33', 1)
 return struct.pack('i', 'x')
 return {struct.unpack('>I2Hbd', struct.pack('>I2Hbd', 1, 2, 3, 4))}
 return {struct.unpack('<bBhHlLi3', struct.pack('<bBhHlLi3', -1, 255, -2, 65535, -3, 4, -6))}
+return {struct.unpack('c2c0', '03abcd')}
+return {struct.unpack('c2c0', 'xxabcd')}
 return {struct.unpack('bc0s', '\3abcxy\0z')}
 return {struct.unpack('b', 'abc', 2)}
 return {struct.unpack('i', 'abc')}
@@ -436,6 +440,7 @@ FUNCTIONS = [
     ["FCALL", "count", "1", "k", "a"],
     ["FCALL_RO", "count", "0", "a"],
     ["FUNCTION", "LIST", "LIBRARYNAME", "l*"],
+    ["FUNCTION", "LIST", "LIBRARYNAME", "L*"],
     ["FUNCTION", "LIST", "LIBRARYNAME", "x*"],
     ["FUNCTION", "LIST", "LIBRARYNAME"],
     ["FUNCTION", "LIST", "NOPE"],

@@ -180,7 +180,7 @@ def _list(view: View, options: list[bytes], context: Context) -> bytes:
         elif option.upper() == b"LIBRARYNAME" and glob is None:
             if not rest:
                 raise CommandError("ERR library name argument was not given")
-            glob = Glob(rest.pop(0))
+            glob = Glob(rest.pop(0), nocase=True)
         else:
             raise CommandError(f"ERR Unknown argument {_plain(option)}")
     return resp.array(

@@ -241,7 +241,11 @@ function cmsgpack.unpack_one(text, offset)
 end
 
 function cmsgpack.unpack_limit(text, limit, offset)
-  local values, count, following = some(text, modf(limit), (modf(offset or 0)))
+  limit, offset = modf(limit), (modf(offset or 0))
+  if limit == 0 and offset == 0 then
+    return cmsgpack.unpack(text)
+  end
+  local values, count, following = some(text, limit, offset)
   return following, unpack(values, 1, count)
 end
 

@@ -137,10 +137,9 @@ def unpack(format_: bytes, data: bytes, position: int | None = None) -> tuple[ob
             at = end + 1
             continue
         if option == "c" and width == 0:
-            length = found.pop() if found else None
-            if not isinstance(length, int) or length < 0:
+            width = _integer(found.pop()) if found else -1
+            if width < 0:
                 raise ValueError("format 'c0' needs a previous size")
-            width = length
         if at + width > len(data):
             raise ValueError("data string too short")
         raw = data[at : at + width]
