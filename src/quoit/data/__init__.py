@@ -45,6 +45,8 @@ Where it deviates from Redis 7.2, on purpose:
   - The variables of a function library are set anew when the effects of a call may be lost: after an error,
     after a call with keys of several shards, and when another node becomes the leader. Each node has its own
     variables, and may keep them if the library is deleted and then loaded again with the same source.
+    So a variable must not hold the value of a key that calls with keys of several shards change. The
+    variables are also set anew when they need [too much memory](limits.md#scripts-and-transactions).
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected.
@@ -58,11 +60,17 @@ Where it deviates from Redis 7.2, on purpose:
   - An EXEC with arguments, or from a RESP2 subscriber, gets ERR instead of EXECABORT, and ends no MULTI.
   - RESET is answered even after CLIENT REPLY SKIP.
   - INFO in a script only has the section `server`, with what is the same on every node.
-  - Scripts cannot call PUBSUB, COMMAND, SLOWLOG, CLUSTER or LOLWUT, nor MEMORY except for MEMORY USAGE.
+  - Scripts cannot call PUBSUB, COMMAND, SLOWLOG, CLUSTER, LOLWUT or WAIT, nor MEMORY except for MEMORY USAGE.
+  - The settings of `cjson` and the seed of `math.randomseed` last only until the script or the call ends.
+    Strings hide their metatable. The flags and named arguments of `redis.register_function` are lower case.
+  - `bit` takes the lowest 32 bits of any number. From 2^51 on, Redis takes other bits, so a hash function
+    whose products are that large has other results. `struct` extends the sign of integers of more than 8
+    bytes, aligns only to powers of 2, and unpacks at most 7,000 values.
   - In a script, `pairs(_G)` and `next` miss globals that the script has not used yet, and `next` finds
     nothing in a library such as `redis`. `table.insert` refuses positions below -10,000.
   - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So
     `(.*),(.*);` needs about a second to find no match in 3,000 bytes with 1,500 commas.
+  - A zero byte does not end a script's error or status, a JSON text, or a pattern in the slower search.
   - Lua hashes at most 32 bytes of a string, so a script is slow with many long strings that have the same
     length and differ in only a few bytes. Reading 50,000 such JSON texts can exceed the time limit.
   - If the keys of a script are in several shards, it costs least when KEYS names them all. Otherwise the
