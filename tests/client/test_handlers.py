@@ -3,6 +3,7 @@
 import os
 import signal
 import socket
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -132,3 +133,21 @@ def test_a_time_limit_does_not_repeat_a_transaction_in_memory(arm: Arm, memory: 
     with pytest.raises(TimeoutError):
         db.transaction(count, "n")
     assert db.get("n") == b"1"
+
+
+def test_an_interrupted_subscriber_in_memory_gets_no_message_twice(tmp_path: Path) -> None:
+    db = quoit.connect(f"memory:{tmp_path.name}")
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    assert subscriber.get_message()
+    for word in "abc":
+        db.publish("news", word)
+
+    def interrupt(frame: Any, event: str, function: Any) -> None:
+        if event == "c_return" and function.__name__ == "feed":
+            raise KeyboardInterrupt  # This also ends the profiling.
+
+    sys.setprofile(interrupt)
+    with pytest.raises(KeyboardInterrupt):
+        subscriber.get_message()
+    assert [one["data"] for one in iter(subscriber.get_message, None)] == [b"a", b"b", b"c"]

@@ -671,4 +671,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_numbers.py::test_one_lost_reply_does_not_prove_that_a_pipeline_was_applied",
     ),
+    Mutant(
+        id="xCSUB2",
+        what="an interrupted subscriber in memory gets messages twice",
+        module="quoit.client.memory",
+        function="_Channel.next_reply",
+        old="del replies[:count]",
+        new='reader.feed(data); del replies[:count]; data = b""',
+        checks="test",
+        test="tests/client/test_handlers.py::"
+        "test_an_interrupted_subscriber_in_memory_gets_no_message_twice",
+    ),
 ]

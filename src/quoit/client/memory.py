@@ -98,10 +98,12 @@ class _Channel:
     def next_reply(self, reader: Any, decode: bool) -> Any:
         """The next reply. It has arrived already, because the store answers every command at once."""
         replies = self.pipe.replies
-        if replies:
-            for data in replies:
-                reader.feed(data)
-            replies.clear()
+        if count := len(replies):
+            # Other threads may append messages. A signal handler may raise after each call, so no call may
+            # end while the bytes are in both places or in neither.
+            data = b"".join(replies[:count])
+            del replies[:count]
+            reader.feed(data)
         elif not reader.has_data():
             raise self._no_reply()
         reply = reader.gets() if decode else reader.gets(False)
