@@ -263,3 +263,26 @@ def test_threads_share_a_client_while_its_server_dies_and_freezes(
     for ledger in ledgers:
         ledger.check(patient)
         assert ledger.done
+
+
+_ENDING = """
+import asyncio, os, sys, threading
+import quoit
+
+loop = asyncio.new_event_loop()
+threading.Thread(target=loop.run_forever, daemon=True).start()
+db = quoit.connect_async(sys.argv[1])
+before = asyncio.run_coroutine_threadsafe(db.client_id(), loop).result()
+if not os.fork():
+    if sys.argv[2] == "True":
+        asyncio.run(db.ping())
+    sys.exit()
+assert os.wait()[1] == 0
+assert asyncio.run_coroutine_threadsafe(db.client_id(), loop).result() == before
+"""
+
+
+@pytest.mark.parametrize("is_used", [False, True])
+def test_the_end_of_a_child_leaves_its_parents_stream_open(url: str, is_used: bool) -> None:
+    words = [sys.executable, "-c", _ENDING, url, str(is_used)]
+    subprocess.run(words, check=True, timeout=PATIENCE_S)

@@ -71,8 +71,10 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     def _start_anew(self) -> None:
         reader: Any = self._reader
         writer: Any = self._writer
-        if self._is_inherited():
-            # Closing the stream here would stop the parent process from reading it.
+        if writer is not None and self._is_inherited():
+            # Closing the stream here would stop the parent process from reading it. Its finalizer would do
+            # that when this process ends.
+            writer.close = lambda: None
             _INHERITED.append(writer)
         elif writer is not None and not self._is_foreign():
             writer.transport.abort()
