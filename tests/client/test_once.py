@@ -13,9 +13,11 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import quoit
+from quoit.client import simulated
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
 from quoit.client.testing import MemoryStore
+from quoit.sim.options import Options
 
 
 def test_a_task_waits_for_the_future_that_queues_its_writes() -> None:
@@ -699,3 +701,29 @@ def test_a_task_begins_again_if_a_read_breaks_after_its_writes_were_queued(
 
     monkeypatch.setattr(_Channel, "sendall", sendall)
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_gives_up_while_only_the_shard_of_its_writes_is_down(
+    monkeypatch: pytest.MonkeyPatch, is_async: bool
+) -> None:
+    spread = {"shards": 5, "replication_factor": 1}
+    monkeypatch.setattr(simulated, "Options", lambda **usual: Options(**usual | spread))
+    cluster, calls = SimulatedCluster(), []
+    cluster.run(2)
+    alive = cluster.leader("once:1")
+    key = next(key for key in "abcdefghij" if cluster.leader(key) != alive)
+    cluster.kill(cluster.leader(key))
+    cluster.run(3)
+
+    def writes(tx: Any) -> None:
+        calls.append(1)
+        assert len(calls) <= 10
+        tx.incr(key)
+
+    with pytest.raises(redis.ConnectionError, match=r"10 attempts.*has no leader"):
+        if is_async:
+            asyncio.run(quoit.once(cluster.async_client(alive), 1, writes))
+        else:
+            quoit.once(cluster.client(alive), 1, writes)
+    assert not cluster.client(alive).exists("once:1")

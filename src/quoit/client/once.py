@@ -55,9 +55,9 @@ def once(
     writes, unless an exception causes it.
 
     `writes` is also called again if the connection is lost in one of its reads, even if it catches the error,
-    or if the client is closed meanwhile. After ten such attempts, this raises redis.ConnectionError. If plain
-    redis-py has silently reconnected in all ten, the last one watches the keys again, and commits if they
-    have the same values as at its beginning.
+    if the client is closed meanwhile, or if the commit loses its connection or finds no leader. After ten
+    such attempts, this raises redis.ConnectionError. If plain redis-py has silently reconnected in the last
+    one, that one watches the keys again, and commits if they have the same values as at its beginning.
 
     With a client for asyncio, await the result. `writes` may then be a coroutine function, or return
     another awaitable."""
@@ -110,7 +110,8 @@ def commit_if(
                             return False
                 if reads.has_new_socket and watches:
                     _check_unchanged(before, before and reads.watch_again(watches))
-                tx.set(key, new, ex=keep_s).execute()
+                with attempts.committing():
+                    tx.set(key, new, ex=keep_s).execute()
             except redis.WatchError as error:
                 attempts.end(error)
                 continue
@@ -160,7 +161,8 @@ async def commit_if_async(
                 if turns.has_new_socket and watches:
                     _check_unchanged(before, before and await turns.watch_again_async(watches))
                 turns.queue_key(key, new, keep_s)
-                await tx.execute()
+                with attempts.committing():
+                    await tx.execute()
             except redis.WatchError as error:
                 attempts.end(error)
                 continue

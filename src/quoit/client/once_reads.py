@@ -21,7 +21,7 @@ _logger = logging.getLogger("quoit")
 _INFO = ("CLIENT", "INFO")
 _RAW = {NEVER_DECODE: True}
 _BREAKS_MAX = 10
-"""How many attempts may lose their connection in a read. A task that causes this may do so every time."""
+"""How many attempts may lose their connection. A task that causes this may do so every time."""
 _CONFLICT = "Watched variable changed"
 """What a WatchError of redis-py says if the connection is not its reason."""
 
@@ -30,18 +30,26 @@ class Attempts:
     """Limits the attempts in which a task loses the connection. Conflicts may come any number of times.
 
     _failure  the first error of a read in the latest attempt, other than an error reply; or one that says
-              that the connection was closed; or None
+              that the connection was closed; or that of the commit; or None
     _breaks   how many attempts have lost their connection after such a failure
+    _commit   the error of the latest commit that has failed without a conflict, or None
     """
 
     def __init__(self) -> None:
         self._failure: BaseException | None = None
         self._breaks = 0
+        self._commit: BaseException | None = None
 
     def begin(self) -> None:
         """Raise redis.ConnectionError if there were too many. Call this after reading the task's key, which
         proves that none of them has committed."""
         if self._breaks >= _BREAKS_MAX:
+            if self._commit is not None:
+                # With plain redis-py, an EXEC may still be on its way.
+                raise redis.ConnectionError(
+                    f"the task has not committed in {self._breaks} attempts, and it is safe to try again "
+                    f"later: {self._commit}"
+                ) from self._commit
             raise redis.ConnectionError(
                 f"in {self._breaks} attempts, a read from tx failed or was cancelled, or the client was "
                 "closed, and the watched keys were lost with the connection; nothing was changed. If the "
@@ -53,6 +61,18 @@ class Attempts:
         """Remember why the present attempt may have lost its connection."""
         if self._failure is None:
             self._failure = error
+
+    @contextmanager
+    def committing(self) -> Iterator[None]:
+        """For the EXEC. redis-py raises WatchError as well if that loses the connection or finds no leader,
+        which can happen every time although the watched keys can be read."""
+        try:
+            yield
+        except redis.WatchError as error:
+            if _CONFLICT not in str(error):
+                self._commit = error.__context__ or error
+                self.note_failure(error)
+            raise
 
     @property
     def is_last(self) -> bool:
