@@ -288,7 +288,9 @@ class ConnectionBase(_Rules, _Sync):
         handler = getattr(self._parser, "invalidation_push_handler_func", None)
         reader = getattr(self._parser, "_reader", None)
         sock: object = self._sock
-        return handler is not None and reader is not None and type(sock) is socket.socket
+        # Eventlet removes poll(), and replaces the class of sockets.
+        is_plain = type(sock) is socket.socket and hasattr(select, "poll")
+        return handler is not None and reader is not None and is_plain
 
     def has_input(self) -> bool:
         """Like `can_read`, for such a socket. redis-py 8.1 also peeks at the data. If another thread has just
