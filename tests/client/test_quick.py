@@ -135,3 +135,16 @@ def test_a_child_process_does_not_wait_for_a_thread_of_its_parent(db: redis.Redi
     forked.set()
     thread.join()
     assert os.waitpid(process, 0)[1] == 0
+
+
+def test_a_pool_replaces_its_locks_after_a_fork_that_python_missed(
+    db: redis.Redis, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pool = db.connection_pool
+    inherited = pool._lock, getattr(pool._event_dispatcher, "_lock", None)
+    child = os.getpid() + 1
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "getpid", lambda: child)
+        pool._checkpid()
+    assert pool._lock not in inherited
+    assert pool._event_dispatcher._lock not in inherited

@@ -53,7 +53,8 @@ class QuickPool(PoolBase):
 
     def reset(self) -> None:
         """Forget all connections. redis-py calls this before it uses the pool in a child process."""
-        if getattr(self, "pid", _process_id) != _process_id:
+        # uWSGI forks without calling the functions of os.register_at_fork.
+        if hasattr(self, "pid") and self.pid != os.getpid():
             # Another thread of the parent may have held these locks, and it does not exist here.
             self._lock = threading.RLock()
             events: Any = self._event_dispatcher
