@@ -226,3 +226,42 @@ def test_the_pool_keeps_a_waiting_task_to_which_nobody_else_refers() -> None:
         assert list(await task) == [b"jobs", b"a"]
 
     asyncio.run(main())
+
+
+class _ClosedTwice(asyncio.Transport):
+    """A TLS transport of Python 3.11.2 after its second `close`. Later releases have mended only `abort`."""
+
+    def close(self) -> None:
+        pass
+
+    def is_closing(self) -> bool:
+        return True
+
+    def can_write_eof(self) -> bool:
+        return False
+
+    def abort(self) -> Any:
+        raise AttributeError("'NoneType' object has no such attribute")
+
+    get_write_buffer_size = abort
+
+
+@pytest.mark.parametrize("error", [ConnectionResetError, TimeoutError])
+def test_a_write_survives_a_tls_transport_that_was_closed_twice(error: type[OSError]) -> None:
+    async def main() -> None:
+        db: Any = quoit.connect_async(f"redis://{node.address}", single_connection_client=True)
+        async with db:
+            writer = db.connection._writer
+
+            def fail(chunks: Any) -> None:
+                writer.close()
+                writer._transport = _ClosedTwice()
+                raise error
+
+            writer.writelines = fail
+            assert await db.set("k", "v")
+
+    with closing(_node()) as node:
+        asyncio.run(main())
+    claim = [words for words in node.greetings if words[1] == b"ONCE"][-1]
+    assert (b"AGAIN" in claim) == (error is TimeoutError), "the rest may leave after a time-out"

@@ -682,4 +682,15 @@ CLIENT_MUTANTS = [
         test="tests/client/test_handlers.py::"
         "test_an_interrupted_subscriber_in_memory_gets_no_message_twice",
     ),
+    Mutant(
+        id="xCTLS2",
+        what="a write gets a new number although a TLS transport may still send it",
+        module="quoit.client.careful_async",
+        function="_abort",
+        old="return False",
+        new="return True",
+        checks="test",
+        test="tests/client/test_loops.py::"
+        "test_a_write_survives_a_tls_transport_that_was_closed_twice",
+    ),
 ]

@@ -20,6 +20,19 @@ from quoit.client.versions import AsyncConnectionBase, converted
 __all__ = ["AsyncCareful"]
 
 
+def _abort(transport: Any) -> bool:
+    """Close a transport at once. Returns whether some of its data will certainly never be sent."""
+    try:
+        # A transport of uvloop goes on sending even after `abort`, until the next pass of the loop.
+        is_standard = isinstance(transport, asyncio.BaseTransport)
+        has_rest = bool(is_standard and transport.get_write_buffer_size())
+        transport.abort()
+    except AttributeError:
+        # A TLS transport of asyncio forgets its connection when it is closed a second time.
+        return False
+    return has_rest
+
+
 class _Opening:
     """A task's attempts to open a connection.
 
@@ -77,11 +90,11 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             writer.close = lambda: None
             _INHERITED.append(writer)
         elif writer is not None and not self._is_foreign():
-            writer.transport.abort()
+            _abort(writer.transport)
         elif writer is not None:
             # If the loop was closed, the socket is closed when nobody refers to it any more.
             with contextlib.suppress(RuntimeError):
-                reader._loop.call_soon_threadsafe(lambda: writer.transport.abort())
+                reader._loop.call_soon_threadsafe(lambda: _abort(writer.transport))
         self._reader = self._writer = None
         self._forget_command()
 
@@ -216,13 +229,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         except BaseException as error:
             # The stream is closed, but a closed stream still sends what is in its buffer. If the
             # event loop was busy, it may have sent the rest between the time-out and this moment.
-            # A transport of uvloop goes on sending even after `abort`, until the next pass of the loop.
-            transport = writer.transport
-            complete = isinstance(error, redis.TimeoutError) and (
-                transport.get_write_buffer_size() == 0
-                or not isinstance(transport, asyncio.BaseTransport)
-            )
-            transport.abort()
+            complete = not _abort(writer.transport) and isinstance(error, redis.TimeoutError)
             if not isinstance(error, BROKEN):
                 raise
             raise_own(error)
