@@ -624,3 +624,9 @@ def test_a_connection_has_another_name_in_another_process(
         assert single.incr("n") == 2
         assert single.connection.numbers._name != name
     (single.aclose if isinstance(single, Plain) else single.close)()
+
+
+def test_the_error_of_a_script_is_no_unknown_outcome(db: Any) -> None:
+    pipeline = db.pipeline(transaction=False).eval("return redis.error_reply('UNKNOWN user')", 0)
+    error, count = pipeline.incr("n").execute(raise_on_error=False)
+    assert (str(error), count) == ("UNKNOWN user", 1)

@@ -30,6 +30,8 @@ from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
 
 __all__ = ["CLOSED", "Rule", "has_subscriber"]
 
+_UNKNOWN = ("UNKNOWN maybe applied", "UNKNOWN this ")
+"""How nodes say that they have no reply to a write. Scripts may have other errors with this code."""
 _PROVE_NOTHING = ("UNKNOWN maybe applied", "BUSY ", "DISKFULL")
 """What nodes answer if they did not run a write, or do not know. Earlier attempts may have been applied. The
 same holds for CLUSTERDOWN, but redis-py removes that word from the text."""
@@ -69,7 +71,7 @@ def _refused(sent: Sent, error: redis.ResponseError, unread: float) -> Exception
             if sent is Sent.PIPELINE
             else redis.DataError(text)
         )
-    if text.startswith("UNKNOWN "):
+    if text.startswith(_UNKNOWN):
         reason = text.removeprefix("UNKNOWN").strip()
         if sent is Sent.PIPELINE and unread > 0:
             # The reply may say that its command was applied. But the connection is closed next, and the node
