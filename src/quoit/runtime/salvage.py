@@ -38,7 +38,7 @@ from quoit.shard.intents import transactions_range
 from quoit.shard.receipts import receipts_range
 from quoit.shard.state import ShardState, decode_state
 from quoit.storage.api import LOSSES, Engine, Recovery
-from quoit.storage.engine import RocksEngine, gather_tables
+from quoit.storage.engine import RocksEngine
 from quoit.storage.recovery import look_at
 
 __all__ = [
@@ -381,34 +381,19 @@ def _seek_error(source: Engine, key: bytes) -> str:
 
 def _fill_gaps(data: Path, source: RocksEngine, target: Engine, gaps: list[Gap]) -> None:
     """Copy the keys in the gaps whose newest value is in an undamaged block. Even a single table can have
-    some, because the bad block may be the first one of a table behind the gap."""
+    some, because the bad block may be the first one of a table behind the gap.
+
+    Each table is read by itself. RocksDB's own repair would guess their order and their bounds, and an old
+    range deletion could then hide newer keys."""
     tables = [
         name
         for name, first, last in source.tables()
         if any(first < high and low <= last for low, high in gaps)
     ]
-    if not tables:
-        return
-    beside = data / "beside"
-    shutil.rmtree(beside, ignore_errors=True)
+    beside, levels = data / "beside", source.levels()
     try:
-        try:
-            beside.mkdir()
-            _link(data, tables, beside)
-        except OSError as error:
-            raise fault(f"filling {beside}", error) from error
-        gather_tables(str(beside))
-        others = RocksEngine(str(beside), read_only=True)
-        try:
-            damaged = sorted(set(tables) - others.levels().keys())
-            for low, high in gaps:
-                keys = (key for key, _ in others.scan(low, high))
-                for pairs in _batches(_each(source, keys)):
-                    target.write([([], pairs)])
-        finally:
-            others.close()
-        for name in damaged:
-            readable = _keys_of(data, beside / "alone", name, source.levels())
+        for name in tables:
+            readable = _keys_of(data, beside, name, levels)
             in_gaps = (key for key in readable if _is_in(key, gaps))
             for pairs in _batches(_each(source, in_gaps)):
                 target.write([([], pairs)])
@@ -417,7 +402,7 @@ def _fill_gaps(data: Path, source: RocksEngine, target: Engine, gaps: list[Gap])
 
 
 def _keys_of(data: Path, place: Path, name: str, levels: dict[str, int]) -> Iterator[bytes]:
-    """The keys that can be read in one damaged table. It is opened by itself in the directory `place`."""
+    """The keys that can be read in one table. It is opened by itself in the directory `place`."""
     shutil.rmtree(place, ignore_errors=True)
     others = [one for one in levels if one != name]
     try:

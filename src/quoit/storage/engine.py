@@ -47,7 +47,7 @@ from rocksdict import Checkpoint as RocksCheckpoint
 from quoit.base.errors import DiskFault, DiskFull, EngineDamaged, WorldFault
 from quoit.storage.api import Group, dropped_range
 
-__all__ = ["RocksEngine", "gather_tables"]
+__all__ = ["RocksEngine"]
 
 _MEMTABLE_BYTES = 32 * 1024 * 1024
 _MEMTABLES = 3
@@ -562,15 +562,6 @@ def _fits(step: int, free: int) -> bool:
     """Whether a compaction may begin. Others may take some of the room meanwhile. If a compaction finds the
     disk full, RocksDB begins no other one before there are more than 32 MB."""
     return step <= free - free // 8
-
-
-def gather_tables(path: str) -> None:
-    """Make a database of the tables in this directory, without the damaged ones. It has the same keys as
-    they have, but perhaps older values."""
-    try:
-        Rdict.repair(path, Options(raw_mode=True))
-    except Exception as error:
-        raise _translated(error, f"the tables in {path} cannot be read") from error
 
 
 def _pairs(

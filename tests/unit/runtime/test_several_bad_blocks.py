@@ -76,3 +76,21 @@ def test_the_keys_in_front_of_a_damaged_table_are_copied(tmp_path: Path, count: 
         store(engine, keys)
     spoil(tmp_path, pages[:1])
     check(tmp_path, keys, keys[100 : 100 + count])
+
+
+def test_an_old_range_deletion_hides_no_newer_keys(tmp_path: Path) -> None:
+    """Its table was merged with the newest keys, so only the manifest knows that it is below the others."""
+    keys = sorted(physical_key(0, b"k%d" % number) for number in range(60))
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        # This keeps the deletion in the merged table, as a lower level does in a large engine.
+        snapshot = engine._db.snapshot()
+        engine.write([([(b"m", b"n")], {})])
+        engine.erase()
+        store(engine, keys[1:30])
+        store(engine, keys[31:])
+        engine._set_options(max_compaction_bytes="1")  # Otherwise it would merge both new tables.
+        engine._db.compact_range(keys[31], keys[-1])
+        store(engine, [keys[0], keys[30]])
+        engine.interrupt()
+        del snapshot
+    check(tmp_path, keys, keys[:1])
