@@ -189,7 +189,7 @@ class Disk:
         # On a small disk, entries may have counted on the rest of the present segment.
         ends = self.ends_segment and self.has_room and (self.is_ample or not self.updates)
         if not (self.updates or ends or self._removes) and (
-            self.has_room or not self._asks_for_room()
+            self.is_ample or not self._asks_for_room()
         ):
             return None
         self._removes = False
@@ -227,7 +227,7 @@ class Disk:
 
     def _asks_for_room(self) -> bool:
         """On a full disk the node takes no new work, so nothing would ask for room again: an empty write
-        does, once there is some."""
+        does, once there is some. On a small disk, a large command may need the room of released segments."""
         now_us = self.clock.now_us()
         if now_us < self._ask_for_room_us or not self.log.can_grow:
             return False

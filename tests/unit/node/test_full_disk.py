@@ -7,6 +7,7 @@ from quoit.base import limits
 from quoit.cli.status import sentence
 from quoit.cluster.overview import frame_of
 from quoit.gateways.admin.health import losses
+from quoit.storage.segments import size_of
 from tests.unit.node.harness import Client, Cluster
 
 OK = b"+OK\r\n"
@@ -265,3 +266,16 @@ def test_what_was_replayed_after_a_crash_is_flushed_while_there_is_room(size, mo
     monkeypatch.setattr(type(cluster.disks[1]), "free_bytes", lambda disk: 600_000)
     cluster.pass_s(1)
     assert counters["flushes"] == 1
+
+
+def test_a_small_disk_gets_the_room_of_old_segments_without_another_write():
+    cluster = Cluster(size=1, segment_bytes=1 << 18)
+    client, disk = Client(cluster, 1), cluster.disks[1]
+    room = limits.DISK_RESERVE_BYTES + 8_000_000
+    disk.free_bytes = lambda: room - sum(size_of(disk, name) for name in disk.list())
+    cluster.pass_ms(50)
+    assert client.ask("SET", "k", "v" * 1_300_000) == OK
+    assert client.ask("FLUSHALL") == OK
+    cluster.nodes[1].disk.compaction.want_flush()
+    cluster.pass_s(2)
+    assert client.ask("SET", "k", "v" * 1_300_000) == OK
