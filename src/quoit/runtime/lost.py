@@ -31,7 +31,7 @@ import structlog
 from quoit.base.errors import Corruption, DiskFault
 from quoit.data.effects import WHOLE
 from quoit.data.errors import LOST, CommandError
-from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, split_index_key
+from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_index_key
 from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.salvage import INDEX_RANGE, USER_RANGES, Gap, without
@@ -99,8 +99,9 @@ class Loss:
         return at >= 0 and self.gaps[at][0] <= key < self.gaps[at][1]
 
     def has(self, key: bytes) -> bool:
-        """Whether the value of `key` was lost. Ask only about keys that do not exist."""
-        if not self.covers(key) or key in self.marks:
+        """Whether the value of `key` was lost. Ask only about keys that do not exist. Lost function libraries
+        count as missing, because no command could replace or delete them otherwise."""
+        if not self.covers(key) or key in self.marks or is_library(key):
             return False
         if key[0] == _PAGE_BYTE and self._is_newer(key):
             return False

@@ -17,6 +17,7 @@ from quoit.data.deletions import Deletions
 from quoit.data.errors import CommandError
 from quoit.data.keys import generation_prefix, physical_key
 from quoit.data.record import STRING, encode_record
+from quoit.data.scripts.library import libraries_range
 from quoit.data.table import Context
 from quoit.data.tally import EXPIRING
 from quoit.data.view import View
@@ -871,3 +872,22 @@ def test_a_table_without_states_is_left_out_if_it_is_newer_than_all_merged_ones(
     older = leave_out_newest(data, log_between(1, 2))
     assert older is not None
     assert salvaged(older) == {b"m1": b"1"}
+
+
+@pytest.mark.parametrize("pages", [b"f", b"l", b"fl"])
+def test_a_lost_library_can_be_loaded_again(pages: bytes) -> None:
+    source = "#!lua name=lib\nredis.register_function('one', function() return 1 end)"
+    cluster = Cluster(1)
+    assert Client(cluster, 1).ask("FUNCTION", "LOAD", source) == b"$3\r\nlib\r\n"
+    cluster.stop(1)
+    below, (prefix, _) = cluster.engines[1], libraries_range(0)
+    gaps = [(prefix + bytes([kind]), prefix + bytes([kind + 1])) for kind in pages]
+    below.write([(gaps, {})])
+    cluster.engines[1] = LossyEngine(below, 1000, 1_000_000, [Loss(1, gaps, None)])
+    cluster.start(1)
+    cluster.settle()
+    client = Client(cluster, 1)
+    assert client.ask("FUNCTION", "LOAD", source) == b"$3\r\nlib\r\n"
+    assert client.ask("FCALL", "one", "0") == b":1\r\n"
+    assert client.ask("FUNCTION", "DELETE", "lib") == b"+OK\r\n"
+    assert client.ask("FCALL", "one", "0") == b"-ERR Function not found\r\n"
