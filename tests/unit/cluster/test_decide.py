@@ -470,6 +470,18 @@ def test_a_superseded_job_promises_a_new_plan_only_if_one_will_be_made(rebalance
     assert ("quoit ring apply" in state.jobs[-1].reason) != follows
 
 
+@pytest.mark.parametrize("rebalance", [True, False])
+def test_a_superseded_job_is_planned_anew_even_if_the_change_is_undone(rebalance):
+    state, seen = begun(record(rebalance=rebalance))
+    steps = state.running().steps
+    state = after(state, SetNode(4, weight=2.0))
+    state = after(state, decide(state, seen).change)
+    state = after(state, SetNode(4, weight=1.0))
+    change = decide(state, seen).change
+    assert (change is not None) == rebalance
+    assert not rebalance or len(change.change.job.steps) == len(steps)
+
+
 def test_a_job_can_be_gone_back_on():
     state, seen = begun()
     done = after(state, EndJob(1, "done"))
