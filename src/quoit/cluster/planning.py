@@ -62,7 +62,7 @@ def begin_plan(state: ClusterState, seen: Observed) -> Change:
     if not planned.steps and not stay:
         return Guarded(state.version, PlaceShards(planned.after.shards, placed_for))
     kind, node = _kind(state, planned.before)
-    job = _job(kind, node, planned)
+    job = _job(kind, node, planned, _way_back(state, seen))
     if stay:
         job = msgspec.structs.replace(job, log=(*job.log, (0, stay)))
     if stay and not planned.steps:
@@ -104,7 +104,7 @@ def begin_revert(state: ClusterState, seen: Observed, job: int = 0) -> Change:
     )  # fmt: skip
     back = _with_learners(back, state, seen)
     _require_no_other_move(back, seen)
-    what = _job("revert", done.node, back)
+    what = _job("revert", done.node, back, _way_back(state, seen))
     return Guarded(state.version, BeginJob(what, back.after.shards, fingerprint(state)))
 
 
@@ -180,7 +180,19 @@ def _kind(state: ClusterState, before: ShardMap) -> tuple[str, int]:
     return "rebalance", 0
 
 
-def _job(kind: str, node: int, planned: Plan) -> Job:
+def _way_back(state: ClusterState, seen: Observed) -> tuple[ShardRange, ...]:
+    """The placement that a revert of the next job restores: the present voters, without the extra one of an
+    unfinished move. The record may still have the voters from the middle of a move."""
+    shards = []
+    for shard in current_shards(state, seen):
+        move, replicas = seen.moves.get(shard.id), shard.replicas
+        if move is not None and len(replicas) > state.settings.replication_factor:
+            replicas = tuple(node for node in replicas if node != move.node)
+        shards.append(ShardRange(shard.id, shard.slot_low, shard.slot_high, replicas))
+    return tuple(shards)
+
+
+def _job(kind: str, node: int, planned: Plan, before: tuple[ShardRange, ...]) -> Job:
     text = (
         f"{kind}: {len(planned.steps)} steps, {planned.copies} copies (at least {planned.copies_min}), "
         f"about {planned.bytes} bytes"
@@ -188,6 +200,7 @@ def _job(kind: str, node: int, planned: Plan) -> Job:
     return Job(
         id=0, kind=kind, node=node, steps=planned.steps, copies=planned.copies,
         copies_min=planned.copies_min, bytes=planned.bytes, log=((0, text),),
+        before=before if planned.steps else (),
     )  # fmt: skip
 
 

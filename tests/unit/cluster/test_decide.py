@@ -482,6 +482,25 @@ def test_a_superseded_job_is_planned_anew_even_if_the_change_is_undone(rebalance
     assert not rebalance or len(change.change.job.steps) == len(steps)
 
 
+@pytest.mark.parametrize(
+    ("at_cancel", "at_plan", "wanted"),
+    [
+        ((1, 2, 3, 4), (2, 3, 4), {2, 3, 4}),
+        ((1, 2, 3), (2, 3, 4), {2, 3, 4}),
+        ((1, 2, 3), (1, 2, 3, 4), {1, 2, 3}),
+        ((1, 2, 3, 4), (1, 2, 3, 4), {1, 2, 3}),
+    ],
+)
+def test_a_revert_does_not_return_to_the_middle_of_an_earlier_move(at_cancel, at_plan, wanted):
+    state, seen = begun()
+    state = after(state, cancel_job(state, seen_as(seen, 0, members=Members(at_cancel)), 1, ""))
+    moves = {0: OperationRequest("move", 0, 4, 1, 7)} if 1 in at_plan else {}
+    seen = seen_as(replace(seen, moves=moves), 0, members=Members(at_plan))
+    state = after(after(state, begin_plan(state, seen)), EndJob(2, "done"))
+    state = after(state, begin_revert(state, look(state)))
+    assert set(state.shards[0].replicas) == wanted
+
+
 def test_a_job_can_be_gone_back_on():
     state, seen = begun()
     done = after(state, EndJob(1, "done"))
