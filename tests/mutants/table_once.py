@@ -597,4 +597,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_waiting.py::"
         + "test_nothing_goes_back_if_a_pop_has_the_number_of_another_command",
     ),
+    Mutant(
+        id="xTXG1",
+        what="an element is lost if the contract of its list finds its keys too late",
+        module="quoit.node.services.returning",
+        function="Return.deliver",
+        old="self.once = self.returns.number(self._owner)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_waiting.py::"
+        + "test_an_element_goes_back_although_a_shard_of_its_contract_is_silent_for_seconds",
+    ),
 ]

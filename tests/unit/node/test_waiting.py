@@ -9,8 +9,9 @@ from quoit.node.services.waiting import Ready, Waiting
 from quoit.shard.batch import find
 from quoit.shard.items import Item
 from quoit.shard.receipts import LEVEL, receipts_range
+from tests.contracts.shop import library
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
+from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
 from tests.unit.node.test_full_disk import fill
 from tests.unit.node.test_receipts import count, lose_replies
 from tests.unit.node.test_splitting import HALF, split
@@ -1218,3 +1219,27 @@ def test_a_wait_does_not_take_busygroup_in_another_commands_receipt_for_a_refusa
     cluster.release()
     cluster.run()
     assert second.replies[1] == error
+
+
+@pytest.mark.parametrize("counts", [False, True])
+def test_an_element_goes_back_although_a_shard_of_its_contract_is_silent_for_seconds(counts):
+    cluster = Cluster(shards=2)
+    queue, far = key_in(cluster, 0, "q"), another_leaders_shard(cluster)
+    rule = "".join(f"redis.call('INCR', '{key_in(cluster, far, name)}') " for name in "mn")
+    other = Client(cluster, cluster.leader())
+    client = Client(cluster, min(set(cluster.followers()) - {cluster.leader(far)}))
+    other.ask("FUNCTION", "LOAD", library("q*", rule))
+    other.ask("RPUSH", queue, "a")
+    if counts:
+        count(client, 1)
+    cluster.slow.add((other.number, client.number))
+    client.ask("BLPOP", queue, "0")
+    assert other.ask("LLEN", queue) == b":0\r\n"
+    client.node.commands.close_session(client.session)
+    reads = HeldReads(cluster, b"SHOW")
+    cluster.release()
+    # Two searches fail. The error of a repetition stays in its receipt.
+    cluster.pass_s(5)
+    reads.release()
+    cluster.pass_s(1)
+    assert other.ask("LLEN", queue) == b":1\r\n"

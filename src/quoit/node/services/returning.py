@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from quoit.data.errors import TOO_MUCH_LENT
 from quoit.data.table import COMMANDS, keys_of
 from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
+from quoit.node.search import TOO_LATE
 from quoit.node.session import Pipeline
 from quoit.node.watching import NEVER
 from quoit.shard.batch import EXEC, SPANNING, Transaction
@@ -180,6 +181,11 @@ class Return(Origin):
             self.returns.paused.append(self)
         elif self._pops and reply[:1] == b"*" and reply[1:2] != b"-":
             self.put_back(reply)
+        elif reply == TOO_LATE and not self._pops:
+            # A contract needs keys of a slow shard. A push with its own number may get the error for ever.
+            if self.first_key is None:
+                self.once = self.returns.number(self._owner)
+            self.returns.paused.append(self)
         elif reply == _TOO_LARGE and not (self._pops or self.releases):
             self.releases = True
             self.repeat()
