@@ -4,6 +4,7 @@ The files are the same for everybody and contain no data, so they need no log-in
 from the admin API."""
 
 import gzip
+import re
 from functools import cache
 from importlib import resources
 from pathlib import PurePath
@@ -30,10 +31,10 @@ _TYPES = {
 
 @cache
 def compressed_files() -> dict[str, bytes]:
-    """The name of each file -> its content in gzip's format."""
+    """The name of each file -> its content in gzip's format. Lines with only a `//` comment are emptied."""
     folder = resources.files("quoit.gateways.admin") / "console"
     return {
-        file.name: gzip.compress(file.read_bytes(), mtime=0)
+        file.name: gzip.compress(re.sub(rb"(?m)^ *// .*", b"", file.read_bytes()), mtime=0)
         for file in folder.iterdir()
         if PurePath(file.name).suffix in _TYPES
     }
