@@ -53,9 +53,8 @@ def status(
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}
         print_json("Status", {**found, **facts})
     else:
-        _show(
-            found, text, [*_silent_nodes(found), *_full_disks(admin), *security_lines(admin, found)]
-        )
+        warnings = [*_silent_nodes(found), *_missing_copies(admin, found), *_full_disks(admin)]
+        _show(found, text, [*warnings, *security_lines(admin, found)])
     if check and not good:
         raise typer.Exit(UNHEALTHY)
 
@@ -261,6 +260,23 @@ def _silent_nodes(status: dict[str, Any]) -> list[str]:
         f"then run `quoit node decommission {peer['name']}` and `quoit settings rebalance on`."
         for peer in _voting(status)
         if peer.get("state") == "unreachable"
+    ]
+
+
+def _missing_copies(admin: str, status: dict[str, Any]) -> list[str]:
+    """A line of advice if a shard has too few replicas only because `rebalance` is off."""
+    fewest = min((len(shard["replicas"]) for shard in status["shards"]), default=0)
+    if status.get("job") or not 0 < fewest < sum(map(_answers, _voting(status))):
+        return []
+    try:
+        settings = ask(admin, "/v1/settings")
+    except (OSError, ValueError, AdminError):
+        return []
+    if settings["rebalance"] or fewest >= settings["replication_factor"]:
+        return []
+    return [
+        f"Some data have only {fewest} of {settings['replication_factor']} copies, because `rebalance` is "
+        "off. Run `quoit settings rebalance on`."
     ]
 
 

@@ -163,3 +163,18 @@ def test_status_says_what_to_do_about_a_node_that_does_not_answer(
     assert not warnings(_status("live", state, state, leader=0))
     found = _status("live", state, "live")
     assert not warnings({**found, "record": {"leader": 0, "replicas": [1, 2]}})
+
+
+@pytest.mark.parametrize(
+    ("rebalance", "factor", "warns"), [(False, 3, True), (True, 3, False), (False, 1, False)]
+)
+def test_status_warns_of_missing_copies_that_nobody_will_make(
+    rebalance: bool, factor: int, warns: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A store was rescued during the replacement of a node, so `rebalance` is still off."""
+    found = _status("live", "live", "live")
+    settings = {"rebalance": rebalance, "replication_factor": factor}
+    monkeypatch.setattr(status, "ask", lambda *_: settings)
+    assert not status._missing_copies("n1:7400", found)
+    found["shards"][0]["replicas"] = [1]
+    assert bool(status._missing_copies("n1:7400", found)) == warns

@@ -318,3 +318,13 @@ def test_the_open_key_is_not_taken_for_its_namesake_in_the_listed_database(tab):
     """
     _, _, marked, text, namesake_marked = tab(listed + VISITS + script, [("ada", "k", "v")])
     assert marked and not namesake_marked and "database0" in text
+
+
+def test_three_nodes_with_missing_copies_get_advice(tab):
+    script = """
+    for (const s of given.shards) {
+      Object.assign(s, { needs: 1, members: s.members.filter((m) => m.node === s.leader) });
+    }
+    say(prepare(given).truth.advice);
+    """
+    assert "rebalance" in tab(script, frame_at(60))[0]

@@ -134,7 +134,8 @@ function truth(f) {
     rest: live + may + record + tight + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
     advice: away && risk ? `Start ${names(f.silent)} again with ${verb(f.silent.length, 'its', 'their')} data${safe.length ? '' : ' before you stop another node'}.`
       : tight ? `Free some disk space on ${names(full)}.` : risk ? 'Wait until all replicas have caught up.'
-        : single && voters.length < 3 && !f.all ? 'With three nodes, the cluster goes on when one fails.' : '',
+        : !single || f.all ? '' : voters.length < 3 ? 'With three nodes, the cluster goes on when one fails.'
+          : 'For three copies of the data, rebalance must be on and replication_factor 3.',
   };
 }
 
