@@ -140,7 +140,10 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         text += f" Bring back {', '.join(away)} with the same data; if {runs}, check the network."
         up = {peer["id"] for peer in peers if _answers(peer)}
         if any(2 * len(up.intersection(one["replicas"])) <= len(one["replicas"]) for one in shards):
-            text += " If those data are lost for good, restore a backup into a new cluster."
+            text += (
+                " If those data are lost for good, keep the remaining data directories: `quoit rescue` "
+                "builds a new store from them. Or restore a backup."
+            )
     if observers := [peer for peer in status["peers"] if peer.get("observer")]:
         states = ", ".join(f"{peer['name']} ({state_of(peer)[2:]})" for peer in observers)
         text += f" Observer{'s' * (len(observers) > 1)}: {states}."

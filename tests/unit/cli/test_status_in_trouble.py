@@ -178,3 +178,7 @@ def test_status_warns_of_missing_copies_that_nobody_will_make(
     assert not status._missing_copies("n1:7400", found)
     found["shards"][0]["replicas"] = [1]
     assert bool(status._missing_copies("n1:7400", found)) == warns
+
+
+def test_without_a_majority_status_names_the_rescue() -> None:
+    assert "`quoit rescue`" in status.sentence(_status("live", "down", "down", leader=0))[1]

@@ -328,3 +328,11 @@ def test_three_nodes_with_missing_copies_get_advice(tab):
     say(prepare(given).truth.advice);
     """
     assert "rebalance" in tab(script, frame_at(60))[0]
+
+
+def test_without_a_majority_the_console_names_the_rescue(tab):
+    script = """
+    for (const n of given.nodes) if (n.id !== given.asked) n.seen = 'unreachable';
+    say(prepare(given).truth.advice);
+    """
+    assert "quoit rescue" in tab(script, frame_at(60))[0]
