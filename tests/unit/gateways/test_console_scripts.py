@@ -336,3 +336,18 @@ def test_without_a_majority_the_console_names_the_rescue(tab):
     say(prepare(given).truth.advice);
     """
     assert "quoit rescue" in tab(script, frame_at(60))[0]
+
+
+def test_events_that_have_not_arrived_are_not_shown_as_none(tab):
+    script = """
+    await connect();
+    ui.live = prepare(given);
+    answers['/v1/events'] = { status: 503 };
+    say(textOf(HistoryView(frame())));
+    await draw(HistoryView);
+    answers['/v1/events'] = { events: [] };
+    ui.range = 100;
+    await draw(HistoryView);
+    """
+    loading, failed, empty = tab(script, frame_at(600))
+    assert "Loading" in loading and "503" in failed and "Nothing in this time" in empty

@@ -110,7 +110,7 @@ export function NodeView(f) {
       ${NodeLane(time, n, 'state')}${Ticks(time)}<h2>Its shards</h2>
       ${Paged(n.shards, (page) => html`<ul class="chips">${page.map((s) => html`<li class=${s.stuck ? 'bad' : s.leader === n.id ? 'leads' : null}><a href=${link('shard', s.id)}>${s.id}</a></li>`)}</ul>`, 120)}
       <p class="soft">${held ? 'Filled: it leads the shard. Dashed: the shard has stopped.' : 'None.'}</p>
-      <h2>What happened to it</h2>${Events(until(time.events('own', `&node=${n.id}`)).filter((e) => e.node === n.id).slice(0, 20))}</div>
+      <h2>What happened to it</h2>${Events(until(time.events('own', `&node=${n.id}`)).filter((e) => e.node === n.id).slice(0, 20), 'own')}</div>
     <div>${Facts({ state: State(n), address: `${n.host}:${n.resp_port}`, zone: n.zone || '–', version: n.version, data: `${bytes(n.bytes)}, ${bytes(n.free)} free`,
     memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
       ${isNow() && [
@@ -165,8 +165,8 @@ export function ShardView(f) {
   return html`${Head(head)}<div class="two"><div><h2>How far each replica is</h2>
       ${Table('Replicas', ['replica', 'role', 'log|wide bar', 'last index|num', 'behind|num', ...may('operate') && free.length ? ['action|num'] : []], rows)}
       <h2>Who led it</h2>${leaders.length > 0 && [Lane(time, 'leader', lasting(time, leaders)), Ticks(time)]}
-      ${leaders.length ? Events(until(leaders).slice(0, 20).map((e) => ({ ...e, text: `${e.text}${e.node && e.term ? `, term ${e.term}` : ''}${e.why ? `: ${e.why}` : ''}` })))
-    : html`<p class="soft">The leader has not changed in this time.</p>`}</div>
+      ${Events(until(leaders).slice(0, 20).map((e) => ({ ...e, text: `${e.text}${e.node && e.term ? `, term ${e.term}` : ''}${e.why ? `: ${e.why}` : ''}` })),
+    'own', 'The leader has not changed in this time.')}</div>
     <div>${Facts({ slots: `${s.lo}–${s.hi}`, keys: whole(s.keys), size: bytes(s.bytes), 'commands a second': whole(s.ops), waiting: whole(s.pending),
     term: whole(s.term), 'commit index': whole(s.commit), 'log begins at': whole(s.first) })}${Command(`quoit shard info ${s.id}`)}
       ${isNow() && heir && html`<h2>To let another node lead</h2>${Command(`quoit shard leader ${s.id} --to ${quoted(f.node(heir.node).name)}`)}`}</div></div>`;

@@ -1,6 +1,6 @@
 // What the views are made of: the first sentence, states, commands, tables, events, charts and lanes.
 import { html } from './render.js';
-import { after, change, edit, frame, isNow, link, may, show, ui } from './state.js';
+import { after, change, edit, frame, isNow, link, may, show, ui, whyUnknown } from './state.js';
 import { clock, inThePast, whole } from './model.js';
 
 export const tense = (text) => (isNow() ? text : inThePast(text));
@@ -69,9 +69,9 @@ export function Paged(items, draw, size = 25) {
     <span class="soft">${whole(first + 1)} to ${whole(Math.min(items.length, first + size))} of ${whole(items.length)}</span></p>`}`;
 }
 
-export const Events = (items) => (items.length ? html`<ol class="events">${items.map((e) => html`<li key=${e.id} class="${e.level} ${e.t > moment() && 'later'}">
+export const Events = (items, name = 'events', none = 'Nothing in this time.') => (items.length ? html`<ol class="events">${items.map((e) => html`<li key=${e.id} class="${e.level} ${e.t > moment() && 'later'}">
   <button onclick=${() => show(after(e))} aria-label="Show ${clock(e.t)} in every view"><time>${clock(e.t)}</time></button>${Glyph(e.level)}<span>${e.text}</span></li>`)}</ol>`
-  : html`<p class="soft">Nothing in this time.</p>`);
+  : html`<p class="soft">${whyUnknown(name) || none}</p>`);
 
 export const place = (time, from, to = from) => ({ left: `${time.x(from)}%`, ...(to > from && { width: `${time.x(to) - time.x(from)}%` }) });
 export const Needle = (time) => html`<b class="needle" style=${place(time, moment())} />`;

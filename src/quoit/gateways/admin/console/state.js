@@ -139,6 +139,12 @@ export function recent() {
   return { from, to, rows, events, told, seen, x: (t) => 100 * Math.max(0, Math.min(1, (t - from) / (to - from))) };
 }
 
+/** Why the events under `name` are not known; empty if they are. */
+export function whyUnknown(name) {
+  const known = answers.get(ui.silent ? 'events' : name);
+  return known?.data ? '' : known?.error || 'Loading…';
+}
+
 // The address holds the view and the moment, so a link shows a colleague the same thing.
 export const link = (view, id = '') => `#/${view}${id === '' ? '' : `/${encodeURIComponent(id)}`}${
   ui.at === null ? '' : `?at=${new Date(ui.at * 1000).toISOString().slice(0, 19)}Z`}`;
