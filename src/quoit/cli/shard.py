@@ -85,6 +85,8 @@ def info(shard: Shard, admin: Admin = DEFAULT, json: AsJson = False) -> None:
           f"led by {names.get(found['leader'], 'nobody')}")  # fmt: skip
     print(f"{'node':<8} {'member':<8} {'role':<14} {'term':>5} {'last':>9} {'applied':>9}")
     for row in rows:
+        if row["role"] == "unknown":
+            row.update(term="-", last_index="-", applied_index="-")
         print(
             f"{names.get(row['node'], row['node']):<8} {row['member']:<8} {row['role']:<14} "
             f"{row['term']:>5} {row['last_index']:>9} {row['applied_index']:>9}"

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from quoit.cli import status, top
+from quoit.cli import shard, status, top
 from quoit.cluster.narrator import Narrator
 from quoit.cluster.state import ClusterState
 from tests.unit.cluster.large import large_frame
@@ -182,3 +182,14 @@ def test_status_warns_of_missing_copies_that_nobody_will_make(
 
 def test_without_a_majority_status_names_the_rescue() -> None:
     assert "`quoit rescue`" in status.sentence(_status("live", "down", "down", leader=0))[1]
+
+
+def test_a_silent_member_is_not_shown_with_an_empty_log(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    found = _status("frozen")
+    found["shards"][0].update(id=0, learners=[], slot_low=0, slot_high=16383)
+    monkeypatch.setattr(shard, "_status", lambda *_: found)
+    monkeypatch.setattr(shard, "_ask_member", lambda *_: None)
+    assert shard.main(["info", "0"]) == 0
+    assert capsys.readouterr().out.split()[-4:] == ["unknown", "-", "-", "-"]
