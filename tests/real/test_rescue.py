@@ -5,9 +5,12 @@ import shutil
 from contextlib import closing
 
 import pytest
+from msgspec.structs import replace
 
 import quoit
 from quoit.cli.main import dispatch
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.record_file import read_record, write_record
 from tests.real.nodes import Cluster, port_of, sure, until
 from tests.real.test_backup import LIBRARY
 
@@ -43,12 +46,16 @@ def test_a_new_store_gets_what_killed_nodes_have(tmp_path, rescue):
             sure(lambda: third.set("passing", "v", ex=100_000))
             sure(lambda: db.mset({f"key:{number}": "v" for number in range(100)}))
         assert "stop it first" in rescue(*left)[1]["message"]
+    for disk in (RealDisk(str(path)) for path in left):
+        if record := read_record(disk):
+            write_record(disk, replace(record, settings=replace(record.settings, rebalance=False)))
     before = contents(left[0])
     code, rescued = rescue(*left)
     assert (code, rescued["keys"], rescued["losses"]) == (0, 102, [])
     assert sum(share["slots"] for share in rescued["shares"]) == 16384
     assert contents(left[0]) == before
     assert rescue(*left)[1]["code"] == "CONFLICT"
+    assert read_record(RealDisk(str(tmp_path / "new"))).settings.rebalance
     shutil.move(tmp_path / "new", tmp_path / "whole")
     with closing(quoit.connect(f"file:{tmp_path}/whole")) as db:
         assert db.dbsize() == 101 and len(db.smembers("set")) == 3000

@@ -5,6 +5,7 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from quoit.backup.create import Progress
 from quoit.backup.errors import BackupError, Conflict, Incomplete, NoStore
@@ -72,6 +73,8 @@ def rescue(
         losses = list(dict.fromkeys(_losses(remains, has_record=bool(records))))
         if losses and not accept_loss:
             raise Incomplete("; ".join(losses))
+        # The replacement of the first lost node may have switched this off. New nodes would get no data.
+        record = replace(record, settings=replace(record.settings, rebalance=True))
         moment = max(claim.replica.end.moment for claim in remains.claims)
         keys = build_store(directory, lambda to: remains.write(to, progress), moment, record)
     shares = {str(path): Share(str(path)) for path in paths}

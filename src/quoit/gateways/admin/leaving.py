@@ -96,7 +96,7 @@ def _no_quorum(member: Member) -> str:
 def _how_to_recover(member: Member) -> str:
     # With write-all, each replica that is left has all data.
     has_all = member.status().consensus.endswith("/all")
-    last = "copy the data" if has_all else "restore a backup"
+    last = "copy the data" if has_all else "rescue the data (quoit rescue) or restore a backup"
     return f"restart the nodes that are away, or if their disks are lost, {last} into a new cluster"
 
 
