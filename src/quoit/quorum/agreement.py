@@ -308,6 +308,11 @@ class Agreement(Protocol):
         else shows that its disk hangs."""
         ...
 
+    @property
+    def has_applied(self) -> bool:
+        """Whether the node has applied all entries that it was given."""
+        ...
+
     def delay_us(self, peer: NodeId, now_us: int) -> int:
         """Leader: how long `peer` has lately needed to acknowledge an entry, or 0 if that is unknown."""
         ...
