@@ -564,7 +564,9 @@ def test_root_starts_the_server_as_the_owner_and_else_as_itself(directory, monke
         server = _server(client)
     _kill(server)
     until(lambda: has_ended(server))
-    (directory / "server.log").unlink()
+    made = [directory / "server.log", directory / "start"]
+    for path in made:  # A restored store has neither.
+        path.unlink()
     for path in (directory, *directory.rglob("*")):
         os.chown(path, 1234, 5678)
     directory.parent.chmod(0o700)  # So the owner's server fails.
@@ -576,4 +578,4 @@ def test_root_starts_the_server_as_the_owner_and_else_as_itself(directory, monke
         assert client.get("key") == b"v"
     assert [(how.get("user"), how.get("group")) for how in starts] == [(1234, 5678), (None, None)]
     assert list(starts[0]["env"]) == ["PYTHONPATH"]
-    assert (directory / "server.log").stat().st_uid == 1234
+    assert [path.stat().st_uid for path in made] == [1234, 1234]

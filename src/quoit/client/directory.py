@@ -107,12 +107,16 @@ class _Start:
                 "it has backups, and no store; make a store from them: "
                 f"quoit backup restore {directory} NEW_DIRECTORY",
             )
+        self.owner = other_owner(directory)
+        if self.owner is not None:
+            # A restored store lacks the lock's file. In a container, root may lack the right to give it away.
+            with contextlib.suppress(OSError):
+                self.owner.create(directory / "start")
         self.lock = StartLock(directory)
         self.chosen = False
         self.process: subprocess.Popen[bytes] | None = None
         self.reason = -1
         self.starts = 0
-        self.owner = other_owner(directory)
 
     def go_on(self) -> bool:
         """Take the next step: get the lock, start the server, or check whether it has failed. Returns whether

@@ -15,6 +15,15 @@ class Owner(NamedTuple):
     user: int
     group: int
 
+    def create(self, path: Path) -> None:
+        """Create an empty file that belongs to this user, unless the path exists."""
+        with suppress(FileExistsError):
+            fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+            try:
+                os.fchown(fd, self.user, self.group)
+            finally:
+                os.close(fd)
+
 
 def other_owner(directory: Path) -> Owner | None:
     """The owner of the store, if this process is root's and one other user has all files of the log and the

@@ -39,8 +39,7 @@ def open_log(path: Path, owner: Owner | None = None) -> IO[bytes]:
         if path.stat().st_size > _BYTES_MAX and _is_ours(path):
             path.unlink()
     if owner is not None:
-        with contextlib.suppress(FileExistsError), path.open("xb") as new:
-            os.fchown(new.fileno(), *owner)
+        owner.create(path)
     log = path.open("ab", buffering=0)
     if owner is not None and os.fstat(log.fileno()).st_uid != owner.user:
         log.close()
