@@ -58,6 +58,12 @@ def test_a_connection_that_breaks_while_it_is_opened_is_opened_again(
     assert (node.unlucky, node.names) == (0, [b"INCRBY"])
 
 
+def test_a_client_that_decodes_can_read_a_raw_reply(connect: Callable[..., Any]) -> None:
+    with closing(FakeNode(b"$1\r\n\xff\r\n", b"$1\r\nv\r\n")) as node:
+        db = connect(f"redis://{node.address}", decode_responses=True)
+        assert (db.dump("key"), db.get("key")) == (b"\xff", "v")
+
+
 class _ManualExecutor(ThreadPoolExecutor):
     """Leaves it to the test to run the calls and to end their futures."""
 

@@ -14,6 +14,7 @@ from redis.client import NEVER_DECODE
 
 from quoit.client.kinds import name_of
 from quoit.client.rule import Rule
+from quoit.client.versions import without_decoding
 
 __all__ = ["Attempts", "Reads", "Turns"]
 
@@ -265,7 +266,7 @@ class Turns(Reads):
 
     async def dump_async(self, keys: tuple[str | bytes, ...]) -> list[Any] | None:
         """Like `dump`."""
-        with suppress(redis.ResponseError):
+        with suppress(redis.ResponseError), without_decoding(self._tx.connection):
             return [await self.now("DUMP", key, **_RAW) for key in keys]
         return None
 

@@ -10,7 +10,8 @@ import os
 import select
 import socket
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager, nullcontext
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -45,6 +46,7 @@ __all__ = [
     "cache_options",
     "converted",
     "growing_pause",
+    "without_decoding",
 ]
 
 _Result = TypeVar("_Result")
@@ -195,6 +197,24 @@ def _knowing_clusters(parser_class: Any) -> Any:
     """A parser that raises ClusterDownError as well."""
     known = {**parser_class.EXCEPTION_CLASSES, "CLUSTERDOWN": ClusterDownError}
     return type(parser_class.__name__, (parser_class,), {"EXCEPTION_CLASSES": known})
+
+
+_ALWAYS_DECODES = redis.__version__ == "5.0.1"
+"""Whether the parser for asyncio and hiredis ignores the option NEVER_DECODE."""
+
+
+@contextmanager
+def without_decoding(connection: Any) -> Iterator[None]:
+    """Let NEVER_DECODE work on an open connection for asyncio. Read no other replies in this context."""
+    reader = getattr(connection._parser, "_reader", None) if _ALWAYS_DECODES else None
+    if reader is None or not connection.encoder.decode_responses:
+        yield
+        return
+    try:
+        reader.set_encoding(None)
+        yield
+    finally:
+        reader.set_encoding(connection.encoder.encoding, connection.encoder.encoding_errors)
 
 
 class _Rules:
@@ -376,6 +396,14 @@ class AsyncConnectionBase(_Rules, _Async):
             # This method of the connection only saves the copy of a memoryview. The pool would never find a
             # lost connection that refers to itself.
             packer._fallback = None
+
+    if not TYPE_CHECKING and _ALWAYS_DECODES:
+
+        async def read_response(
+            self, disable_decoding: bool = False, *args: Any, **options: Any
+        ) -> Any:
+            with without_decoding(self) if disable_decoding else nullcontext():
+                return await super().read_response(disable_decoding, *args, **options)
 
     if not hasattr(AsyncAbstractConnection, "__del__"):  # since 5.1
 
