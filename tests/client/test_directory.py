@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import multiprocessing
 import os
+import pwd
 import shutil
 import signal
 import subprocess
@@ -12,6 +13,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import redis
@@ -579,3 +581,19 @@ def test_root_starts_the_server_as_the_owner_and_else_as_itself(directory, monke
     assert [(how.get("user"), how.get("group")) for how in starts] == [(1234, 5678), (None, None)]
     assert list(starts[0]["env"]) == ["PYTHONPATH"]
     assert [path.stat().st_uid for path in made] == [1234, 1234]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_the_owners_server_has_the_owners_groups_and_not_roots(tmp_path, monkeypatch) -> None:
+    for name in ("log", "data"):
+        (tmp_path / name).mkdir()
+    (tmp_path / "node.json").touch()
+    os.chown(tmp_path / "node.json", 1234, 0)  # As after `chown -R USER`.
+    account = pwd.struct_passwd(("shop", "x", 1234, 5678, "", "/", ""))
+    monkeypatch.setattr(pwd, "getpwuid", {1234: account}.__getitem__)
+    monkeypatch.setattr(os, "getgrouplist", lambda name, group: [group, 33])
+    monkeypatch.setattr(subprocess, "Popen", start := Mock(side_effect=PermissionError))
+    with pytest.raises(DirectoryUnusable):
+        _client(tmp_path).ping()
+    how = start.call_args_list[0].kwargs
+    assert (how["user"], how["group"], how["extra_groups"]) == (1234, 5678, (5678, 33))

@@ -215,7 +215,12 @@ def _identity(owner: Owner | None) -> dict[str, Any]:
     environment = {"PYTHONPATH": _module_path()}
     if owner is None:
         return {"env": {**os.environ, **environment}}
-    return {"env": environment, "user": owner.user, "group": owner.group, "extra_groups": ()}
+    return {
+        "env": environment,
+        "user": owner.user,
+        "group": owner.group,
+        "extra_groups": owner.groups,
+    }
 
 
 def _has_only_backups(directory: Path) -> bool:

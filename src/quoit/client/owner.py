@@ -2,6 +2,7 @@
 could open neither the socket nor the new files."""
 
 import os
+import pwd
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -10,10 +11,11 @@ __all__ = ["Owner", "other_owner"]
 
 
 class Owner(NamedTuple):
-    """The numbers of a user and a group."""
+    """The numbers of a user, of the group for new files, and of the groups that the user belongs to."""
 
     user: int
     group: int
+    groups: tuple[int, ...] = ()
 
     def create(self, path: Path) -> None:
         """Create an empty file that belongs to this user, unless the path exists."""
@@ -33,8 +35,18 @@ def other_owner(directory: Path) -> Owner | None:
             found = (directory / "node.json").lstat()
             files = (file for name in ("log", "data") for file in (directory / name).iterdir())
             if found.st_uid and all(_is_owned(file, found.st_uid) for file in files):
-                return Owner(found.st_uid, found.st_gid)
+                return _with_groups(found.st_uid, found.st_gid)
     return None
+
+
+def _with_groups(user: int, group: int) -> Owner:
+    """The user may need other groups to reach the directory. `group` is root's after `chown -R USER`."""
+    try:
+        account = pwd.getpwuid(user)
+    except KeyError:  # A container's user may have only a number.
+        return Owner(user, group)
+    groups = os.getgrouplist(account.pw_name, account.pw_gid)
+    return Owner(user, group or account.pw_gid, tuple(groups))
 
 
 def _is_owned(file: Path, user: int) -> bool:
