@@ -727,3 +727,35 @@ def test_a_task_gives_up_while_only_the_shard_of_its_writes_is_down(
         else:
             quoit.once(cluster.client(alive), 1, writes)
     assert not cluster.client(alive).exists("once:1")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("watches", [(), ("price",)])
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_a_task_ends_although_other_keys_of_its_slot_are_deleted_in_each_attempt(
+    quoit_memory: Any, is_async: bool, watches: tuple[str, ...], is_overtaken: bool
+) -> None:
+    other = quoit_memory.client(db=3)
+    other.set("price", 1)
+    calls = []
+
+    def writes(tx: Any) -> None:
+        calls.append(1)
+        assert len(calls) <= 3
+        other.rpush("queue", "job")
+        other.lpop("queue")
+        if len(calls) == 2 and is_overtaken:
+            assert quoit.once(other, 1, lambda tx: tx.incr("count"))
+        elif len(calls) == 2:
+            other.incr("price")
+        if watches:
+            tx.multi()
+        tx.incr("count")
+
+    async def main() -> bool:
+        async with quoit_memory.async_client(db=3) as db:
+            return bool(await quoit.once(db, 1, writes, *watches))
+
+    is_done = asyncio.run(main()) if is_async else quoit.once(other, 1, writes, *watches)
+    assert (is_done, other.get("count")) == (not is_overtaken, b"1")
+    assert len(calls) == (3 if watches and is_done else 2)

@@ -110,6 +110,17 @@ CLIENT_MUTANTS = [
         "test_a_task_that_is_overtaken_counts_once_however_it_has_ended_its_watch",
     ),
     Mutant(
+        id="xLATEWATCH1",
+        what="after a conflict, a task commits without watching its key",
+        module="quoit.client.once",
+        function="commit_if",
+        old="if is_late or ",
+        new="if ",
+        checks="test",
+        test="tests/client/test_once.py::"
+        "test_a_task_ends_although_other_keys_of_its_slot_are_deleted_in_each_attempt",
+    ),
+    Mutant(
         id="xYCLIENT1",
         what="a task counts as done although a queued DISCARD has dropped some of its writes",
         module="quoit.client.once_guards",

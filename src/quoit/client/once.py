@@ -84,7 +84,8 @@ def commit_if(
     while True:
         with db.pipeline() as tx:
             try:
-                tx.watch(key, *watches)
+                is_late = attempts.watches_late and old is None
+                tx.watch(*(watches if is_late and watches else (key, *watches)))
                 reads = Reads(tx, attempts)
                 if not _equals(tx.get(key), old):
                     return False
@@ -103,7 +104,9 @@ def commit_if(
                     if reads.selection:
                         tx.immediate_execute_command("SELECT", reads.db)
                     reads.select_again()
-                    if reads.may_have_unwatched():
+                    if is_late and not watches and reads.has_same_watches():
+                        tx.immediate_execute_command("UNWATCH")
+                    if is_late or reads.may_have_unwatched():
                         reads.now("WATCH", key)
                         # redis-py's cache refuses a read without `keys`.
                         if not _equals(reads.now("GET", key, keys=[key]), old):
@@ -132,7 +135,8 @@ async def commit_if_async(
     while True:
         async with db.pipeline() as tx:
             try:
-                await tx.watch(key, *watches)
+                is_late = attempts.watches_late and old is None
+                await tx.watch(*(watches if is_late and watches else (key, *watches)))
                 turns = Turns(tx, attempts)
                 if not _equals(await tx.get(key), old):
                     return False
@@ -154,7 +158,9 @@ async def commit_if_async(
                     if turns.selection:
                         await tx.immediate_execute_command("SELECT", turns.db)
                     turns.select_again()
-                    if turns.may_have_unwatched():
+                    if is_late and not watches and turns.has_same_watches():
+                        await tx.immediate_execute_command("UNWATCH")
+                    if is_late or turns.may_have_unwatched():
                         await turns.now("WATCH", key)
                         if not _equals(await turns.now("GET", key), old):
                             return False

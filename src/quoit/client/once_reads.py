@@ -30,6 +30,9 @@ _CONFLICT = "Watched variable changed"
 class Attempts:
     """Limits the attempts in which a task loses the connection. Conflicts may come any number of times.
 
+    watches_late  whether the task's key is watched only for the commit, as it is after the first conflict.
+              The watch of a missing key also fails if any key of its slot is deleted. Databases 1 to 15 have
+              a single slot each, so a slow task might never commit there
     _failure  the first error of a read in the latest attempt, other than an error reply; or one that says
               that the connection was closed; or that of the commit; or None
     _breaks   how many attempts have lost their connection after such a failure
@@ -37,6 +40,7 @@ class Attempts:
     """
 
     def __init__(self) -> None:
+        self.watches_late = False
         self._failure: BaseException | None = None
         self._breaks = 0
         self._commit: BaseException | None = None
@@ -73,6 +77,8 @@ class Attempts:
             if _CONFLICT not in str(error):
                 self._commit = error.__context__ or error
                 self.note_failure(error)
+            else:
+                self.watches_late = True
             raise
 
     @property
@@ -151,6 +157,10 @@ class Reads:
     def _note_db(self, info: object) -> None:
         if found := re.search(r" db=(\d+)", repr(info)):
             self.db = int(found[1])
+
+    def has_same_watches(self) -> bool:
+        """Whether the connection watches just the keys that it watched before the task."""
+        return bool(self._tx.watching) and not self._may_differ
 
     def may_have_unwatched(self) -> bool:
         """Whether `writes` may have ended the watch of the key, with `tx.unwatch()`, `tx.reset()` or a read
