@@ -608,4 +608,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_waiting.py::"
         + "test_an_element_goes_back_although_a_shard_of_its_contract_is_silent_for_seconds",
     ),
+    Mutant(
+        id="xTXH1",
+        what="a node stops although an element has to go back",
+        module="quoit.node.services.returning",
+        function="Returns.pause",
+        old="self.commands.pending += 1",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_waiting.py::"
+        + "test_a_node_that_stops_first_puts_back_what_a_pop_with_a_lost_reply_has_taken",
+    ),
 ]

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from quoit.base import limits
+from quoit.node.runner import Ending
 from quoit.node.services.participant import Vote
 from quoit.node.services.waiting import Ready, Waiting
 from quoit.shard.batch import find
@@ -1243,3 +1244,25 @@ def test_an_element_goes_back_although_a_shard_of_its_contract_is_silent_for_sec
     reads.release()
     cluster.pass_s(1)
     assert other.ask("LLEN", queue) == b":1\r\n"
+
+
+@pytest.mark.parametrize("counts", [False, True])
+def test_a_node_that_stops_first_puts_back_what_a_pop_with_a_lost_reply_has_taken(counts):
+    cluster = Cluster()
+    client, other = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    other.ask("RPUSH", "q", "a")
+    if counts:
+        count(client, 1)
+    lose_replies(cluster, client.number)
+    client.ask("BLPOP", "q", "0")
+    assert other.ask("LLEN", "q") == b":0\r\n"
+    client.node.begin_stop()
+    ending = Ending(client.node, None, cluster.clock.now_us(), 5_000_000)
+    cluster.edit = None
+    cluster.members[client.number].waiting.leave(client.session, lambda: None)
+    while not ending.is_over(cluster.clock.now_us(), turn_due=False):
+        cluster.pass_ms(10)
+    assert client.replies[1].startswith(b"-UNKNOWN")
+    assert cluster.idle()
+    cluster.stop(client.number)
+    assert other.ask("LLEN", "q") == b":1\r\n"

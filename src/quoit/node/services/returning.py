@@ -69,9 +69,15 @@ class Returns:
         seal = Transaction({(db, key): NEVER}, [(db, COMMANDS[b"EXISTS"], [b"EXISTS", key])])
         self.commands.dispatch(self.commands.router.shard(db, key), item.becomes(EXEC, seal), False)
 
+    def pause(self, one: "Return") -> None:
+        """Keep a return until `resume`. It counts as pending, so that a node that stops waits for it."""
+        self.paused.append(one)
+        self.commands.pending += 1
+
     def resume(self) -> None:
         """Repeat the commands that have failed."""
         paused, self.paused = self.paused, []
+        self.commands.pending -= len(paused)
         for one in paused:
             one.repeat()
 
@@ -124,7 +130,7 @@ class Return(Origin):
     def find_out(self, sent_us: int) -> None:
         """Learn what the pop that was sent at this time has taken, and put that back."""
         self.sent_us = sent_us
-        self.returns.paused.append(self)
+        self.returns.pause(self)
 
     def put_back(self, reply: bytes) -> None:
         """Put back what the pop has taken according to its reply. If the client has numbered the pop, the
@@ -178,14 +184,14 @@ class Return(Origin):
         if self.first_key is not None and not self.can_repeat:
             return
         if reply.startswith(REFUSALS) or (reply == UNKNOWN and self.can_repeat):
-            self.returns.paused.append(self)
+            self.returns.pause(self)
         elif self._pops and reply[:1] == b"*" and reply[1:2] != b"-":
             self.put_back(reply)
         elif reply == TOO_LATE and not self._pops:
             # A contract needs keys of a slow shard. A push with its own number may get the error for ever.
             if self.first_key is None:
                 self.once = self.returns.number(self._owner)
-            self.returns.paused.append(self)
+            self.returns.pause(self)
         elif reply == _TOO_LARGE and not (self._pops or self.releases):
             self.releases = True
             self.repeat()
