@@ -619,4 +619,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_waiting.py::"
         + "test_a_node_that_stops_first_puts_back_what_a_pop_with_a_lost_reply_has_taken",
     ),
+    Mutant(
+        id="xTXH2",
+        what="a push is taken for a release, so another push follows",
+        module="quoit.node.services.returning",
+        function="Return.deliver",
+        old="self._is_transaction",
+        new="not self._pops",
+        checks="test",
+        test="tests/unit/node/test_waiting.py::"
+        + "test_an_element_goes_back_once_if_its_contract_needs_too_much_for_a_moment",
+    ),
 ]

@@ -1266,3 +1266,48 @@ def test_a_node_that_stops_first_puts_back_what_a_pop_with_a_lost_reply_has_take
     assert cluster.idle()
     cluster.stop(client.number)
     assert other.ask("LLEN", "q") == b":1\r\n"
+
+
+@pytest.mark.parametrize("counts", [False, True])
+@pytest.mark.parametrize("late", [False, True])
+def test_an_element_goes_back_once_if_its_contract_needs_too_much_for_a_moment(
+    monkeypatch, counts, late
+):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 2000)
+    cluster = Cluster(shards=2)
+    queue, far = key_in(cluster, 0, "q"), another_leaders_shard(cluster)
+    large = key_in(cluster, far)
+    other = Client(cluster, cluster.leader())
+    client = Client(cluster, min(set(cluster.followers()) - {cluster.leader(far)}))
+    other.ask("FUNCTION", "LOAD", library("q*", f"redis.call('GET', '{large}')"))
+    other.ask("RPUSH", queue, "a")
+    if counts:
+        count(client, 1)
+    cluster.slow.add((other.number, client.number))
+    client.ask("BLPOP", queue, "0")
+    assert other.ask("LLEN", queue) == b":0\r\n"
+    client.node.commands.close_session(client.session)
+    other.ask("SET", large, "x" * 3000)
+    if late:
+        cluster.release()
+        cluster.run()
+    else:
+        # The key is gone before the client's node learns that its push has failed.
+        for frame in cluster.waiting:
+            client.node.on_frame(other.number, frame[2])
+        cluster.waiting = []
+        cluster.run()
+    other.ask("DEL", large)
+
+    def lose_success(source, target, frame):
+        frame.replies = [one for one in frame.replies if one[1] != b":1\r\n"]
+        return frame
+
+    cluster.edit = lose_success
+    cluster.release()
+    cluster.pass_ms(300)
+    cluster.edit = None
+    cluster.disconnect(client.number, other.number)
+    cluster.connect(client.number, other.number)
+    cluster.pass_s(1)
+    assert other.ask("LLEN", queue) == b":1\r\n"

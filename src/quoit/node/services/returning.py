@@ -179,6 +179,11 @@ class Return(Origin):
     def _pops(self) -> bool:
         return self.args[0].upper().decode() in RETURNABLE
 
+    @property
+    def _is_transaction(self) -> bool:
+        """Whether it pushes to another key than the one with the receipt."""
+        return not self._pops and self.first_key not in (None, self.args[1])
+
     def deliver(self, ticket: int, reply: bytes) -> None:
         """See Origin."""
         if self.first_key is not None and not self.can_repeat:
@@ -187,14 +192,14 @@ class Return(Origin):
             self.returns.pause(self)
         elif self._pops and reply[:1] == b"*" and reply[1:2] != b"-":
             self.put_back(reply)
-        elif reply == TOO_LATE and not self._pops:
-            # A contract needs keys of a slow shard. A push with its own number may get the error for ever.
+        elif reply == _TOO_LARGE and self._is_transaction and not self.releases:
+            self.releases = True
+            self.repeat()
+        elif reply in (TOO_LATE, _TOO_LARGE) and not self._pops:
+            # A contract cannot get its keys now. A push with its own number may get the error for ever.
             if self.first_key is None:
                 self.once = self.returns.number(self._owner)
             self.returns.pause(self)
-        elif reply == _TOO_LARGE and not (self._pops or self.releases):
-            self.releases = True
-            self.repeat()
         elif self.releases and reply[:1] == b"*":
             self.first_key, self.releases = None, False
             self._begin_push()
