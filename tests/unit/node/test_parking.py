@@ -339,3 +339,14 @@ def test_the_later_parts_of_a_command_do_not_wait_for_ever_for_a_leader(command)
     cluster.pass_ms(1_500)
     assert len(client.replies) == 5 and client.replies[write].startswith(b"-CLUSTERDOWN")
     assert cluster.idle()
+
+
+def test_a_refusal_names_no_shard_while_the_owner_of_the_slots_is_unknown():
+    cluster = Cluster(leader_wait_us=100_000)
+    client = Client(cluster, cluster.follower())
+    client.node.commands.router.learn(0, 1, 0, 8)  # The shard has given its slots away.
+    tickets = send_one_of_each(client)
+    cluster.pass_ms(300)
+    assert {client.replies[ticket] for ticket in tickets} == {
+        b"-CLUSTERDOWN a shard has no leader after a split or merge; nothing was changed, try again\r\n"
+    }
