@@ -735,15 +735,15 @@ def test_a_task_gives_up_while_only_the_shard_of_its_writes_is_down(
 def test_a_task_ends_although_other_keys_of_its_slot_are_deleted_in_each_attempt(
     quoit_memory: Any, is_async: bool, watches: tuple[str, ...], is_overtaken: bool
 ) -> None:
-    other = quoit_memory.client(db=3)
+    other = quoit_memory.client()
     other.set("price", 1)
     calls = []
 
     def writes(tx: Any) -> None:
         calls.append(1)
         assert len(calls) <= 3
-        other.rpush("queue", "job")
-        other.lpop("queue")
+        other.rpush("{once:1}queue", "job")
+        other.lpop("{once:1}queue")
         if len(calls) == 2 and is_overtaken:
             assert quoit.once(other, 1, lambda tx: tx.incr("count"))
         elif len(calls) == 2:
@@ -753,7 +753,7 @@ def test_a_task_ends_although_other_keys_of_its_slot_are_deleted_in_each_attempt
         tx.incr("count")
 
     async def main() -> bool:
-        async with quoit_memory.async_client(db=3) as db:
+        async with quoit_memory.async_client() as db:
             return bool(await quoit.once(db, 1, writes, *watches))
 
     is_done = asyncio.run(main()) if is_async else quoit.once(other, 1, writes, *watches)

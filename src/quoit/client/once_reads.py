@@ -31,8 +31,8 @@ class Attempts:
     """Limits the attempts in which a task loses the connection. Conflicts may come any number of times.
 
     watches_late  whether the task's key is watched only for the commit, as it is after the first conflict.
-              The watch of a missing key also fails if any key of its slot is deleted. Databases 1 to 15 have
-              a single slot each, so a slow task might never commit there
+              The watch of a missing key also fails if certain other keys are deleted (data/deletions.py), so
+              a slow task might never commit in a busy store
     _failure  the first error of a read in the latest attempt, other than an error reply; or one that says
               that the connection was closed; or that of the commit; or None
     _breaks   how many attempts have lost their connection after such a failure

@@ -18,7 +18,7 @@ from quoit.base import limits
 from quoit.base.check import invariant, violation
 from quoit.base.ids import Slot
 from quoit.data.deadline import Deadline
-from quoit.data.deletions import ABSENT, Deletions
+from quoit.data.deletions import ABSENT, Deletions, Group, group_of
 from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX, Effects
 from quoit.data.errors import (
     KEY_TOO_LONG,
@@ -129,7 +129,7 @@ class View:
     _first_seq the shard's write counter when this batch began
     _drops     whether this batch dropped the pages of a collection
     _ranges    engine ranges that this batch deletes before it writes the overlay
-    _deleted   slot -> write counter after the last deletion in this batch
+    _deleted   group (deletions.py) -> write counter after the last deletion in this batch
     _deltas    database -> change of its number of keys
     _expiries  engine key -> tally.expiry_s of the record that this batch replaced or deleted, if that
                record had an expiry time
@@ -200,7 +200,7 @@ class View:
         self._overlay: dict[bytes, bytes | None] = {}
         self._order: list[bytes] = []
         self._ranges: list[tuple[bytes, bytes]] = []
-        self._deleted: dict[bytes, int] = {}
+        self._deleted: dict[Group, int] = {}
         self._deltas: dict[int, int] = {}
         self._expiries: dict[bytes, int] = {}
         self._undo: list[_Undo] = []
@@ -643,7 +643,7 @@ class View:
         raw = self._live_or_lost(physical)
         if raw is not None:
             return version_of(raw)
-        last = self._seq if self._ranges else self._deleted.get(physical[2:4], 0)
+        last = self._seq if self._ranges else self._deleted.get(group_of(physical), 0)
         if self._below:
             if self._below_deletions is None:
                 self._below_deletions = Deletions(0)
@@ -765,7 +765,7 @@ class View:
         if change:
             self._deltas[db] = self._deltas.get(db, 0) - 1
         self._seq += 1
-        self._deleted[physical[2:4]] = self._seq
+        self._deleted[group_of(physical)] = self._seq
         if old and old[0] & PAGED:
             self._drop_pages(physical, old, kept)
 

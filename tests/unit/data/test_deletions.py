@@ -95,3 +95,20 @@ def test_after_a_start_everything_may_have_been_deleted():
     deletions = Deletions(0)
     deletions.note(Effects(0, 9, {}, [(b"m", b"n")], {}, False))
     assert deletions.last(physical) == 9
+
+
+def test_in_a_database_of_one_slot_only_the_key_itself_changes_its_absence():
+    shard, seen = Shard(), []
+
+    def come_and_go(key):
+        shard.run(
+            lambda view: view.put(3, key, STRING, b"v"),
+            lambda view: view.delete(3, key),
+            lambda view: seen.append(view.version(3, b"lock")),
+        )
+        shard.view.begin_read(lambda: 0, {})
+        seen.append(shard.view.version(3, b"lock"))
+
+    come_and_go(b"queue")
+    come_and_go(b"lock")
+    assert seen[:2] == [ABSENT, ABSENT] and ABSENT not in seen[2:]
