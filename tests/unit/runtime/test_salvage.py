@@ -891,3 +891,31 @@ def test_a_lost_library_can_be_loaded_again(pages: bytes) -> None:
     assert client.ask("FCALL", "one", "0") == b":1\r\n"
     assert client.ask("FUNCTION", "DELETE", "lib") == b"+OK\r\n"
     assert client.ask("FCALL", "one", "0") == b"-ERR Function not found\r\n"
+
+
+@pytest.mark.parametrize("slot", [0, 8192])
+@pytest.mark.parametrize("lost", [(b"c", b"d"), (b"f", b"g"), (b"c", b"ly")])
+def test_loading_all_libraries_again_brings_back_what_one_shard_has_lost(
+    slot: int, lost: tuple[bytes, bytes]
+) -> None:
+    sources = [
+        f"#!lua name={name}\nredis.register_function('{name}', function() return 1 end)\n"
+        f"redis.register_contract{{name='{name}', keys='{name}*', callback=function() error('no') end}}"
+        for name in "xy"
+    ]
+    cluster = Cluster(1, shards=2)
+    for source in sources:
+        assert Client(cluster, 1).ask("FUNCTION", "LOAD", source).startswith(b"$1")
+    cluster.stop(1)
+    below, (prefix, _) = cluster.engines[1], libraries_range(slot)
+    gaps = [(prefix + lost[0], prefix + lost[1])]
+    below.write([(gaps, {})])
+    cluster.engines[1] = LossyEngine(below, 1000, 1_000_000, [Loss(1, gaps, None)])
+    cluster.start(1)
+    cluster.settle()
+    client = Client(cluster, 1)
+    for source in sources:
+        assert client.ask("FUNCTION", "LOAD", "REPLACE", source).startswith(b"$1")
+    for key in ("x{a}", "x{b}", "y{a}", "y{b}"):
+        assert client.ask("FCALL", key[0], "1", key) == b":1\r\n"
+        assert client.ask("SET", key, "1").startswith(b"-REFUSED")

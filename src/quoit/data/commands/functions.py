@@ -307,7 +307,18 @@ INTERNAL[b"FUNCTION.ALL"] = FUNCTION_ALL
 def _loaded(view: View, args: list[bytes], context: Context) -> bytes:
     name = _library_name(args[1])
     found = library(view, name)
+    if found is not None and not _is_whole(view, name, found):
+        return resp.NULL2
     return resp.NULL2 if found is None or found.source != args[1] else resp.bulk(name)
+
+
+def _is_whole(view: View, name: bytes, found: Library) -> bool:
+    """False if damage to the disk may have taken functions or contracts of a library. Only its source tells
+    whether it has contracts."""
+    has_contracts = any(one.library == name for one in contracts(view))
+    if b"register_contract" in found.source and not has_contracts:
+        return False
+    return all(function(view, one) is not None for one, _, _ in found.functions)
 
 
 LOADED = Spec(name="LOADED", arity=2, first_key=0, handler=_loaded)
