@@ -3,7 +3,6 @@
 import asyncio
 import os
 import random
-import select
 import sys
 import time
 from collections.abc import Iterator
@@ -21,7 +20,7 @@ from quoit.client import memory, numbers
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.store import Pipe, store_named
 from tests.client.fake import SILENCE, FakeNode
-from tests.real.nodes import PATIENCE_S, until
+from tests.real.nodes import PATIENCE_S, readable, until
 from tests.unit.gateways.harness import encode
 
 _GREETING = b"%3\r\n+server\r\n+redis\r\n+version\r\n+7.4.0\r\n+proto\r\n:3\r\n"
@@ -159,7 +158,7 @@ def test_other_threads_do_not_take_the_reply_to_a_command(node: FakeNode) -> Non
     connection.send_command("GET", "a", keys=["a"])
     assert connection.read_response() == b"1"
     connection.send_command("ECHO", "x")
-    assert select.select([connection._conn._sock], [], [], PATIENCE_S)[0], "the reply has come"
+    assert readable(connection._conn._sock), "the reply has come"
     with ThreadPoolExecutor(1) as threads:
         assert threads.submit(db.get, "a").result() == b"1"
     assert connection.read_response() == b"x"
@@ -287,7 +286,7 @@ def test_a_forked_child_leaves_the_news_to_its_parent(node: FakeNode, is_single:
     assert db.get("a") == b"1"
     connection = db.connection or db.connection_pool._available_connections[0]
     node.open[0].sendall(_CHANGED)
-    assert select.select([connection._conn._sock], [], [], PATIENCE_S)[0], "the news have come"
+    assert readable(connection._conn._sock), "the news have come"
     child = os.fork()
     if not child:
         try:
@@ -699,7 +698,7 @@ def test_two_threads_do_not_receive_news_into_the_same_buffer(node: FakeNode) ->
 
     def tell(news: bytes) -> None:
         node.open[0].sendall(news)
-        assert select.select([sock], [], [], PATIENCE_S)[0]
+        assert readable(sock)
 
     def switch(frame: Any, event: str, function: Any) -> None:
         if event == "c_return" and function.__name__ == "recv_into":

@@ -5,6 +5,7 @@ conditions, and their time-outs only end a test that would otherwise hang.
 """
 
 import contextlib
+import selectors
 import sys
 import threading
 import time
@@ -49,6 +50,14 @@ def sure(ask: Callable[[], T], errors: tuple[type[Exception], ...] = UNSURE) -> 
             if time.monotonic() > deadline:
                 raise
             time.sleep(0.02)
+
+
+def readable(*files: Any, wait_s: float = PATIENCE_S) -> list[Any]:
+    """The files that have input. `select.select` fails for descriptors of 1,024 or more."""
+    with selectors.PollSelector() as selector:
+        for file in files:
+            selector.register(file, selectors.EVENT_READ)
+        return [key.fileobj for key, _ in selector.select(wait_s)]
 
 
 def has_ended(pid: int) -> bool:

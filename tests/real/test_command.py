@@ -6,7 +6,6 @@ import itertools
 import json
 import os
 import pty
-import select
 import signal
 import socket
 import subprocess
@@ -31,6 +30,7 @@ from tests.real.nodes import (
     client_at,
     demo_command,
     port_of,
+    readable,
     sure,
     until,
 )
@@ -378,7 +378,7 @@ def test_the_demo_tells_its_story_allows_experiments_and_leaves_nothing(tmp_path
     seen = b""
     deadline = time.monotonic() + 5 * PATIENCE_S
     while time.monotonic() < deadline:
-        if not select.select([terminal], [], [], 0.5)[0]:
+        if not readable(terminal, wait_s=0.5):
             continue
         try:
             part = os.read(terminal, 4096)

@@ -1,7 +1,6 @@
 """The network between real nodes that the demo and the pytest plugin can cut."""
 
 import gc
-import select
 import socket
 import warnings
 
@@ -9,6 +8,7 @@ import msgspec
 
 from quoit.cli.cables import Cables
 from quoit.wire.handshake import Hello
+from tests.real.nodes import readable
 
 PATIENCE_S = 60
 
@@ -22,7 +22,7 @@ def test_a_node_that_was_added_later_reaches_the_others() -> None:
             with socket.create_connection(("127.0.0.1", cables.ports[1])) as added:
                 added.sendall(frame)
                 # If the cables drop the connection, only `added` becomes readable.
-                assert select.select([node, added], [], [], PATIENCE_S)[0] == [node]
+                assert readable(node, added) == [node]
         finally:
             cables.close()
 
