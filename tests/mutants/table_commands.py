@@ -59,6 +59,16 @@ COMMAND_MUTANTS = [
         + "test_a_function_gives_no_number_twice_after_its_leader_has_lost_a_batch",
     ),
     Mutant(
+        id="xUgiven",
+        what="a function keeps its variables after a merge",
+        module="quoit.node.shards",
+        function="Shards.changed",
+        old="self.host.scripts.renew_libraries()",
+        new="pass",
+        checks="test",
+        test=_TEST_SCRIPTS + "test_variables_are_set_anew_when_a_shard_gives_its_slots_away",
+    ),
+    Mutant(
         id="xU5",
         what="a transaction on a whole database runs in a shard that no longer has it",
         module=_BATCH,

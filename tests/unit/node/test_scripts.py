@@ -6,7 +6,7 @@ import pytest
 
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
-from tests.unit.node.test_merging import lead
+from tests.unit.node.test_merging import give, lead
 
 INCREMENT = "return redis.call('incr', KEYS[1])"
 NUMBERS = """#!lua name=numbers
@@ -371,4 +371,18 @@ def test_variables_are_set_anew_if_another_node_is_the_first_to_lead_a_new_shard
     assert cluster.leader(0) == 1 != cluster.leader(1)
     assert client.ask("FCALL", "next", "1", "a") == b":2\r\n"
     lead(cluster, 1, 1)
+    assert client.ask("FCALL", "next", "1", "a") == b":3\r\n"
+
+
+def test_variables_are_set_anew_when_a_shard_gives_its_slots_away():
+    cluster = Cluster(shards=2)
+    lead(cluster, 0, 2)
+    lead(cluster, 1, 1)
+    client = Client(cluster, 1)
+    client.ask("FUNCTION", "LOAD", NUMBERS)
+    assert client.ask("FCALL", "next", "1", "a") == b":1\r\n"
+    give(cluster, 1, 0)
+    cluster.pass_ms(300)
+    assert client.ask("FCALL", "next", "1", "a") == b":2\r\n"
+    lead(cluster, 0, 1)
     assert client.ask("FCALL", "next", "1", "a") == b":3\r\n"
