@@ -44,7 +44,7 @@ POPPED_BYTES_MAX = 1024 * 1024
 """The limit for the replies of pops, which have the only copy of what they took."""
 LARGE_BYTES_MAX = 32 * 1024 * 1024
 """Above this size, a shard drops its oldest large replies. It still knows that these commands have run.
-Those above REPLY_BYTES_MAX have as much room again, because a few of them would displace all others."""
+Each kind of reply has this much room (`_kind`)."""
 _LARGE = 1024
 _FORGOTTEN_MAX = 2000
 """How many receipts one entry of the log deletes at most, and how many large replies. It must be more than a
@@ -116,8 +116,8 @@ class Receipts:
     """The receipts of one shard. All of its replicas have them.
 
     _applied   engine key -> receipt, those that were written last at the end
-    _large     engine key -> size of the receipt, for those with large replies, in the same order. The first
-               dict has those up to REPLY_BYTES_MAX, and the second the others
+    _large     engine key -> size of the receipt, for those with large replies, in the same order. There is a
+               dict for each `_kind`
     _large_bytes  the sum of the sizes in each of them
     _newest    engine key without the place -> the greatest number of the session
     _got       engine key -> (number of the receipt, accounts of the pipelines that got its reply). None
@@ -148,8 +148,8 @@ class Receipts:
         self._got: dict[bytes, tuple[int, list[object]]] = {}
         self._omitted: dict[bytes, Once] = {}
         self._next_ms = 0
-        self._large: list[dict[bytes, int]] = [{}, {}]
-        self._large_bytes = [0, 0]
+        self._large: list[dict[bytes, int]] = [{}, {}, {}]
+        self._large_bytes = [0, 0, 0]
         self._marks: deque[tuple[int, int]] = deque()
         oldest_first = sorted(records, key=lambda pair: pair[1][8:16])
         changes: Kept = dict(oldest_first)
@@ -163,10 +163,10 @@ class Receipts:
             if key in self._got and (receipt is None or self._got[key][0] != _number(receipt)):
                 del self._got[key]
             if older is not None and len(older) > _LARGE:
-                kind = len(older) > REPLY_BYTES_MAX
+                kind = _kind(key, older)
                 self._large_bytes[kind] -= large[kind].pop(key)
             if receipt is not None and len(receipt) > _LARGE:
-                kind = len(receipt) > REPLY_BYTES_MAX
+                kind = _kind(key, receipt)
                 large[kind][key] = len(receipt)
                 self._large_bytes[kind] += len(receipt)
             name = key[:_NAME_END]
@@ -432,6 +432,14 @@ def renewed(records: Iterable[tuple[bytes, bytes]], now_ms: int) -> list[tuple[b
         (key, _head.pack(_number(receipt), now_ms) + receipt[_head.size :])
         for key, receipt in records
     ]
+
+
+def _kind(key: bytes, receipt: bytes) -> int:
+    """Which large replies this one competes with. A few of the largest ones, or one long pipeline, would
+    otherwise displace the jobs that other clients have just popped."""
+    if len(receipt) > REPLY_BYTES_MAX:
+        return 2
+    return int(0 < int.from_bytes(key[_NAME_END:], "big") < BLOCKING_PLACES)
 
 
 def _attempt(once: Once) -> int:

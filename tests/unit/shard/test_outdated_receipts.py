@@ -46,3 +46,15 @@ def test_large_jobs_displace_only_the_replies_of_other_large_jobs():
     assert small == jobs[0]
     assert oldest.startswith(b"-UNKNOWN this was applied")
     assert newest == jobs[-1]
+
+
+def test_a_pipeline_displaces_no_reply_of_a_single_command(monkeypatch):
+    monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 10_000)
+    kept, job = Receipts(MemoryEngine(), 0), bytes(2000)
+    places = [b"a worker" + FIRST_PLACE, b"a waiter\xff\1"]
+    places += [b"pipeline\0" + bytes([number]) for number in range(20)]
+    commands = [Once(place, 1, is_again=True) for place in places]
+    for once in commands:
+        kept.apply(kept.outdated(0, 0, []) | kept.note([(once, job, None)], 0))
+    replies = [kept.answer(once, [], None)[0] for once in commands]
+    assert replies[:2] == [job, job] and replies[3].startswith(b"-UNKNOWN this was applied")
