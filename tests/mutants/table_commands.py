@@ -69,16 +69,6 @@ COMMAND_MUTANTS = [
         test=_TEST_SCRIPTS + "test_variables_are_set_anew_when_a_shard_gives_its_slots_away",
     ),
     Mutant(
-        id="xUahead",
-        what="a read-only function sees variables that are newer than its keys",
-        module="quoit.node.dispatcher",
-        function="Dispatcher.submit",
-        old='spec.name == "FCALL_RO"',
-        new="False",
-        checks="test",
-        test=_TEST_SCRIPTS + "test_a_read_only_function_sees_keys_and_variables_of_the_same_moment",
-    ),
-    Mutant(
         id="xU5",
         what="a transaction on a whole database runs in a shard that no longer has it",
         module=_BATCH,

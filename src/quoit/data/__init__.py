@@ -48,7 +48,8 @@ Where it deviates from Redis 7.2, on purpose:
     variables, and may keep them if the library is deleted and then loaded again with the same source.
     So a variable must not hold the value of a key that calls with keys of several shards change. The
     variables are also set anew when they need [too much memory](limits.md#scripts-and-transactions).
-  - FCALL_RO waits until earlier writes to its shard are committed, because they may have changed variables.
+  - FCALL_RO reads committed keys, but its variables already have the changes of calls that are not committed
+    yet. So call a function with FCALL if its library keeps the values of keys in variables.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected.

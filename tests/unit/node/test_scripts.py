@@ -386,29 +386,3 @@ def test_variables_are_set_anew_when_a_shard_gives_its_slots_away():
     assert client.ask("FCALL", "next", "1", "a") == b":2\r\n"
     lead(cluster, 0, 1)
     assert client.ask("FCALL", "next", "1", "a") == b":3\r\n"
-
-
-@pytest.mark.parametrize("cached", ["nil", "args[1]"])
-def test_a_read_only_function_sees_keys_and_variables_of_the_same_moment(cached):
-    cluster = Cluster()
-    leader = cluster.leader()
-    writer, reader = Client(cluster, leader), Client(cluster, leader)
-    source = f"""#!lua name=cache
-        local value
-        redis.register_function('put', function(keys, args)
-          value = {cached}
-          redis.call('set', keys[1], args[1])
-        end)
-        redis.register_function{{function_name='get', flags={{'no-writes'}}, callback=function(keys)
-          value = value or redis.call('get', keys[1])
-          return value
-        end}}"""
-    writer.ask("FUNCTION", "LOAD", source)
-    writer.ask("SET", "k", "old")
-    writer.send("FCALL", "put", "1", "k", "new")
-    cluster.turn(leader)
-    ticket = reader.send("FCALL_RO", "get", "1", "k")
-    cluster.turn(leader)
-    assert reader.replies.get(ticket) != b"$3\r\nnew\r\n", "the write is not committed"
-    cluster.run()
-    assert reader.ask("FCALL_RO", "get", "1", "k") == b"$3\r\nnew\r\n"
