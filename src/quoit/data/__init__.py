@@ -26,7 +26,8 @@ Where it deviates from Redis 7.2, on purpose:
     Send the command again.
   - INCRBYFLOAT does not read hexadecimal numbers.
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
-    In databases 1 to 15, one in 16,384 other keys has this effect.
+    In databases 1 to 15, one in 16,384 other keys has this effect. EXEC may also fail if the key had just
+    expired or been deleted when WATCH ran, after FLUSHDB of another database, and after a merge of shards.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
   - If a key gets another type while a command waits for it, BLMOVE and BRPOPLPUSH end with WRONGTYPE. Others,
     except XREADGROUP, wait on, but get nothing from the keys that they name after that one.
