@@ -737,16 +737,16 @@ def test_a_task_ends_although_other_keys_of_its_slot_are_deleted_in_each_attempt
 ) -> None:
     other = quoit_memory.client()
     other.set("price", 1)
-    calls = []
+    calls, late = [], 4 if watches else 2
 
     def writes(tx: Any) -> None:
         calls.append(1)
-        assert len(calls) <= 3
+        assert len(calls) <= 2 * late
         other.rpush("{once:1}queue", "job")
         other.lpop("{once:1}queue")
-        if len(calls) == 2 and is_overtaken:
+        if len(calls) == late and is_overtaken:
             assert quoit.once(other, 1, lambda tx: tx.incr("count"))
-        elif len(calls) == 2:
+        elif len(calls) == late:
             other.incr("price")
         if watches:
             tx.multi()
@@ -758,4 +758,46 @@ def test_a_task_ends_although_other_keys_of_its_slot_are_deleted_in_each_attempt
 
     is_done = asyncio.run(main()) if is_async else quoit.once(other, 1, writes, *watches)
     assert (is_done, other.get("count")) == (not is_overtaken, b"1")
-    assert len(calls) == (3 if watches and is_done else 2)
+    assert len(calls) == (2 * late if watches and is_done else late)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_task_gives_up_if_the_shard_of_its_key_goes_down_after_conflicts(
+    monkeypatch: pytest.MonkeyPatch, is_async: bool
+) -> None:
+    spread = {"shards": 5, "replication_factor": 1}
+    monkeypatch.setattr(simulated, "Options", lambda **usual: Options(**usual | spread))
+    cluster, attempts = SimulatedCluster(), []
+    cluster.run(2)
+    dying = cluster.leader("once:1")
+    key = next(key for key in "abcdefghij" if cluster.leader(key) != dying)
+    other = cluster.client(cluster.leader(key))
+    db: Any = (cluster.async_client if is_async else cluster.client)(cluster.leader(key))
+
+    def pipeline(usual: Any = db.pipeline) -> Any:
+        attempts.append(1)
+        assert len(attempts) <= 10
+        if len(attempts) == 4:
+            cluster.kill(dying)
+            cluster.run(3)
+        return usual()
+
+    db.pipeline = pipeline
+    with pytest.raises(redis.ConnectionError, match="has no leader"):
+        result: Any = quoit.once(db, 1, lambda tx: other.incr(key), key)
+        asyncio.run(result)
+
+
+def test_a_conflict_does_not_make_a_task_slower_than_its_rivals(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    db, send = SimulatedCluster(nodes=1).client(), _Channel.sendall
+    sent: list[bytes] = []
+
+    def writes(tx: Any) -> None:
+        db.set("n", 1, nx=True)
+        sent.clear()
+
+    monkeypatch.setattr(_Channel, "sendall", lambda to, data: (sent.append(data), send(to, data)))
+    assert quoit.once(db, 1, writes, "n")
+    assert b"MULTI" in sent[0]

@@ -84,7 +84,7 @@ def commit_if(
     while True:
         with db.pipeline() as tx:
             try:
-                is_late = attempts.watches_late and old is None
+                is_late = old is None and attempts.watches_late(has_watches=bool(watches))
                 tx.watch(*(watches if is_late and watches else (key, *watches)))
                 reads = Reads(tx, attempts)
                 if not _equals(tx.get(key), old):
@@ -135,7 +135,7 @@ async def commit_if_async(
     while True:
         async with db.pipeline() as tx:
             try:
-                is_late = attempts.watches_late and old is None
+                is_late = old is None and attempts.watches_late(has_watches=bool(watches))
                 await tx.watch(*(watches if is_late and watches else (key, *watches)))
                 turns = Turns(tx, attempts)
                 if not _equals(await tx.get(key), old):

@@ -23,6 +23,9 @@ _INFO = ("CLIENT", "INFO")
 _RAW = {NEVER_DECODE: True}
 _BREAKS_MAX = 10
 """How many attempts may lose their connection. A task that causes this may do so every time."""
+_LATE_EVERY = 4
+"""A task with other watches watches its key late in only one of so many attempts. Such an attempt takes
+longer, so it loses against rivals for the same keys. It also raises no error if its key's shard is down."""
 _CONFLICT = "Watched variable changed"
 """What a WatchError of redis-py says if the connection is not its reason."""
 
@@ -30,9 +33,8 @@ _CONFLICT = "Watched variable changed"
 class Attempts:
     """Limits the attempts in which a task loses the connection. Conflicts may come any number of times.
 
-    watches_late  whether the task's key is watched only for the commit, as it is after the first conflict.
-              The watch of a missing key also fails if certain other keys are deleted (data/deletions.py), so
-              a slow task might never commit in a busy store
+    _number   that of the present attempt, from 1
+    _had_conflict  whether a commit has failed because of a watch
     _failure  the first error of a read in the latest attempt, other than an error reply; or one that says
               that the connection was closed; or that of the commit; or None
     _breaks   how many attempts have lost their connection after such a failure
@@ -40,10 +42,16 @@ class Attempts:
     """
 
     def __init__(self) -> None:
-        self.watches_late = False
+        self._number = 1
+        self._had_conflict = False
         self._failure: BaseException | None = None
         self._breaks = 0
         self._commit: BaseException | None = None
+
+    def watches_late(self, *, has_watches: bool) -> bool:
+        """Whether this attempt watches the task's key only for the commit. The watch of a missing key also
+        fails if certain other keys are deleted (data/deletions.py), so a slow task might never commit."""
+        return self._had_conflict and (not has_watches or self._number % _LATE_EVERY == 0)
 
     def begin(self) -> None:
         """Raise redis.ConnectionError if there were too many. Call this after reading the task's key, which
@@ -78,7 +86,7 @@ class Attempts:
                 self._commit = error.__context__ or error
                 self.note_failure(error)
             else:
-                self.watches_late = True
+                self._had_conflict = True
             raise
 
     @property
@@ -87,7 +95,8 @@ class Attempts:
         return self._breaks + 1 >= _BREAKS_MAX
 
     def end(self, reason: redis.WatchError) -> None:
-        """Count an attempt that has not committed, unless a conflict was the reason."""
+        """End an attempt that has not committed. It counts for the limit unless a conflict was the reason."""
+        self._number += 1
         self._breaks += self._failure is not None and _CONFLICT not in str(reason)
 
 
