@@ -28,6 +28,7 @@ Where it deviates from Redis 7.2, on purpose:
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
     In databases 1 to 15, one in 16,384 other keys has this effect. EXEC may also fail if the key had just
     expired or been deleted when WATCH ran, after FLUSHDB of another database, and after a merge of shards.
+    It can succeed if one transaction over several shards has created the key and deleted it again.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
   - If a key gets another type while a command waits for it, BLMOVE and BRPOPLPUSH end with WRONGTYPE. Others,
     except XREADGROUP, wait on, but get nothing from the keys that they name after that one.
