@@ -17,7 +17,7 @@ from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.seams import Clock, Trace
 from quoit.cluster.messages import UNCOMMITTED
 from quoit.cluster.record import ClusterRecord
-from quoit.cluster.state import OBSERVERS_LEVEL
+from quoit.cluster.state import DECOMMISSIONING, DRAINING, OBSERVERS_LEVEL
 from quoit.detector.peer import PeerState
 from quoit.node.config import NodeConfig
 from quoit.node.dispatcher import Dispatcher
@@ -94,24 +94,34 @@ class Operation(msgspec.Struct):
     handovers: int = 0
 
 
-def steps_of(request: Request, members: Members, leader: int, able: Container[int]) -> list[Step]:
+def steps_of(
+    request: Request,
+    members: Members,
+    leader: int,
+    able: Container[int],
+    draining: Container[int] = (),
+) -> list[Step]:
     """The steps that `request` still needs with these members, of which those in `able` could take over soon.
-    Raises BadRequest for an unknown kind."""
+    Raises BadRequest for an unknown kind.
+
+    A leader that leaves avoids successors that are `draining`. They may pass the leadership back before they
+    are asked for the last step."""
     kind, node = request.kind, request.node
+    heirs = [voter for voter in members.voters if voter != leader]
+    heirs.sort(key=lambda heir: (heir not in able, heir in draining))
     if kind == "leader":
         return [] if node == leader else [("lead", node)]
     if kind == "add-replica":
         return _adding(node, members)
     if kind == "remove-replica":
-        heirs = [voter for voter in members.voters if voter != node]
-        heirs.sort(key=lambda heir: heir not in able)
         first = [("lead", heirs[0])] if node == leader and heirs else []
         return [*first, ("leave", node)] if node in members.everyone else []
     if kind == "move":
         steps = _adding(node, members)
         if request.source in members.everyone:
             if request.source == leader:
-                steps.append(("lead", node))
+                # Before a copy, nobody knows which of the others could take over after it.
+                steps.append(("lead", heirs[0] if node in heirs and node in draining else node))
             steps.append(("leave", request.source))
         return steps
     raise BadRequest(f"there is no operation {kind!r}; there are: {', '.join(KINDS)}")
@@ -213,7 +223,10 @@ class Membership(Service):
                 plan.against.append(f"there is no node {node}; the cluster has {known}")
         if not plan.against:
             able = self.shards.successors(replica, self.clock.now_us())
-            plan.steps = steps_of(request, members, self.config.node_id, able)
+            # A move to a node that has stopped keeps its steps, and is refused.
+            nodes = (one for one in self.cluster.state.nodes if one.id in self.links.connected)
+            draining = {one.id for one in nodes if one.state in (DRAINING, DECOMMISSIONING)}
+            plan.steps = steps_of(request, members, self.config.node_id, able, draining)
             self._check(plan, replica)
         running = self.operations.get(request.shard)
         if running is not None and running.state == "running":

@@ -3,6 +3,7 @@ with a fault in its middle. It ends with every shard whole and all acknowledged 
 
 import pytest
 
+from quoit.cluster.membership import Request
 from tests.unit.cluster.site import Refused, Site
 
 pytestmark = pytest.mark.slow
@@ -339,3 +340,23 @@ def test_a_new_leader_of_the_record_avoids_a_full_node_whose_report_came_too_ear
     site.until(lambda: site.state.running())
     assert 5 not in [step.add for step in site.state.running().steps]
     site.until(lambda: states(site)["n1"] == "removed", seconds=20)
+
+
+@pytest.mark.parametrize("kind", ["move", "remove-replica"])
+def test_a_leader_does_not_leave_its_removal_to_a_node_that_drains(kind):
+    """A far node may pass the leadership back before the request reaches it, again and again."""
+    site = Site()
+    site.settings(rebalance=False)
+    site.join(4)
+    site.operate("add-replica", 0, 4)
+    leader = site.cluster.leader(0)
+    draining, live, _ = (node for node in site.members_of(0) if node != leader)
+    site.insist("drain", f"n{draining}")
+    site.wait(1)
+    node, source = (draining, leader) if kind == "move" else (leader, 0)
+    request = Request(kind=kind, shard=0, node=node, source=source)
+    plan = site.cluster.members[leader].membership.plan(request)
+    assert (plan.steps, plan.against) == ([("lead", live), ("leave", leader)], [])
+    site.cluster.stop(draining)
+    against = site.cluster.members[leader].membership.plan(request).against
+    assert against == ([f"node {draining} is not connected"] if kind == "move" else [])
