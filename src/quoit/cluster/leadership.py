@@ -205,6 +205,9 @@ class Leadership(Service):
         core, record = replica.core, self.cluster.state
         if not core.is_leader or core.transfer_to:
             return
+        has_extra = len(core.members.voters) > record.settings.replication_factor
+        if has_extra and now_us < self.shards.since.get(replica.id, 0) + _CHECK_US:
+            return  # The request for the last step of a move may be on its way.
         live = {node.id for node in record.nodes if node.state == LIVE}
         # A full node would pass the shard back to one that has room.
         able = self.shards.successors(replica, now_us, live, needs_room=self.commands.has_room)

@@ -360,3 +360,21 @@ def test_a_leader_does_not_leave_its_removal_to_a_node_that_drains(kind):
     site.cluster.stop(draining)
     against = site.cluster.members[leader].membership.plan(request).against
     assert against == ([f"node {draining} is not connected"] if kind == "move" else [])
+
+
+def test_a_draining_node_leads_a_shard_with_an_extra_voter_for_a_second():
+    """The request for the last step of a move may be on its way."""
+    site = Site()
+    site.settings(rebalance=False)
+    site.join(4)
+    site.operate("add-replica", 0, 4)
+    site.insist("drain", "n4")
+    site.wait(1)
+    cluster = site.cluster
+    cluster.nodes[cluster.leader(0)].replicas[0].core.transfer(4, cluster.clock.now_us())
+    cluster.pass_ms(50)
+    cluster.members[4].leadership.next_check_us = 0
+    cluster.pass_ms(900)
+    assert cluster.leader(0) == 4
+    site.wait(2)
+    assert cluster.leader(0) != 4
