@@ -1,6 +1,8 @@
 """`quoit rescue` with the directories of real nodes."""
 
 import json
+import os
+import resource
 import shutil
 from contextlib import closing
 
@@ -8,7 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 import quoit
+from quoit.backup.new_store import build_store
 from quoit.cli.main import dispatch
+from quoit.cluster.state import ClusterState
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import read_record, write_record
 from tests.real.nodes import Cluster, port_of, sure, until
@@ -65,6 +69,16 @@ def test_a_new_store_gets_what_killed_nodes_have(tmp_path, rescue):
     code, error = rescue(left[0])
     assert (code, error["code"]) == (5, "DATA_LOST") and not (tmp_path / "new").exists()
     assert "users" in rescue(left[0], "--accept-loss")[1]["losses"][-1]
+
+
+def test_a_rescue_may_open_more_files_than_the_soft_limit_allows(tmp_path, rescue):
+    build_store(tmp_path / "old", lambda engine: 0, 0, ClusterState())
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (len(os.listdir("/proc/self/fd")) + 5, hard))
+    try:
+        assert rescue(tmp_path / "old")[0] == 0
+    finally:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
 def test_a_directory_without_a_node_is_refused_and_not_created(tmp_path, rescue):

@@ -14,6 +14,7 @@ from quoit.backup.survivors import Remains, Survivor
 from quoit.base.errors import BadRequest
 from quoit.cluster.state import ClusterState
 from quoit.node.shards import first_places
+from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.manifest import check_manifest
@@ -64,6 +65,7 @@ def rescue(
     for path, view in zip(paths, views, strict=True):
         if view.cluster_id != views[0].cluster_id:
             raise Conflict(f"{paths[0]} and {path} belong to different clusters")
+    raise_limit()  # The engine of each directory keeps hundreds of tables open.
     with ExitStack() as opened:
         remains = Remains([_open(*pair, opened) for pair in zip(paths, views, strict=True)])
         if not remains.claims:
