@@ -69,6 +69,17 @@ COMMAND_MUTANTS = [
         test=_TEST_SCRIPTS + "test_variables_are_set_anew_when_a_shard_gives_its_slots_away",
     ),
     Mutant(
+        id="xUparkedall",
+        what="a write-all replica answers a parked read although it lacks the outcome of a write",
+        module="quoit.node.parking",
+        function="Parking._read_without_leader",
+        old="not replica.core.lease_valid(commands.clock.now_us())",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_parking.py::"
+        "test_with_write_all_a_parked_read_misses_no_write_that_the_lost_leader_has_acknowledged",
+    ),
+    Mutant(
         id="xU5",
         what="a transaction on a whole database runs in a shard that no longer has it",
         module=_BATCH,

@@ -175,6 +175,8 @@ class Parking:
             )
             if is_needed and not (is_given_up or is_old or is_doubtful):
                 reply = self._release_old(owner, shard, item) if type(item) is OldRead else None
+                if reply is None and commands.reads_anywhere:
+                    reply = self._read_without_leader(owner, shard, item)
                 if reply is not None:
                     if not reply:
                         break
@@ -224,6 +226,27 @@ class Parking:
             return b""
         reply = commands.old_reads.release(shard, item)
         if reply:
+            owner.use(len(reply), commands.scripts.spent_us - spent_us)
+        return reply
+
+    def _read_without_leader(self, owner: Pipeline, shard: int, item: Item) -> bytes | None:
+        """With write-all, run a read on this node's replica. If it waited for a missing leader, so would all
+        later reads of a connection that never pauses. Returns as `_release_old` does."""
+        commands, spec = self._commands, item.spec
+        is_plain = item.origin.direct and type(item.args) is list and item.once is None
+        if not is_plain or spec.write or owner.under_way:
+            return None
+        replica = commands.replicas.get(shard)
+        if replica is None or shard in commands.serving:
+            return None
+        if not replica.core.lease_valid(commands.clock.now_us()):
+            return None
+        spent_us = commands.scripts.spent_us
+        if spent_us > TURN_US:
+            return b""
+        reply = replica.read_now(spec, item.args, item.db, item.proto)
+        if reply is not None:
+            commands.counters["reads_local"] += 1
             owner.use(len(reply), commands.scripts.spent_us - spent_us)
         return reply
 

@@ -350,3 +350,51 @@ def test_a_refusal_names_no_shard_while_the_owner_of_the_slots_is_unknown():
     assert {client.replies[ticket] for ticket in tickets} == {
         b"-CLUSTERDOWN a shard has no leader after a split or merge; nothing was changed, try again\r\n"
     }
+
+
+def write_all(follower=0):
+    """A write-all cluster, and a client of a follower."""
+    cluster = Cluster(quorum="all")
+    client = Client(cluster, cluster.followers()[follower])
+    client.ask("SET", "a", "1")
+    cluster.pass_ms(500)
+    return cluster, client
+
+
+@pytest.mark.only("paxos")
+@pytest.mark.parametrize("follower", [0, 1])
+def test_with_write_all_a_busy_connection_reads_again_after_a_refused_write(follower):
+    cluster, client = write_all(follower)
+    cluster.stop(cluster.leader())
+    write = client.send("SET", "a", "2")
+    reads = []
+    for _ in range(7):
+        reads.append(client.send("GET", "a"))
+        cluster.pass_s(1)
+    assert client.replies[write].startswith(b"-CLUSTERDOWN")
+    assert {client.replies.get(read) for read in reads[1:]} == {b"$1\r\n1\r\n"}
+    assert cluster.idle()
+
+
+@pytest.mark.only("paxos")
+def test_with_write_all_a_read_after_a_long_command_needs_no_leader():
+    cluster, client = write_all()
+    cluster.stop(cluster.leader())
+    client.node.commands.scripts.spent_us = 1_000_000
+    assert client.ask("GET", "a") == b"$1\r\n1\r\n"
+
+
+@pytest.mark.only("paxos")
+def test_with_write_all_a_parked_read_misses_no_write_that_the_lost_leader_has_acknowledged():
+    cluster, client = write_all()
+    leader = cluster.leader()
+    writer = Client(cluster, leader)
+    cluster.held.add(client.number)
+    write = writer.send("SET", "a", "2")
+    cluster.run()
+    cluster.slow.add((leader, client.number))
+    cluster.held.clear()
+    cluster.run()
+    assert writer.replies[write] == b"+OK\r\n"
+    cluster.stop(leader)
+    assert client.ask("GET", "a") != b"$1\r\n1\r\n"
