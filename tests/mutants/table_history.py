@@ -200,9 +200,9 @@ HISTORY_MUTANTS = [
         id="xRESCUE2",
         what="in a rescue, a replica that has missed a split keeps both halves",
         module="quoit.backup.survivors",
-        function="Remains.__init__",
-        old="claim: claim.rank",
-        new="claim: -claim.rank[0]",
+        function="Remains._rank",
+        old="claim.epoch",
+        new="-claim.epoch",
         checks="test",
         test="tests/unit/node/test_survivors.py::"
         "test_a_replica_that_has_missed_a_split_revives_nothing_of_the_other_half",

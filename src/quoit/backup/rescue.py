@@ -80,7 +80,7 @@ def rescue(
         moment = max(claim.replica.end.moment for claim in remains.claims)
         keys = build_store(directory, lambda to: remains.write(to, progress), moment, record)
     shares = {str(path): Share(str(path)) for path in paths}
-    for low, high, _, replica in remains.claims:
+    for low, high, _, _, replica in remains.claims:
         share = shares[replica.node.name]
         share.slots += high + 1 - low
         share.newest_ms = max(share.newest_ms, replica.stamp_ms)

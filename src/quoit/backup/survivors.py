@@ -1,11 +1,11 @@
 """Finds the newest data that the remaining nodes of a cluster have, and writes them into one engine.
 
 A replica's data are its part of the engine and all later entries of its log, because a minority cannot know
-which of these were committed. Of several replicas of one shard, the one that would win an election counts.
+which of these were committed. Of several replicas of one shard, the one that would win an election is the
+newest.
 
-Replicas of different shards may claim the same slots, if one has missed a split or a merge. Whenever slots
-change hands, their epoch rises (shard/state.py), so the claim with the greatest epoch wins. Slots that are
-still missing then come from the older replicas.
+Replicas disagree about who has which slots if one has missed a split or a merge. Whenever slots
+change hands, their epoch rises (shard/state.py), so the claim with the greatest epoch wins.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -68,7 +68,7 @@ class Survivor:
         """Whether the log has lost entries that this replica, of any node, may lack."""
         scan = self.scans.get(replica.shard)
         if scan is None:
-            return not self.scans and replica.node is self
+            return not self.scans
         # A new replica counts as damaged, too, until it has caught up.
         is_new = scan.keeps_promises and replica.node is not self
         return scan.damaged and not is_new and scan.must_reach > replica.last[1]
@@ -87,8 +87,9 @@ class Claim(NamedTuple):
 
     low: int
     high: int
-    rank: tuple[int, bool, int]
-    """The epoch, whether the replica's shard still has the slots, and the moment."""
+    epoch: int
+    is_own: bool
+    """Whether the replica's shard still has the slots."""
     replica: "Replica"
 
 
@@ -154,7 +155,7 @@ class Replica:
 
     def _claim(self, low: int, high: int, at: Position, *, is_own: bool = False) -> None:
         if low <= high:
-            self.claims.append(Claim(low, high, (at.epoch, is_own, at.moment), self))
+            self.claims.append(Claim(low, high, at.epoch, is_own, self))
 
     def _has_gift(self, low: int, high: int) -> bool:
         """Whether the data that the shard gave away are still there. A snapshot for their taker deletes them,
@@ -180,12 +181,9 @@ class Remains:
         _check_origins(replicas)
         replicas.sort(key=lambda one: one.last)
         self._newest = {one.shard: one for one in replicas}
-        spare = [claim for replica in replicas for claim in replica.claims]
-        claims = [claim for replica in self._newest.values() for claim in replica.claims]
         winners: list[Claim | None] = [None] * SLOTS
-        for group in (spare, claims):
-            for claim in sorted(group, key=lambda claim: claim.rank):
-                winners[claim.low : claim.high + 1] = [claim] * (claim.high + 1 - claim.low)
+        for claim in sorted((claim for one in replicas for claim in one.claims), key=self._rank):
+            winners[claim.low : claim.high + 1] = [claim] * (claim.high + 1 - claim.low)
         self.claims: list[Claim] = []
         self.missing: list[tuple[int, int]] = []
         for winner, run in groupby(range(SLOTS), winners.__getitem__):
@@ -196,6 +194,13 @@ class Remains:
                 self.claims.append(winner._replace(low=slots[0], high=slots[-1]))
         used = [claim.replica for claim in self.claims]
         self.damaged = [node for node in survivors if any(map(node.has_lost_more_than, used))]
+
+    def _rank(self, claim: Claim) -> tuple[int, ...]:
+        """Greater for newer data. The replicas are already in the order of their logs, which breaks ties."""
+        replica, newest = claim.replica, self._newest[claim.replica.shard]
+        # A deposed leader's log may end with a split or a merge that was never committed.
+        is_possible = replica.end.epoch <= newest.end.epoch
+        return is_possible, claim.epoch, claim.is_own, replica is newest, newest.end.moment
 
     def write(self, engine: Engine, progress: Progress = lambda part, size: None) -> int:
         """Write the records and pages into `engine`. Returns a write counter that is not below any of their

@@ -228,3 +228,27 @@ def test_a_node_that_kept_up_has_all_writes(seed):
             model[key] = str(step)
     for number in (1, 2, 3):
         assert rescued(survivor(cluster, number)) == model
+
+
+def test_of_two_outdated_replicas_the_one_that_has_missed_fewer_splits_counts():
+    cluster = Cluster(5, replication_factor=5)
+    write(cluster, "oldest")
+    oldest = survivor(cluster, 5)
+    split(cluster)
+    write(cluster, "middle")
+    middle = survivor(cluster, 4, removed=True)
+    split(cluster, 1, HALF + 1, 2)
+    newest = survivor(cluster, 3, removed=True)
+    newest.states[2].removed = True
+    found = rescued(oldest, middle, newest)
+    assert {found[key] for key in UPPER} == {"middle"}
+
+
+def test_a_missing_log_is_reported_although_another_node_has_the_shard():
+    cluster = Cluster()
+    write(cluster, "old")
+    flush(cluster)
+    write(cluster, "new")
+    whole, bare = survivor(cluster, 1), survivor(cluster, 2)
+    bare.scans = {}
+    assert Remains([whole, bare]).damaged == [bare]
