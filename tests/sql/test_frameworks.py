@@ -94,6 +94,18 @@ def test_a_transaction_mode_begins_before_the_first_read(url: str, process: Conn
             process(timeout=0).execute("create table t(x)")
 
 
+@pytest.mark.parametrize("mode", ["", "immediate"])
+def test_with_autocommit_the_dialect_begins_no_transaction(
+    url: str, con: Connection, mode: str
+) -> None:
+    con.execute("create table notes (text)")
+    engine = create_engine(f"quoit:///shop?store={url}&transaction_mode={mode}")
+    sqlalchemy.event.listen(engine, "connect", lambda one, _: setattr(one, "autocommit", True))
+    with engine.connect() as connection, connection.begin_nested():
+        connection.execute(text("insert into notes values ('kept')"))
+    assert con.execute("select * from notes").fetchall() == [("kept",)]
+
+
 _DJANGO = """
 import contextlib, django, quoit
 from django.conf import settings

@@ -72,7 +72,8 @@ class Dialect(SQLiteDialect_pysqlite):
 
 
 def _begin(connection: Any, mode: str) -> None:
-    if connection.isolation_level is not None and not connection.in_transaction:
+    commits_each = connection.isolation_level is None or connection.autocommit is True
+    if not commits_each and not connection.in_transaction:
         connection.execute(f"BEGIN {mode}")
 
 
