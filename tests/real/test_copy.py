@@ -21,6 +21,7 @@ from quoit.copying import reading, writing
 from quoit.copying.copier import Copier, Options
 from quoit.copying.errors import Refused
 from quoit.copying.move import move
+from quoit.copying.replication import Replication
 from quoit.copying.store import Store
 from quoit.runtime.lost import note_loss
 from tests.compare.real import FAR_S, commands, serve
@@ -476,6 +477,28 @@ def test_a_cluster_is_still_followed_through_another_node(old, follow, tmp_path)
         cluster.kill(second)  # So the copy begins with the first node.
         tally, _ = follow(url, old.url, lose_first)
     assert (tally.different, tally.conflicts, old.call("GET", "a")) == (0, 0, b"2")
+
+
+def test_a_replica_names_the_deleted_last_key_of_a_database(old, unusual):
+    port = old.url.rpartition(":")[2]
+    unusual.play(f"CONFIG SET repl-diskless-sync-delay 0 | REPLICAOF 127.0.0.1 {port}")
+
+    def value():
+        return sure(lambda: unusual.client(3).get("a"), (redis.RedisError,))
+
+    # After the second write, the master has no reason to send SELECT again.
+    for one in (b"1", b"2"):
+        old.client(3).set("a", one)
+        until(lambda one=one: value() == one, "it arrives")
+    with (
+        contextlib.closing(Store(unusual.url, "source")) as source,
+        contextlib.closing(Replication(source, lambda db, key: True)) as stream,
+    ):
+        stream.open()
+        old.client(3).delete("a")
+        until(lambda: value() is None, "it is gone")
+        stream.catch_up()
+        assert stream.take().get(3) == [b"a"]
 
 
 def test_a_replica_that_becomes_the_master_is_still_followed(old, unusual, new, follow):

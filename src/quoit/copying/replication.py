@@ -39,10 +39,11 @@ class Replication(Listener):
 
     def _listen(self, line: Line) -> None:
         self._offset = self._begin(line)
+        # A database whose last key a command deletes is no longer listed when that command arrives.
+        databases = self._source.sizes().keys() | {0}
         self._lines += 1
         self._opened()
         db = None
-        databases: set[int] = set()
         asked_at = 0
         for args in line.messages(b"REPLCONF", b"ACK", b"0"):
             if args is None:
@@ -56,7 +57,7 @@ class Replication(Listener):
                 # A replica passes its master's stream on, which need not begin with SELECT.
                 # One answer does for all commands that had arrived before the question.
                 if db is None and asked_at < line.received:
-                    databases, asked_at = self._source.sizes().keys() | {0}, line.received
+                    databases, asked_at = self._source.sizes().keys() | databases, line.received
                 for one in databases if db is None else (db,):
                     self._note(one, name, args)
             self._offset += len(b"*%d\r\n" % len(args)) + sum(
