@@ -351,3 +351,18 @@ def test_events_that_have_not_arrived_are_not_shown_as_none(tab):
     """
     loading, failed, empty = tab(script, frame_at(600))
     assert "Loading" in loading and "503" in failed and "Nothing in this time" in empty
+
+
+def test_the_events_of_one_node_do_not_pass_for_those_of_the_next(tab):
+    script = """
+    await connect();
+    ui.live = prepare(given);
+    answers['/v1/events'] = { events: [] };
+    for (const { name } of ui.live.nodes.slice(0, 2)) {
+      ui.id = name;
+      say(textOf(NodeView(frame())));
+      await draw(NodeView);
+    }
+    """
+    *_, loading, empty = tab(script, frame_at(600))
+    assert "Loading" in loading and "Nothing in this time" in empty

@@ -47,6 +47,7 @@ const answers = new Map();
 export function ask(name, path, seconds, subject) {
   if (!answers.has(name)) answers.set(name, {});
   const known = answers.get(name), age = (performance.now() - known.when) / 1000;
+  known.wanted = subject;
   if (!known.busy && (!ui.silent || name === 'demo') && (known.path !== path || known.subject !== subject || age >= (known.error ? 2 : seconds))) {
     known.busy = true;
     const failed = ({ message }) => ({ error: message, data: ui.silent && known.subject === subject ? known.data : null });
@@ -133,7 +134,7 @@ export function recent() {
   const step = Math.ceil((to - from) / 400), since = `from=${Math.floor((from - 5) / 10) * 10}`;
   const rows = ask('history', `/v1/history?${since}&step=${step}`, Math.min(10, Math.max(2, step))).data ?? { t: [] };
   // A silent node cannot be asked, so the views pick from all events.
-  const events = (name, filter = '') => ask(ui.silent ? 'events' : name, `/v1/events?${since}${filter}`, 30).data?.events ?? [];
+  const events = (name, filter = '') => ask(ui.silent ? 'events' : name, `/v1/events?${since}${filter}`, 30, ui.silent ? '' : filter).data?.events ?? [];
   const told = events('events').filter((e) => e.text);
   const seen = ask('seen', '/v1/events?kind=seen,start', 30).data?.events ?? []; // An outage may be older than `from`.
   return { from, to, rows, events, told, seen, x: (t) => 100 * Math.max(0, Math.min(1, (t - from) / (to - from))) };
@@ -142,7 +143,8 @@ export function recent() {
 /** Why the events under `name` are not known; empty if they are. */
 export function whyUnknown(name) {
   const known = answers.get(ui.silent ? 'events' : name);
-  return known?.data ? '' : known?.error || 'Loading…';
+  if (!known || known.subject !== known.wanted) return 'Loading…';
+  return known.data ? '' : known.error;
 }
 
 // The address holds the view and the moment, so a link shows a colleague the same thing.
