@@ -176,7 +176,7 @@ class Parking:
             if is_needed and not (is_given_up or is_old or is_doubtful):
                 reply = self._release_old(owner, shard, item) if type(item) is OldRead else None
                 if reply is None and commands.reads_anywhere:
-                    reply = self._read_without_leader(owner, shard, item)
+                    reply = self._read_without_leader(owner, shard, item, until)
                 if reply is not None:
                     if not reply:
                         break
@@ -229,13 +229,17 @@ class Parking:
             owner.use(len(reply), commands.scripts.spent_us - spent_us)
         return reply
 
-    def _read_without_leader(self, owner: Pipeline, shard: int, item: Item) -> bytes | None:
+    def _read_without_leader(
+        self, owner: Pipeline, shard: int, item: Item, until_us: int
+    ) -> bytes | None:
         """With write-all, run a read on this node's replica. If it waited for a missing leader, so would all
         later reads of a connection that never pauses. Returns as `_release_old` does."""
         commands, spec = self._commands, item.spec
         is_plain = item.origin.direct and type(item.args) is list and item.once is None
         if not is_plain or spec.write or owner.under_way:
             return None
+        if not until_us and spec.name in ("EVAL_RO", "EVALSHA_RO"):
+            return None  # Try the leader first, because the rest of the pipeline uses its cache of scripts.
         replica = commands.replicas.get(shard)
         if replica is None or shard in commands.serving:
             return None

@@ -398,3 +398,27 @@ def test_with_write_all_a_parked_read_misses_no_write_that_the_lost_leader_has_a
     assert writer.replies[write] == b"+OK\r\n"
     cluster.stop(leader)
     assert client.ask("GET", "a") != b"$1\r\n1\r\n"
+
+
+@pytest.mark.only("paxos")
+def test_with_write_all_a_follower_leaves_a_loaded_script_to_the_leader():
+    cluster, client = write_all()
+    name = client.ask("SCRIPT", "LOAD", "return 7").split()[1]
+    client.send("DBSIZE")
+    assert client.ask("EVALSHA_RO", name, "1", "a") == b":7\r\n"
+    assert client.ask("EVALSHA_RO", name, "1", "a") == b":7\r\n"
+    assert cluster.idle()
+
+
+@pytest.mark.only("paxos")
+@pytest.mark.parametrize("follower", [0, 1])
+def test_with_write_all_scripts_that_only_read_need_no_leader(follower):
+    cluster, client = write_all(follower)
+    cluster.stop(cluster.leader())
+    for _ in range(8):
+        unknown = client.send("EVALSHA_RO", "0" * 40, "1", "a")
+        known = client.send("EVAL_RO", "return 7", "1", "a")
+        cluster.pass_ms(50)
+        assert client.replies[unknown].startswith(b"-NOSCRIPT")
+        assert client.replies[known] == b":7\r\n"
+        cluster.pass_s(1)
