@@ -208,7 +208,7 @@ class Parking:
         del waiting[:count]
         if not waiting:
             del self.pipelines[owner]
-        elif not owner.under_way and not (waiting[0][3] and waiting[-1][3]):
+        elif owner.may_run and not owner.under_way and not (waiting[0][3] and waiting[-1][3]):
             # The first command has no leader to go to, so the waiting time of all of them begins. It may be
             # newer than those behind it, as the next part of a SCAN is.
             deadline = self.latest_us(owner)

@@ -422,3 +422,24 @@ def test_with_write_all_scripts_that_only_read_need_no_leader(follower):
         assert client.replies[unknown].startswith(b"-NOSCRIPT")
         assert client.replies[known] == b":7\r\n"
         cluster.pass_s(1)
+
+
+@pytest.mark.only("paxos")
+def test_with_write_all_a_slow_client_does_not_use_up_its_time_to_wait_for_a_leader():
+    cluster, client = write_all()
+    client.ask("SET", "large", "x" * 1_100_000)
+    cluster.pass_ms(500)
+    client.send("DBSIZE")
+    large, _, write = client.send("GET", "large"), client.send("GET", "a"), client.send("INCR", "a")
+
+    def fill(ticket, reply):
+        client.replies[ticket] = reply
+        client.session.blocked = ticket == large
+
+    client.fill = fill
+    cluster.pass_s(8)
+    core = cluster.nodes[cluster.leader()].replicas[0].core
+    core.transfer(cluster.followers()[1], cluster.clock.now_us())
+    client.session.blocked = False
+    cluster.pass_s(1)
+    assert client.replies[write] == b":2\r\n"
