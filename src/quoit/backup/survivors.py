@@ -51,7 +51,9 @@ class Survivor:
         self.name = name
         self.engine = engine
         self.log = log
-        self.scans = look_at(log).scans
+        found = look_at(log)
+        self.scans = found.scans
+        self._has_log = bool(found.highest) and not (found.damaged or found.amnesia)
         self.states = {
             place.id: ShardState(slot_low=place.slot_low, slot_high=place.slot_high)
             for place in first
@@ -68,7 +70,8 @@ class Survivor:
         """Whether the log has lost entries that this replica, of any node, may lack."""
         scan = self.scans.get(replica.shard)
         if scan is None:
-            return not self.scans
+            is_spare = self._has_log and all(state.removed for state in self.states.values())
+            return not (self.scans or is_spare)
         # A new replica counts as damaged, too, until it has caught up.
         is_new = scan.keeps_promises and replica.node is not self
         return scan.damaged and not is_new and scan.must_reach > replica.last[1]

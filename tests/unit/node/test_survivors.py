@@ -252,3 +252,15 @@ def test_a_missing_log_is_reported_although_another_node_has_the_shard():
     whole, bare = survivor(cluster, 1), survivor(cluster, 2)
     bare.scans = {}
     assert Remains([whole, bare]).damaged == [bare]
+
+
+def test_a_node_without_replicas_has_lost_nothing_unless_its_log_is_gone():
+    cluster = Cluster(4, replication_factor=3)
+    write(cluster, "v")
+    number = next(number for number, node in cluster.nodes.items() if not node.replicas)
+    whole, spare = survivor(cluster, cluster.leader()), survivor(cluster, number)
+    assert not spare.scans
+    assert not Remains([whole, spare]).damaged
+    spare.log.remove(segment_name(1))
+    bare = Survivor(spare.name, spare.engine, spare.log, [])
+    assert Remains([whole, bare]).damaged == [bare]
