@@ -835,7 +835,7 @@ def test_a_client_that_could_commit_twice_is_refused() -> None:
         quoit.sql.connect(redis.Redis("127.0.0.1", 1), "shop")
 
 
-@pytest.mark.parametrize(("autocommit", "rows"), [(True, 2), (False, 0)])
+@pytest.mark.parametrize(("autocommit", "rows"), [(True, 2), (1, 2), (False, 0)])
 def test_with_autocommit_each_statement_commits(
     con: Connection, autocommit: bool, rows: int
 ) -> None:

@@ -189,8 +189,9 @@ class Connection:
 
     @autocommit.setter
     def autocommit(self, value: int) -> None:
-        if value is True:
+        if value == 1:
             self.commit()
+            value = True
         self._autocommit = value
 
     @property
