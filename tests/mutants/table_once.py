@@ -48,6 +48,16 @@ ONCE_MUTANTS = [
         options=_REPEATS,
     ),
     Mutant(
+        id="xIset",
+        what="a write whose reply is a set of RESP3 gets no receipt",
+        module=_REPLICA,
+        function="Replica._receipts",
+        old="if not is_nothing(reply) and not (item.spec.waits",
+        new="if reply[:1] != b'~' and not (item.spec.waits",
+        checks="REPLY",
+        options={**_REPEATS, "repeaters": 1, "commanders": 6},
+    ),
+    Mutant(
         id="xI3",
         what="a refused repetition is taken for a write that has changed nothing",
         module=_DISPATCHER,

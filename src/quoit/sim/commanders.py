@@ -2,7 +2,7 @@
 
 Each client has keys that nobody else uses. So its commands took effect in the order in which it sent them,
 and checkers/replies.py can repeat them on a single store. After some writes with unknown outcomes, the client
-goes on with a new set of keys.
+goes on with a new set of keys, and with the other version of RESP.
 """
 
 from collections.abc import Callable
@@ -15,6 +15,7 @@ from quoit.node.node import Node
 from quoit.sim.history import FAIL, OK, UNKNOWN, classify_error
 from quoit.sim.options import stream
 from quoit.sim.random_commands import LIBRARY, Mixer
+from quoit.sim.repeaters import Repeats
 from quoit.sim.workload import Client, Workload
 
 __all__ = ["Commander", "Request", "Series", "commanders"]
@@ -79,25 +80,28 @@ class Series(msgspec.Struct):
     db: int
     requests: list[Request] = []
     unknown: int = 0
+    proto: int = 2
 
-    def read_all(self, read: Callable[[int, list[bytes]], bytes | None], now_us: int) -> None:
+    def read_all(self, read: Callable[[int, int, list[bytes]], bytes | None], now_us: int) -> None:
         """Add a read of every key at the end of the run. `read` returns what a node has stored for a command
-        in a database, or None."""
+        in a database and a version of RESP, or None."""
         for kind, key in self.mixer.all_keys():
             for words in (
                 [b"XRANGE", key, b"-", b"+"] if kind == "x" else [b"DUMP", key],
                 [b"PTTL", key],
             ):
-                reply = read(self.db, words)
+                reply = read(self.db, self.proto, words)
                 if reply is not None:
                     final = Request([words], ["keys"], False, now_us, now_us, OK, reply)
                     self.requests.append(final)
 
 
 def commanders(workload: Workload) -> list["Commander"]:
-    """Make the clients with random commands; the run's options say how many."""
+    """Make the clients with random commands; the run's options say how many. In a run with repeaters, they
+    repeat their commands, too."""
+    kind = RepeatingCommander if workload.options.repeaters else Commander
     numbers = range(_FIRST_NUMBER, _FIRST_NUMBER + workload.options.commanders)
-    return [Commander(workload, number) for number in numbers]
+    return [kind(workload, number) for number in numbers]
 
 
 class Commander(Client):
@@ -124,7 +128,8 @@ class Commander(Client):
     def _renew(self) -> None:
         name = f"{self.number}.{len(self.series)}"
         mixer = Mixer(self.rng, name, bulk=self.workload.options.bulk)
-        self.series.append(Series(mixer, self.rng.choice((0, 0, 0, 1))))
+        proto = 2 + (self.number + len(self.series)) % 2
+        self.series.append(Series(mixer, self.rng.choice((0, 0, 0, 1)), proto=proto))
 
     def act(self) -> None:
         """Send the next commands."""
@@ -166,6 +171,7 @@ class Commander(Client):
         self.taken = self.ticket
         session = self._session(life)
         session.db = db = self.series[-1].db
+        session.proto = self.series[-1].proto
         commands = node.commands
         for ticket, request in list(self.sent.items()):
             queue = [(db, COMMANDS[words[0]], words) for words in request.commands]
@@ -219,6 +225,10 @@ class Commander(Client):
         self.session = None
         for ticket in list(self.sent):
             self._end(ticket, UNKNOWN, b"")
+
+
+class RepeatingCommander(Repeats, Commander):
+    """A client that sends its random commands again if their outcome is unknown."""
 
 
 def _short(word: bytes) -> bytes:

@@ -48,6 +48,7 @@ _SCRIPTS = {
     "undeclared": b"redis.call('SET', ARGV[2], ARGV[1]); return redis.call('STRLEN', ARGV[2])",
     "loop": b"for i = 1, 50 do redis.call('ZADD', KEYS[2], i % 5, ARGV[1] .. i) end "
     b"return redis.call('ZCARD', KEYS[2])",
+    "as_set": b"return {set = {[redis.call('RPUSH', KEYS[1], ARGV[1])] = true}}",
     "look": b"return {redis.call('GET', KEYS[1]), redis.call('LRANGE', KEYS[2], 0, 3)}",
 }
 
@@ -133,6 +134,7 @@ FORMS: dict[str, tuple[str, ...]] = {
     "scripts": (
         "EVAL {set_and_push} 2 {s} {l} {v}", "EVAL {fail_late} 1 {s} {v}", "EVAL {catch} 2 {s} {l} {v}",
         "EVAL {undeclared} 0 {v} {s}", "EVAL {loop} 2 {s} {z} {v}", "EVAL_RO {look} 2 {s} {l}",
+        "EVAL {as_set} 1 {l} {v}",
     ),
     "functions": (
         "FCALL move_first 2 {l} {t}", "FCALL_RO lengths 2 {l} {t}",

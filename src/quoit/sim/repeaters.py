@@ -8,16 +8,17 @@ own pipeline.
 Attempts are short, so originals are often still on their way when their repetitions run.
 """
 
+from typing import Any
+
 from quoit.node.node import Node
 from quoit.node.numbering import Claim, Counted
 from quoit.shard.receipts import LEVEL
-from quoit.sim.history import UNKNOWN
+from quoit.sim.history import UNKNOWN, classify_error
 from quoit.sim.options import stream
 from quoit.sim.pipelines import Pipeliner
-from quoit.sim.requests import interpret
-from quoit.sim.workload import Workload
+from quoit.sim.workload import Client, Workload
 
-__all__ = ["Repeater", "repeaters"]
+__all__ = ["Repeater", "Repeats", "repeaters"]
 
 _FIRST_NUMBER = 600
 _ATTEMPTS_MAX = 12
@@ -32,9 +33,10 @@ def repeaters(workload: Workload) -> list["Repeater"]:
     return [Repeater(workload, number) for number in numbers]
 
 
-class Repeater(Pipeliner):
-    """A client that sends its pipelines again.
+class Repeats(Client):
+    """Lets a client send its pipelines again. It comes before that client's class in the list of bases.
 
+    sent      ticket -> the request that waits for its reply. The other class fills it
     secret    the name under which nodes know its commands
     first     the number of the first command of its pipeline, and `next` that of the next pipeline's
     began_us  when it sent the pipeline first
@@ -43,6 +45,8 @@ class Repeater(Pipeliner):
     pausing   whether the next attempt is about to begin
     known     whether nodes have counted the commands of the present pipeline from the first attempt on
     """
+
+    sent: dict[int, Any]
 
     def __init__(self, workload: Workload, number: int) -> None:
         super().__init__(workload, number)
@@ -95,22 +99,18 @@ class Repeater(Pipeliner):
         self.replies[ticket] = reply
         if len(self.replies) < len(self.sent):
             return
-        outcomes = [
-            interpret(request.operations, self.replies[ticket])
-            for ticket, request in self.sent.items()
-        ]
         # A node that refuses a repetition says nothing about the earlier attempts.
         refused = self.attempts > 1 and any(
             one.startswith((b"-BUSY", b"-DISKFULL", b"-CLUSTERDOWN"))
             for one in self.replies.values()
         )
-        if refused or any(outcome == UNKNOWN for outcome, _ in outcomes):
+        if refused or UNKNOWN in map(classify_error, self.replies.values()):
             self.lost()
             return
         if self.attempts > 1:
             self.place.saw("pipelines_repeated")
-        for ticket, (outcome, results) in zip(list(self.sent), outcomes, strict=True):
-            self._end(ticket, outcome, results)
+        for ticket in list(self.sent):
+            super().fill(ticket, self.replies[ticket])
 
     def lost(self) -> None:
         """Handle a broken connection: send the pipeline again, or give up after many attempts."""
@@ -140,3 +140,7 @@ class Repeater(Pipeliner):
 
     def _give_up(self) -> None:
         super().lost()
+
+
+class Repeater(Repeats, Pipeliner):
+    """A client that repeats pipelines on the keys of the history."""

@@ -146,7 +146,7 @@ def _several_results(operations: list[Operation], value: object) -> list[Value] 
 def parse(reply: bytes, at: int) -> tuple[object, int]:
     """Decode the RESP reply that begins at `at`. Returns its value and the position after it.
 
-    Simple strings and errors become str, bulk strings become bytes."""
+    Simple strings and errors become str, bulk strings become bytes, and sets and maps become flat lists."""
     end = reply.index(b"\r\n", at)
     mark, text = reply[at : at + 1], reply[at + 1 : end]
     at = end + 2
@@ -157,9 +157,9 @@ def parse(reply: bytes, at: int) -> tuple[object, int]:
         return shorten(reply[at:end]), end + 2
     if mark == b":":
         return int(text), at
-    if mark == b"*":
+    if mark in b"*~%":
         items = []
-        for _ in range(int(text)):
+        for _ in range(int(text) * (2 if mark == b"%" else 1)):
             item, at = parse(reply, at)
             items.append(item)
         return items, at

@@ -168,14 +168,16 @@ def _errors_of_leaders(world: World, shards: list[int]) -> list[int]:
     return errors
 
 
-def _read_stored(world: World, db: int, words: list[bytes]) -> bytes | None:
+def _read_stored(world: World, db: int, proto: int, words: list[bytes]) -> bytes | None:
     """Run a read on what the leader of the key's shard has stored. None if there is no leader, or if a key
     has expired and is not deleted yet."""
     for machine in world.machines.values():
         for replica in machine.node.serving.values() if machine.node is not None else ():
             if replica.runner.view.owns(db, words[1]) and not machine.engine.damaged:
                 counts = replica.state.counts
-                return replica.runner.read(COMMANDS[words[0]], words, db, 2, replica.now_ms, counts)
+                return replica.runner.read(
+                    COMMANDS[words[0]], words, db, proto, replica.now_ms, counts
+                )
     return None
 
 

@@ -113,7 +113,7 @@ def check_replies(series: Series, least_ms: int, most_ms: int) -> Verdict:
     """Check the replies of a series. The errors of all clocks lie between `least_ms` and `most_ms`."""
     verdict = Verdict()
     first = _State(MemoryEngine())
-    effects, _ = _run(first, [[b"FUNCTION", b"LOAD", LIBRARY]], series.db, START_MS)
+    effects, _ = _run(first, [[b"FUNCTION", b"LOAD", LIBRARY]], series, START_MS)
     states = [first.apply(effects)] if effects is not None else [first]
     are_wrong = most_ms - least_ms > SKEW_MS
     unknown = 0
@@ -140,8 +140,8 @@ def check_replies(series: Series, least_ms: int, most_ms: int) -> Verdict:
                 # A transaction over several shards goes by the clock of one node, which may be ahead of the
                 # shards' own time.
                 state.now_ms = 0
-            for ready in _settled(state, request, series.db, low, deadlines):
-                for now_ms, effects, reply in _outcomes(ready, request, series.db, low, deadlines):
+            for ready in _settled(state, request, series, low, deadlines):
+                for now_ms, effects, reply in _outcomes(ready, request, series, low, deadlines):
                     wanted[reply] = None
                     if _is_alike(request, reply, are_wrong):
                         found.append((ready, effects, now_ms))
@@ -164,7 +164,7 @@ def check_replies(series: Series, least_ms: int, most_ms: int) -> Verdict:
 
 
 def _settled(
-    state: _State, request: Request, db: int, low: int, deadlines: list[int]
+    state: _State, request: Request, series: Series, low: int, deadlines: list[int]
 ) -> Iterator[_State]:
     """The state, and those after waiting writes that may take effect just before `request`."""
     yield state
@@ -172,9 +172,11 @@ def _settled(
         return
     for write in state.waiting:
         rest = tuple(one for one in state.waiting if one is not write)
-        for now_ms, effects, _ in _outcomes(state, write, db, low, deadlines):
+        for now_ms, effects, _ in _outcomes(state, write, series, low, deadlines):
             if effects is not None:
-                yield from _settled(state.after(effects, now_ms, rest), request, db, low, deadlines)
+                yield from _settled(
+                    state.after(effects, now_ms, rest), request, series, low, deadlines
+                )
 
 
 def _share_keys(some: list[Request], others: tuple[Request, ...]) -> bool:
@@ -189,7 +191,7 @@ def _share_keys(some: list[Request], others: tuple[Request, ...]) -> bool:
 
 
 def _outcomes(
-    state: _State, request: Request, db: int, low: int, deadlines: list[int]
+    state: _State, request: Request, series: Series, low: int, deadlines: list[int]
 ) -> Iterator[tuple[int, Effects | None, bytes]]:
     """(time, effects, reply) of the request at all possible times that make a difference. Of those that make
     none, the earliest counts, because the shard has certainly not reached a later one."""
@@ -197,7 +199,7 @@ def _outcomes(
     times = [first, *(one for one in deadlines if one > first)]
 
     def outcome(now_ms: int) -> tuple[Effects | None, object, bytes]:
-        effects, reply = _run(state, request.commands, db, now_ms)
+        effects, reply = _run(state, request.commands, series, now_ms)
         return effects, (effects.ranges, effects.items) if effects is not None else None, reply
 
     effects, change, reply = outcome(first)
@@ -213,7 +215,7 @@ def _outcomes(
 
 
 def _run(
-    state: _State, commands: list[list[bytes]], db: int, now_ms: int
+    state: _State, commands: list[list[bytes]], series: Series, now_ms: int
 ) -> tuple[Effects | None, bytes]:
     """Run commands on a state without changing it. Returns the effects and the replies, one after another."""
     engine = state.engine
@@ -226,7 +228,7 @@ def _run(
         handler = COMMANDS[words[0]].handler
         view.command_start()
         try:
-            context = Context(db=db, scripts=_scripts())
+            context = Context(proto=series.proto, db=series.db, scripts=_scripts())
             replies.append(handler(view, words, context) if handler is not None else b"")
         except CommandError as error:
             view.command_undo()
