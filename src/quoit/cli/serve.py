@@ -75,7 +75,7 @@ def serve(
             _warn(f"{settings.password_file} is empty, so it sets no password")
         if settings.workers > 1:
             passed = {**flags, **({"config": config} if config else {})}
-            check_files({**named, "config": config})
+            check_files({**named, "config": config}, _warn)
             machine = workers_of(passed, values, _warn)
             check_free(machine)
             protection.save()

@@ -5,6 +5,7 @@ Its ports are 10 * (k - 1) higher than the machine's, unless a list of peers nam
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from socket import gethostname
 from typing import Any
@@ -16,6 +17,7 @@ from quoit.cli.config import STRIDE, ServeConfig, node_options, parse_peer, peer
 from quoit.cli.listening import PORTS, bind_ports, close_all, first_known, open_ports
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.paths import expanded
 from quoit.storage.small_file import replace_file
 
 __all__ = [
@@ -128,12 +130,19 @@ def _strangers(base: ServeConfig, configs: list[ServeConfig]) -> list[ServeConfi
     return [config for config in new if config.node_id not in view.founders]
 
 
-def check_files(values: Mapping[str, Any]) -> None:
+def check_files(values: Mapping[str, Any], warn: Callable[[str], object]) -> None:
     """Raise BadRequest if a setting names a descriptor of this process, as a shell's `<(...)` does. Workers
-    do not inherit it, and would wait for ever for their own standard input."""
+    do not inherit it, and would wait for ever for their own standard input. Call `warn` for a named pipe,
+    which works only if its writer serves one reader after the other."""
     for name in _FILES:
         if str(values.get(name)).startswith(_DESCRIPTORS):
             raise BadRequest(f"workers cannot read {values[name]}; give {name} an ordinary file")
+        with suppress(OSError):  # Whoever reads the file reports that.
+            if values.get(name) and Path(expanded(values[name])).is_fifo():
+                warn(
+                    f"{values[name]} is a pipe, and each worker that starts waits until something is "
+                    f"written to it; give {name} an ordinary file"
+                )
 
 
 def check_free(workers: list[Worker]) -> None:

@@ -200,6 +200,19 @@ def test_workers_are_not_started_with_a_file_that_only_their_supervisor_can_read
     assert not any(tmp_path.iterdir())
 
 
+def test_the_supervisor_says_that_workers_wait_for_a_named_pipe(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    resp, admin, peer = choose(20, 0)[0]
+    ports = ["--resp-port", str(resp), "--admin-port", str(admin), "--peer-port", str(peer)]
+    monkeypatch.setattr(supervisor, "run_workers", lambda *_: 0)
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    words = ["--data-dir", str(tmp_path / "data"), "--workers", "2", "--tls-cert-file", str(pipe)]
+    assert dispatch(["serve", *words, *ports]) == 0
+    assert f"{pipe} is a pipe" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("copies", [1, 2, 3])
 def test_workers_start_again_without_the_replication_factor_of_their_creation(
     copies: int, tmp_path: Path
