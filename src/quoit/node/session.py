@@ -101,6 +101,14 @@ class Pipeline(Account):
         if self.sent_to:
             self.sent_to = {}
 
+    def postpone(self, waited_us: int) -> None:
+        """The waiting commands have spent this time behind a blocking one. It does not count as waiting for a
+        leader."""
+        for place, (ticket, shard, item, until_us) in enumerate(self.waiting):
+            if not until_us:
+                break  # Newer commands have no deadline either.
+            self.waiting[place] = (ticket, shard, item, until_us + waited_us)
+
     def note_throttled(self, shard: int, next_tick_us: int) -> None:
         """Another node refused a command for the shard, because the client must first receive earlier
         replies. If none has come since the last refusal, the node still runs a command that was sent before

@@ -443,3 +443,22 @@ def test_with_write_all_a_slow_client_does_not_use_up_its_time_to_wait_for_a_lea
     client.session.blocked = False
     cluster.pass_s(1)
     assert client.replies[write] == b":2\r\n"
+
+
+def test_the_wait_of_a_blocking_command_does_not_count_as_waiting_for_a_leader():
+    cluster = Cluster()
+    client, leader = Client(cluster, cluster.follower()), cluster.leader()
+    cluster.stop(leader)
+    client.send("INCR", "a")
+    client.send("BLPOP", "jobs", "6")
+    end_us = cluster.clock.us + 6_000_000
+    write = client.send("INCR", "a")
+    cluster.pass_s(2)
+    cluster.start(leader)
+    cluster.pass_s(3)
+    if cluster.leader() == client.number:
+        cluster.move_leader()
+    cluster.pass_ms((end_us - cluster.clock.us) // 1000 - 10)
+    cluster.stop(cluster.leader())
+    cluster.pass_s(2)
+    assert client.replies[write] == b":2\r\n"
