@@ -248,6 +248,8 @@ class Parking:
         spent_us = commands.scripts.spent_us
         if spent_us > TURN_US:
             return b""
+        if spec.name == "EVALSHA_RO":
+            commands.scripts.take_spare(item.args[1].lower())
         reply = replica.read_now(spec, item.args, item.db, item.proto)
         if reply is not None:
             commands.counters["reads_local"] += 1

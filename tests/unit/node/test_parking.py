@@ -462,3 +462,17 @@ def test_the_wait_of_a_blocking_command_does_not_count_as_waiting_for_a_leader()
     cluster.stop(cluster.leader())
     cluster.pass_s(2)
     assert client.replies[write] == b":2\r\n"
+
+
+@pytest.mark.only("paxos")
+@pytest.mark.parametrize("follower", [0, 1])
+def test_with_write_all_a_loaded_script_runs_while_the_leader_is_away(follower):
+    cluster, client = write_all(follower)
+    flushed = client.ask("SCRIPT", "LOAD", "return 6").split()[1]
+    client.ask("SCRIPT", "FLUSH")
+    loaded = client.ask("SCRIPT", "LOAD", "return 7").split()[1]
+    cluster.stop(cluster.leader())
+    old, new = (client.send("EVALSHA_RO", name.upper(), "1", "a") for name in (flushed, loaded))
+    cluster.pass_ms(50)
+    assert client.replies[old].startswith(b"-NOSCRIPT")
+    assert client.replies[new] == b":7\r\n"

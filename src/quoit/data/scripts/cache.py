@@ -67,6 +67,7 @@ class ScriptCache:
     _spanning_us  the same for all shards of a running transaction over several shards, or None
     sources     digest -> source, the most recently used one last
     relied_on   is told of each script that a client has loaded or found, and `flushed` of SCRIPT FLUSH
+    take_spare  adds the script with this digest, if a leader has said that a client has loaded it
     usage       (first slot of a shard, name of a contract) -> what this node has counted as its leader
     randrange   draws the first state of math.random, which differs from node to node
     slow        the latest commands that took long
@@ -90,6 +91,7 @@ class ScriptCache:
         "slow",
         "sources",
         "spent_us",
+        "take_spare",
         "token",
         "usage",
         "used_us",
@@ -111,6 +113,7 @@ class ScriptCache:
         self.called: dict[bytes, None] = {}
         self.relied_on: Callable[[bytes, bytes], None] = lambda name, source: None
         self.flushed: Callable[[], None] = lambda: None
+        self.take_spare: Callable[[bytes], None] = lambda name: None
         self.usage: dict[tuple[int, bytes], Usage] = {}
         self.interpreter: Any = None
         self._tokens = count()

@@ -3,6 +3,7 @@
 redis-py loads the scripts of a pipeline before it sends the pipeline, and does not expect NOSCRIPT after
 that. So a leader sends its peers each script that a client has loaded or asked for. They keep these apart
 from their caches until they begin to lead a shard, so that a late message does not undo a SCRIPT FLUSH.
+A write-all replica also takes one when it has to run it without a leader (parking.py).
 """
 
 import msgspec
@@ -44,6 +45,11 @@ class SpareScripts(Service):
         self._led: dict[int, None] = {}
         scripts.relied_on = self._relied_on
         scripts.flushed = self._flushed
+        scripts.take_spare = self._take
+
+    def _take(self, name: bytes) -> None:
+        if name in self.spares:
+            self.scripts.add(name, self.spares[name])
 
     def _relied_on(self, name: bytes, source: bytes) -> None:
         if name not in self.spares:
