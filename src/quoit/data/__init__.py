@@ -17,7 +17,8 @@ Where it deviates from Redis 7.2, on purpose:
   - DUMP and FUNCTION DUMP have a format of their own, so RESTORE does not accept what Redis dumped.
   - PFCOUNT only reads. It does not store the count in the string.
   - XINFO estimates the figures of the radix tree, because quoit has none. It counts the lag of a group, which
-    Redis estimates.
+    Redis estimates. A consumer's `idle` time goes on while XREADGROUP with BLOCK finds nothing, so it does
+    not show whether the consumer is alive.
   - SCAN looks at no more than 10,000 keys per call, whatever COUNT says, and refuses a negative cursor.
   - XADD removes no more than 500,000 old entries per call. The next calls go on until the limit is reached.
   - ZREMRANGEBYSCORE, ZREMRANGEBYLEX, and ZREMRANGEBYRANK with a last rank like -1001 remove more than about
@@ -41,6 +42,8 @@ Where it deviates from Redis 7.2, on purpose:
   - A node that has just become a shard's leader may answer EVALSHA with NOSCRIPT, as a replica of Redis does.
     In a MULTI, such an EVALSHA makes EXEC answer EXECABORT, and nothing is changed, unless a client has sent
     the script through the same node before.
+  - After EVAL or EVAL_RO, other nodes may still answer NOSCRIPT. SCRIPT LOAD reaches all leaders. SCRIPT
+    FLUSH reaches only these, so a write-all follower may go on answering EVALSHA_RO.
   - In a MULTI, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH use only the cache of the node that runs the
     transaction. Send them outside MULTI to reach the leaders of all shards.
   - SUBSCRIBE, UNSUBSCRIBE, their forms for patterns and sharded channels, HELLO, AUTH and MONITOR are refused
@@ -63,6 +66,7 @@ Where it deviates from Redis 7.2, on purpose:
   - CONFIG SET notify-keyspace-events changes all nodes, until all of them have been restarted. The events for
     new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
     changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
+    An LTRIM that removes nothing sends no event, and MSET sends only one for a key that it names twice.
   - INFO does not wait while a shard has no leader, as for a moment during a split. It leaves out the section
     `keyspace`, and `INFO keyspace` answers CLUSTERDOWN.
   - An EXEC with arguments, or from a RESP2 subscriber, gets ERR instead of EXECABORT, and ends no MULTI.
