@@ -362,4 +362,15 @@ TRANSACTION_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_spanning_far.py::test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something",
     ),
+    Mutant(
+        id="xATX1",
+        what="WATCH gets the version of a deletion that was undone",
+        module="quoit.data.view",
+        function="View.command_undo",
+        old="self._deleted.clear()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_transactions.py::"
+        + "test_a_deletion_that_a_failed_script_has_undone_hides_no_later_one",
+    ),
 ]

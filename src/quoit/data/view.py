@@ -354,6 +354,9 @@ class View:
         if not kept:
             self._firsts = {}
         del self._ranges[ranges_kept:]
+        if not overlay:
+            # If the batch ends without effects, the next one uses the same values of the write counter.
+            self._deleted.clear()
         self._last = _NO_KEY
 
     # What the running command has changed (scripts/contracts.py)

@@ -334,3 +334,12 @@ def test_a_transaction_may_change_databases_of_one_shard(cluster):
     for db in (0, 3, 15):
         client.session.db = db
         assert client.ask("GET", "a") == b"$%d\r\n%d\r\n" % (len(str(db)), db)
+
+
+def test_a_deletion_that_a_failed_script_has_undone_hides_no_later_one(cluster):
+    client, other = Client(cluster, cluster.leader()), Client(cluster, cluster.leader())
+    client.send("EVAL", "redis.call('SET', 'k', 1) redis.call('DEL', 'k') error('no')", "1", "k")
+    assert client.watch(b"k") == OK
+    other.ask("SET", "k", "1")
+    other.ask("DEL", "k")
+    assert client.transact("SET k 2") == FAILED
