@@ -1311,3 +1311,17 @@ def test_an_element_goes_back_once_if_its_contract_needs_too_much_for_a_moment(
     cluster.connect(client.number, other.number)
     cluster.pass_s(1)
     assert other.ask("LLEN", queue) == b":1\r\n"
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+def test_a_wait_does_not_look_again_because_another_key_of_its_slot_was_deleted(shards):
+    cluster = Cluster(shards=shards)
+    queue, far = key_in(cluster, 0, "q"), key_in(cluster, shards - 1)
+    client, other = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    client.ask("BLPOP", queue, far, "0")
+    other.ask("SET", f"{{{queue}}}lock", "1")
+    other.ask("DEL", f"{{{queue}}}lock")
+    cluster.pass_s(6)
+    assert cluster.members[client.number].waiting.of[client.session].attempts == 1
+    other.ask("RPUSH", queue, "job")
+    assert client.replies[1] == pair(queue, "job")

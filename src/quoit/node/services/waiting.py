@@ -36,6 +36,7 @@ import msgspec
 
 from quoit.base import limits
 from quoit.base.seams import Clock
+from quoit.data.deletions import ABSENT
 from quoit.data.keys import physical_key, split_physical
 from quoit.data.table import Spec, decode_nothing, is_nothing, keys_of
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
@@ -601,7 +602,8 @@ class Waiting(Service):
         for db, key, version in message.keys:
             physical = physical_key(db, key)
             now = replica.writers.turn(physical) if version < _UNKNOWN else view.version(db, key)
-            if version not in (_UNKNOWN, now):
+            # A key that is still missing has nothing new, although other deletions change its version.
+            if version not in (_UNKNOWN, now) and min(version, now) < ABSENT:
                 changed.append((db, key))
             else:
                 replica.wanted.setdefault(physical, {})[peer] = now_us
