@@ -1325,3 +1325,13 @@ def test_a_wait_does_not_look_again_because_another_key_of_its_slot_was_deleted(
     assert cluster.members[client.number].waiting.of[client.session].attempts == 1
     other.ask("RPUSH", queue, "job")
     assert client.replies[1] == pair(queue, "job")
+
+
+@pytest.mark.parametrize("shards", [1, 3])
+def test_a_client_does_not_pass_another_because_it_is_next_for_an_empty_key(shards):
+    cluster = Cluster(shards=shards)
+    clients = [Client(cluster, cluster.follower()) for _ in range(3)]
+    for client, first in zip(clients, "aca", strict=True):
+        client.ask("BLPOP", first, "b", "0")
+    Client(cluster, cluster.leader()).ask("RPUSH", "b", "1", "2")
+    assert [client.replies.get(1) for client in clients] == [pair("b", "1"), pair("b", "2"), None]

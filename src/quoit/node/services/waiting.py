@@ -427,10 +427,12 @@ class Waiting(Service):
         session.postpone(self.clock.now_us() - wait.began_us)
         self.commands.take_back()
         self.commands.answer(wait.shard, wait.item, reply)
-        # The next ones may be about to get something, too, or the same error.
+        # The next ones may be about to get something, too, or the same error. If a key's version is
+        # known, its leader reports changes. Waking that line could let its first command pass in another one.
         has_changed = took or reply.startswith((b"-NOGROUP", b"-WRONGTYPE"))
         for line in wait.lines:
-            if line.kind != _ALL and (has_changed or line.version is None):
+            is_due = line.version is None or (has_changed and line.version == _UNKNOWN)
+            if line.kind != _ALL and is_due:
                 self._wake(line)
 
     def _note_gone(self, session: Session) -> None:
