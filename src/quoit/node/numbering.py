@@ -5,6 +5,8 @@ a command again through another node. For all other clients, the node numbers th
 sends them again itself.
 """
 
+from heapq import heappop, heappush
+
 import msgspec
 
 from quoit.shard.receipts import BLOCKING_PLACES, FIRST_PLACE, Once
@@ -118,7 +120,8 @@ class Counted(Numbering):
 class Forwards(Numbering):
     """The numbers of writes that this node forwards for an ordinary client.
 
-    _free  the places that no write uses at the moment
+    _free  a heap of the places that no write uses at the moment. A single write must get the first place,
+           because the pipelines of other clients can displace large replies in the others
     _used  how many places there are
     """
 
@@ -137,10 +140,10 @@ class Forwards(Numbering):
                 return None
             self._free.append(self._name + self._used.to_bytes(2, "big"))
             self._used += 1
-        return Once(self._free.pop(), request)
+        return Once(heappop(self._free), request)
 
     def answered(self, once: Once) -> None:
         """See Numbering."""
         # A blocking command may have the number that its client has given it.
         if once.place.startswith(self._name):
-            self._free.append(once.place)
+            heappush(self._free, once.place)

@@ -313,3 +313,22 @@ def test_a_repeated_pipeline_gets_the_set_that_it_has_read_and_deleted(cluster):
         client.send("SMEMBERS", "set")
         client.ask("DEL", "set")
         assert client.replies == {1: b"~1\r\n$1\r\na\r\n", 2: b":1\r\n"}
+
+
+def test_a_long_pipeline_displaces_no_job_of_a_client_that_has_sent_a_pipeline_earlier(
+    cluster, monkeypatch
+):
+    monkeypatch.setattr("quoit.shard.receipts.LARGE_BYTES_MAX", 20_000)
+    worker, reader = Client(cluster, cluster.follower()), Client(cluster, cluster.leader())
+    worker.send("RPUSH", "q", "job" * 700)
+    worker.ask("SET", "large", "x" * 2000)
+    lose_replies(cluster, worker.number)
+    ticket = worker.send("LPOP", "q")
+    count(reader, 1, depth=30)
+    for _ in range(30):
+        reader.ask("GET", "large")
+    cluster.edit = None
+    cluster.disconnect(worker.number, reader.number)
+    cluster.connect(worker.number, reader.number)
+    cluster.pass_s(1)
+    assert b"job" in worker.replies[ticket]
