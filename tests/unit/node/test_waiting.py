@@ -14,6 +14,7 @@ from tests.contracts.shop import library
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
 from tests.unit.node.test_full_disk import fill
+from tests.unit.node.test_large_pops import step
 from tests.unit.node.test_receipts import count, lose_replies
 from tests.unit.node.test_splitting import HALF, split
 
@@ -1335,3 +1336,17 @@ def test_a_client_does_not_pass_another_because_it_is_next_for_an_empty_key(shar
         client.ask("BLPOP", first, "b", "0")
     Client(cluster, cluster.leader()).ask("RPUSH", "b", "1", "2")
     assert [client.replies.get(1) for client in clients] == [pair("b", "1"), pair("b", "2"), None]
+
+
+@pytest.mark.parametrize("steps", range(4, 9))
+def test_a_wait_is_woken_although_it_has_asked_a_leader_that_did_not_serve_yet(steps):
+    cluster = Cluster(shards=2)
+    near, far = key_in(cluster, 0), key_in(cluster, 1)
+    client = Client(cluster, cluster.followers(1)[-1])
+    client.send("BLPOP", near, far, "0")
+    for _ in range(steps):
+        step(cluster)
+    cluster.nodes[cluster.leader(1)].replicas[1].core.transfer(client.number, cluster.clock.us)
+    cluster.pass_ms(300)
+    Client(cluster, cluster.leader(1)).ask("RPUSH", far, "job")
+    assert client.replies.get(1) == pair(far, "job")

@@ -595,9 +595,14 @@ class Waiting(Service):
                     line.version = None
                     self._wake(line)
             return
-        replica = self.shards.serving.get(message.shard)
+        replica = self.shards.replicas.get(message.shard)
         if replica is None:
             return  # It asks again soon.
+        if message.shard not in self.shards.serving:
+            # If this node is the next leader, the peer notices no change. `replica_changed` tells it.
+            for db, key, _ in message.keys:
+                replica.wanted.setdefault(physical_key(db, key), {})[peer] = now_us
+            return
         view = replica.runner.view
         view.begin_read(replica.now_ms, replica.state.counts)
         changed = []
@@ -614,7 +619,8 @@ class Waiting(Service):
 
     def woken(self, shard: int, physical: list[bytes]) -> None:
         """A replica has applied changes of keys for which nodes wait."""
-        wanted = self.shards.replicas[shard].wanted
+        replica = self.shards.replicas.get(shard)
+        wanted = {} if replica is None else replica.wanted
         by_peer: dict[int, list[Key]] = {}
         for one in physical:
             for peer in wanted.pop(one, ()):
@@ -624,10 +630,11 @@ class Waiting(Service):
                 self.links.send(peer, self.number, Ready(part))
 
     def replica_changed(self, shard: int, now_us: int) -> None:
-        """If this node leads the shard no longer, the nodes have to ask again. They may not notice that by
-        themselves if it is soon elected again."""
+        """If this node does not serve the shard, or has just begun to, the nodes have to ask again. They may
+        not notice that by themselves, because they only look now and then who leads it."""
         replica = self.shards.replicas.get(shard)
-        if replica is not None and shard not in self.shards.serving:
+        has_served = shard in self.shards.serving and self.shards.since[shard] < now_us
+        if replica is not None and not has_served:
             self.woken(shard, list(replica.wanted))
 
     # Time
@@ -656,7 +663,7 @@ class Waiting(Service):
             self._look_at_lines(now_us)
         if now_us >= self._forget_us:
             self._forget_us = now_us + _REPEAT_US
-            for replica in self.shards.serving.values():
+            for replica in self.shards.replicas.values():
                 for physical, peers in list(replica.wanted.items()):
                     if all(now_us - since_us > _FORGET_US for since_us in peers.values()):
                         del replica.wanted[physical]
