@@ -30,9 +30,13 @@ Where it deviates from Redis 7.2, on purpose:
     In databases 1 to 15, one in 16,384 other keys has this effect. EXEC may also fail if the key had just
     expired or been deleted when WATCH ran, after FLUSHDB of another database, and after a merge of shards.
     It can succeed if one transaction over several shards has created the key and deleted it again.
+  - For WATCH, a stream also changes with XSETID and with its groups, as by XACK or XREADGROUP. An LTRIM that
+    removes nothing is no change.
+  - An XREADGROUP with BLOCK that finds nothing does not reset the `idle` time of its consumer.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
   - If a key gets another type while a command waits for it, BLMOVE and BRPOPLPUSH end with WRONGTYPE. Others,
     except XREADGROUP, wait on, but get nothing from the keys that they name after that one.
+    A new pop that lines up behind them at the same node waits, too, instead of answering WRONGTYPE.
   - LCS is refused if its table would exceed 32 MiB.
   - A Lua script that fails changes nothing. Redis keeps what the script wrote before it failed.
   - If a script's own error begins with BUSY, CLUSTERDOWN, DISKFULL, LOADING or `UNKNOWN maybe applied`, it
