@@ -32,7 +32,6 @@ Where it deviates from Redis 7.2, on purpose:
     It can succeed if one transaction over several shards has created the key and deleted it again.
   - For WATCH, a stream also changes with XSETID and with its groups, as by XACK or XREADGROUP. An LTRIM that
     removes nothing is no change.
-  - An XREADGROUP with BLOCK that finds nothing does not reset the `idle` time of its consumer.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
   - If a key gets another type while a command waits for it, BLMOVE and BRPOPLPUSH end with WRONGTYPE. Others,
     except XREADGROUP, wait on, but get nothing from the keys that they name after that one.
