@@ -2,6 +2,7 @@
 with it."""
 
 import asyncio
+import inspect
 import tomllib
 import uuid
 import warnings
@@ -19,6 +20,7 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
 import quoit
+from quoit.client.simulated import SimulatedCluster
 from tests.client.fake import HANG_UP, FakeNode
 
 PROJECT = Path(__file__).parents[2] / "pyproject.toml"
@@ -143,3 +145,28 @@ def test_a_policy_with_a_rule_does_not_hide_that_a_transaction_may_have_been_app
         tx.incr("n")
         with pytest.raises(quoit.OutcomeUnknown):
             tx.execute()
+
+
+@pytest.mark.skipif(redis.VERSION >= (8, 1), reason="its listeners have no time-out")
+@pytest.mark.parametrize("kind", ["client", "async_client"])
+def test_an_idle_listener_keeps_its_connection_unless_its_node_hangs(kind: str) -> None:
+    """It would lose the messages that are published while it connects again."""
+    cluster = SimulatedCluster()
+    db = getattr(cluster, kind)(socket_timeout=2)
+    subscriber = db.pubsub()
+
+    async def result(value: Any) -> Any:
+        return await value if inspect.isawaitable(value) else value
+
+    async def main() -> None:
+        await result(subscriber.subscribe("news"))
+        connections = list(cluster.served[1].pipes)
+        for _ in range(3):
+            await result(subscriber.parse_response(block=True))
+            assert list(cluster.served[1].pipes) == connections
+        cluster.pause(1)
+        await result(subscriber.parse_response(block=True))
+        assert subscriber.connection.host == "n2"
+        await result(subscriber.connection.disconnect())
+
+    asyncio.run(main())

@@ -10,7 +10,6 @@ from types import NoneType
 from typing import TYPE_CHECKING, Any
 
 import redis
-import redis.asyncio.client
 
 from quoit.client.deadline import Deadline
 from quoit.client.errors import OutcomeUnknown
@@ -27,6 +26,7 @@ from quoit.client.numbers import Numbers
 from quoit.client.packing import PackedPipeline, as_pipeline
 from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
+from quoit.client.versions import subscriber_of
 
 __all__ = ["CLOSED", "Rule", "has_subscriber"]
 
@@ -47,10 +47,7 @@ CLOSED = "the connection was closed while a command was being sent"
 def has_subscriber(connection: Any) -> bool:
     """Whether a PubSub uses the connection. It does not wait for the replies to its commands, even if it has
     no channels."""
-    owners = (getattr(callback(), "__self__", None) for callback in connection._connect_callbacks)
-    return any(
-        isinstance(one, (redis.client.PubSub, redis.asyncio.client.PubSub)) for one in owners
-    )
+    return subscriber_of(connection) is not None
 
 
 def _ignores_receipts(error: redis.ResponseError) -> bool:

@@ -15,6 +15,7 @@ from contextlib import contextmanager, nullcontext
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, TypeVar
 
+import redis.asyncio.client
 import redis.asyncio.retry
 import redis.backoff
 import redis.retry
@@ -24,6 +25,8 @@ from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnecti
 from redis.asyncio.connection import ConnectionPool as AsyncConnectionPool
 from redis.connection import AbstractConnection, ConnectionPool
 from redis.exceptions import ClusterDownError
+
+from quoit.client.interrupts import raise_own
 
 if TYPE_CHECKING:
     _Async = AsyncAbstractConnection
@@ -46,6 +49,7 @@ __all__ = [
     "cache_options",
     "converted",
     "growing_pause",
+    "subscriber_of",
     "without_decoding",
 ]
 
@@ -217,6 +221,28 @@ def without_decoding(connection: Any) -> Iterator[None]:
         reader.set_encoding(connection.encoder.encoding, connection.encoder.encoding_errors)
 
 
+_LISTENERS_TIME_OUT = redis.VERSION < (8, 1)
+"""Whether `PubSub.listen` may take a silence as long as the socket's time-out for a broken connection. It
+would lose the messages that are published while it connects again. So it first subscribes again on the same
+connection, which a healthy node confirms."""
+
+
+def subscriber_of(connection: Any) -> Any:
+    """The PubSub that uses the connection, or None."""
+    owners = (getattr(callback(), "__self__", None) for callback in connection._connect_callbacks)
+    kinds = (redis.client.PubSub, redis.asyncio.client.PubSub)
+    return next((one for one in owners if isinstance(one, kinds)), None)
+
+
+def _idle_listener(connection: Any, error: Exception, options: dict[str, Any]) -> Any:
+    """The PubSub that would connect again and go on after a read with `options` has timed out, or None."""
+    raise_own(error)
+    policy = connection._retry
+    goes_on = policy._retries and isinstance(error, tuple(policy._supported_errors))
+    is_idle = connection.is_connected and not isinstance(options.get("timeout"), int | float)
+    return subscriber_of(connection) if goes_on and is_idle else None
+
+
 class _Rules:
     """What both kinds of connections share."""
 
@@ -331,6 +357,17 @@ class ConnectionBase(_Rules, _Sync):
         cached._current_command_cache_key = None
         return _words_of(key)
 
+    if not TYPE_CHECKING and _LISTENERS_TIME_OUT:
+
+        def read_response(self, *args: Any, **options: Any) -> Any:
+            try:
+                return super().read_response(*args, **options)
+            except redis.TimeoutError as error:
+                if (listener := _idle_listener(self, error, options)) is None:
+                    raise
+            listener.on_connect(self)
+            return super().read_response(*args, **options)
+
     if not hasattr(AbstractConnection, "is_connected"):  # since 8.0
 
         @property
@@ -397,13 +434,19 @@ class AsyncConnectionBase(_Rules, _Async):
             # lost connection that refers to itself.
             packer._fallback = None
 
-    if not TYPE_CHECKING and _ALWAYS_DECODES:
+    if not TYPE_CHECKING and (_LISTENERS_TIME_OUT or _ALWAYS_DECODES):
 
         async def read_response(
             self, disable_decoding: bool = False, *args: Any, **options: Any
         ) -> Any:
-            with without_decoding(self) if disable_decoding else nullcontext():
-                return await super().read_response(disable_decoding, *args, **options)
+            try:
+                with without_decoding(self) if disable_decoding else nullcontext():
+                    return await super().read_response(disable_decoding, *args, **options)
+            except redis.TimeoutError as error:
+                if (listener := _idle_listener(self, error, options)) is None:
+                    raise
+            await listener.on_connect(self)
+            return await super().read_response(disable_decoding, *args, **options)
 
     if not hasattr(AsyncAbstractConnection, "__del__"):  # since 5.1
 
