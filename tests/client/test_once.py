@@ -13,6 +13,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import quoit
+from quoit.base.limits import KEY_BYTES_MAX
 from quoit.client import simulated
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.simulated_lines import _Channel
@@ -801,3 +802,13 @@ def test_a_conflict_does_not_make_a_task_slower_than_its_rivals(
     monkeypatch.setattr(_Channel, "sendall", lambda to, data: (sent.append(data), send(to, data)))
     assert quoit.once(db, 1, writes, "n")
     assert b"MULTI" in sent[0]
+
+
+def test_a_task_whose_id_is_too_long_for_a_key_changes_nothing(quoit_memory: MemoryStore) -> None:
+    db, longest = quoit_memory.client(), "x" * (KEY_BYTES_MAX - len("once:"))
+    with pytest.raises(ValueError, match="nothing was changed"):
+        quoit.once(db, longest + "x", lambda tx: tx.incr("n"))
+    with pytest.raises(ValueError, match="nothing was changed"):
+        asyncio.run(quoit.once(quoit_memory.async_client(), longest + "x", lambda tx: tx.incr("n")))
+    assert quoit.once(db, longest, lambda tx: tx.incr("n"))
+    assert db.get("n") == b"1"

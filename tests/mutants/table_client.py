@@ -110,6 +110,16 @@ CLIENT_MUTANTS = [
         "test_a_task_that_is_overtaken_counts_once_however_it_has_ended_its_watch",
     ),
     Mutant(
+        id="xLONGTASKID1",
+        what="a task whose key cannot be stored takes effect with each delivery",
+        module="quoit.client.once",
+        function="commit_if",
+        old="check_key(key)",
+        new="pass",
+        checks="test",
+        test="tests/client/test_once.py::test_a_task_whose_id_is_too_long_for_a_key_changes_nothing",
+    ),
+    Mutant(
         id="xLATEWATCH1",
         what="after a conflict, a task commits without watching its key",
         module="quoit.client.once",

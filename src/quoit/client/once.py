@@ -9,7 +9,7 @@ from typing import Any, overload
 import redis
 import redis.asyncio
 
-from quoit.client.once_guards import check_finished, guarded
+from quoit.client.once_guards import check_finished, check_key, guarded
 from quoit.client.once_reads import Attempts, Reads, Turns
 
 __all__ = ["Writes", "commit_if", "commit_if_async", "once"]
@@ -80,6 +80,7 @@ def commit_if(
     keep_s: int | None = None,
 ) -> bool:
     """Commit `writes` and set `key` to `new`, if its value is `old`. Returns whether it was."""
+    check_key(key)
     attempts = Attempts()
     while True:
         with db.pipeline() as tx:
@@ -131,6 +132,7 @@ async def commit_if_async(
     keep_s: int | None = None,
 ) -> bool:
     """Like `commit_if`, for asyncio."""
+    check_key(key)
     attempts = Attempts()
     while True:
         async with db.pipeline() as tx:

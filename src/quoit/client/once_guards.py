@@ -6,10 +6,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from quoit.base.limits import KEY_BYTES_MAX
 from quoit.client.kinds import ENDINGS, HARMLESS, kind_of, name_of
 from quoit.client.once_reads import Reads
 
-__all__ = ["check_finished", "guarded"]
+__all__ = ["check_finished", "check_key", "guarded"]
 
 
 @contextmanager
@@ -88,3 +89,13 @@ def check_finished(result: object) -> None:
         raise TypeError("a coroutine function needs a client for asyncio; nothing was changed")
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise TypeError("queue the writes instead of returning a generator; nothing was changed")
+
+
+def check_key(key: bytes) -> None:
+    """Raise ValueError if the task's key is too long. A node refuses it only in EXEC, when the task's writes
+    have taken effect, so each delivery would apply them again."""
+    if len(key) > KEY_BYTES_MAX:
+        raise ValueError(
+            f"the id or name does not fit into a key of {KEY_BYTES_MAX} bytes, so use a hash of it; nothing "
+            "was changed"
+        )
