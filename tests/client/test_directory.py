@@ -597,3 +597,9 @@ def test_the_owners_server_has_the_owners_groups_and_not_roots(tmp_path, monkeyp
         _client(tmp_path).ping()
     how = start.call_args_list[0].kwargs
     assert (how["user"], how["group"], how["extra_groups"]) == (1234, 5678, (5678, 33))
+
+
+def test_the_errors_of_a_connection_name_its_directory(tmp_path: Path) -> None:
+    db = quoit.connect(f"file:{tmp_path}")
+    connection: Any = db.connection_pool.make_connection()
+    assert connection._host_error() == str(tmp_path)

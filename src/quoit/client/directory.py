@@ -269,7 +269,8 @@ class _Directory:
         self.idle_s = float(idle_s)
         self.host = str(self.directory)
         self.port = 0
-        return self.host
+        # Some releases of redis-py ignore what is assigned to `host`.
+        return str(self.directory)
 
 
 def _forget_address(options: dict[str, Any]) -> None:
