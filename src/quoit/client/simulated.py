@@ -2,7 +2,7 @@
 
 The nodes run the real code (quoit.node, quoit.gateways.resp) on simulated disks, clocks and networks. Time is
 virtual: it passes only while a client waits for a reply, and in `run`. The same seed and the same calls
-always give the same run.
+give the same run, except for what depends on the date: the clocks begin at the real time.
 """
 
 import math
