@@ -133,6 +133,7 @@ def test_converters(url: str, detect_types: int, monkeypatch: pytest.MonkeyPatch
     def play(con: Any) -> Any:
         con.execute("create table c(a seen(3), b text)")
         con.executemany("insert into c values(?1, ?1)", [(1,), (2.5,), (1j,), (None,), (b"x",)])
+        con.execute("insert into c values('', ''), (x'', x'')")
         yield run(con, 'select a, b, b as "b [seen]", a as "c[other]", max(a, a) from c')
         con.text_factory = bytes
         yield run(con, "select b from c")

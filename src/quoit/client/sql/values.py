@@ -172,7 +172,7 @@ def converted(
 
     def convert(value: Any, converter: Callable[[bytes], Any] | None) -> Any:
         if converter is not None:
-            if value is None or value == b"":
+            if value is None or (isinstance(value, str | bytes) and not value):
                 return None
             return converter(value if isinstance(value, bytes) else str(value).encode())
         if text_factory is not str and isinstance(value, str):
