@@ -239,3 +239,14 @@ def test_an_adapter_that_fails_leaves_the_transaction_as_it_is(url: str) -> None
         yield outcome(con.commit), run(con, "select x from t")
 
     both(url, play)
+
+
+def test_the_error_of_a_converter_does_not_hide_later_rows(
+    url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sqlite3.converters, "NUMBER", int)
+    con = quoit.sql.connect(url, "shop", detect_types=sqlite3.PARSE_COLNAMES)
+    cursor = con.execute("select 'bad' as 'x [number]' union all select '2'")
+    with pytest.raises(ValueError, match="bad"):
+        cursor.fetchone()
+    assert cursor.fetchall() == [(2,)]

@@ -179,7 +179,11 @@ def converted(
             return text_factory(value.encode())
         return value
 
-    return (tuple(map(convert, row, converters)) for row in rows)
+    def convert_row(row: Any) -> tuple[Any, ...]:
+        return tuple(map(convert, row, converters))
+
+    # A generator would end with the first error of a converter.
+    return map(convert_row, rows)
 
 
 def row_maker(factory: Any, cursor: object, names: tuple[str, ...]) -> Callable[[Any], Any]:
