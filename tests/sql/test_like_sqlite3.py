@@ -250,3 +250,10 @@ def test_the_error_of_a_converter_does_not_hide_later_rows(
     with pytest.raises(ValueError, match="bad"):
         cursor.fetchone()
     assert cursor.fetchall() == [(2,)]
+
+
+def test_executemany_gets_the_rows_of_its_own_cursor(con: quoit.sql.Connection) -> None:
+    cursor = con.execute("values (1), (2)")
+    cursor.executemany("insert into t values(?)", ((x + 1,) for (x,) in cursor))
+    assert (cursor.rowcount, cursor.description) == (2, None)
+    assert cursor.execute("select x from t").fetchall() == [(2,), (3,)]

@@ -39,7 +39,8 @@ class Cursor:
 
     def execute(self, sql: str, parameters: Any = (), /) -> Self:
         """Run one statement."""
-        changes_rows = self._start(sql) in CHANGES
+        changes_rows = self._keyword(sql) in CHANGES
+        self._forget_result()
         connection = self.connection
         result = connection._run(sql, values.bindings(parameters), begins=changes_rows)
         if text.stripped(sql):
@@ -56,7 +57,7 @@ class Cursor:
 
     def executemany(self, sql: str, parameters: Iterable[Any], /) -> Self:
         """Run one statement for each item. Outside a transaction, each one commits by itself."""
-        word = self._start(sql)
+        word = self._keyword(sql)
         if word in ("SELECT", "VALUES"):
             raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
         changes_rows = word in CHANGES
@@ -64,7 +65,11 @@ class Cursor:
             self.connection._run(sql, values.bindings(one), begins=changes_rows)
             for one in parameters
         )
-        changes = sum(result.changes for result in results)
+        try:
+            changes = sum(result.changes for result in results)
+        finally:
+            # Until now, `parameters` may have read the rows of this cursor.
+            self._forget_result()
         if changes_rows:
             self.rowcount = changes
         return self
@@ -112,13 +117,15 @@ class Cursor:
             raise sqlite3.ProgrammingError("Cannot operate on a closed cursor.")
         self.connection._open()
 
-    def _start(self, sql: str) -> str:
-        """Forget the last statement, and return the first word of the next."""
+    def _keyword(self, sql: str) -> str:
+        """The first word of a statement. Raises ProgrammingError if the cursor cannot run it."""
         self._check()
         if "\0" in sql:
             raise sqlite3.ProgrammingError("the query contains a null character")
-        self.description, self.rowcount, self._rows = None, -1, iter(())
         return text.keyword(sql)
+
+    def _forget_result(self) -> None:
+        self.description, self.rowcount, self._rows = None, -1, iter(())
 
     def _remaining(self) -> Iterator[Any]:
         self._check()
