@@ -257,3 +257,15 @@ def test_executemany_gets_the_rows_of_its_own_cursor(con: quoit.sql.Connection) 
     cursor.executemany("insert into t values(?)", ((x + 1,) for (x,) in cursor))
     assert (cursor.rowcount, cursor.description) == (2, None)
     assert cursor.execute("select x from t").fetchall() == [(2,), (3,)]
+
+
+def test_a_failing_trace_callback_does_not_prevent_a_rollback(url: str) -> None:
+    def play(con: Any) -> Any:
+        con.execute("insert into log values(1)")
+        con.set_trace_callback(lambda sql: 1 / 0)
+        yield outcome(con.rollback)
+        con.set_trace_callback(None)
+        con.commit()
+        yield run(con, "select * from log")
+
+    both(url, play)

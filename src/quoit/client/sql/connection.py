@@ -9,6 +9,7 @@ from typing import Any, Literal, Self, TypeVar
 
 import redis
 
+from quoit.client.interrupts import is_own
 from quoit.client.sql import text, values
 from quoit.client.sql.remote import PAGE, Task
 from quoit.client.sql.session import CHANGES, SEVERAL, Result, Session
@@ -333,7 +334,12 @@ class Connection:
             if begins:
                 self._run(f"BEGIN {self._isolation_level}")
             if self._trace is not None:
-                self._trace(sql)
+                try:
+                    self._trace(sql)
+                except Exception as error:
+                    # sqlite3 ignores it, too. It must not prevent a rollback.
+                    if is_own(error):
+                        raise
             try:
                 return session.execute(sql, bindings)
             except (sqlite3.OperationalError, sqlite3.ProgrammingError) as error:
