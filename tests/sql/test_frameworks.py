@@ -366,3 +366,24 @@ assert [one.msg.split("'")[1] for one in found] == ["default", "text", "plain"],
 
 def test_django_warns_of_a_cache_that_would_delete_the_database() -> None:
     _run(_DJANGO_CACHES)
+
+
+_DJANGO_ERRORS = """
+import pickle, sqlite3, pytest, quoit.sql
+from django.conf import settings
+database = {"ENGINE": "quoit.client.sql.django", "NAME": "memory:/shop", "OPTIONS": {"timeout": 0}}
+settings.configure(DATABASES={"default": database})
+from django import db
+
+writer = quoit.sql.connect("memory:", "shop")
+writer.execute("begin immediate")
+for key, kind in ("untagged", "ProgrammingError"), ("{shop}key", "OperationalError"):
+    with pytest.raises(getattr(db, kind)) as raised:
+        db.connection.redis.set(key, 1)
+    assert isinstance(raised.value, getattr(sqlite3, kind))
+assert pickle.loads(pickle.dumps(raised.value)).sqlite_errorname == "SQLITE_BUSY"
+"""
+
+
+def test_the_errors_of_tasks_are_those_of_django_and_of_sqlite3() -> None:
+    _run(_DJANGO_ERRORS)

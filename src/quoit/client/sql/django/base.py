@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing
 from typing import Any, Self
 
-from django.db import Error
+from django import db
 from django.db.backends.sqlite3 import base, client, features, operations
 from django.db.backends.sqlite3._functions import register
 from django.utils.asyncio import async_unsafe
@@ -43,6 +43,35 @@ class _Cursor(dbapi.Cursor):
 def _converted(sql: str, parameters: Any) -> str:
     names = list(parameters) if isinstance(parameters, Mapping) else None
     return str(base.SQLiteCursorWrapper.convert_query(None, sql, param_names=names))
+
+
+class OperationalError(db.OperationalError, sqlite3.OperationalError):  # type: ignore[misc]
+    """A command of `connection.redis` has failed. Programs may catch either base class."""
+
+
+class ProgrammingError(db.ProgrammingError, sqlite3.ProgrammingError):  # type: ignore[misc]
+    """The same for a command that cannot be a part of a transaction."""
+
+
+class _Queued(Queued):
+    """The driver's commands, with Django's errors."""
+
+    def __init__(self, queued: Queued) -> None:
+        vars(self).update(vars(queued))
+
+    def execute_command(self, *args: Any, **options: Any) -> Any:
+        try:
+            return super().execute_command(*args, **options)
+        except sqlite3.OperationalError as error:
+            raise _copied(error, OperationalError) from error
+        except sqlite3.ProgrammingError as error:
+            raise _copied(error, ProgrammingError) from error
+
+
+def _copied(error: Exception, kind: type[Exception]) -> Exception:
+    copy = kind(*error.args)
+    vars(copy).update(vars(error))
+    return copy
 
 
 class _Client(client.DatabaseClient):  # type: ignore[misc]
@@ -95,8 +124,7 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
         self.ensure_connection()
         self.validate_thread_sharing()
         self.validate_no_broken_transaction()
-        queued: Queued = self.connection.redis
-        return queued
+        return _Queued(self.connection.redis)
 
     def get_connection_params(self) -> dict[str, Any]:
         params = super().get_connection_params()
@@ -128,7 +156,7 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     def _commit(self) -> None:
         try:
             super()._commit()
-        except Error:
+        except db.Error:
             raise
         except BaseException:
             # Django rolls back only after its own errors. After an unknown outcome or an interruption, the
