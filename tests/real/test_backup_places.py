@@ -374,3 +374,12 @@ def test_a_store_with_tls_is_backed_up_with_the_credentials_of_the_command(tmp_p
         assert command(*words, "--every", "1s", QUOIT_PASSWORD="wrong").returncode == 7
         assert command(*words, QUOIT_PASSWORD_FILE=str(node.data / "password")).returncode == 0
     assert "plain off" in command("backup", "restore", place, str(tmp_path / "then")).stdout
+
+
+def test_a_backup_of_redis_says_what_to_do():
+    class Redis:
+        def execute_command(self, *words):
+            raise redis.ResponseError("unknown command 'HISTORY', with args beginning with: ")
+
+    with pytest.raises(BackupError, match=r"not quoit.*quoit copy"):
+        Source(Redis()).record()

@@ -19,6 +19,10 @@ WAIT_S = 60.0
 _PAUSE_S = 0.05
 _SILENT_S = 2.0
 _NO_BACKUP = "no backup was made: "
+_NOT_QUOIT = (
+    "the server is not quoit, or is a release without backups. Check the address; "
+    "`quoit copy` can save the keys of a Redis"
+)
 
 
 class Gone(Exception):
@@ -120,6 +124,8 @@ class Source:
             except redis.ResponseError as error:
                 if str(error).startswith("GONE"):
                     raise Gone(str(error)) from None
+                if str(error).startswith("unknown command"):
+                    raise BackupError(_NO_BACKUP + _NOT_QUOIT) from None
                 if not (isinstance(error, TryAgainError) or str(error).startswith("TRYAGAIN")):
                     raise BackupError(f"{_NO_BACKUP}{error}") from None
                 self.pause(end_s, str(error))
