@@ -383,3 +383,13 @@ def test_a_backup_of_redis_says_what_to_do():
 
     with pytest.raises(BackupError, match=r"not quoit.*quoit copy"):
         Source(Redis()).record()
+
+
+def test_a_restore_into_the_current_directory_says_to_enter_it_again(
+    tmp_path, backup, monkeypatch, capsys
+):
+    backup("create", tmp_path)
+    (tmp_path / "then").mkdir()
+    monkeypatch.chdir(tmp_path / "then")
+    assert dispatch(["backup", "restore", str(tmp_path), "."]) == 0
+    assert 'cd "$PWD"' in capsys.readouterr().out

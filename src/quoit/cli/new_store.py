@@ -1,5 +1,6 @@
 """What `quoit backup restore` and `quoit rescue` do around the building of a new store."""
 
+import os
 import shlex
 import signal
 import sys
@@ -46,4 +47,9 @@ def print_next(directory: str, *, needed_tls: bool, was_encrypted: bool) -> None
         print("certificates, run: quoit settings plain off")
     if was_encrypted:
         print("the new directory is not encrypted")
+    try:
+        os.getcwd()
+    except FileNotFoundError:
+        print("the new directory has replaced the current one, so enter it again:")
+        print('  cd "$PWD"')
     print(f"  quoit serve --data-dir {shlex.quote(expanded(directory))}")
