@@ -170,3 +170,16 @@ def test_an_idle_listener_keeps_its_connection_unless_its_node_hangs(kind: str) 
         await result(subscriber.connection.disconnect())
 
     asyncio.run(main())
+
+
+def test_a_plain_client_that_decodes_gets_a_binary_change() -> None:
+    reply = (
+        b"*1\r\n*2\r\n+s\r\n*1\r\n*2\r\n+1-1\r\n*4\r\n+type\r\n+string\r\n+value\r\n$1\r\n\xff\r\n"
+    )
+    url = f"redis://{FakeNode(reply, reply).address}"
+
+    async def first() -> Any:
+        async with redis.asyncio.from_url(url, decode_responses=True, protocol=2) as db:
+            return await anext(quoit.changes(db))
+
+    assert asyncio.run(first()).value == b"\xff"

@@ -20,6 +20,7 @@ from redis.client import NEVER_DECODE
 
 from quoit.client.errors import ChangesGone
 from quoit.client.once import Writes, commit_if, commit_if_async
+from quoit.client.versions import AsyncPoolBase, without_decoding
 
 __all__ = ["Change", "Changes", "changes"]
 
@@ -135,6 +136,14 @@ class _ThreadCommits:
                 self._ended.notify_all()
 
 
+class _RawClient(redis.asyncio.Redis):
+    """Decodes no replies. With redis-py 5.0.1, plain connections for asyncio ignore NEVER_DECODE."""
+
+    async def parse_response(self, connection: Any, command_name: Any, **options: Any) -> Any:
+        with without_decoding(connection):
+            return await super().parse_response(connection, command_name, **options)
+
+
 class Changes:
     """What `changes` returns: an iterator, or an asynchronous one for a client for asyncio.
 
@@ -233,7 +242,10 @@ class Changes:
             return self._db.xread({self._stream: after}, count=_COUNT, block=self._block)
         block = () if self._block is None else ("BLOCK", self._block)
         words = ("XREAD", "COUNT", _COUNT, *block, "STREAMS", self._stream, after)
-        return self._db.execute_command(*words, **{NEVER_DECODE: True})
+        db, pool = self._db, self._db.connection_pool
+        if self._is_async and redis.__version__ == "5.0.1" and not isinstance(pool, AsyncPoolBase):
+            db = _RawClient(connection_pool=pool)
+        return db.execute_command(*words, **{NEVER_DECODE: True})
 
     def _decoded(self, word: Any) -> Any:
         """`word` as the client would decode it, or as it is if it is no text, such as a bitmap."""
