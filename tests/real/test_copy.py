@@ -841,3 +841,12 @@ def test_100_000_keys_move_back_while_clients_write(old, sharded):
     assert move_under_load(sharded, old)["keys"] > 100_000
     assert snapshot(old) == snapshot(sharded)
     assert sharded.setting() == b""
+
+
+def test_a_replica_that_has_lost_its_master_is_copied_with_a_warning(unusual, new, capsys):
+    assert dispatch(["copy", unusual.url, new.url]) == 0
+    assert "warning" not in capsys.readouterr().err
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        unusual.call("REPLICAOF", *silent.getsockname())
+        assert dispatch(["copy", unusual.url, new.url]) == 0
+    assert "not connected to its master" in capsys.readouterr().err

@@ -67,7 +67,7 @@ def move(
         copier = Copier(source, target, ledger, options)
         work = _Work(copier, operator)
         if only_check:
-            return _with_losses(work.compare(), source)
+            return _with_losses(work.compare(), source, operator)
         patiently(partial(_probe, source, target, ledger))
         patiently(partial(restore_setting, source, ledger))
         if options.delete:
@@ -79,16 +79,21 @@ def move(
         else:
             work.copy()
             tally = work.compare()
-        tally = _with_losses(tally, source)
+        tally = _with_losses(tally, source, operator)
         is_done = not tally.different
         return tally
     finally:
         ledger.close(remove=is_done)
 
 
-def _with_losses(tally: Tally, source: Store) -> Tally:
+def _with_losses(tally: Tally, source: Store, operator: Operator) -> Tally:
     # This comes after the last pass, whose reads may be the first to find the damage.
     tally.lost = patiently(source.has_lost_keys)
+    if patiently(source.is_cut_off):
+        operator.say(
+            "warning: the source is a replica that is not connected to its master, so both sides may "
+            "lack the master's latest writes"
+        )
     return tally
 
 

@@ -191,6 +191,10 @@ class Store:
         runs an older release, or if the user may not ask."""
         return self.is_quoit and self.ask(0, [("HISTORY", "LOST")]) == [1]
 
+    def is_cut_off(self) -> bool:
+        """Whether this is a replica of Redis that does not get its master's writes."""
+        return not self.is_quoit and self.info("replication").get("master_link_status") == "down"
+
     def has_evicted(self) -> bool:
         """Whether this is a Redis that has dropped keys to make room for others."""
         return not self.is_quoit and self.info("stats").get("evicted_keys", "0") != "0"
