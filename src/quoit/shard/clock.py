@@ -29,7 +29,7 @@ class ShardClock:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._time_us = 0
-        self._since_us = 0
+        self._since_us = clock.now_us()
 
     def now_ms(self, stamp_ms: int) -> int:
         """The shard's time in ms. It is never below an earlier result or `stamp_ms`, the last applied stamp,

@@ -36,3 +36,10 @@ def test_a_new_leader_goes_on_from_the_last_stamp_until_unix_time_has_caught_up(
     assert clock.now_ms(stamp) == world.wall_ms()
     world.us += 1_000_000
     assert clock.now_ms(stamp) == world.wall_ms()
+
+
+def test_it_follows_a_clock_that_a_test_has_set_to_1970():
+    world = Clock()
+    world.us += 3_600_000_000
+    world.wall_shift_ms = 1_000 - world.wall_ms()
+    assert ShardClock(world).now_ms(0) == 1_000
