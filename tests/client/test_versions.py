@@ -3,6 +3,7 @@ with it."""
 
 import asyncio
 import inspect
+import socket
 import tomllib
 import uuid
 import warnings
@@ -183,3 +184,14 @@ def test_a_plain_client_that_decodes_gets_a_binary_change() -> None:
             return await anext(quoit.changes(db))
 
     assert asyncio.run(first()).value == b"\xff"
+
+
+@pytest.mark.skipif(not hasattr(socket, "TCP_KEEPIDLE"), reason="the option has another name")
+@pytest.mark.parametrize(("query", "probes"), [("", True), ("?socket_keepalive=false", False)])
+def test_a_silent_connection_is_probed_within_a_minute(query: str, probes: bool) -> None:
+    """Otherwise a BLPOP without a time-out would wait for ever for a machine that has lost its power."""
+    url = f"redis://{FakeNode().address}{query}"
+    with quoit.connect(url, single_connection_client=True) as db:
+        option = db.connection._sock.getsockopt
+        assert bool(option(socket.SOL_SOCKET, socket.SO_KEEPALIVE)) == probes
+        assert not probes or option(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) < 60

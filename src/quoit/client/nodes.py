@@ -5,6 +5,7 @@ the nodes, so when one of them finds that a node has failed, the others avoid th
 """
 
 import logging
+import socket
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -25,6 +26,9 @@ _logger = logging.getLogger("quoit")
 _TIMEOUT_S = 10.0
 """Longer than a node waits to learn the outcome of a write."""
 _CONNECT_S = 1.0
+_KEEPALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
+"""A command that waits for ever notices a dead machine only through TCP's probes. redis-py sends them by
+default only since 8.0. Linux has the first of these options, and macOS the second."""
 _RETURN_S = 30.0
 """After this time, a client that accepts old data tries its first address again, which is the nearest one."""
 
@@ -248,6 +252,12 @@ def arguments(place: Place) -> dict[str, Any]:
         "retry": sync_retry(),
         "socket_timeout": _TIMEOUT_S,
         "socket_connect_timeout": _CONNECT_S,
+        "socket_keepalive": True,
+        "socket_keepalive_options": {
+            getattr(socket, name): value
+            for name, value in _KEEPALIVE.items()
+            if hasattr(socket, name)
+        },
     }
 
 
