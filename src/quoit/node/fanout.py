@@ -118,6 +118,11 @@ def _changes_libraries(spec: Spec, args: list[bytes]) -> bool:
     return spec.name == "FUNCTION" and args[1].upper() in CHANGES_LIBRARIES
 
 
+def _exports_libraries(spec: Spec, args: list[bytes]) -> bool:
+    words = [one.upper() for one in args[1:]]
+    return spec.name == "FUNCTION" and (words == [b"DUMP"] or b"WITHCODE" in words)
+
+
 class _FanOut(Origin):
     """session   the client's
     spec      the client's command
@@ -328,6 +333,9 @@ class _Gather(_FanOut):
                 return b"\r\n".join(
                     map(min, zip(*[part.split(b"\r\n") for part in parts], strict=True))
                 )
+            if _exports_libraries(self.spec, self.args):
+                # Damage to a disk may have taken some from a shard.
+                return max(parts, key=len)
             return min(parts)
         if errors:
             if self.write and len(errors) < len(self.parts):

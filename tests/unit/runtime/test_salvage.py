@@ -919,3 +919,29 @@ def test_loading_all_libraries_again_brings_back_what_one_shard_has_lost(
     for key in ("x{a}", "x{b}", "y{a}", "y{b}"):
         assert client.ask("FCALL", key[0], "1", key) == b":1\r\n"
         assert client.ask("SET", key, "1").startswith(b"-REFUSED")
+
+
+@pytest.mark.parametrize("slot", [0, 8192])
+def test_a_dump_has_the_library_that_one_shard_has_lost(slot: int) -> None:
+    cluster = Cluster(1, shards=2)
+    client = Client(cluster, 1)
+    for name in "xy":
+        source = f"#!lua name={name}\nredis.register_function('{name}', function() return '{name * 50}' end)"
+        client.ask("FUNCTION", "LOAD", source)
+    dump, sources = client.ask("FUNCTION", "DUMP"), client.ask("FUNCTION", "LIST", "WITHCODE")
+    cluster.stop(1)
+    below, (prefix, _) = cluster.engines[1], libraries_range(slot)
+    gaps = [(prefix + b"c", prefix + b"ly")]
+    below.write([(gaps, {})])
+    cluster.engines[1] = LossyEngine(below, 1000, 1_000_000, [Loss(1, gaps, None)])
+    cluster.start(1)
+    cluster.settle()
+    client = Client(cluster, 1)
+    assert client.ask("FUNCTION", "DUMP") == dump
+    assert client.ask("FUNCTION", "list", "withcode") == sources
+    # Some programs load their library only if it is not listed.
+    assert client.ask("FUNCTION", "LIST", "LIBRARYNAME", "x") == b"*0\r\n"
+    payload = dump.partition(b"\r\n")[2][:-2]
+    assert client.ask("FUNCTION", "RESTORE", payload, "REPLACE") == b"+OK\r\n"
+    for key in ("x{a}", "x{b}", "y{a}", "y{b}"):
+        assert client.ask("FCALL", key[0], "1", key).startswith(b"$50")
