@@ -151,8 +151,8 @@ class View:
     __slots__ = (
         "_batch", "_below", "_below_deletions", "_bytes", "_clock", "_deleted", "_deltas", "_draws",
         "_drops", "_engine_get", "_engine_get_many", "_engine_scan", "_expiries", "_expiring", "_first_seq",
-        "_firsts", "_generations", "_last", "_last_raw", "_new_pages", "_now_ms", "_order",
-        "_overlay", "_ranges", "_ranges_before", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
+        "_firsts", "_generations", "_last", "_last_raw", "_new_pages", "_now_ms", "_order", "_overlay",
+        "_ranges", "_ranges_before", "_seed", "_seq", "_touched", "_transactions", "_undo", "bytes_max",
         "counts", "deadline", "deletions", "has_reopened", "held", "is_counted", "is_locked", "left_expired",
         "listener", "may_hold", "saw_expired", "slot_high", "slot_low", "value_bytes_max", "wary",
     )  # fmt: skip
@@ -180,7 +180,7 @@ class View:
         self.bytes_max = bytes_max or limits.ENTRY_BYTES_MAX
         self.is_counted = True
         self.is_locked: Callable[[int, Any, list[bytes]], bool] | None = None
-        self._draws = 0
+        self._draws = self._seed = 0
         self.wary = 0
         self._clock: Callable[[], int] = lambda: 0
         self.listener: Callable[[View, int, bytes, str], None] | None = None
@@ -1027,6 +1027,10 @@ class View:
             if raw:
                 yield physical[HEAD_BYTES:]
 
+    def restart_draws(self, seed: int) -> None:
+        """Let `draw` begin again, with `seed` instead of the shard's time unless it is 0."""
+        self._seed, self._draws = seed, 0
+
     def draw(self, below: int) -> int:
         """A pseudo-random number in [0, below) that depends only on the shard's time and a counter.
 
@@ -1035,7 +1039,7 @@ class View:
         """
         self._draws += 1
         mask = (1 << 64) - 1
-        mixed = (self.now_ms + self._draws * 0x9E3779B97F4A7C15) & mask
+        mixed = ((self._seed or self.now_ms) + self._draws * 0x9E3779B97F4A7C15) & mask
         mixed = ((mixed ^ (mixed >> 30)) * 0xBF58476D1CE4E5B9) & mask
         mixed = ((mixed ^ (mixed >> 27)) * 0x94D049BB133111EB) & mask
         return (mixed ^ (mixed >> 31)) % below

@@ -513,3 +513,34 @@ def test_sort_does_not_see_what_its_client_changes_afterwards(name, at_leader):
     ticket = client.send(name, near, "BY", "nosort", "GET", "*")
     client.ask("DEL", far)
     assert client.replies[ticket] == b"*1\r\n$3\r\nold\r\n"
+
+
+@pytest.mark.parametrize(
+    "draw", ["'SPOP', 's'", "'SRANDMEMBER', 's'", "'HRANDFIELD', 'h'", "'ZRANDMEMBER', 'z'"]
+)
+def test_a_script_draws_the_same_members_in_each_of_its_runs(monkeypatch, runs, draw):
+    cluster = Cluster(1, shards=4)
+    client = Client(cluster, 1)
+    jobs = [f'{{"id": {number}}}' for number in range(COUNT)]
+    client.ask("SADD", "s", *jobs)
+    client.ask("HSET", "h", *[word for job in jobs for word in (job, "v")])
+    client.ask("ZADD", "z", *[word for job in jobs for word in ("0", job)])
+    run = Borrowed.run
+
+    def run_later(*args):
+        cluster.clock.us += 1000
+        return run(*args)
+
+    monkeypatch.setattr(Borrowed, "run", run_later)
+    source = (
+        f"local jobs = redis.call({draw}, 8) "
+        "for _, job in ipairs(jobs) do redis.call('INCR', 'tries:' .. cjson.decode(job).id) end return jobs"
+    )
+    replies = []
+    for _ in range(2):
+        del runs[:]
+        replies.append(client.ask("EVAL", source, "0"))
+        assert len(runs) <= 5
+        assert replies[-1].startswith(b"*8\r\n")
+    assert replies[0] != replies[1]
+    assert settled(cluster)
