@@ -266,3 +266,21 @@ def test_contracts_get_the_old_values_one_after_the_other():
     finally:
         tracemalloc.stop()
     assert peak < len(keys) * length // 2
+
+
+def test_one_search_finds_the_keys_that_the_contracts_of_a_long_transaction_require():
+    cluster = Cluster(1, shards=4)
+    client = Client(cluster, 1)
+    rule = "if redis.call('EXISTS', new) == 0 then return {err='REFUSED no user'} end"
+    load(client, library("order:*", rule))
+    users = [f"user:{7 * number}" for number in range(40)]
+    client.ask("MSET", *[word for user in users for word in (user, "v")])
+    orders = [f"SET order:{user} {user}" for user in users]
+    assert client.transact(*orders) == b"*40\r\n" + OK * 40
+    usage = cluster.nodes[1].commands.scripts.usage
+    assert sum(one.calls for one in usage.values()) <= 4 * len(orders)
+    # After KEYS, the transaction runs on the same records as its search.
+    reply = client.transact("KEYS none*", "SET other v", "SET order:wrong nobody", *orders)
+    assert reply.startswith(b"-EXECABORT Transaction discarded because of: REFUSED no user")
+    assert client.ask("EXISTS", "other", "order:wrong") == b":0\r\n"
+    assert settled(cluster)

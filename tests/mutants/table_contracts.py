@@ -68,4 +68,9 @@ CONTRACT_MUTANTS = [
         "if self.view.saw_expired:", "if False:",
         "test_batches.py::test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader",
     ),
+    _mutant(
+        71, "a refused transaction goes on after the search for its keys", "shard.borrowed:Borrowed.search",
+        "self.searching = self.runner.lacks_keys = False", "self.searching = False",
+        "test_batches.py::test_one_search_finds_the_keys_that_the_contracts_of_a_long_transaction_require",
+    ),
 ]  # fmt: skip
