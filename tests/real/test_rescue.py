@@ -81,6 +81,16 @@ def test_a_rescue_may_open_more_files_than_the_soft_limit_allows(tmp_path, rescu
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
+@pytest.mark.parametrize("inner", ["sealed", "sealed/worker-1"])
+def test_an_encrypted_directory_is_rescued_once_it_is_open(tmp_path, rescue, inner):
+    old = tmp_path / "old"
+    (old / "sealed").mkdir(parents=True)
+    (old / "key.json").touch()
+    assert "is encrypted" in rescue(old)[1]["message"]
+    build_store(old / inner, lambda engine: 0, 0, ClusterState())
+    assert rescue(old)[0] == 0
+
+
 def test_a_directory_without_a_node_is_refused_and_not_created(tmp_path, rescue):
     assert rescue(tmp_path / "typo")[0] == 4
     assert not list(tmp_path.iterdir())

@@ -90,12 +90,11 @@ def rescue(
 
 def _nodes_in(path: Path) -> list[Path]:
     """The directories of the nodes that were started with this data directory."""
-    if is_sealed(path):
-        if view_file(path / "sealed") is None:
-            raise NoStore(f"{path} is encrypted; start and stop its node once, which opens it")
-        return [path / "sealed"]
-    workers = sorted(one for one in path.glob("worker-*") if is_sealed(one) or view_file(one))
-    return [node for worker in workers for node in _nodes_in(worker)] or [path]
+    inner = path / "sealed" if is_sealed(path) else path
+    workers = sorted(one for one in inner.glob("worker-*") if is_sealed(one) or view_file(one))
+    if is_sealed(path) and not (workers or view_file(inner)):
+        raise NoStore(f"{path} is encrypted; start and stop its node once, which opens it")
+    return [node for worker in workers for node in _nodes_in(worker)] or [inner]
 
 
 def _view(path: Path) -> ClusterView:
