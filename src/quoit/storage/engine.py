@@ -119,7 +119,8 @@ class RocksEngine:
     _backlog  the size of the new tables, and of those with which they have to be merged
     _crowded  whether to merge the new tables soon, because the disk may not have room for that later
     _lacked   how much space the disk had when the last compaction had too little, or 0
-    _holds    whether RocksDB may neither flush nor compact by itself, because the disk is nearly full
+    _holds    whether RocksDB may neither flush nor compact by itself, because the disk is nearly full. None
+              until RocksDB has been told
     """
 
     def __init__(
@@ -142,6 +143,8 @@ class RocksEngine:
         options.set_write_buffer_size(_MEMTABLE_BYTES)
         options.set_max_write_buffer_number(_PACED_MEMTABLES if is_paced else _MEMTABLES)
         options.set_max_background_jobs(2)
+        # RocksDB would begin to merge at once, before `_hold_back` knows whether the disk has room for that.
+        options.set_disable_auto_compactions(True)
         # Otherwise a whole table goes to the disk at once, and the log's next sync waits behind it.
         options.set_bytes_per_sync(_SYNC_BYTES)
         options.set_keep_log_file_num(2)
@@ -187,7 +190,7 @@ class RocksEngine:
         self._step_bytes = (_STEP_TABLES + 1) * table_bytes
         self._pause_s = 0.0
         self._postponed = False
-        self._holds = False
+        self._holds: bool | None = None
         self._interrupted = False
         self._table_size = table_bytes
         self._reserve_max = room // _RESERVE_SHARE
@@ -198,6 +201,7 @@ class RocksEngine:
             # Otherwise the blocks of tables that compaction has replaced stay in the cache, and even a small
             # store needs more and more memory for hours.
             self._set_options(uncache_aggressiveness="300")
+            self._hold_back(0)
 
     def _set_options(self, **options: str) -> None:
         with contextlib.suppress(Exception):  # It cannot save the options on a full disk.

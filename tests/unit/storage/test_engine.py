@@ -11,6 +11,7 @@ import pytest
 
 from quoit.base import limits
 from quoit.base.errors import DiskFull
+from quoit.runtime.spares import forget_options
 from quoit.storage.engine import RocksEngine
 
 
@@ -50,6 +51,21 @@ def test_no_write_waits_for_a_compaction_however_many_tables_are_new(tmp_path):
     limits = re.findall(r"level0_(?:slowdown|stop)_writes_trigger=(\d+)", options.read_text())
     assert len(limits) == 2 and min(map(int, limits)) > 1_000_000
     engine.close()
+
+
+def test_a_start_merges_tables_only_if_the_disk_has_room(tmp_path):
+    """The merge would take the last room from the log and from other programs, and then fail."""
+    with contextlib.closing(RocksEngine(str(tmp_path), lambda: 1 << 20)) as engine:
+        for _ in range(5):
+            engine.write([([], {b"m": b"v"})])
+            engine.flush()
+    forget_options(tmp_path)
+    with contextlib.closing(RocksEngine(str(tmp_path), lambda: 1 << 20)) as engine:
+        time.sleep(0.1)
+        assert len(engine.new_tables()) == 5
+    forget_options(tmp_path)
+    with contextlib.closing(RocksEngine(str(tmp_path))) as engine:
+        until(lambda: not engine.new_tables())
 
 
 def test_a_flush_without_room_changes_nothing_and_works_later(tmp_path):
