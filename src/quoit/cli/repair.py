@@ -115,6 +115,7 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
     from quoit.runtime.nodes_file import config_of, read_view
     from quoit.runtime.quarantine import lacks_salvaged_data
     from quoit.runtime.record_file import RECORD_FILE
+    from quoit.runtime.spares import forget_options
     from quoit.shard.bridging import Bridged
     from quoit.storage.engine import RocksEngine
     from quoit.storage.identity import IDENTITY_FILE
@@ -142,8 +143,10 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
         data = directory / "data"
         check_manifest(data)
         kept = _keep(directory) if accept_loss else None
-        RealDisk(str(data))  # RocksDB would create a missing folder without syncing its parent.
-        engine = RocksEngine(str(data))
+        # RocksDB would create a missing folder without syncing its parent.
+        disk = RealDisk(str(data))
+        forget_options(data)  # They would allow a merge for which the disk may no longer have room.
+        engine = RocksEngine(str(data), disk.free_bytes)
         try:
             log, recovery = open_log(
                 RealDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine, str(directory),

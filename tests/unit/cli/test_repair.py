@@ -4,6 +4,7 @@ import asyncio
 import errno
 import io
 import os
+import re
 import shutil
 import signal
 from pathlib import Path
@@ -20,6 +21,7 @@ from quoit.quorum.agreement import EMPTY, Entry
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.storage.api import ShardUpdate
+from quoit.storage.engine import RocksEngine
 from quoit.storage.identity import Identity, claim, seal
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
@@ -55,6 +57,16 @@ def test_a_sound_log_needs_no_repair(directory: Path, capsys: pytest.CaptureFixt
         assert main.dispatch(["repair", str(directory), *more]) == 0
         assert capsys.readouterr().out == "the log is sound. The node can be started.\n"
     assert not (directory / "before-repair").exists()
+
+
+def test_a_repair_allows_no_merge_of_tables_on_a_nearly_full_disk(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    RocksEngine(str(directory / "data")).close()
+    monkeypatch.setattr(RealDisk, "free_bytes", lambda disk: 4 << 20)
+    assert main.dispatch(["repair", str(directory)]) == 0
+    logged = (directory / "data" / "LOG").read_text()
+    assert set(re.findall(r"disable_auto_compactions: (\d)", logged)) == {"1"}
 
 
 def test_a_directory_can_be_named_as_for_the_node(
