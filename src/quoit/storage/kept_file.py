@@ -90,11 +90,16 @@ class KeptFile(Generic[_T]):
                 return data
             except (Corruption, DiskFault) as error:
                 errors.append(error)
-                if data is not None and data.rstrip(b"\n").endswith(b"}"):
+                if data is not None and self._was_written_alone(disk, data):
                     break  # An older release wrote it, or somebody edited it, so the copy may be outdated.
         if errors:
             raise errors[0]
         return None
+
+    def _was_written_alone(self, disk: Disk, data: bytes) -> bool:
+        """Whether `data` ends like a file without a checksum, and is not just the beginning of the copy."""
+        copy = _bytes(disk, self._names()[1]) or b""
+        return data.rstrip(b"\n").endswith(b"}") and not copy.startswith(data)
 
     def _check(self, data: bytes) -> None:
         text, last = data[: -_BITS - 1], data[-_BITS - 1 :]

@@ -46,6 +46,14 @@ def test_no_flipped_bit_is_believed_or_loses_the_content() -> None:
             FILE.read(disk)
 
 
+def test_a_file_that_was_cut_anywhere_is_read_from_its_copy() -> None:
+    disk = written()
+    whole = read_file(disk, "record.json") or b""
+    for size in range(len(whole)):
+        replace_file(disk, "record.json", whole[:size])
+        assert FILE.read(disk) == VALUE
+
+
 def test_older_releases_read_the_file_and_may_replace_it() -> None:
     disk = written()
     assert json.loads(read_file(disk, "record.json") or b"") == VALUE
