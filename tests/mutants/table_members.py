@@ -174,6 +174,17 @@ MEMBER_MUTANTS = [
         "test_a_directory_with_data_stays_although_a_peer_knows_another_one",
     ),
     Mutant(
+        id="xAMbJ",
+        what="auto_join sets a directory with data aside, because it has no copy of the record",
+        module="quoit.cli.auto_join",
+        function="replaces_lost_disk",
+        old="return seems_new",
+        new="return not any(directory.glob(_RECORD)) or seems_new",
+        checks="test",
+        test="tests/unit/cli/test_auto_join.py::"
+        "test_a_founder_that_has_lost_all_its_small_files_does_not_replace_itself",
+    ),
+    Mutant(
         id="xBEM1",
         what="auto_join sets a directory with data aside, because it has no log and no replica of the record",
         module="quoit.runtime.former_peers",

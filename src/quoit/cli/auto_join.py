@@ -111,10 +111,9 @@ def replaces_lost_disk(config: ServeConfig) -> bool:
     marks = read_peer_marks(RealDisk(config.data_dir))
     if marks is None or not marks.refused:
         return False
-    if not any(directory.glob(_RECORD)):
-        return True
     # A node that has never met the lost disk may have sent the record before the refusal came.
-    return _EMPTIED in marks.refused and not has_served(directory)
+    seems_new = _EMPTIED in marks.refused or not any(directory.glob(_RECORD))
+    return seems_new and not has_served(directory)
 
 
 async def removed_by(config: ServeConfig, has_record: Callable[[], bool]) -> int:

@@ -24,7 +24,7 @@ from quoit.runtime.spares import SparedEngine
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
 from quoit.wire.handshake import join_proof
-from tests.unit.runtime.test_former_peers import run_cluster
+from tests.unit.runtime.test_former_peers import lose, run_cluster
 
 PEERS = ["1=a.test:7401", "2=b.test:8401/8379/8400@west", "3=c.test:7401"]
 
@@ -173,6 +173,17 @@ def test_an_emptied_founder_joins_although_a_newer_node_has_sent_it_the_record(
 def test_a_directory_with_data_stays_although_a_peer_knows_another_one(tmp_path: Path) -> None:
     """The lost disk may have come back, after that peer had met the empty one."""
     run_cluster(tmp_path, 1)
+    refuse_as_emptied(tmp_path / "n1")
+    assert config_at(tmp_path / "n1", "a.test").node_id == 1
+    assert not list(tmp_path.glob("n1/refused-*"))
+
+
+def test_a_founder_that_has_lost_all_its_small_files_does_not_replace_itself(
+    tmp_path: Path,
+) -> None:
+    """Its next start writes all of them again, except for the record, and the peers refuse it."""
+    run_cluster(tmp_path, 1)
+    lose(tmp_path / "n1", "record.json*")
     refuse_as_emptied(tmp_path / "n1")
     assert config_at(tmp_path / "n1", "a.test").node_id == 1
     assert not list(tmp_path.glob("n1/refused-*"))
