@@ -16,6 +16,7 @@ import msgspec
 from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.seams import Clock, Trace
 from quoit.cluster.messages import UNCOMMITTED
+from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.state import DECOMMISSIONING, DRAINING, OBSERVERS_LEVEL
 from quoit.detector.peer import PeerState
@@ -37,7 +38,8 @@ STEP_WORDS = {"learn": "gets the data", "vote": "votes", "lead": "leads", "leave
 KINDS = ("add-replica", "remove-replica", "move", "leader")
 _AWAY_US = 30_000_000
 """How long a step waits for a node that is not connected, does not answer, can store nothing, or shall lead
-and does not keep up. It waits as long for a change of members to be committed."""
+and does not keep up. It waits as long for a change of members to be committed, and for a learner that has the
+data but holds up other changes."""
 _QUERY_US = 100_000
 _HANDOVERS_MAX = 5
 
@@ -394,14 +396,18 @@ class Membership(Service):
         if replica.splitting:
             operation.waits_for = "the end of the shard's split"
             return
-        core = replica.core
+        core, holds = replica.core, operation.holds
+        ready = what == "vote" and holds is not None and holds >= replica.state.config_index
         if what != "leave":
             absence = self._absence(node)
-            if not absence and not operation.is_blocked:
+            is_urgent = ready and self._holds_up_others(node)
+            if not (absence or operation.is_blocked or is_urgent):
                 operation.since_us = now_us if what != "lead" else operation.since_us
             elif now_us - operation.since_us > _AWAY_US:
                 # While this operation runs, no other one can give the replica to another node.
-                why = absence or "can store nothing: its disk is full or hangs"
+                blocked = "can store nothing: its disk is full or hangs"
+                late = "could not become a voter in time"
+                why = absence or (blocked if operation.is_blocked else late)
                 self._end(operation, "failed", f"node {node} {why}")
                 return
             elif absence:
@@ -419,8 +425,6 @@ class Membership(Service):
                 core.change(members.with_learner(node), now_us)
         elif what == "vote":
             operation.waits_for = f"node {node} to catch up"
-            holds = operation.holds
-            ready = holds is not None and holds >= replica.state.config_index
             after = members.with_voter(node)
             # In a quiet shard, even a node that stores nothing seems to keep up.
             is_able = ready and not operation.is_blocked and core.keeps_up(node)
@@ -439,6 +443,14 @@ class Membership(Service):
             if operation.is_blocked:
                 operation.waits_for = f"node {node}, whose disk is full or hangs"
             self._query(operation, (node,), now_us)
+
+    def _holds_up_others(self, learner: int) -> bool:
+        """Whether a new plan, or the learner's own removal, waits for the end of its operation. Otherwise the
+        learner may wait for its vote until clients write less, or until a missing voter returns."""
+        state = self.cluster.state
+        leaving = [node.id for node in state.nodes if node.state == DECOMMISSIONING]
+        plans = state.nodes and (state.settings.rebalance or leaving)
+        return learner in leaving or (bool(plans) and fingerprint(state) != state.placed_for)
 
     def _absence(self, node: int) -> str:
         """How the node is absent, as text for people; "" if it is there."""

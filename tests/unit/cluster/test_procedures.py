@@ -3,7 +3,9 @@ with a fault in its middle. It ends with every shard whole and all acknowledged 
 
 import pytest
 
+from quoit.cluster import membership
 from quoit.cluster.membership import Request
+from quoit.quorum.core import SharedCore
 from tests.unit.cluster.site import Refused, Site
 
 pytestmark = pytest.mark.slow
@@ -378,3 +380,60 @@ def test_a_draining_node_leads_a_shard_with_an_extra_voter_for_a_second():
     assert cluster.leader(0) == 4
     site.wait(2)
     assert cluster.leader(0) != 4
+
+
+def move_to_a_lagging_node(monkeypatch):
+    """Node 4 gets the data and stores all entries, but always too late for a vote."""
+    keeps_up = SharedCore.keeps_up
+    monkeypatch.setattr(
+        SharedCore, "keeps_up", lambda core, peer: peer != 4 and keeps_up(core, peer)
+    )
+    monkeypatch.setattr(membership, "_AWAY_US", 1_000_000)
+    site = Site(size=5, shards=1)
+    site.settings(split=False, rebalance=False, dead_after_s=2)
+    site.join(4)
+    site.wait(1)
+    leader = site.cluster.leader()
+    request = Request(kind="move", shard=0, node=4, source=leader)
+    operation = site.cluster.members[leader].membership.begin(request)
+    site.wait(3)
+    assert operation.waits_for == "node 4 to catch up"
+    return site, operation
+
+
+def test_a_new_node_that_never_catches_up_can_be_decommissioned(monkeypatch):
+    site, operation = move_to_a_lagging_node(monkeypatch)
+    site.command("decommission", "n4")
+    site.until(lambda: site.state.node(4).state == "removed", 20)
+    assert operation.reason == "node 4 could not become a voter in time"
+
+
+def test_a_learner_that_never_catches_up_does_not_hold_up_the_next_plan(monkeypatch):
+    site, _ = move_to_a_lagging_node(monkeypatch)
+    site.join(5)
+    site.command("set", "n4", weight=0.01)
+    site.command("set", "n5", weight=9)
+    dead = site.cluster.follower()
+    site.cluster.stop(dead)
+    site.until(lambda: site.state.node(dead).state == "dead")
+    site.settings(rebalance=True)
+    site.until(lambda: dead not in site.members_of(0), 20)
+
+
+def test_a_learner_whose_vote_needs_a_dead_voter_does_not_hold_up_the_next_plan(monkeypatch):
+    monkeypatch.setattr(membership, "_AWAY_US", 1_000_000)
+    site = Site(shards=1, consensus="paxos", quorum="all")
+    cluster = site.cluster
+    site.settings(split=False, rebalance=False)
+    site.join(4)
+    site.wait(1)
+    cluster.still = {4}
+    request = Request(kind="add-replica", shard=0, node=4)
+    operation = cluster.members[cluster.leader()].membership.begin(request)
+    site.wait(0.4)
+    site.settings(rebalance=True)
+    cluster.stop(cluster.follower())
+    site.wait(0.4)
+    cluster.still = set()
+    site.wait(3)
+    assert operation.reason == "node 4 could not become a voter in time"
