@@ -123,3 +123,19 @@ def test_escape_closes_a_dialog_whose_button_has_lost_the_focus(window, node):
     window.page.wait_for_function("() => document.activeElement === document.body")
     window.press("Escape")
     assert not window.page.locator("dialog[open]").count()
+
+
+def test_an_event_as_new_as_the_frame_does_not_make_the_page_too_wide(window, node):
+    page, frame = window.page, large_frame(4, 3)
+    frame.oldest = frame.t - 50
+    supply(window, frame)
+    samples = {"t": [frame.t - age for age in (40, 30, 20, 10)], "down": [0, None, None, 0]}
+    samples |= {"writes": [0] * 4, "lost": [0] * 4}
+    page.route("**/v1/history?*", lambda route: route.fulfill(json=samples))
+    asked = []
+    page.route("**/v1/events?kind=*", lambda route: asked.append(route))
+    window.open(node, "history")
+    window.says("unknown", ".piece")
+    asked[0].fulfill(json={"events": [{"t": frame.t, "node": 1, "seen": "suspect"}]})
+    page.locator(".piece.suspect").wait_for()
+    window.inspect("newest-event")

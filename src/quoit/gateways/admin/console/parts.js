@@ -73,7 +73,8 @@ export const Events = (items, name = 'events', none = 'Nothing in this time.') =
   <button onclick=${() => show(after(e))} aria-label="Show ${clock(e.t)} in every view"><time>${clock(e.t)}</time></button>${Glyph(e.level)}<span>${e.text}</span></li>`)}</ol>`
   : html`<p class="soft">${whyUnknown(name) || none}</p>`);
 
-export const place = (time, from, to = from) => ({ left: `${time.x(from)}%`, ...(to > from && { width: `${time.x(to) - time.x(from)}%` }) });
+// An element may have been another piece before, so it must lose that width.
+export const place = (time, from, to = from) => ({ left: `${time.x(from)}%`, width: to > from ? `${time.x(to) - time.x(from)}%` : '' });
 export const Needle = (time) => html`<b class="needle" style=${place(time, moment())} />`;
 
 /** When the node was down or frozen. Samples also lack before the oldest that is kept, and after the newest. */
