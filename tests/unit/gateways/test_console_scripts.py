@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from quoit.cluster.overview import frame_of
+from quoit.gateways.admin.overview import _KINDS
 from quoit.gateways.admin.page import compressed_files
 from tests.unit.cluster.large import large_frame, large_member
 
@@ -56,7 +57,8 @@ CHRONICLE = """
 await connect();
 Object.assign(ui, { live: prepare(given.frame), range: 300 });
 answers['/v1/events'] = (query) => ({ events: given.events.filter(
-  (e) => e.t >= query.get('from') && (query.get('kind') ?? e.kind).includes(e.kind)) });
+  (e) => e.t >= query.get('from') && (query.get('kind') ?? e.kind).includes(e.kind))
+  .slice(-(query.get('limit') ?? 500)) });
 """
 
 
@@ -353,16 +355,31 @@ def test_events_that_have_not_arrived_are_not_shown_as_none(tab):
     assert "Loading" in loading and "503" in failed and "Nothing in this time" in empty
 
 
-def test_the_events_of_one_node_do_not_pass_for_those_of_the_next(tab):
+def test_the_events_of_one_shard_do_not_pass_for_those_of_the_next(tab):
     script = """
     await connect();
     ui.live = prepare(given);
     answers['/v1/events'] = { events: [] };
-    for (const { name } of ui.live.nodes.slice(0, 2)) {
-      ui.id = name;
-      say(textOf(NodeView(frame())));
-      await draw(NodeView);
+    for (const { id } of ui.live.shards) {
+      ui.id = String(id);
+      say(textOf(ShardView(frame())));
+      await draw(ShardView);
     }
     """
     *_, loading, empty = tab(script, frame_at(600))
-    assert "Loading" in loading and "Nothing in this time" in empty
+    assert "Loading" in loading and "not changed in this time" in empty
+
+
+@pytest.mark.parametrize(("kind", "count"), [("leader", 6000), ("note", 600)])
+def test_many_later_events_do_not_hide_an_outage(tab, kind, count):
+    script = """
+    given.events.push(...Array(given.count).fill(given.later));
+    Object.assign(ui, { id: 'n3', form: { filter: 'news' } });
+    await draw(HistoryView);
+    await draw(NodeView);
+    """
+    events = [seen(400, None) | {"kind": one} for one in _KINDS if one != "leader"]
+    later = {"t": 500, "kind": kind, "node": 3, "text": ""}
+    given = {"frame": frame_at(600), "events": events, "later": later, "count": count}
+    for text in tab(CHRONICLE + script, given):
+        assert text.count("news of n3") == len(events)

@@ -110,7 +110,7 @@ export function NodeView(f) {
       ${NodeLane(time, n, 'state')}${Ticks(time)}<h2>Its shards</h2>
       ${Paged(n.shards, (page) => html`<ul class="chips">${page.map((s) => html`<li class=${s.stuck ? 'bad' : s.leader === n.id ? 'leads' : null}><a href=${link('shard', s.id)}>${s.id}</a></li>`)}</ul>`, 120)}
       <p class="soft">${held ? 'Filled: it leads the shard. Dashed: the shard has stopped.' : 'None.'}</p>
-      <h2>What happened to it</h2>${Events(until(time.events('own', `&node=${n.id}`)).filter((e) => e.node === n.id).slice(0, 20), 'own')}</div>
+      <h2>What happened to it</h2>${Events(until(time.told).filter((e) => e.node === n.id).slice(0, 20))}</div>
     <div>${Facts({ state: State(n), address: `${n.host}:${n.resp_port}`, zone: n.zone || '–', version: n.version, data: `${bytes(n.bytes)}, ${bytes(n.free)} free`,
     memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
       ${isNow() && [
@@ -151,7 +151,7 @@ export function ShardView(f) {
     : !s.leader ? { level: 'warn', say: `Shard ${s.id} is electing a leader.`, rest: `${away}Its commands wait.` }
       : { level: !!away && 'warn', say: `${f.node(s.leader).name} leads shard ${s.id}.`,
         rest: `${away}It has ${s.standing} of ${count(s.voters.length, 'replica')}, and a write needs ${s.needs}.${late && !away ? ` ${late} ${verb(late, 'is', 'are')} catching up.` : ''}` };
-  const leaders = time.events('own', `&kind=leader&shard=${s.id}`).filter((e) => e.shard === s.id && e.kind === 'leader')
+  const leaders = time.leaders(s.id).filter((e) => e.shard === s.id)
     .map((e) => ({ ...e, text: e.node ? f.node(e.node).name : 'no leader', look: e.node ? 'led' : 'cut' }));
   const heir = !s.stuck && s.voters.find((m) => m.node !== s.leader && !m.behind && f.node(m.node).word === 'live');
   const free = f.nodes.filter((n) => n.word === 'live' && !n.observer && !n.shards.includes(s));

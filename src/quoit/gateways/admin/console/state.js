@@ -103,7 +103,7 @@ export async function connect() {
     }, lost);
   };
   timer = setTimeout(lost, patience);
-  stream.addEventListener('event', () => expire('events', 'seen', 'own'));
+  stream.addEventListener('event', () => expire('events', 'seen', 'leaders', 'own'));
   stream.addEventListener('frame', ({ data }) => {
     // A frozen node leaves the stream open. Large clusters send frames less often.
     if (heard) patience = Math.min(30000, Math.max(5000, 3 * (performance.now() - heard)));
@@ -133,16 +133,18 @@ export function recent() {
   const from = Math.min(to - 60, Math.max(oldest, Math.min(to - ui.range, (ui.at ?? to) - 60)));
   const step = Math.ceil((to - from) / 400), since = `from=${Math.floor((from - 5) / 10) * 10}`;
   const rows = ask('history', `/v1/history?${since}&step=${step}`, Math.min(10, Math.max(2, step))).data ?? { t: [] };
-  // A silent node cannot be asked, so the views pick from all events.
-  const events = (name, filter = '') => ask(ui.silent ? 'events' : name, `/v1/events?${since}${filter}`, 30, ui.silent ? '' : filter).data?.events ?? [];
-  const told = events('events').filter((e) => e.text);
+  const events = (name, filter) => ask(name, `/v1/events?${since}&${filter}`, 30, filter).data?.events ?? [];
+  // One failure can change hundreds of leaders, which must not displace the other events.
+  const told = events('events', 'kind=seen,dead,join,removed,split,merge,job,setting,start,stop,note&limit=5000').filter((e) => e.text);
+  // A silent node cannot be asked about one shard, so the view picks from the changes of all.
+  const all = events('leaders', 'kind=leader'), leaders = (shard) => (ui.silent ? all : events('own', `kind=leader&shard=${shard}`));
   const seen = ask('seen', '/v1/events?kind=seen,start', 30).data?.events ?? []; // An outage may be older than `from`.
-  return { from, to, rows, events, told, seen, x: (t) => 100 * Math.max(0, Math.min(1, (t - from) / (to - from))) };
+  return { from, to, rows, leaders, told, seen, x: (t) => 100 * Math.max(0, Math.min(1, (t - from) / (to - from))) };
 }
 
 /** Why the events under `name` are not known; empty if they are. */
 export function whyUnknown(name) {
-  const known = answers.get(ui.silent ? 'events' : name);
+  const known = answers.get(ui.silent && name === 'own' ? 'leaders' : name);
   if (!known || known.subject !== known.wanted) return 'Loading…';
   return known.data ? '' : known.error;
 }
