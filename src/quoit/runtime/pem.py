@@ -12,8 +12,8 @@ from quoit.base.errors import BadRequest
 __all__ = ["blocks", "certificates", "read"]
 
 _BLOCK = re.compile(r"-----BEGIN\s+([A-Z0-9\s]+?)-----(.*?)-----END", re.DOTALL)
-_SEQUENCE = b"\x30\x81", b"\x30\x82", b"\x30\x77"
-"""How certificates and keys in DER begin."""
+_SEQUENCE = b"\x30\x81", b"\x30\x82"
+"""How certificates and keys in DER begin. In those below 128 bytes, the second byte is the length itself."""
 
 
 def read(path: str) -> bytes:
@@ -27,7 +27,8 @@ def read(path: str) -> bytes:
 def blocks(data: bytes, label: str, name: str) -> list[bytes]:
     """In DER, the blocks whose label ends with `label`. Raises BadRequest, with the file's `name`, if there
     is none or one is damaged."""
-    if data.startswith(_SEQUENCE) and b"-----BEGIN" not in data:
+    is_short_der = list(data[:2]) == [0x30, len(data) - 2]
+    if (is_short_der or data.startswith(_SEQUENCE)) and b"-----BEGIN" not in data:
         return [data]
     wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     text = data.decode("utf-16" if wide else "utf-8", "replace")

@@ -16,7 +16,7 @@ import pytest
 import redis
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
 import quoit
 from quoit.base.errors import BadRequest
@@ -344,6 +344,16 @@ async def test_a_key_from_a_pipe_is_read_only_once(tmp_path, with_certificate):
 def test_certificate_files_may_be_saved_in_many_ways(form):
     cert, key = company(5)
     assert company_chain(form(cert), form(key), "c", "k") == company_chain(cert, key, "c", "k")
+
+
+def test_a_short_key_may_be_in_der_too():
+    key = ed25519.Ed25519PrivateKey.generate().private_bytes(
+        serialization.Encoding.DER, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    )
+    assert pem.blocks(key, "PRIVATE KEY", "k") == [key]
+    for text in (b"", b"0", b"0123"):
+        with pytest.raises(BadRequest, match="k contains no private key"):
+            pem.blocks(text, "PRIVATE KEY", "k")
 
 
 def test_the_certificate_of_the_key_comes_first_and_unfit_files_are_named():
