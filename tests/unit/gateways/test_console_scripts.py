@@ -383,3 +383,11 @@ def test_many_later_events_do_not_hide_an_outage(tab, kind, count):
     given = {"frame": frame_at(600), "events": events, "later": later, "count": count}
     for text in tab(CHRONICLE + script, given):
         assert text.count("news of n3") == len(events)
+
+
+def test_a_node_that_hears_only_observers_may_be_the_one_that_is_cut_off(tab):
+    frame = large_frame(5, 2, down=(1, 2))
+    frame.shards = large_frame(4, 2, down=(1, 2)).shards
+    for node in frame.nodes[3:]:
+        node.observer = True
+    assert "may be cut off" in tab("say(prepare(given).truth.advice);", frame)[0]

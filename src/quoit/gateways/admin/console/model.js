@@ -89,11 +89,11 @@ export function remedy(shards) {
 function truth(f) {
   const cut = f.having('cut'), electing = f.having('electing'), me = f.node(f.asked).name;
   const up = f.here.filter((n) => n.up), away = f.silent.length ? `${noAnswer(f.silent)} ` : '';
-  const record = f.record ? '' : ' Settings and members cannot be changed.';
+  const voters = up.filter((n) => !n.observer), record = f.record ? '' : ' Settings and members cannot be changed.';
   if (cut.length) {
     const share = Math.round(100 * sum(cut, (s) => s.hi - s.lo + 1) / SLOTS);
     const keys = cut.length === f.shards.length ? 'No key can' : `${share || 'Under 1'} % of the keys cannot`;
-    const alone = !f.all && up.length <= f.silent.length;
+    const alone = !f.all && voters.length <= sum(f.silent, (n) => !n.observer);
     return {
       level: 'bad', alone,
       say: cut.length > 1 && cut.length === f.shards.length ? `No shard ${f.all ? 'accepts writes' : 'has a leader'}.`
@@ -116,7 +116,7 @@ function truth(f) {
     return { level: 'bad', say: 'Replicas of a shard have differed.', advice: 'Read the logs of the nodes.',
       rest: `${whole(f.differed)} of ${count(f.digests, 'comparison')} found a difference. ${away}${say}` };
   }
-  const voters = up.filter((n) => !n.observer), safe = voters.filter((n) => n.may_stop);
+  const safe = voters.filter((n) => n.may_stop);
   const live = away || (up.length === 1 ? `${me} is the only node. ` : `${up.length} of ${up.length} nodes are live. `);
   const single = f.shards.every((s) => s.needs === s.voters.length);
   const may = safe.length === voters.length ? `You can lose any ${away ? 'one other' : 'one of them'}.`
