@@ -152,4 +152,11 @@ USER_MUTANTS = [
         old="RIGHT if is_right else FAILED", new="RIGHT", checks="test",
         test="tests/users/test_failed_hashing.py::test_the_admin_port_lets_nobody_in_and_asks_to_try_again",
     ),
+    Mutant(
+        id="asec1", what="the password of the settings can be guessed without a limit",
+        module="quoit.gateways.logins", function="Logins.check",
+        old="self._passwords.note_match(name, self.password, _OF_SETTINGS)",
+        new="return done(int(password != self.password))", checks="test",
+        test="tests/users/test_users.py::test_guessing_the_password_of_the_settings_is_limited_too",
+    ),
 ]  # fmt: skip

@@ -9,6 +9,7 @@ import quoit
 from quoit.cluster.changes import ChangeUser, NotYet, SetAllChannels, change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, encode_cluster
 from quoit.data.users import User
+from quoit.gateways.logins import Logins
 from quoit.gateways.passwords import RIGHT, TOO_MANY, WRONG, Passwords, at_once, hashed_modifiers
 
 
@@ -310,3 +311,20 @@ def test_the_default_for_channels_is_not_sent_to_a_leader_that_may_be_older(clus
     monkeypatch.setattr("quoit.cluster.users.ALL_CHANNELS_LEVEL", 1000)
     assert cluster.line()("CONFIG SET acl-pubsub-default allchannels").startswith("TRYAGAIN")
     assert not cluster.member(1).cluster.state.settings.all_channels
+
+
+def test_guessing_the_password_of_the_settings_is_limited_too(monkeypatch):
+    monkeypatch.setattr("quoit.gateways.passwords._REFILL_S", 1e9)
+    logins = Logins(b"right", lambda *_: pytest.fail("this password needs no hashing"))
+
+    def check(password, address, name="default"):
+        results = []
+        logins.check(name, password, address, results.append)
+        return results[0]
+
+    assert {check(b"right", "neighbour") for _ in range(30)} == {RIGHT}
+    for address in ("neighbour", "guesser"):
+        assert [check(b"%d" % number, address) for number in range(21)] == [WRONG] * 20 + [TOO_MANY]
+    assert check(b"right", "guesser") == TOO_MANY
+    assert check(b"right", "neighbour") == check(b"right", "elsewhere") == RIGHT
+    assert check(b"right", "elsewhere", "shop") == WRONG

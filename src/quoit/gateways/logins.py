@@ -15,7 +15,7 @@ from typing import Any, Protocol
 from quoit.data.rights import Denial
 from quoit.data.users import DEFAULT, EVERYTHING, User
 from quoit.gateways.denials import Denials
-from quoit.gateways.passwords import RIGHT, WRONG, Offload, Passwords, load_hashing
+from quoit.gateways.passwords import RIGHT, Offload, Passwords, load_hashing
 
 __all__ = ["AuditLog", "Logins", "on_a_thread"]
 
@@ -135,8 +135,6 @@ class Logins:
         user = self.user(name)
         if user is not None and user.on and user.nopass:
             done(RIGHT)
-        elif user is self.first:
-            done(RIGHT if compare_digest(password, self.password) else WRONG)
         else:
 
             def checked(result: int) -> None:
@@ -146,6 +144,10 @@ class Logins:
                     self.check(name, password, address, done)
 
             hashes = user.passwords if user is not None and user.on else ()
+            if user is self.first:
+                # This password needs no hashing, but a wrong one must use up a try.
+                self._passwords.note_match(name, self.password, _OF_SETTINGS)
+                hashes = hashes if compare_digest(password, self.password) else ()
             self._passwords.check(name, password, hashes, address, checked)
 
     def refused(

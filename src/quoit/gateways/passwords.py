@@ -169,8 +169,7 @@ class Passwords:
         done: Callable[[int], None],
     ) -> None:
         """Call `done` with RIGHT, WRONG, TOO_MANY or FAILED, at once or later."""
-        name = user.encode("latin-1")
-        mark = hmac.digest(self._key, b"%d:%b%b" % (len(name), name, password), "sha256")
+        mark = self._mark(user, password)
         attempt = (mark, address)
         if attempt not in self._welcome and attempt not in self._tried:
             if not self._spend(address, 1):
@@ -195,6 +194,14 @@ class Passwords:
             self._waiting[mark, hashes] = [answer]
             work = partial(_matching, _sha256(password), hashes)
             self.offload(work, partial(self._checked, mark, hashes))
+
+    def note_match(self, user: str, password: bytes, hashed: str) -> None:
+        """The caller knows that the password belongs to this hash, so `check` need not find that out."""
+        _remember(self._right, self._mark(user, password), hashed)
+
+    def _mark(self, user: str, password: bytes) -> bytes:
+        name = user.encode("latin-1")
+        return hmac.digest(self._key, b"%d:%b%b" % (len(name), name, password), "sha256")
 
     def _spend(self, address: str, tries: int) -> bool:
         """Use up some of the address's tries, or give them back. False if it has too few."""
