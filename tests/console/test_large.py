@@ -139,3 +139,22 @@ def test_an_event_as_new_as_the_frame_does_not_make_the_page_too_wide(window, no
     asked[0].fulfill(json={"events": [{"t": frame.t, "node": 1, "seen": "suspect"}]})
     page.locator(".piece.suspect").wait_for()
     window.inspect("newest-event")
+
+
+def test_long_hosts_names_and_keys_do_not_make_the_page_too_wide(window, node):
+    page, frame = window.page, large_frame(4, 3, down=(1,))
+    for one in frame.nodes:
+        one.name = f"quoit_production_frankfurt_{one.id}"
+        one.host = "quoit-0.quoit.production.svc.cluster.local"
+    supply(window, frame)
+    value = {"key": "k", "type": "hash", "count": 1000, "ttl": -1, "shard": 1}
+    page.route("**/v1/keys/*", lambda route: route.fulfill(json=value))
+    for view, text in ((f"node/{one.name}", "address"), ("data/0.aw", "lives"), ("ring", "Where")):
+        window.open(node, view)
+        window.says(text, "main")
+        if view == "ring":
+            page.get_by_label("Where is this key?").fill("session:" + "0" * 64)
+            window.says("is in slot", ".answer")
+        for width in (360, 900):
+            page.set_viewport_size({"width": width, "height": 800})
+            assert page.evaluate("document.documentElement.scrollWidth") <= width, view
