@@ -75,6 +75,11 @@ class Leaders:
             self.lost_us.pop(shard, None)
         else:
             self.lost_us[shard] = now_us
+            replica = self._replicas.get(shard)
+            if replica is not None and self._config.node_id in replica.core.members.observers:
+                # Writes to a silent leader get unknown outcomes, which end the old reads of a site that is
+                # cut off. A leader that is still there announces itself again.
+                self.hints.pop(shard, None)
 
     def announced(self, shard: int, leader: int) -> bool:
         """The node `leader` says that it leads the shard. Returns whether this is news, which it cannot be if

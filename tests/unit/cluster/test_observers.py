@@ -21,6 +21,7 @@ from quoit.wire.handshake import PROTOCOL
 from tests.unit.cluster.site import NotYet, Refused, Site
 from tests.unit.cluster.test_decide import after, look, record
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_old_reads import ONE, at_once, isolate, reader
 
 replace = msgspec.structs.replace
 FAR = NodeRecord(id=4, name="n4", zone="us", observer=True)
@@ -246,3 +247,21 @@ def test_leaders_are_in_the_lead_zones_while_a_voter_there_is_live():
     site.until(lambda: led_by(1), seconds=5)
     site.cluster.move_leader(0)
     site.until(lambda: led_by(1), seconds=5)
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_an_observer_that_is_cut_off_refuses_writes_and_so_goes_on_reading(consensus):
+    cluster = observed_site(consensus=consensus).cluster
+    writer = Client(cluster, 4)
+    writer.ask("SET", "a", "1")
+    client = reader(cluster, 4, 3_600_000)
+    isolate(cluster, 4)
+    cluster.pass_ms(1000)
+    ticket = writer.send("EVAL", "return redis.call('INCR', KEYS[1])", "1", "b")
+    cluster.pass_s(8)
+    assert writer.replies[ticket].startswith(b"-CLUSTERDOWN")
+    assert at_once(client, "GET", "a") == ONE
+    ticket = writer.send("INCR", "b")
+    cluster.cut.clear()
+    cluster.pass_ms(500)
+    assert writer.replies[ticket] == b":1\r\n"
