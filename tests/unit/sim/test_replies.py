@@ -126,3 +126,11 @@ def test_fields_may_expire_at_other_times_if_clocks_were_wrong(
     ]
     assert (judge(story, error_ms=2 * HOUR_MS).problem == "") == is_right
     assert (judge(story).problem == "") == (reply == _dump(a=(b"1", FAR_MS), b=(b"2", 0)))
+
+
+def test_a_write_with_an_unknown_outcome_may_have_run_before_a_key_expired() -> None:
+    story: Story = [(f"SET k v PXAT {DEADLINE}", b"+OK\r\n"), ("SETNX k w;INCR n", UNKNOWN)]
+    story += [("GET other", b"$-1\r\n")] * 12 + [("GET n", b"$1\r\n1\r\n")]
+    assert judge([*story, ("GET k", b"$-1\r\n")]).problem == ""
+    assert judge([*story, ("GET k", b"$1\r\nw\r\n")]).problem == ""
+    assert judge([*story, ("GET k", b"$1\r\nv\r\n")]).problem

@@ -140,8 +140,11 @@ def check_replies(series: Series, least_ms: int, most_ms: int) -> Verdict:
                 # A transaction over several shards goes by the clock of one node, which may be ahead of the
                 # shards' own time.
                 state.now_ms = 0
-            for ready in _settled(state, request, series, low, deadlines):
-                for now_ms, effects, reply in _outcomes(ready, request, series, low, deadlines):
+            for ready in _settled(state, request, series, least_ms, deadlines):
+                first_ms = max(ready.now_ms, low)
+                for now_ms, effects, reply in _outcomes(
+                    ready, request, series, first_ms, deadlines
+                ):
                     wanted[reply] = None
                     if _is_alike(request, reply, are_wrong):
                         found.append((ready, effects, now_ms))
@@ -164,19 +167,20 @@ def check_replies(series: Series, least_ms: int, most_ms: int) -> Verdict:
 
 
 def _settled(
-    state: _State, request: Request, series: Series, low: int, deadlines: list[int]
+    state: _State, request: Request, series: Series, least_ms: int, deadlines: list[int]
 ) -> Iterator[_State]:
-    """The state, and those after waiting writes that may take effect just before `request`."""
+    """The state, and those after waiting writes that may have taken effect before `request`, at any time
+    since they were sent."""
     yield state
     if not state.waiting or not _share_keys([request], state.waiting):
         return
     for write in state.waiting:
         rest = tuple(one for one in state.waiting if one is not write)
-        for now_ms, effects, _ in _outcomes(state, write, series, low, deadlines):
+        sent_ms = START_MS + write.began_us // 1000 + least_ms
+        for now_ms, effects, _ in _outcomes(state, write, series, sent_ms, deadlines):
             if effects is not None:
-                yield from _settled(
-                    state.after(effects, now_ms, rest), request, series, low, deadlines
-                )
+                after = state.after(effects, max(now_ms, state.now_ms), rest)
+                yield from _settled(after, request, series, least_ms, deadlines)
 
 
 def _share_keys(some: list[Request], others: tuple[Request, ...]) -> bool:
@@ -191,11 +195,10 @@ def _share_keys(some: list[Request], others: tuple[Request, ...]) -> bool:
 
 
 def _outcomes(
-    state: _State, request: Request, series: Series, low: int, deadlines: list[int]
+    state: _State, request: Request, series: Series, first: int, deadlines: list[int]
 ) -> Iterator[tuple[int, Effects | None, bytes]]:
-    """(time, effects, reply) of the request at all possible times that make a difference. Of those that make
-    none, the earliest counts, because the shard has certainly not reached a later one."""
-    first = max(state.now_ms, low)
+    """(time, effects, reply) of the request at all times from `first` on that make a difference. Of those
+    that make none, the earliest counts, because the shard has certainly not reached a later one."""
     times = [first, *(one for one in deadlines if one > first)]
 
     def outcome(now_ms: int) -> tuple[Effects | None, object, bytes]:
