@@ -177,6 +177,8 @@ def test_one_node_grows_to_four_and_shrinks_to_one_again():
         site.command("decommission", name)
         site.until(lambda name=name: states(site)[name] == "removed")
     site.check_whole()
+    with pytest.raises(Refused, match=r"add a node first$"):
+        site.command("decommission", "n1")
 
 
 def test_a_node_dies_while_it_leaves_a_cluster_that_shrinks_to_one_replica():

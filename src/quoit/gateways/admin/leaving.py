@@ -74,6 +74,8 @@ def _too_few(member: Member, state: ClusterState, record: NodeRecord) -> str:
     others = _other_holders(state, record)
     away = [one.name for one in others if one.id not in _there(member)]
     factor = state.settings.replication_factor
+    if not others:
+        return f"no other node can take the replicas of {record.name}; add a node first"
     if len(others) < factor:
         return (
             f"without {record.name} there are {len(others)} nodes for {factor} replicas of each shard; "
