@@ -363,6 +363,17 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_spanning_far.py::test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something",
     ),
     Mutant(
+        id="xADATA1",
+        what="a flush that is undone hides earlier deletions from WATCH",
+        module="quoit.data.view",
+        function="View.command_undo",
+        old=" and not self._ranges:",
+        new=":",
+        checks="test",
+        test="tests/unit/data/test_deletions.py::"
+        + "test_a_flush_that_is_undone_hides_no_earlier_deletion_of_its_batch",
+    ),
+    Mutant(
         id="xATX1",
         what="WATCH gets the version of a deletion that was undone",
         module="quoit.data.view",

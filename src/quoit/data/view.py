@@ -354,7 +354,7 @@ class View:
         if not kept:
             self._firsts = {}
         del self._ranges[ranges_kept:]
-        if not overlay:
+        if not overlay and not self._ranges:
             # If the batch ends without effects, the next one uses the same values of the write counter.
             self._deleted.clear()
         self._last = _NO_KEY

@@ -112,3 +112,16 @@ def test_in_a_database_of_one_slot_only_the_key_itself_changes_its_absence():
     come_and_go(b"queue")
     come_and_go(b"lock")
     assert seen[:2] == [ABSENT, ABSENT] and ABSENT not in seen[2:]
+
+
+def test_a_flush_that_is_undone_hides_no_earlier_deletion_of_its_batch():
+    shard = Shard()
+    view, before = shard.view, shard.version(b"a")
+    view.begin_batch(0, 0, {})
+    view.put(0, b"a", STRING, b"v")
+    view.delete(0, b"a")
+    view.command_start()
+    view.flush_db(0)
+    view.command_undo(view.savepoint())
+    view.command_undo()
+    assert view.version(0, b"a") != before
