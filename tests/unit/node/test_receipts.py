@@ -62,6 +62,22 @@ def test_a_write_whose_reply_was_lost_with_its_connection_counts_once(cluster, w
     assert cluster.idle()
 
 
+@pytest.mark.parametrize(
+    ("put", "take"), [("HSET k f", "HGETDEL k FIELDS 1 f"), ("SET k", "GETSET k new")]
+)
+def test_the_only_copy_of_a_large_value_survives_a_lost_reply(cluster, put, take):
+    client, leader = Client(cluster, cluster.follower()), cluster.leader()
+    client.ask(*put.split(), "x" * 100_000)
+    lose_replies(cluster, client.number)
+    ticket = client.send(*take.split())
+    cluster.run()
+    cluster.edit = None
+    cluster.disconnect(client.number, leader)
+    cluster.connect(client.number, leader)
+    cluster.pass_ms(100)
+    assert client.replies[ticket].count(b"x") == 100_000
+
+
 def test_a_write_survives_its_leader(cluster):
     """It is committed, but the leader ends before it can say so."""
     old = cluster.leader()
