@@ -269,3 +269,17 @@ def test_a_failing_trace_callback_does_not_prevent_a_rollback(url: str) -> None:
         yield run(con, "select * from log")
 
     both(url, play)
+
+
+def test_a_refused_executemany_leaves_no_earlier_result(url: str) -> None:
+    def play(con: Any) -> Any:
+        cursor = con.execute("select 1")
+        with pytest.raises(sqlite3.ProgrammingError):
+            cursor.executemany("select ?", [(2,)])
+        yield cursor.description, cursor.fetchall()
+        cursor.execute("insert into log values(1)")
+        with pytest.raises(TypeError):
+            cursor.executemany("insert into log values(?)", None)
+        yield cursor.rowcount
+
+    both(url, play)

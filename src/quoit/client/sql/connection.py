@@ -59,15 +59,14 @@ class Cursor:
     def executemany(self, sql: str, parameters: Iterable[Any], /) -> Self:
         """Run one statement for each item. Outside a transaction, each one commits by itself."""
         word = self._keyword(sql)
-        if word in ("SELECT", "VALUES"):
-            raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
         changes_rows = word in CHANGES
-        results = (
-            self.connection._run(sql, values.bindings(one), begins=changes_rows)
-            for one in parameters
-        )
         try:
-            changes = sum(result.changes for result in results)
+            if word in ("SELECT", "VALUES"):
+                raise sqlite3.ProgrammingError("executemany() can only execute DML statements.")
+            changes = sum(
+                self.connection._run(sql, values.bindings(one), begins=changes_rows).changes
+                for one in parameters
+            )
         finally:
             # Until now, `parameters` may have read the rows of this cursor.
             self._forget_result()
