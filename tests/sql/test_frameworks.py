@@ -14,10 +14,11 @@ import sqlalchemy
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from sqlalchemy import Column, Integer, create_engine, exc, make_url, text
+from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
 from quoit.client.sql.django.creation import DatabaseCreation
 from quoit.client.sql.sqlalchemy import Dialect
-from quoit.sql import Connection
+from quoit.sql import Connection, redis_of
 from tests.sql.conftest import Connect, column, lose_lock
 
 _PROJECT = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
@@ -86,6 +87,28 @@ def test_sqlalchemy_commits_tasks_and_goes_on_after_a_refusal(
         connection.execute(text("insert into t values(3)"))
         connection.connection.redis.rpush("{shop}mails", 3)
     assert (column(con), db.lrange("{shop}mails", 0, -1)) == ([2, 3], [b"3"])
+
+
+@pytest.mark.parametrize(
+    "begin", [sqlalchemy.Engine.connect, Session, lambda one: scoped_session(sessionmaker(one))]
+)
+def test_tasks_without_statements_follow_the_transactions_of_sqlalchemy(url, db, begin) -> None:
+    engine = create_engine(f"quoit:///shop?store={url}")
+    owner = begin(engine)
+    tasks = redis_of(owner)
+    tasks.rpush("{shop}mails", "kept")
+    with pytest.raises(KeyError), owner.begin_nested():
+        tasks.rpush("{shop}mails", "in a savepoint")
+        raise KeyError
+    owner.commit()
+    tasks.rpush("{shop}mails", "rolled back")
+    owner.rollback()
+    owner.close()
+    with engine.begin() as connection:
+        redis_of(connection).rpush("{shop}mails", "next")
+    assert db.lrange("{shop}mails", 0, -1) == [b"kept", b"next"]
+    with pytest.raises(TypeError, match="not Engine"):
+        redis_of(engine)
 
 
 def test_a_transaction_mode_begins_before_the_first_read(url: str, process: Connect) -> None:

@@ -37,13 +37,14 @@ except ModuleNotFoundError as error:
 
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.sql.connection import Connection, Cursor, connect
+from quoit.client.sql.tasks import Queued
 
 __all__ = [
     "PARSE_COLNAMES", "PARSE_DECLTYPES", "Binary", "Connection", "Cursor", "DataError", "DatabaseError",
     "Date", "DateFromTicks", "Error", "IntegrityError", "InterfaceError", "InternalError",
     "NotSupportedError", "OperationalError", "OutcomeUnknown", "PrepareProtocol", "ProgrammingError", "Row",
     "Time", "TimeFromTicks", "Timestamp", "TimestampFromTicks", "Warning", "apilevel", "complete_statement",
-    "connect", "paramstyle", "register_adapter", "register_converter", "sqlite_version",
+    "connect", "paramstyle", "redis_of", "register_adapter", "register_converter", "sqlite_version",
     "sqlite_version_info", "threadsafety",
 ]  # fmt: skip
 
@@ -52,3 +53,11 @@ paramstyle = "qmark"
 threadsafety = 2
 sqlite_version = apsw.sqlite_lib_version()
 sqlite_version_info = tuple(map(int, sqlite_version.split(".")))
+
+
+def redis_of(session: object) -> Queued:
+    """Like `Connection.redis`, for a Session or a Connection of SQLAlchemy. Each command joins the
+    transaction that is open then, or begins one."""
+    from quoit.client.sql.sqlalchemy import Joining
+
+    return Joining(session)

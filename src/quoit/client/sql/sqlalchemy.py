@@ -13,12 +13,13 @@ from urllib.parse import quote, urlencode
 
 from sqlalchemy import exc, pool
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
-from sqlalchemy.engine import URL
+from sqlalchemy.engine import URL, Connection
 
 from quoit.client.sql import dbapi
 from quoit.client.sql.login import with_login
+from quoit.client.sql.tasks import Queued
 
-__all__ = ["Dialect"]
+__all__ = ["Dialect", "Joining"]
 
 _OPTIONS = {"timeout": float, "cache_mb": float, "cached_statements": int, "detect_types": int}
 _FORMS = "write quoit://host1,host2,host3/NAME, quoit:///NAME?store=memory: or quoit:///NAME?store=file:./data"
@@ -69,6 +70,31 @@ class Dialect(SQLiteDialect_pysqlite):
         except BaseException:
             dbapi_connection.rollback()
             raise
+
+
+class Joining(Queued):
+    """Commands that join the present transaction of a Session or a Connection. SQLAlchemy begins transactions
+    and savepoints only when it sees a statement, and a Session has another connection after each commit."""
+
+    def __init__(self, owner: Any) -> None:
+        if not (isinstance(owner, Connection) or hasattr(owner, "get_bind")):
+            raise TypeError(
+                f"expected a Session or a Connection of SQLAlchemy, not {type(owner).__name__}"
+            )
+        self._owner = owner
+
+    def get_encoder(self) -> Any:
+        return self._present().get_encoder()
+
+    def execute_command(self, *args: Any, **options: Any) -> Any:
+        return self._present().execute_command(*args, **options)
+
+    def _present(self) -> Any:
+        owner = self._owner
+        connection = owner if isinstance(owner, Connection) else owner.connection()
+        if not connection.in_transaction():
+            connection.begin()
+        return connection.connection.redis
 
 
 def _begin(connection: Any, mode: str) -> None:
