@@ -177,9 +177,9 @@ MEMBER_MUTANTS = [
         id="xAMbJ",
         what="auto_join sets a directory with data aside, because it has no copy of the record",
         module="quoit.cli.auto_join",
-        function="replaces_lost_disk",
-        old="return seems_new",
-        new="return not any(directory.glob(_RECORD)) or seems_new",
+        function="_check_identity",
+        old="has_served(directory)",
+        new="False",
         checks="test",
         test="tests/unit/cli/test_auto_join.py::"
         "test_a_founder_that_has_lost_all_its_small_files_does_not_replace_itself",

@@ -43,6 +43,7 @@ from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
 __all__ = ["placed", "removed_by", "replaces_lost_disk"]
 
 _ASIDE = "refused-"
+_IDENTITY = "node.json*"
 _MARKS = "peers.json"
 _RECORD = "record.json*"
 _EMPTIED = "was emptied or replaced"
@@ -50,7 +51,7 @@ _EMPTIED = "was emptied or replaced"
 _OF_A_NODE = (
     "log",
     "data",
-    "node.json*",
+    _IDENTITY,
     "nodes.json*",
     "upgraded.json",
     "join.nonce",
@@ -78,6 +79,7 @@ def placed(values: dict[str, Any]) -> dict[str, Any]:
     directory = Path(config.data_dir)
     if replaces_lost_disk(config):
         _set_aside(directory)
+    _check_identity(directory)
     # Whatever its number, a node keeps the ports and the zone that the list gives to its host.
     own = {name: getattr(entry or ServeConfig(), name) for name in (*PORTS, "zone")} | values
     view = known_cluster(directory)
@@ -111,9 +113,19 @@ def replaces_lost_disk(config: ServeConfig) -> bool:
     marks = read_peer_marks(RealDisk(config.data_dir))
     if marks is None or not marks.refused:
         return False
-    # A node that has never met the lost disk may have sent the record before the refusal came.
-    seems_new = _EMPTIED in marks.refused or not any(directory.glob(_RECORD))
-    return seems_new and not has_served(directory)
+    # A node that has never met the lost disk may have sent entries, or the record, before the refusal came.
+    if not any(directory.glob(_RECORD)):
+        return True
+    return _EMPTIED in marks.refused and not has_served(directory)
+
+
+def _check_identity(directory: Path) -> None:
+    """Raise BadRequest if the directory has data, but would look like an emptied one after this start."""
+    if not [*directory.glob(_IDENTITY), *directory.glob(_RECORD)] and has_served(directory):
+        raise BadRequest(
+            f"{directory} has the data of a node, but no node.json; nothing was changed; bring that file "
+            "back, or empty the directory to join under a new number"
+        )
 
 
 async def removed_by(config: ServeConfig, has_record: Callable[[], bool]) -> int:

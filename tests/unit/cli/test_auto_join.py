@@ -181,12 +181,21 @@ def test_a_directory_with_data_stays_although_a_peer_knows_another_one(tmp_path:
 def test_a_founder_that_has_lost_all_its_small_files_does_not_replace_itself(
     tmp_path: Path,
 ) -> None:
-    """Its next start writes all of them again, except for the record, and the peers refuse it."""
+    """A start would write all of them again, except for the record, and the peers would refuse it."""
+    run_cluster(tmp_path, 1)
+    lose(tmp_path / "n1", "record.json*", "nodes.json*", "node.json")
+    assert config_at(tmp_path / "n1", "a.test").node_id == 1
+    lose(tmp_path / "n1", "*.json*")
+    with pytest.raises(BadRequest, match=r"no node\.json"):
+        config_at(tmp_path / "n1", "a.test")
+
+
+def test_an_emptied_founder_joins_although_it_has_followed_a_newer_node(tmp_path: Path) -> None:
+    """A leader that has never met the old disk gives the new one a term and entries, but no record."""
     run_cluster(tmp_path, 1)
     lose(tmp_path / "n1", "record.json*")
     refuse_as_emptied(tmp_path / "n1")
-    assert config_at(tmp_path / "n1", "a.test").node_id == 1
-    assert not list(tmp_path.glob("n1/refused-*"))
+    assert config_at(tmp_path / "n1", "a.test").join == "b.test:8400"
 
 
 @pytest.mark.parametrize("applied", [0, 7])
