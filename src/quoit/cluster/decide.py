@@ -429,7 +429,8 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         # A node that has to go may be slow for good.
         must_go = step.remove in leaving or step.remove in report.members.learners
         source = 0 if must_go else step.remove
-        if _paused(state, seen, (report.leader, step.add, source), out):
+        target = 0 if _may_resume(seen, step, left) else step.add
+        if _paused(state, seen, (report.leader, target, source), out):
             continue
         if step.add and step.add not in seen.connected and request.kind != "remove-replica":
             out.why.append(f"node {step.add} is not connected")
@@ -453,6 +454,15 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         out.requests.append(request)
         pairs.add(request.pair)
         count += 1
+
+
+def _may_resume(seen: Observed, step: Step, left: list[Step]) -> bool:
+    """Whether the step has begun, and may go on even if its new node is slow. It may then run for long, so
+    the copies for other nodes go first."""
+    has_begun = step.add in seen.shards[step.shard].members.learners
+    return (
+        has_begun and step.add not in seen.blocked and all(one.add in (0, step.add) for one in left)
+    )
 
 
 def _is_stalled(seen: Observed, step: Step) -> bool:

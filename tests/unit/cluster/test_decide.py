@@ -657,3 +657,17 @@ def test_no_node_gets_a_number_that_does_not_fit_into_a_ballot():
     with pytest.raises(Refused, match="--node-id"):
         after(state, Join(NodeRecord(id=0, name="next", peer_port=9)))
     assert after(state, Join(NodeRecord(id=4, name="next", peer_port=9))).node(4)
+
+
+def test_a_slow_learner_gets_another_chance_when_no_other_node_waits_for_a_copy():
+    """Its move was ended for a new plan. It can catch up as soon as clients write less."""
+    state, seen = begun(record(nodes=5, shards=2))
+    slow, other = state.running().steps
+    seen = replace(seen, loads={slow.add: Load(400_000)})
+    alone = after(state, Progress(1, (other,), 0, 0, ()))
+    assert not decide(alone, seen).requests
+    voters = seen.shards[slow.shard].members.voters
+    seen = seen_as(seen, slow.shard, members=Members(voters, (slow.add,)))
+    assert slow.add not in [one.node for one in decide(state, seen).requests]
+    assert [one.node for one in decide(alone, seen).requests] == [slow.add]
+    assert not decide(alone, replace(seen, loads={slow.add: Load(11_000_000)})).requests
