@@ -76,15 +76,17 @@ class Moments:
     idle     pipelines that no round uses at the moment. Each round has a pipeline of its own, because its
              parts must not wait for the client's other commands
     _paused  the reads that have their records and wait for a tick, oldest first
+    _seeds   how many seeds were taken
     """
 
-    __slots__ = ("_dispatcher", "_next_pipeline", "_paused", "idle")
+    __slots__ = ("_dispatcher", "_next_pipeline", "_paused", "_seeds", "idle")
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._dispatcher = dispatcher
         self._next_pipeline = _FIRST_PIPELINE
         self.idle: list[Pipeline] = []
         self._paused: deque[Callable[[], None]] = deque()
+        self._seeds = 0
 
     def begin(self, shard: int, item: Item) -> None:
         """Run an item with the spec MOMENT. `shard` is one of those that it uses."""
@@ -104,6 +106,11 @@ class Moments:
         for number, (shard, db, args) in enumerate(requests):
             item = Item(waiting, number, INTERNAL[args[0]], args, db, 2)
             self._dispatcher.dispatch(shard, item, False)
+
+    def take_seed(self) -> int:
+        """A new `Transaction.seed`. Without one, all reads of a millisecond would draw the same members."""
+        self._seeds += 1
+        return (self._dispatcher.clock.wall_ms() << 20) + self._seeds
 
     def run_soon(self, read: Callable[[], None]) -> None:
         """Run a read now, unless long commands have already kept the node from sending heartbeats. The
@@ -265,6 +272,7 @@ class _Read:
         if any(known[key] != version for key, version in transaction.watched.items()):
             return resp.null_array(self.item.proto)
         unwatched = transaction.unwatched()
+        unwatched.seed = self.moments.take_seed()
         item = self.item.becomes(EXEC, unwatched)
         clock = self.dispatcher.clock
         age_ms = (clock.now_us() - self.asked_us) // 1000

@@ -365,3 +365,11 @@ def test_a_leader_goes_on_if_a_lock_ends_but_its_waiting_commands_are_overdue():
     letters.release()
     assert settled(cluster)
     assert client.ask("MGET", *keys) == b"*2\r\n$1\r\n1\r\n$1\r\n1\r\n"
+
+
+def test_reads_of_several_shards_draw_different_members_within_one_millisecond():
+    cluster = Cluster(1, shards=2)
+    client, near, far = Client(cluster, 1), key_in(cluster, 0), key_in(cluster, 1)
+    client.ask("SADD", near, *map(str, range(1000)))
+    replies = {client.transact(f"SRANDMEMBER {near}", f"GET {far}") for _ in range(20)}
+    assert len(replies) > 15
