@@ -156,6 +156,17 @@ DISK_MUTANTS = [
         test=_TEST_KEPT_FILE + "test_no_flipped_bit_is_believed_or_loses_the_content",
     ),
     Mutant(
+        id="xWRP1",
+        what="a start with one key copies the damaged wrap of another key over the good one",
+        module="quoit.runtime.sealed_directory",
+        function="unseal",
+        old=".get(name) != wraps[name]",
+        new=" != wraps",
+        checks="test",
+        test="tests/unit/runtime/test_sealed_directory.py::"
+        + "test_a_start_with_one_key_does_not_spread_damage_to_the_wrap_of_another",
+    ),
+    Mutant(
         id="xE4c",
         what="an outdated copy replaces a small file that an older release has written",
         module=_KEPT_FILE,

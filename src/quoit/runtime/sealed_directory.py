@@ -119,7 +119,9 @@ def unseal(directory: Path, master: bytes | None) -> Path:
             if is_sealed(directory):
                 key, wraps = _unwrap(directory, master)
                 _unlock(directory / _SEALED, key)
-                if _read(directory / _FILES[0]) != _read(directory / _FILES[1]):
+                # If only the wraps of other keys differ, this key cannot tell which file is right.
+                name, _ = wrapping_key(master)
+                if any(_read(directory / file).get(name) != wraps[name] for file in _FILES):
                     # A node must also start on a full disk.
                     with contextlib.suppress(DiskFault, OSError):
                         _write(directory, wraps)

@@ -2,6 +2,7 @@
 
 import errno
 import fcntl
+import json
 import os
 import subprocess
 import sys
@@ -13,7 +14,7 @@ from quoit.base.errors import BadRequest
 from quoit.cli.config import ServeConfig
 from quoit.cli.key import at_rest_text
 from quoit.cli.worker_settings import check_directory
-from quoit.runtime.sealed_directory import master_key, rotate, unseal
+from quoit.runtime.sealed_directory import master_key, rotate, unseal, wrapping_key
 
 KEY = "k" * 32
 
@@ -72,6 +73,30 @@ def test_a_rotation_by_root_leaves_the_keys_to_the_nodes_user(sealed):
     rotate(sealed, KEY.encode(), b"n" * 32)
     assert {(path.stat().st_uid, path.stat().st_gid) for path in sealed.iterdir()} == {(1234, 5678)}
     assert unseal(sealed, b"n" * 32) == sealed / "sealed"
+
+
+@pytest.mark.parametrize("file", ["key.json", "key.json.copy"])
+@pytest.mark.parametrize("part", ["name", "wrap"])
+def test_a_start_with_one_key_does_not_spread_damage_to_the_wrap_of_another(sealed, file, part):
+    new = b"n" * 32
+    rotate(sealed, KEY.encode(), new, keep_old=True)
+    whole, (name, _) = (sealed / file).read_text(), wrapping_key(new)
+    word = name if part == "name" else json.loads(whole)["wraps"][name]
+    (sealed / file).write_text(whole.replace(word, "0" * len(word)))
+    for key in (KEY.encode(), new):
+        assert unseal(sealed, key) == sealed / "sealed"
+    assert [path.read_text() for path in sealed.glob("key.json*")] == [whole, whole]
+
+
+def test_a_start_with_the_new_key_completes_an_interrupted_rotation(sealed):
+    new, copy = b"n" * 32, sealed / "key.json.copy"
+    rotate(sealed, KEY.encode(), new, keep_old=True)
+    both = copy.read_bytes()
+    rotate(sealed, new, new)
+    copy.write_bytes(both)
+    unseal(sealed, new)
+    with pytest.raises(BadRequest, match="does not open"):
+        unseal(sealed, KEY.encode())
 
 
 def test_keys_that_may_not_be_read_are_not_reported_as_lost(sealed, monkeypatch):
