@@ -48,7 +48,7 @@ def rotate(
     new_key_file: Annotated[str, typer.Option(help="File with the new key.")] = "",
     new_key_command: Annotated[str, typer.Option(help="Command that prints the new key.")] = "",
     keep_old: Annotated[
-        bool, typer.Option("--keep-old", help="Let the present key work, too.")
+        bool, typer.Option("--keep-old", help="Let all present keys work, too.")
     ] = False,
     json: AsJson = False,
 ) -> None:
