@@ -241,8 +241,20 @@ class Copier:
         else:
             self._reconcile(db, {key: pair}, tally)
 
-    def _libraries(self, tally: Tally, with_contracts: bool) -> None:
+    def _read_libraries(self) -> tuple[dict[bytes, Value], dict[bytes, Value]]:
+        """Those of the source and of the target. One of ours is missing there if a shard has lost it to
+        damage, which only the list without code shows."""
         ours, theirs = _libraries_of(self._source), _libraries_of(self._target)
+        if theirs and self._target.is_quoit:
+            listed = self._target.call(0, "FUNCTION", "LIST")
+            whole = {facts(one)[b"library_name"] for one in listed}
+            theirs = {
+                name: one for name, one in theirs.items() if name in whole or one != ours.get(name)
+            }
+        return ours, theirs
+
+    def _libraries(self, tally: Tally, with_contracts: bool) -> None:
+        ours, theirs = self._read_libraries()
         pairs = {
             name: (ours.get(name), theirs.get(name))
             for name in ours | theirs
@@ -332,7 +344,7 @@ class Copier:
         """Read both sides again. Returns how they differ, or ""."""
         try:
             if db == _LIBRARIES:
-                ours, theirs = (_libraries_of(s).get(name) for s in (self._source, self._target))
+                ours, theirs = (side.get(name) for side in self._read_libraries())
             else:
                 ours, theirs = self._read_large(db, name)
         except Refused as error:

@@ -7,11 +7,15 @@ import random
 import shutil
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
+import hiredis
 import pytest
 
 from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
+from quoit.copying.copier import Copier, Options, Tally
+from quoit.copying.ledger import Ledger
 from quoit.data.commands.strings import mget
 from quoit.data.deletions import Deletions
 from quoit.data.errors import CommandError
@@ -945,3 +949,40 @@ def test_a_dump_has_the_library_that_one_shard_has_lost(slot: int) -> None:
     assert client.ask("FUNCTION", "RESTORE", payload, "REPLACE") == b"+OK\r\n"
     for key in ("x{a}", "x{b}", "y{a}", "y{b}"):
         assert client.ask("FCALL", key[0], "1", key).startswith(b"$50")
+
+
+def store_of(client: Client) -> Mock:
+    """One side of `quoit copy`."""
+
+    def call(db: int, *words: bytes | str) -> object:
+        reader = hiredis.Reader()
+        reader.feed(client.ask(*words))
+        return reader.gets()
+
+    return Mock(db=None, is_quoit=True, call=call, now_ms=lambda: 0)
+
+
+@pytest.mark.parametrize("names", ["ab", "abcdefghij"])
+def test_a_copy_brings_back_the_library_that_one_shard_has_lost(tmp_path: Path, names: str) -> None:
+    source, cluster = Client(Cluster(1), 1), Cluster(1, shards=2)
+    for client in source, Client(cluster, 1):
+        for name in names:
+            code = f"#!lua name={name}\nredis.register_function('{name}', function() return 1 end)"
+            client.ask("FUNCTION", "LOAD", code)
+    cluster.stop(1)
+    below, (prefix, _) = cluster.engines[1], libraries_range(0)
+    gaps = [(prefix + b"la", prefix + b"lb")]
+    below.write([(gaps, {})])
+    cluster.engines[1] = LossyEngine(below, 1000, 1_000_000, [Loss(1, gaps, None)])
+    cluster.start(1)
+    cluster.settle()
+    target = Client(cluster, 1)
+    ledger = Ledger(tmp_path, "job")
+    try:
+        copier = Copier(store_of(source), store_of(target), ledger, Options())
+        for copier.writes, different in (False, 1), (True, 0), (False, 0):
+            copier.libraries(tally := Tally())
+            assert tally.different == different
+    finally:
+        ledger.close(remove=True)
+    assert [target.ask("FCALL", "a", "1", key) for key in "ab"] == [b":1\r\n"] * 2
