@@ -116,7 +116,7 @@ COMMAND_MUTANTS = [
         what="a program that loads its library again locks all shards",
         module="quoit.node.services.coordinator",
         function="Coordinator.begin",
-        old='if spec is FUNCTION_ALL and args[1].upper() == b"LOAD":',
+        old="if spec is FUNCTION_ALL and [one.upper() for one in args[1:-1]] in _LOADS:",
         new="if False:",
         checks="test",
         test=_TEST_LIBRARIES + "test_nothing_is_locked_to_load_a_library_that_is_loaded",

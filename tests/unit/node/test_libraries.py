@@ -156,3 +156,10 @@ def test_a_list_of_libraries_is_never_said_to_be_maybe_applied():
     ticket = client.send("FUNCTION", "LIST")
     cluster.pass_s(9)
     assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+
+
+def test_an_unknown_option_is_refused_even_if_the_library_is_loaded():
+    client = Client(Cluster(1, shards=2), 1)
+    client.ask("FUNCTION", "LOAD", library("a"))
+    reply = client.ask("FUNCTION", "LOAD", "BOGUS", library("a"))
+    assert reply == b"-ERR Unknown option given: BOGUS\r\n"
