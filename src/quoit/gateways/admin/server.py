@@ -6,7 +6,7 @@ import asyncio
 import logging
 import socket
 import zlib
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any, Protocol, cast
 
@@ -113,6 +113,7 @@ async def serve_admin(
     await runner.setup()
     http = cast(web.Server, runner.server)
     http.request_factory = partial(_make_request, http.request_factory)
+    http.request_handler = _in_turns(http.request_handler)
     accept: Callable[[], Any] = partial(_accept, http)
     if encryption is not None:
         accept = encryption.guarded("local admin" if local else "admin", accept)
@@ -146,6 +147,24 @@ def _make_request(
         headers["Expect"] = "unknown"
         message = message._replace(headers=type(message.headers)(headers))
     return make(message, *more)
+
+
+def _in_turns(
+    handle: Callable[[web.BaseRequest], Awaitable[web.StreamResponse]],
+) -> Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]:
+    """Lets the node do other work between two requests of a connection. From Python 3.12 on, aiohttp would
+    answer thousands of pipelined requests in one pass of the event loop. A first request does not wait,
+    because it would get no response if its client has already ended its input."""
+    last: object = None
+
+    async def in_turn(request: web.BaseRequest) -> web.StreamResponse:
+        nonlocal last
+        if request.protocol is last:
+            await asyncio.sleep(0)
+        last = request.protocol
+        return await handle(request)
+
+    return in_turn
 
 
 def _accept(server: web.Server, /) -> asyncio.BaseProtocol:

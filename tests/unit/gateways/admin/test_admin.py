@@ -416,3 +416,28 @@ def test_a_strangers_odd_request_is_answered_and_not_logged(
 
     assert int(asyncio.run(run()).split()[1]) == status
     assert not caplog.records
+
+
+def test_other_work_goes_on_between_pipelined_requests() -> None:
+    async def run() -> None:
+        driver, port = FakeDriver(), choose(1, 0)[0][0]
+        steps: list[str] = []
+
+        def status() -> NodeStatus:
+            steps.append("request")
+            asyncio.get_running_loop().call_soon(steps.append, "other work")
+            return make_status()
+
+        driver.member.status = status
+        runner = await serve_admin(driver, "127.0.0.1", port)
+        try:
+            reader, writer = await asyncio.open_connection("127.0.0.1", port)
+            with closing(writer):
+                writer.write(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n" * 50)
+                for _ in range(50):
+                    await reader.readuntil(b"\r\n\r\n")
+        finally:
+            await runner.cleanup()
+        assert steps == ["request", "other work"] * 50
+
+    asyncio.run(run())
