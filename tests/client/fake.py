@@ -1,5 +1,6 @@
 """A server on loopback that answers as it is told, and counts what it was asked."""
 
+import ctypes
 import socket
 import ssl
 import struct
@@ -69,6 +70,13 @@ class FakeNode:
         self._listener.close()
         for one in self.open:
             _break(one)
+
+    def lose_power(self) -> None:
+        """Drop all packets from now on. This needs Linux."""
+        # A program for SO_ATTACH_FILTER with the single instruction "return 0".
+        code = ctypes.create_string_buffer(struct.pack("HBBI", 6, 0, 0, 0))
+        for one in (self._listener, *self.open):
+            one.setsockopt(socket.SOL_SOCKET, 26, struct.pack("HP", 1, ctypes.addressof(code)))
 
     def _accept(self) -> None:
         while True:

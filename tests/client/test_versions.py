@@ -4,6 +4,7 @@ with it."""
 import asyncio
 import inspect
 import socket
+import sys
 import tomllib
 import uuid
 import warnings
@@ -21,8 +22,10 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
 import quoit
+from quoit.client import nodes
 from quoit.client.simulated import SimulatedCluster
 from tests.client.fake import HANG_UP, FakeNode
+from tests.real.nodes import PATIENCE_S
 
 PROJECT = Path(__file__).parents[2] / "pyproject.toml"
 since_8_2 = pytest.mark.skipif(redis.VERSION < (8, 2), reason="redis-py 8.2 has introduced this")
@@ -195,3 +198,28 @@ def test_a_silent_connection_is_probed_within_a_minute(query: str, probes: bool)
         option = db.connection._sock.getsockopt
         assert bool(option(socket.SOL_SOCKET, socket.SO_KEEPALIVE)) == probes
         assert not probes or option(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE) < 60
+
+
+@pytest.fixture
+def quick_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    if sys.platform != "linux":
+        pytest.skip("only Linux lets a socket drop its packets")
+    monkeypatch.setattr(nodes, "_KEEPALIVE", dict.fromkeys(nodes._KEEPALIVE, 1))
+
+
+@pytest.mark.usefixtures("quick_probes")
+def test_a_subscriber_that_polls_leaves_a_dead_machine() -> None:
+    """Each call would return None at once, so its loop would never let another task run."""
+    subscribed = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"
+    dead, other = FakeNode(subscribed), FakeNode(subscribed)
+
+    async def main() -> None:
+        db = quoit.connect_async(f"redis://{dead.address},{other.address}", protocol=2)
+        async with db, db.pubsub() as subscriber:
+            await subscriber.subscribe("news")
+            assert await subscriber.get_message(timeout=PATIENCE_S)
+            dead.lose_power()
+            assert await subscriber.get_message(timeout=PATIENCE_S)
+
+    asyncio.run(main())
+    assert other.names == [b"SUBSCRIBE"]

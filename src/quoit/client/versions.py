@@ -4,6 +4,8 @@ The rest of quoit.client is written for the newest release. This module adds wha
 redis-py itself what that is. Remove a block when quoit no longer supports the releases that it names.
 """
 
+import asyncio
+import errno
 import functools
 import inspect
 import os
@@ -19,6 +21,7 @@ import redis.asyncio.client
 import redis.asyncio.retry
 import redis.backoff
 import redis.retry
+import redis.utils
 from redis._parsers import hiredis as parsers
 from redis._parsers.base import BaseParser
 from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnection
@@ -227,6 +230,19 @@ would lose the messages that are published while it connects again. So it first 
 connection, which a healthy node confirms."""
 
 
+_MISSES_DEATHS = not hasattr(redis.utils, "is_os_level_timeout")  # since 8.2
+"""Whether redis-py takes it for an ordinary time-out when TCP gives a connection up. A subscriber for asyncio
+would get None at once from each read, and a blocking command would seem too old to be sent again."""
+
+
+def _check_alive(cause: BaseException | None) -> None:
+    """Raise ConnectionError if the `cause` of a time-out is that TCP has given the connection up."""
+    if cause is not None and cause.args == ("Timeout reading from socket",):
+        cause = cause.__context__  # The parser has wrapped it once more.
+    if isinstance(cause, OSError) and cause.errno == errno.ETIMEDOUT:
+        raise redis.ConnectionError(f"Error while reading from socket: {cause}")
+
+
 def subscriber_of(connection: Any) -> Any:
     """The PubSub that uses the connection, or None."""
     owners = (getattr(callback(), "__self__", None) for callback in connection._connect_callbacks)
@@ -236,11 +252,10 @@ def subscriber_of(connection: Any) -> Any:
 
 def _idle_listener(connection: Any, error: Exception, options: dict[str, Any]) -> Any:
     """The PubSub that would connect again and go on after a read with `options` has timed out, or None."""
-    raise_own(error)
     policy = connection._retry
     goes_on = policy._retries and isinstance(error, tuple(policy._supported_errors))
     is_idle = connection.is_connected and not isinstance(options.get("timeout"), int | float)
-    return subscriber_of(connection) if goes_on and is_idle else None
+    return subscriber_of(connection) if _LISTENERS_TIME_OUT and goes_on and is_idle else None
 
 
 class _Rules:
@@ -357,12 +372,14 @@ class ConnectionBase(_Rules, _Sync):
         cached._current_command_cache_key = None
         return _words_of(key)
 
-    if not TYPE_CHECKING and _LISTENERS_TIME_OUT:
+    if not TYPE_CHECKING and (_LISTENERS_TIME_OUT or _MISSES_DEATHS):
 
         def read_response(self, *args: Any, **options: Any) -> Any:
             try:
                 return super().read_response(*args, **options)
             except redis.TimeoutError as error:
+                raise_own(error)
+                _check_alive(error.__context__)
                 if (listener := _idle_listener(self, error, options)) is None:
                     raise
             listener.on_connect(self)
@@ -434,15 +451,20 @@ class AsyncConnectionBase(_Rules, _Async):
             # lost connection that refers to itself.
             packer._fallback = None
 
-    if not TYPE_CHECKING and (_LISTENERS_TIME_OUT or _ALWAYS_DECODES):
+    if not TYPE_CHECKING and (_LISTENERS_TIME_OUT or _MISSES_DEATHS or _ALWAYS_DECODES):
 
         async def read_response(
             self, disable_decoding: bool = False, *args: Any, **options: Any
         ) -> Any:
             try:
                 with without_decoding(self) if disable_decoding else nullcontext():
-                    return await super().read_response(disable_decoding, *args, **options)
+                    reply = await super().read_response(disable_decoding, *args, **options)
+                if reply is None and isinstance(self._reader, asyncio.StreamReader):
+                    _check_alive(self._reader.exception())
+                return reply
             except redis.TimeoutError as error:
+                raise_own(error)
+                _check_alive(error.__context__)
                 if (listener := _idle_listener(self, error, options)) is None:
                     raise
             await listener.on_connect(self)
