@@ -5,6 +5,7 @@ import asyncio
 import inspect
 import socket
 import sys
+import time
 import tomllib
 import uuid
 import warnings
@@ -223,3 +224,27 @@ def test_a_subscriber_that_polls_leaves_a_dead_machine() -> None:
 
     asyncio.run(main())
     assert other.names == [b"SUBSCRIBE"]
+
+
+@pytest.mark.usefixtures("quick_probes")
+def test_a_blocking_command_leaves_a_machine_that_has_not_acknowledged_it(
+    connect: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(nodes, "_SILENCE_S", 1)
+    dead, other = FakeNode(), FakeNode(b"$3\r\njob\r\n")
+    dead.once = other.once = b":1\r\n"
+    db = connect(f"redis://{dead.address},{other.address}")
+    db.ping()
+    dead.lose_power()
+    began_s = time.monotonic()
+    assert db.blmove("new", "taken", 0) == b"job"
+    # The wait does not count for the age of the repetition, which nodes limit.
+    assert int(other.greetings[-1][-1]) / 1000 < time.monotonic() - began_s - 0.5
+
+
+@pytest.mark.usefixtures("quick_probes")
+def test_a_node_may_stop_reading_for_long_after_a_blocking_command() -> None:
+    with quoit.connect(f"redis://{FakeNode().address}", single_connection_client=True) as db:
+        db.blmove("new", "taken", 0)
+        db.ping()
+        assert not db.connection._sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)

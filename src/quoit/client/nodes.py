@@ -16,6 +16,7 @@ from redis.asyncio.connection import SSLConnection as AsyncSSLConnection
 from redis.connection import Connection, SSLConnection
 
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
+from quoit.client.interrupts import raise_own
 from quoit.client.max_age import Answers, milliseconds
 from quoit.client.numbers import Numbers
 from quoit.client.place import Place
@@ -29,6 +30,8 @@ _CONNECT_S = 1.0
 _KEEPALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 """A command that waits for ever notices a dead machine only through TCP's probes. redis-py sends them by
 default only since 8.0. Linux has the first of these options, and macOS the second."""
+_SILENCE_S = 45
+"""After this time, the probes have failed. Nodes keep the receipt of a write for much longer."""
 _RETURN_S = 30.0
 """After this time, a client that accepts old data tries its first address again, which is the nearest one."""
 
@@ -90,12 +93,32 @@ class _Node:
     host: str
     port: int
     numbers: Numbers
+    socket_keepalive: Any
+    socket_keepalive_options: Any
     _failures = 0
     _told_s = 0.0
     _age_ms: int
     _bound: bool
+    _limits_silence: bool
     _logs_in: bool
     _unread: float
+
+    def limit_silence(self, blocks_s: float) -> None:
+        # TCP sends no probes while a command is unacknowledged, but repeats it for 15 minutes. The limit must
+        # not stay, because it also ends a connection whose node has only stopped reading a long pipeline.
+        is_long = blocks_s >= _SILENCE_S
+        if is_long == self._limits_silence:
+            return
+        if self.socket_keepalive and self.socket_keepalive_options == _probes():
+            self._limits_silence = is_long
+            limit_ms = _SILENCE_S * 1000 if is_long else 0
+            # Only Linux has this option, and the connection may be closed or simulated.
+            try:
+                writer = getattr(self, "_writer", None)
+                sock = writer.get_extra_info("socket") if writer else self._sock  # type: ignore[attr-defined]
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limit_ms)
+            except (AttributeError, OSError) as error:
+                raise_own(error)
 
     def preferences(self) -> tuple[Any, ...]:
         if not self._age_ms:
@@ -130,6 +153,13 @@ class _Node:
         """Whether another connection to the same node has failed since this one was opened. If the node
         hangs, a command on this connection would wait for a whole time-out, too."""
         return self.hosts.failures[self.host, self.port] != self._failures
+
+
+def _probes() -> dict[int, int]:
+    """The options of `_KEEPALIVE` that this system has."""
+    return {
+        getattr(socket, name): value for name, value in _KEEPALIVE.items() if hasattr(socket, name)
+    }
 
 
 def _all_failed(errors: list[Exception]) -> Exception:
@@ -253,11 +283,7 @@ def arguments(place: Place) -> dict[str, Any]:
         "socket_timeout": _TIMEOUT_S,
         "socket_connect_timeout": _CONNECT_S,
         "socket_keepalive": True,
-        "socket_keepalive_options": {
-            getattr(socket, name): value
-            for name, value in _KEEPALIVE.items()
-            if hasattr(socket, name)
-        },
+        "socket_keepalive_options": _probes(),
     }
 
 

@@ -106,6 +106,7 @@ class Rule(_Connection):
                reading, so an interrupted command never leaves it too small. It is -inf while the server sends
                messages that nobody has asked for
     _usual_s   the time-out that a blocking command has replaced, or 0
+    _limits_silence  whether `limit_silence` has to be undone before the next command
     _bound     whether WATCH or MULTI was sent. The connection cannot be opened again while this is true.
     _multi     whether MULTI was sent as a single command
     _name      the name of what was sent last, if that is a single command
@@ -125,6 +126,7 @@ class Rule(_Connection):
     _sent = Sent.READS
     _unread: float = 0
     _usual_s = 0.0
+    _limits_silence = False
     _bound = False
     _multi = False
     _name: Any = ""
@@ -196,6 +198,9 @@ class Rule(_Connection):
         """Prefer other nodes, if there are several, because this connection's node failed. `is_lost` tells
         whether the connection broke."""
 
+    def limit_silence(self, blocks_s: float) -> None:
+        """Notice a dead machine while a command blocks for so long. 0 undoes this."""
+
     def preferences(self) -> tuple[Any, ...]:
         """A command to send after each login, or (). The connection is of use even if it is refused."""
         return ()
@@ -225,6 +230,8 @@ class Rule(_Connection):
 
     def _begin(self, packed: Any, sending: Sent, replies: int) -> None:
         """Number the commands that will be sent next. Those of a login are not counted."""
+        if self._limits_silence:
+            self.limit_silence(0)
         self._name = ""
         self._retry.has_written = sending not in HARMLESS
         if self._logs_in:
@@ -387,6 +394,8 @@ class Rule(_Connection):
         """Change the time-out for a blocking command. Returns whether that is necessary."""
         more_s = seconds(words)
         self.numbers.waits = more_s > 0
+        if more_s > 0:
+            self.limit_silence(more_s)
         return more_s > 0 and self._extend(more_s)
 
     def _extend(self, more_s: float) -> bool:
