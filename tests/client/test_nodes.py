@@ -219,6 +219,12 @@ def test_nodes_with_tls_are_reached_if_their_certificate_is_right(
     # redis.Redis knows this way, too.
     plain = f"redis://{node.address}"
     assert connect(plain, ssl=True, ssl_ca_certs=str(certificate)).set("k", "v") is True
+    # `quoit cert client` writes a key and its certificate into one file.
+    both = tmp_path / "both.pem"
+    both.write_text(key.read_text() + certificate.read_text())
+    node.tls.load_verify_locations(certificate)
+    node.tls.verify_mode = ssl.CERT_REQUIRED
+    assert connect(f"{url}?ssl_ca_certs={certificate}&ssl_certfile={both}").set("k", "v") is True
     # redis-py 5.0 shows only the number of the error.
     with pytest.raises(redis.ConnectionError, match=r"certificate|Error 1 "):
         connect(url).get("k")

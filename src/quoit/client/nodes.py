@@ -273,6 +273,11 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
 class AsyncTlsNodeConnection(AsyncNodeConnection, AsyncSSLConnection):
     """Like AsyncNodeConnection, with TLS."""
 
+    def __init__(self, hosts: Hosts, max_age: float | None = None, **options: Any) -> None:
+        # redis-py 7.1 and older ignore a certificate whose key is in the same file.
+        options["ssl_keyfile"] = options.get("ssl_keyfile") or options.get("ssl_certfile")
+        super().__init__(hosts, max_age, **options)
+
 
 def arguments(place: Place) -> dict[str, Any]:
     """The class of the connections to these nodes, and the arguments for them."""
