@@ -25,6 +25,7 @@ from redis.backoff import NoBackoff
 import quoit
 from quoit.client import nodes
 from quoit.client.simulated import SimulatedCluster
+from quoit.runtime.directory import listening_socket
 from tests.client.fake import HANG_UP, FakeNode
 from tests.real.nodes import PATIENCE_S
 
@@ -248,3 +249,8 @@ def test_a_node_may_stop_reading_for_long_after_a_blocking_command() -> None:
         db.blmove("new", "taken", 0)
         db.ping()
         assert not db.connection._sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)
+
+
+def test_wait_limits_a_command_to_the_frozen_server_of_a_directory(tmp_path: Path) -> None:
+    with listening_socket(tmp_path), pytest.raises((redis.TimeoutError, redis.ConnectionError)):
+        quoit.connect(f"file:{tmp_path}?wait=0.3").ping()
