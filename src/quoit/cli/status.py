@@ -159,7 +159,10 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         back = ", although it has returned" if peer.get("returned") else ""
         text += f" This node considers {peer['name']} dead{back}."
     if status.get("isolated"):
-        text += " This node cannot reach a majority of the nodes."
+        text += (
+            " This node cannot reach a majority of the nodes. If they run, ask one of them (--admin): "
+            "they may work without this node, and its log may say why."
+        )
     damaged = [shard for shard in _every_shard(status) if shard.get("role") == "damaged"]
     if damaged:
         verb = "is" if len(damaged) == 1 else "are"
@@ -258,9 +261,9 @@ def _silent_nodes(status: dict[str, Any]) -> list[str]:
     if not all(shard["leader"] for shard in _every_shard(status)):
         return []
     return [
-        f"{peer['name']} does not answer. Check its process and network, and start it with the same data. "
-        "If those are lost, run `quoit settings rebalance off`, join a new node (`quoit node token`), and "
-        f"then run `quoit node decommission {peer['name']}` and `quoit settings rebalance on`."
+        f"{peer['name']} does not answer. Check its process, log and network, and start it with the same "
+        "data. If those are lost, run `quoit settings rebalance off`, join a new node (`quoit node token`), "
+        f"and then run `quoit node decommission {peer['name']}` and `quoit settings rebalance on`."
         for peer in _voting(status)
         if peer.get("state") == "unreachable"
     ]

@@ -43,6 +43,12 @@ def test_without_a_quorum_the_nodes_to_bring_back_are_named() -> None:
     assert "Bring back n2, n3 with the same data; if they run, check the network." in text
 
 
+def test_the_advice_names_the_log_where_a_rejected_peer_shows() -> None:
+    found = _status("live", "down", "down", leader=0) | {"isolated": True}
+    assert "its log may say why" in status.sentence(found)[1]
+    assert "log and network" in status._silent_nodes(_status("live", "down", "live"))[0]
+
+
 def test_a_backup_is_named_only_if_the_nodes_that_answer_are_no_majority() -> None:
     assert "restore a backup" in status.sentence(_status("live", "down", "down", leader=0))[1]
     found = _status("live", "live", "down")
