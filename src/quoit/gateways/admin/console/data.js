@@ -77,7 +77,7 @@ export function DataView() {
 export function QueuesView() {
   const { db } = ui.form, { data, error } = ask('queues', `/v1/queues?${query({ db })}`, 3, db), queues = data?.queues ?? [];
   const waiting = sum(queues, (q) => q.waiting), failed = sum(queues, (q) => q.failed), busy = queues.filter((q) => q.waiting).length;
-  const say = !data ? 'Task queues.' : !queues.length ? 'No task queue was found.'
+  const say = !data ? 'Task queues.' : !queues.length ? `No task queue was found in database ${+db || 0}.`
     : waiting ? `${count(waiting, 'task')} ${verb(waiting, 'waits', 'wait')} in ${count(busy, 'queue')}.` : 'No task is waiting.';
   const row = (q) => ({ key: q.system + q.key, cells: [html`<a class="id" href=${link('data', `${+db || 0}.${idOf(q.key)}`)}><bdi>${q.name}</bdi></a>`, q.system,
     whole(q.waiting), span(q.oldest_s), whole(q.running), whole(q.scheduled), q.failed ? html`<span class="no">${whole(q.failed)}</span>` : whole(q.failed), whole(q.workers)] });
