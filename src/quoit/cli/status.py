@@ -1,6 +1,7 @@
 """`quoit status` shows in one sentence whether the cluster is healthy, then lists its nodes and shards."""
 
 import time
+from functools import partial
 from typing import Annotated, Any
 
 import typer
@@ -306,16 +307,18 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
 
     # The texts contain paths, and brackets in them are no markup.
     console = Console(markup=False, emoji=False)
-    console.print(text, highlight=False)
+    # In a pipe, line breaks would cut the commands that people search for or copy.
+    say = partial(console.print, highlight=False, soft_wrap=not console.is_terminal)
+    say(text)
     if idle := idle_nodes(status):
-        console.print(_idle_text(status, idle), highlight=False)
+        say(_idle_text(status, idle))
     for line in warnings:
-        console.print(line, highlight=False)
-    console.print(f"consensus: {status['consensus']}", highlight=False)
+        say(line)
+    say(f"consensus: {status['consensus']}")
     if level := upgrade_text(status, time.time()):
-        console.print(level, highlight=False)
+        say(level)
     if disk := _disk_text(status):
-        console.print(disk, highlight=False)
+        say(disk)
     names = {peer["id"]: peer["name"] for peer in status["peers"]}
     nodes = Table("node", "state", "redis", "admin", box=None)
     for peer in status["peers"]:

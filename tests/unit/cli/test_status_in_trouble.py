@@ -199,3 +199,9 @@ def test_a_silent_member_is_not_shown_with_an_empty_log(
     monkeypatch.setattr(shard, "_ask_member", lambda *_: None)
     assert shard.main(["info", "0"]) == 0
     assert capsys.readouterr().out.split()[-4:] == ["unknown", "-", "-", "-"]
+
+
+def test_a_pipe_gets_each_advice_in_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+    advice = " Then run ".join(["`quoit settings rebalance off`."] * 20)
+    status._show({"peers": [], "shards": [], "consensus": "raft"}, "", [advice])
+    assert advice in capsys.readouterr().out.splitlines()
