@@ -153,7 +153,8 @@ class Spec(msgspec.Struct, frozen=True, kw_only=True):
     "all-sum": run it on every shard of the database and add the integers (DBSIZE).
     "all-concat": run it on every shard and join the arrays (KEYS).
     "all-alike": run it on every shard and return one reply (FLUSHDB, SCRIPT). If the replies differ, it is
-    the smallest, so SCRIPT EXISTS returns 0 if some leader does not know the script.
+    the smallest, so SCRIPT EXISTS returns 0 if some leader does not know the script. For the sources of
+    libraries, it is the longest.
     "any": run it on shards in random order until one returns a reply that is not null (RANDOMKEY).
     "cursor": run it on the shard of the slot in the cursor `args[1]` (SCAN)."""
     group: str = "string"

@@ -336,7 +336,7 @@ class _Gather(_FanOut):
             if _exports_libraries(self.spec, self.args):
                 # Damage to a disk may have taken some from a shard.
                 return max(parts, key=len)
-            return min(parts, key=len)
+            return min(parts, key=lambda part: (len(part), part))
         if errors:
             if self.write and len(errors) < len(self.parts):
                 return _PARTLY

@@ -945,6 +945,7 @@ def test_a_dump_has_the_library_that_one_shard_has_lost(slot: int) -> None:
     assert client.ask("FUNCTION", "list", "withcode") == sources
     # Some programs load their library only if it is not listed.
     assert client.ask("FUNCTION", "LIST", "LIBRARYNAME", "x") == b"*0\r\n"
+    assert b"libraries_count\r\n:1\r\n" in client.ask("FUNCTION", "STATS")
     payload = dump.partition(b"\r\n")[2][:-2]
     assert client.ask("FUNCTION", "RESTORE", payload, "REPLACE") == b"+OK\r\n"
     for key in ("x{a}", "x{b}", "y{a}", "y{b}"):
