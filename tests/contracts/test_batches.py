@@ -7,6 +7,7 @@ import pytest
 
 from quoit.base import limits
 from quoit.data.glob import Glob
+from quoit.data.scripts import interpreter
 from quoit.data.scripts.interpreter import Interpreter
 from quoit.node.services.participant import Prepare
 from quoit.shard.batch import Runner
@@ -318,3 +319,17 @@ def test_a_contract_keeps_no_variables_from_a_search_or_a_failure(key):
     client.ask("MSET", "user", "team", "team", "company", "company", "v")
     assert client.ask("SET", key, f"{{{key}}}nobody").startswith(b"-REFUSED")
     assert client.transact(f"SET {key} user", f"GET {key}") == b"*2\r\n+OK\r\n$1\r\n1\r\n"
+
+
+@pytest.mark.parametrize(("command", "count"), [("SET order:1 v", 30), ("FCALL find 1 a", 2)])
+def test_a_search_soon_ends_all_loops_that_wait_for_a_missing_key(monkeypatch, command, count):
+    cluster = Cluster(1, shards=4)
+    client = Client(cluster, 1)
+    loop = "for i = 1, 10000 do if redis.call('GET', 'worker:' .. i % 9) then return 1 end end"
+    function = f"\nredis.register_function('find', function() {loop} end)"
+    load(client, library("order:*", loop) + function)
+    client.ask("SET", "worker:8", "v")
+    calls, call = [], interpreter.call
+    monkeypatch.setattr(interpreter, "call", lambda *args: calls.append(1) or call(*args))
+    assert b"-" not in client.transact(*[command] * count)
+    assert 900 < len(calls) < 2500
