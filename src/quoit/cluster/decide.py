@@ -412,6 +412,7 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
     busy = set(under_way)
     leaving = {node.id for node in state.nodes if node.state == DECOMMISSIONING}
     outdated = 0
+    slow: list[OperationRequest] = []
     for step in sorted(left, key=lambda step: (_is_stalled(seen, step), _turn(state, seen, step))):
         if step.shard in busy:
             continue
@@ -429,8 +430,8 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         # A node that has to go may be slow for good.
         must_go = step.remove in leaving or step.remove in report.members.learners
         source = 0 if must_go else step.remove
-        target = 0 if _may_resume(seen, step, left) else step.add
-        if _paused(state, seen, (report.leader, target, source), out):
+        resumes = step.add in report.members.learners and step.add not in seen.blocked
+        if _paused(state, seen, (report.leader, 0 if resumes else step.add, source), out):
             continue
         if step.add and step.add not in seen.connected and request.kind != "remove-replica":
             out.why.append(f"node {step.add} is not connected")
@@ -451,18 +452,15 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
             out.why.append(f"shard {step.shard} has too few replicas that can be reached")
             busy.discard(step.shard)  # A later step may bring the replica that is missing.
             continue
+        if resumes and _paused(state, seen, (step.add,), out):
+            slow.append(request)
+            continue
         out.requests.append(request)
         pairs.add(request.pair)
         count += 1
-
-
-def _may_resume(seen: Observed, step: Step, left: list[Step]) -> bool:
-    """Whether the step has begun, and may go on even if its new node is slow. It may then run for long, so
-    the copies for other nodes go first."""
-    has_begun = step.add in seen.shards[step.shard].members.learners
-    return (
-        has_begun and step.add not in seen.blocked and all(one.add in (0, step.add) for one in left)
-    )
+    if slow and not count:
+        # A slow learner can catch up when clients write less. That may take long, so other moves go first.
+        out.requests.append(slow[0])
 
 
 def _is_stalled(seen: Observed, step: Step) -> bool:

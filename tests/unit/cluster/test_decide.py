@@ -671,3 +671,17 @@ def test_a_slow_learner_gets_another_chance_when_no_other_node_waits_for_a_copy(
     assert slow.add not in [one.node for one in decide(state, seen).requests]
     assert [one.node for one in decide(alone, seen).requests] == [slow.add]
     assert not decide(alone, replace(seen, loads={slow.add: Load(11_000_000)})).requests
+
+
+@pytest.mark.parametrize("load", [Load(400_000), Load(is_full=True)])
+def test_a_slow_learner_does_not_wait_for_a_copy_that_cannot_go_on_either(load):
+    state, seen = begun(record(nodes=5, shards=2))
+    slow, other = state.running().steps
+    seen = replace(seen, loads={slow.add: Load(400_000), other.add: load})
+    for step in (slow, other):
+        voters = seen.shards[step.shard].members.voters
+        seen = seen_as(seen, step.shard, members=Members(voters, (step.add,)))
+    (request,) = [one for one in decide(state, seen).requests if one.shard != META_SHARD]
+    assert request.node == slow.add
+    seen = seen_as(seen, slow.shard, operation=request)
+    assert other.shard not in [one.shard for one in decide(state, seen).requests]
