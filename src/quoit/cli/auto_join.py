@@ -124,7 +124,8 @@ def _check_identity(directory: Path) -> None:
     if not [*directory.glob(_IDENTITY), *directory.glob(_RECORD)] and has_served(directory):
         raise BadRequest(
             f"{directory} has the data of a node, but no node.json; nothing was changed; bring that file "
-            "back, or empty the directory to join under a new number"
+            "back, or, if most other nodes work, empty the directory to join under a new number; if all "
+            "nodes have lost their .json files, start them once with node_id instead of auto_join"
         )
 
 
