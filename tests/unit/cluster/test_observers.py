@@ -265,3 +265,24 @@ def test_an_observer_that_is_cut_off_refuses_writes_and_so_goes_on_reading(conse
     cluster.cut.clear()
     cluster.pass_ms(500)
     assert writer.replies[ticket] == b":1\r\n"
+
+
+@pytest.mark.parametrize("keys", ["ab", "ba"])
+def test_a_wait_for_several_shards_goes_on_while_its_observer_is_cut_off(keys):
+    site = observed_site()
+    site.settings(lead_zones="n1")
+    site.wait(4)
+    cluster = site.cluster
+    worker = Client(cluster, 4)
+    worker.ask("BLPOP", *keys, "0")
+    client = reader(cluster, 4, 3_600_000)
+    cluster.pass_ms(500)
+    isolate(cluster, 4)
+    cluster.pass_ms(1000)
+    cluster.pass_s(6)
+    assert not worker.replies
+    assert at_once(client, "GET", "a") == b"$-1\r\n"
+    Client(cluster, 1).ask("RPUSH", "b", "job")
+    cluster.cut.clear()
+    cluster.pass_s(1)
+    assert b"job" in worker.replies[1]

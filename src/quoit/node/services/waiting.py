@@ -289,12 +289,15 @@ class Waiting(Service):
             pipeline.numbering = Forwards(name)
         return pipeline
 
+    def _spans(self, wait: _Wait) -> bool:
+        return len(self.commands.router.shards_of(wait.item.db, wait.spec, wait.args)) > 1
+
     def _try(self, wait: _Wait) -> None:
         """Run the command once."""
         wait.trying = True
         wait.attempts += 1
         item, spec, args = wait.item, wait.spec, wait.args
-        wait.spans = len(self.commands.router.shards_of(item.db, spec, args)) > 1
+        wait.spans = self._spans(wait)
         wait.once = item.once or (self.returns.number(wait.owner) if spec.write else None)
         wait.tried_us = self.clock.now_us()
         wait.stuck_us = wait.stuck_us or wait.tried_us + _STUCK_US
@@ -685,7 +688,7 @@ class Waiting(Service):
 
     def _look_at_lines(self, now_us: int) -> None:
         """Ask again about the keys whose leaders have changed, or were asked long ago."""
-        again, held_up = [], []
+        again, held_up, later = [], [], []
         router, leader_of = self.commands.router, cache(self.commands.leader_of)
         for lines in self.lines.values():
             for line in lines.values():
@@ -702,13 +705,17 @@ class Waiting(Service):
                 if line.place != (shard, leader_of(shard)) or 0 < line.look_us <= now_us:
                     # Some commands of the line may have looked earlier than others.
                     line.version = _UNKNOWN
-                    again.append(line)
+                    if leader_of(shard) or not any(map(self._spans, line.waits)):
+                        again.append(line)
+                    else:
+                        # This node may be cut off, and not yet miss the leaders of the other shards. An
+                        # attempt would go to one of them, and its unknown outcome would end the wait.
+                        later.append(line)
                 else:
                     repeat_us = _REPEAT_US if line.version != _UNKNOWN else _GUESS_US
                     if now_us - line.since_us >= repeat_us:
                         again.append(line)
-        if again:
-            self._ask(again)
+        self._ask(again + later)
         for line in again:
             if line.version == _UNKNOWN:
                 self._wake(line)
