@@ -1350,3 +1350,17 @@ def test_a_wait_is_woken_although_it_has_asked_a_leader_that_did_not_serve_yet(s
     cluster.pass_ms(300)
     Client(cluster, cluster.leader(1)).ask("RPUSH", far, "job")
     assert client.replies.get(1) == pair(far, "job")
+
+
+def test_a_reader_of_several_shards_waits_on_if_an_attempt_gets_no_reply():
+    cluster = Cluster(shards=2)
+    home = cluster.nodes[1].commands.router.shard(0, b"a")
+    (node,) = set(cluster.followers(0)) & set(cluster.followers(1))
+    client, writer = Client(cluster, node), Client(cluster, cluster.leader(home))
+    client.ask("XREAD", "BLOCK", "0", "STREAMS", "a", "b", "$", "$")
+    cluster.edit = lambda source, target, frame: msgspec.structs.replace(frame, replies=[])
+    writer.ask("XADD", "a", "1", "field", "news")
+    cluster.pass_s(6)
+    cluster.edit = None
+    cluster.pass_s(6)
+    assert b"news" in client.replies[1]

@@ -306,6 +306,9 @@ class Waiting(Service):
     def tried(self, wait: _Wait, reply: bytes) -> None:
         """An attempt has this reply."""
         wait.trying = False
+        if reply == UNKNOWN and wait.spec.name == "XREAD":
+            # It has changed nothing, although a transaction over several shards counts as a write.
+            reply = self.commands.leaders.refusal(wait.shard)
         if not reply.startswith(_REFUSALS):
             wait.stuck_us = 0
         versions: list[int] = []
