@@ -111,6 +111,15 @@ def test_tasks_without_statements_follow_the_transactions_of_sqlalchemy(url, db,
         redis_of(engine)
 
 
+def test_a_task_raises_the_errors_of_sqlalchemy(url: str, con: Connection) -> None:
+    con.execute("begin immediate")
+    with Session(create_engine(f"quoit:///shop?store={url}&timeout=0")) as session:
+        with pytest.raises(exc.OperationalError, match="database is locked"):
+            redis_of(session).rpush("{shop}mails", "Ada")
+        with pytest.raises(exc.ProgrammingError, match="hash tag"):
+            redis_of(session).rpush("mails", "Ada")
+
+
 def test_a_transaction_mode_begins_before_the_first_read(url: str, process: Connect) -> None:
     with create_engine(f"quoit:///shop?store={url}&transaction_mode=immediate").begin():  # noqa: SIM117
         with pytest.raises(sqlite3.OperationalError, match="locked"):

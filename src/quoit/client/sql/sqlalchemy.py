@@ -87,7 +87,11 @@ class Joining(Queued):
         return self._present().get_encoder()
 
     def execute_command(self, *args: Any, **options: Any) -> Any:
-        return self._present().execute_command(*args, **options)
+        queued = self._present()
+        try:
+            return queued.execute_command(*args, **options)
+        except dbapi.Error as error:
+            raise exc.DBAPIError.instance(None, None, error, dbapi.Error) from error
 
     def _present(self) -> Any:
         owner = self._owner
