@@ -207,6 +207,7 @@ def quick_probes(monkeypatch: pytest.MonkeyPatch) -> None:
     if sys.platform != "linux":
         pytest.skip("only Linux lets a socket drop its packets")
     monkeypatch.setattr(nodes, "_KEEPALIVE", dict.fromkeys(nodes._KEEPALIVE, 1))
+    monkeypatch.setattr(nodes, "_SILENCE_S", 1)
 
 
 @pytest.mark.usefixtures("quick_probes")
@@ -229,9 +230,8 @@ def test_a_subscriber_that_polls_leaves_a_dead_machine() -> None:
 
 @pytest.mark.usefixtures("quick_probes")
 def test_a_blocking_command_leaves_a_machine_that_has_not_acknowledged_it(
-    connect: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+    connect: Callable[..., Any],
 ) -> None:
-    monkeypatch.setattr(nodes, "_SILENCE_S", 1)
     dead, other = FakeNode(), FakeNode(b"$3\r\njob\r\n")
     dead.once = other.once = b":1\r\n"
     db = connect(f"redis://{dead.address},{other.address}")
@@ -254,3 +254,21 @@ def test_a_node_may_stop_reading_for_long_after_a_blocking_command() -> None:
 def test_wait_limits_a_command_to_the_frozen_server_of_a_directory(tmp_path: Path) -> None:
     with listening_socket(tmp_path), pytest.raises((redis.TimeoutError, redis.ConnectionError)):
         quoit.connect(f"file:{tmp_path}?wait=0.3").ping()
+
+
+@pytest.mark.usefixtures("quick_probes")
+def test_a_subscriber_leaves_a_machine_that_has_not_acknowledged_its_ping() -> None:
+    """With `health_check_interval`, it would hear nothing for 15 minutes."""
+    three = [FakeNode(b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n") for _ in range(3)]
+    url = "redis://" + ",".join(node.address for node in three)
+
+    async def main() -> None:
+        async with quoit.connect_async(url, protocol=2) as db, db.pubsub() as subscriber:
+            await subscriber.subscribe("news")
+            assert await subscriber.get_message(timeout=PATIENCE_S)
+            for node in three[:2]:
+                node.lose_power()
+                await subscriber.ping()
+                assert await subscriber.get_message(timeout=PATIENCE_S)
+
+    asyncio.run(main())

@@ -106,7 +106,7 @@ class Rule(_Connection):
                reading, so an interrupted command never leaves it too small. It is -inf while the server sends
                messages that nobody has asked for
     _usual_s   the time-out that a blocking command has replaced, or 0
-    _limits_silence  whether `limit_silence` has to be undone before the next command
+    _limits_silence  whether `limit_silence` has to be undone before the next command, unless it listens
     _bound     whether WATCH or MULTI was sent. The connection cannot be opened again while this is true.
     _multi     whether MULTI was sent as a single command
     _name      the name of what was sent last, if that is a single command
@@ -230,7 +230,7 @@ class Rule(_Connection):
 
     def _begin(self, packed: Any, sending: Sent, replies: int) -> None:
         """Number the commands that will be sent next. Those of a login are not counted."""
-        if self._limits_silence:
+        if self._limits_silence and self._unread >= 0:
             self.limit_silence(0)
         self._name = ""
         self._retry.has_written = sending not in HARMLESS
@@ -348,6 +348,7 @@ class Rule(_Connection):
     def _listen(self) -> None:
         """Stop counting the replies, because nobody waits for them."""
         self._unread = -math.inf
+        self.limit_silence(math.inf)
         if self._deadline is not None:
             self._deadline.listens = True
 
