@@ -26,7 +26,7 @@ import quoit
 from quoit.client import nodes
 from quoit.client.simulated import SimulatedCluster
 from quoit.runtime.directory import listening_socket
-from tests.client.fake import HANG_UP, FakeNode
+from tests.client.fake import HANG_UP, SILENCE, FakeNode, shorten_time_out
 from tests.real.nodes import PATIENCE_S
 
 PROJECT = Path(__file__).parents[2] / "pyproject.toml"
@@ -272,3 +272,17 @@ def test_a_subscriber_leaves_a_machine_that_has_not_acknowledged_its_ping() -> N
                 assert await subscriber.get_message(timeout=PATIENCE_S)
 
     asyncio.run(main())
+
+
+@pytest.mark.skipif(redis.VERSION >= (8, 1), reason="its listeners have no time-out")
+def test_an_idle_listener_does_not_undo_an_unsubscribe_that_is_under_way() -> None:
+    subscribed = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"
+    slow, other = FakeNode(subscribed, SILENCE), FakeNode(subscribed)
+    url = f"redis://{slow.address},{other.address}"
+    with quoit.connect(url, protocol=2) as db, db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=PATIENCE_S)
+        subscriber.unsubscribe("news")
+        shorten_time_out(subscriber.connection)
+        subscriber.parse_response(block=True)
+    assert slow.names == [b"SUBSCRIBE", b"UNSUBSCRIBE"]

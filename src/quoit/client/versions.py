@@ -258,6 +258,12 @@ def _idle_listener(connection: Any, error: Exception, options: dict[str, Any]) -
     return subscriber_of(connection) if _LISTENERS_TIME_OUT and goes_on and is_idle else None
 
 
+def _is_unsubscribing(listener: Any) -> bool:
+    """Whether the node has yet to confirm an UNSUBSCRIBE, which subscribing again would undo."""
+    kinds = ("channels", "patterns", "shard_channels")
+    return any(getattr(listener, f"pending_unsubscribe_{kind}", None) for kind in kinds)
+
+
 class _Rules:
     """What both kinds of connections share."""
 
@@ -382,7 +388,8 @@ class ConnectionBase(_Rules, _Sync):
                 _check_alive(error.__context__)
                 if (listener := _idle_listener(self, error, options)) is None:
                     raise
-            listener.on_connect(self)
+            if not _is_unsubscribing(listener):
+                listener.on_connect(self)
             return super().read_response(*args, **options)
 
     if not hasattr(AbstractConnection, "is_connected"):  # since 8.0
@@ -467,7 +474,8 @@ class AsyncConnectionBase(_Rules, _Async):
                 _check_alive(error.__context__)
                 if (listener := _idle_listener(self, error, options)) is None:
                     raise
-            await listener.on_connect(self)
+            if not _is_unsubscribing(listener):
+                await listener.on_connect(self)
             return await super().read_response(disable_decoding, *args, **options)
 
     if not hasattr(AsyncAbstractConnection, "__del__"):  # since 5.1
