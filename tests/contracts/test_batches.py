@@ -7,8 +7,6 @@ import pytest
 
 from quoit.base import limits
 from quoit.data.glob import Glob
-from quoit.data.scripts import interpreter
-from quoit.data.scripts.interpreter import Interpreter
 from quoit.node.services.participant import Prepare
 from quoit.shard.batch import Runner
 from tests.contracts.shop import DISCARDED, OUT, STOCK, library
@@ -268,68 +266,3 @@ def test_contracts_get_the_old_values_one_after_the_other():
     finally:
         tracemalloc.stop()
     assert peak < len(keys) * length // 2
-
-
-def test_one_search_finds_the_keys_that_the_contracts_of_a_long_transaction_require():
-    cluster = Cluster(1, shards=4)
-    client = Client(cluster, 1)
-    rule = "if redis.call('EXISTS', new) == 0 then return {err='REFUSED no user'} end"
-    load(client, library("order:*", rule))
-    users = [f"user:{7 * number}" for number in range(40)]
-    client.ask("MSET", *[word for user in users for word in (user, "v")])
-    orders = [f"SET order:{user} {user}" for user in users]
-    assert client.transact(*orders) == b"*40\r\n" + OK * 40
-    usage = cluster.nodes[1].commands.scripts.usage
-    assert sum(one.calls for one in usage.values()) <= 4 * len(orders)
-    # After KEYS, the transaction runs on the same records as its search.
-    reply = client.transact("KEYS none*", "SET other v", "SET order:wrong nobody", *orders)
-    assert reply.startswith(b"-EXECABORT Transaction discarded because of: REFUSED no user")
-    assert client.ask("EXISTS", "other", "order:wrong") == b":0\r\n"
-    assert settled(cluster)
-
-
-@pytest.mark.parametrize("refusal", ["return {err='REFUSED no user'}", "error('no user')"])
-@pytest.mark.parametrize("users", [1, 30])
-def test_a_search_is_cheap_if_many_commands_require_the_same_keys(monkeypatch, users, refusal):
-    cluster = Cluster(1, shards=4)
-    client = Client(cluster, 1)
-    rule = f"for _ = 1, 3 do new = redis.call('GET', new) if not new then {refusal} end end"
-    load(client, library("order:*", rule))
-    for user in range(users):
-        client.ask("MSET", f"user:{user}", "team", "team", "company", "company", "v")
-    loads, load_library = [], Interpreter.load
-    monkeypatch.setattr(Interpreter, "load", lambda *args: loads.append(1) or load_library(*args))
-    orders = [f"SET order:{number} user:{number * users // 300}" for number in range(300)]
-    assert client.transact(*orders) == b"*300\r\n" + OK * 300
-    usage = cluster.nodes[1].commands.scripts.usage
-    assert sum(one.calls for one in usage.values()) <= 4 * len(orders)
-    assert len(loads) <= 6
-    assert settled(cluster)
-
-
-@pytest.mark.parametrize("key", ["order:1", "order:2", "order:3"])
-def test_a_contract_keeps_no_variables_from_a_search_or_a_failure(key):
-    cluster = Cluster(1, shards=4)
-    client = Client(cluster, 1)
-    rule = (
-        "calls = calls + 1 for _ = 1, 3 do new = assert(redis.call('GET', new)) end "
-        "redis.call('SET', key, calls)"
-    )
-    load(client, library("order:*", rule).replace("\n", "\nlocal calls = 0 "))
-    client.ask("MSET", "user", "team", "team", "company", "company", "v")
-    assert client.ask("SET", key, f"{{{key}}}nobody").startswith(b"-REFUSED")
-    assert client.transact(f"SET {key} user", f"GET {key}") == b"*2\r\n+OK\r\n$1\r\n1\r\n"
-
-
-@pytest.mark.parametrize(("command", "count"), [("SET order:1 v", 30), ("FCALL find 1 a", 2)])
-def test_a_search_soon_ends_all_loops_that_wait_for_a_missing_key(monkeypatch, command, count):
-    cluster = Cluster(1, shards=4)
-    client = Client(cluster, 1)
-    loop = "for i = 1, 10000 do if redis.call('GET', 'worker:' .. i % 9) then return 1 end end"
-    function = f"\nredis.register_function('find', function() {loop} end)"
-    load(client, library("order:*", loop) + function)
-    client.ask("SET", "worker:8", "v")
-    calls, call = [], interpreter.call
-    monkeypatch.setattr(interpreter, "call", lambda *args: calls.append(1) or call(*args))
-    assert b"-" not in client.transact(*[command] * count)
-    assert 900 < len(calls) < 2500

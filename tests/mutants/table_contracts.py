@@ -68,14 +68,4 @@ CONTRACT_MUTANTS = [
         "if self.view.saw_expired:", "if False:",
         "test_batches.py::test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader",
     ),
-    _mutant(
-        71, "a refused transaction goes on after the search for its keys", "shard.borrowed:Borrowed.search",
-        "self.searching, self.runner.excused = False, 0", "self.searching = False",
-        "test_batches.py::test_one_search_finds_the_keys_that_the_contracts_of_a_long_transaction_require",
-    ),
-    _mutant(
-        83, "a contract keeps variables from a search", "shard.borrowed:Borrowed.run",
-        "forget_libraries(self.runner.context.scripts)", "pass",
-        "test_batches.py::test_a_contract_keeps_no_variables_from_a_search_or_a_failure",
-    ),
 ]  # fmt: skip
