@@ -61,7 +61,8 @@ def _score_cut(bound: bytes, above: bool) -> bytes:
 
 def _by_member(low: bytes, high: bytes) -> Ranks:
     """A range of members. An end begins with `[` if it is included and with `(` if not; `-` and `+` mean no
-    limit. All members should have the same score. If not, only those with the lowest score match."""
+    limit. All members should have the same score. If not, those above the lowest score come after every
+    name, so they match only if the range ends with `+`."""
     first, end = _member_cut(low, b"("), _member_cut(high, b"[")
 
     def ranks(members: SortedSet) -> tuple[int, int]:
@@ -129,6 +130,7 @@ def _read_range(
         raise CommandError("ERR syntax error, WITHSCORES not supported in combination with BYLEX")
     if order == b"BYRANK":
         ranks = _by_rank(args[1], args[2], backwards)
+        offset = 0  # Redis accepts a LIMIT with the count -1, and ignores it.
     else:
         low, high = (args[2], args[1]) if backwards else (args[1], args[2])
         ranks = _by_score(low, high) if order == b"BYSCORE" else _by_member(low, high)
