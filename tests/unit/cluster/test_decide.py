@@ -673,11 +673,10 @@ def test_a_slow_learner_gets_another_chance_when_no_other_node_waits_for_a_copy(
     assert not decide(alone, replace(seen, loads={slow.add: Load(11_000_000)})).requests
 
 
-@pytest.mark.parametrize("load", [Load(400_000), Load(is_full=True)])
-def test_a_slow_learner_does_not_wait_for_a_copy_that_cannot_go_on_either(load):
+def test_a_slow_learner_does_not_wait_for_a_copy_that_cannot_go_on_either():
     state, seen = begun(record(nodes=5, shards=2))
     slow, other = state.running().steps
-    seen = replace(seen, loads={slow.add: Load(400_000), other.add: load})
+    seen = replace(seen, loads={slow.add: Load(400_000), other.add: Load(is_full=True)})
     for step in (slow, other):
         voters = seen.shards[step.shard].members.voters
         seen = seen_as(seen, step.shard, members=Members(voters, (step.add,)))
@@ -685,3 +684,24 @@ def test_a_slow_learner_does_not_wait_for_a_copy_that_cannot_go_on_either(load):
     assert request.node == slow.add
     seen = seen_as(seen, slow.shard, operation=request)
     assert other.shard not in [one.shard for one in decide(state, seen).requests]
+
+
+@pytest.mark.parametrize(
+    ("moves", "third", "expected"),
+    [(2, 0, [4, 5]), (1, 0, [4]), (3, 4, [4, 5]), (2, 6, [4])],
+    ids=["both", "rebalance_moves", "one for each pair", "room for a node that is away"],
+)
+def test_slow_learners_do_not_wait_for_each_other(moves, third, expected):
+    """The shard of the first one may stay busy for ever."""
+    state, seen = begun(record(nodes=6, shards=3))
+    steps = tuple(Step(shard, node, 3, 0) for shard, node in enumerate((4, 5, third)) if node)
+    settings = replace(state.settings, rebalance_moves=moves)
+    state = replace(state, settings=settings, jobs=(replace(state.running(), steps=steps),))
+    loads = dict.fromkeys((4, 5), Load(400_000))
+    seen = replace(seen, loads=loads, connected=seen.connected - {6})
+    for step in steps:
+        seen = seen_as(seen, step.shard, members=Members((1, 2, 3), (step.add,)))
+    requests = [one for one in decide(state, seen).requests if one.shard != META_SHARD]
+    assert [one.node for one in requests] == expected
+    seen = seen_as(seen, 0, operation=requests[0])
+    assert [one for one in decide(state, seen).requests if one.shard != META_SHARD] == requests[1:]
