@@ -286,3 +286,32 @@ def test_an_idle_listener_does_not_undo_an_unsubscribe_that_is_under_way() -> No
         shorten_time_out(subscriber.connection)
         subscriber.parse_response(block=True)
     assert slow.names == [b"SUBSCRIBE", b"UNSUBSCRIBE"]
+
+
+def test_a_subscriber_goes_on_if_its_health_check_cannot_be_sent() -> None:
+    """The error would end the thread of `run_in_thread`."""
+    subscribed = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"
+    lost, other = FakeNode(subscribed), FakeNode(subscribed, SILENCE)
+    url = f"redis://{lost.address},{other.address}"
+    with quoit.connect(url, protocol=2) as db, db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=PATIENCE_S)
+        subscriber.connection.health_check_interval = 1
+        subscriber.connection._sock.shutdown(socket.SHUT_WR)
+        assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+
+
+def test_a_subscriber_for_asyncio_goes_on_if_its_health_check_cannot_be_sent() -> None:
+    subscribed = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"
+    lost, other = FakeNode(subscribed), FakeNode(subscribed, SILENCE)
+    url = f"redis://{lost.address},{other.address}"
+
+    async def main() -> None:
+        async with quoit.connect_async(url, protocol=2) as db, db.pubsub() as subscriber:
+            await subscriber.subscribe("news")
+            assert await subscriber.get_message(timeout=PATIENCE_S)
+            subscriber.connection.health_check_interval = 1
+            subscriber.connection._writer.get_extra_info("socket").shutdown(socket.SHUT_WR)
+            assert (await subscriber.get_message(timeout=PATIENCE_S))["type"] == "subscribe"
+
+    asyncio.run(main())

@@ -45,7 +45,7 @@ from quoit.client.interrupts import raise_own
 from quoit.client.kinds import READS, Sent, kind_of, state_words
 from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN, AsyncRetry, Retry, async_retry, attach, sync_retry, unknown
-from quoit.client.rule import CLOSED, Rule, has_subscriber
+from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
 from quoit.client.versions import ConnectionBase, converted
 
 __all__ = [
@@ -182,8 +182,11 @@ class Careful(Rule, ConnectionBase):
                 raise
             raise redis.ConnectionError("the connection was closed") from None
 
-    def send_command(self, *args: Any, **kwargs: Any) -> None:
+    def send_command(self, *args: Any, is_attempt: bool = False, **kwargs: Any) -> None:
         name = args[0]
+        if name == "PING" and not is_attempt and (owner := checking_subscriber(self, args)):
+            owner._execute(owner.connection, self.send_command, *args, is_attempt=True, **kwargs)
+            return
         try:
             if not (words := state_words(name)):
                 self._next = kind_of(name)

@@ -14,7 +14,7 @@ from quoit.client.duplex import send_in_parts
 from quoit.client.interrupts import raise_own
 from quoit.client.kinds import Sent, kind_of, state_words
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
-from quoit.client.rule import CLOSED, Rule, has_subscriber
+from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
 from quoit.client.versions import AsyncConnectionBase, converted
 
 __all__ = ["AsyncCareful"]
@@ -187,8 +187,13 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if self.numbers.doubt is not None and not self.numbers.known:
             raise unknown(self.numbers.doubt)
 
-    async def send_command(self, *args: Any, **kwargs: Any) -> None:
+    async def send_command(self, *args: Any, is_attempt: bool = False, **kwargs: Any) -> None:
         name = args[0]
+        if name == "PING" and not is_attempt and (owner := checking_subscriber(self, args)):
+            await owner._execute(
+                owner.connection, self.send_command, *args, is_attempt=True, **kwargs
+            )
+            return
         try:
             if not (words := state_words(name)):
                 self._next = kind_of(name)

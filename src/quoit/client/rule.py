@@ -28,7 +28,7 @@ from quoit.client.patience import seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
 from quoit.client.versions import subscriber_of
 
-__all__ = ["CLOSED", "Rule", "has_subscriber"]
+__all__ = ["CLOSED", "Rule", "checking_subscriber", "has_subscriber"]
 
 _UNKNOWN = ("UNKNOWN maybe applied", "UNKNOWN this ")
 """How nodes say that they have no reply to a write. Scripts may have other errors with this code."""
@@ -48,6 +48,13 @@ def has_subscriber(connection: Any) -> bool:
     """Whether a PubSub uses the connection. It does not wait for the replies to its commands, even if it has
     no channels."""
     return subscriber_of(connection) is not None
+
+
+def checking_subscriber(connection: Any, ping: tuple[Any, ...]) -> Any:
+    """The PubSub whose health check `ping` is, or None. It sends only this command without the retry policy,
+    so a broken connection would end the program's listener."""
+    owner = subscriber_of(connection)
+    return owner if owner is not None and ping[-1] is owner.HEALTH_CHECK_MESSAGE else None
 
 
 def _ignores_receipts(error: redis.ResponseError) -> bool:
