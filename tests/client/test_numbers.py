@@ -91,7 +91,7 @@ def test_one_lost_reply_does_not_prove_that_a_pipeline_was_applied(
     db: Any, losses: Losses, transaction: bool
 ) -> None:
     """The client hangs up after this error, so the node may never run the later commands."""
-    db.set("large", bytes(70_000))
+    db.set("large", bytes(1_100_000))
     pipeline = db.pipeline(transaction=transaction).getset("large", "").incr("n")
     losses.left = 1
     beginning = "^this was applied" if transaction else "^maybe applied"
