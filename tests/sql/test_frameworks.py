@@ -14,7 +14,7 @@ import sqlalchemy
 from alembic.migration import MigrationContext
 from alembic.operations import Operations
 from sqlalchemy import Column, Integer, create_engine, exc, make_url, text
-from sqlalchemy.orm import Session, scoped_session, sessionmaker
+from sqlalchemy.orm import Session, declarative_base, scoped_session, sessionmaker
 
 from quoit.client.sql.django.creation import DatabaseCreation
 from quoit.client.sql.sqlalchemy import Dialect
@@ -118,6 +118,22 @@ def test_a_task_raises_the_errors_of_sqlalchemy(url: str, con: Connection) -> No
             redis_of(session).rpush("{shop}mails", "Ada")
         with pytest.raises(exc.ProgrammingError, match="hash tag"):
             redis_of(session).rpush("mails", "Ada")
+
+
+def test_a_class_chooses_the_engine_for_the_tasks_of_a_session(url, db) -> None:
+    class Order(declarative_base()):
+        __tablename__ = "orders"
+        id = Column(Integer, primary_key=True)
+
+    other, engine = create_engine("sqlite://"), create_engine(f"quoit:///shop?store={url}")
+    with Session(other, binds={Order: engine}) as session, session.begin():
+        tasks = redis_of(session, mapper=Order)
+        tasks.rpush("{shop}mails", "kept")
+        with pytest.raises(exc.ArgumentError, match="quoit://"), session.begin_nested():
+            tasks.rpush("{shop}mails", "undone")
+            redis_of(session).rpush("{shop}mails", "elsewhere")
+    other.dispose()
+    assert db.lrange("{shop}mails", 0, -1) == [b"kept"]
 
 
 def test_a_transaction_mode_begins_before_the_first_read(url: str, process: Connect) -> None:

@@ -55,9 +55,10 @@ sqlite_version = apsw.sqlite_lib_version()
 sqlite_version_info = tuple(map(int, sqlite_version.split(".")))
 
 
-def redis_of(session: object) -> Queued:
+def redis_of(session: object, *, mapper: object = None) -> Queued:
     """Like `Connection.redis`, for a Session or a Connection of SQLAlchemy. Each command joins the
-    transaction that is open then, or begins one."""
+    transaction that is open then, or begins one. A Session with several engines uses that of the class
+    `mapper`."""
     from quoit.client.sql.sqlalchemy import Joining
 
-    return Joining(session)
+    return Joining(session, mapper)

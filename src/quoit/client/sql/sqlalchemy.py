@@ -76,12 +76,13 @@ class Joining(Queued):
     """Commands that join the present transaction of a Session or a Connection. SQLAlchemy begins transactions
     and savepoints only when it sees a statement, and a Session has another connection after each commit."""
 
-    def __init__(self, owner: Any) -> None:
+    def __init__(self, owner: Any, mapper: object) -> None:
         if not (isinstance(owner, Connection) or hasattr(owner, "get_bind")):
             raise TypeError(
                 f"expected a Session or a Connection of SQLAlchemy, not {type(owner).__name__}"
             )
         self._owner = owner
+        self._mapper = mapper
 
     def get_encoder(self) -> Any:
         return self._present().get_encoder()
@@ -94,8 +95,11 @@ class Joining(Queued):
             raise exc.DBAPIError.instance(None, None, error, dbapi.Error) from error
 
     def _present(self) -> Any:
-        owner = self._owner
-        connection = owner if isinstance(owner, Connection) else owner.connection()
+        connection = self._owner
+        if not isinstance(connection, Connection):
+            connection = connection.connection({"mapper": self._mapper})
+        if not isinstance(connection.dialect, Dialect):
+            raise exc.ArgumentError("only a database with a quoit:// URL can commit Redis commands")
         if not connection.in_transaction():
             connection.begin()
         return connection.connection.redis
