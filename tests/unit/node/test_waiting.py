@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from quoit.base import limits
+from quoit.node.router import Router
 from quoit.node.runner import Ending
 from quoit.node.services.participant import Vote
 from quoit.node.services.waiting import Ready, Waiting
@@ -1364,3 +1365,18 @@ def test_a_reader_of_several_shards_waits_on_if_an_attempt_gets_no_reply():
     cluster.edit = None
     cluster.pass_s(6)
     assert b"news" in client.replies[1]
+
+
+@pytest.mark.parametrize("tag", ["", "{one}"])
+def test_waits_for_many_keys_cost_little_while_there_is_no_leader(monkeypatch, tag):
+    cluster = Cluster(shards=2)
+    (node,) = set(cluster.followers(0)) & set(cluster.followers(1))
+    keys = [f"{tag}{number}" for number in range(100)]
+    for _ in range(2):
+        Client(cluster, node).ask("BLPOP", *keys, "0")
+    routed, shards_of = [], Router.shards_of
+    monkeypatch.setattr(Router, "shards_of", lambda *args: routed.append(1) or shards_of(*args))
+    for other in set(cluster.nodes) - {node}:
+        cluster.stop(other)
+    cluster.pass_s(4)
+    assert len(routed) < len(keys)

@@ -113,6 +113,7 @@ class _Wait(Origin):
     deadline_us  when the time is over; 0 if never
     kind      the lines in which it waits, see `_kind`
     lines     these lines, once it waits
+    shards    those of its keys when `Router.changes` was `routed`
     attempts  how many attempts there were
     trying    whether one is under way
     once      the number of the latest one, or None; tried_us: when it began
@@ -127,8 +128,8 @@ class _Wait(Origin):
 
     __slots__ = (
         "_owner", "args", "attempts", "began_us", "close", "deadline_us", "follows", "item", "kind",
-        "lines", "null", "once", "over", "seals", "shard", "spans", "spec", "stuck_us", "tried_us", "trying",
-        "waiting",
+        "lines", "null", "once", "over", "routed", "seals", "shard", "shards", "spans", "spec", "stuck_us",
+        "tried_us", "trying", "waiting",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -141,6 +142,8 @@ class _Wait(Origin):
         self.deadline_us: int = item.args.deadline_us
         self.kind = _kind(self.spec, self.args)
         self.lines: list[_Line] = []
+        self.shards: set[int] = set()
+        self.routed = -1
         self.attempts = self.tried_us = self.stuck_us = 0
         self.once: Once | None = None
         self.trying = self.spans = self.seals = self.follows = False
@@ -289,8 +292,16 @@ class Waiting(Service):
             pipeline.numbering = Forwards(name)
         return pipeline
 
+    def _shards_of(self, wait: _Wait) -> set[int]:
+        """The shards of the command's keys. They are kept, because each of its lines may ask for them."""
+        router = self.commands.router
+        if wait.routed != router.changes:
+            wait.shards = set(router.shards_of(wait.item.db, wait.spec, wait.args))
+            wait.routed = router.changes
+        return wait.shards
+
     def _spans(self, wait: _Wait) -> bool:
-        return len(self.commands.router.shards_of(wait.item.db, wait.spec, wait.args)) > 1
+        return len(self._shards_of(wait)) > 1
 
     def _try(self, wait: _Wait) -> None:
         """Run the command once."""
@@ -545,10 +556,10 @@ class Waiting(Service):
 
     def _pass_stuck(self, line: _Line) -> None:
         """Let the first command look that does not need all shards of a stuck one before it."""
-        shards_of, now_us = self.commands.router.shards_of, self.clock.now_us()
+        now_us = self.clock.now_us()
         stuck: list[set[int]] = []
         for wait in list(line.waits):
-            shards = set(shards_of(wait.item.db, wait.spec, wait.args))
+            shards = self._shards_of(wait)
             if any(shards >= others for others in stuck):
                 continue
             if not wait.trying:
