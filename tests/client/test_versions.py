@@ -315,3 +315,20 @@ def test_a_subscriber_for_asyncio_goes_on_if_its_health_check_cannot_be_sent() -
             assert (await subscriber.get_message(timeout=PATIENCE_S))["type"] == "subscribe"
 
     asyncio.run(main())
+
+
+def test_a_health_check_is_not_repeated_after_its_subscriber_was_closed(monkeypatch) -> None:
+    """The connection is back in the pool, where the PING would disturb the numbers of other commands."""
+    subscribed = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"
+    lost, other = FakeNode(subscribed), FakeNode(subscribed, SILENCE)
+    url = f"redis://{lost.address},{other.address}"
+    with quoit.connect(url, protocol=2) as db, db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=PATIENCE_S)
+        connection = subscriber.connection
+        connection.health_check_interval = 1
+        connection._sock.shutdown(socket.SHUT_WR)
+        monkeypatch.setattr(connection.retry._backoff, "compute", lambda _: subscriber.close() or 0)
+        with pytest.raises(redis.ConnectionError):
+            subscriber.check_health()
+        assert not connection.is_connected

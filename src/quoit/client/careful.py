@@ -46,7 +46,7 @@ from quoit.client.kinds import READS, Sent, kind_of, state_words
 from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN, AsyncRetry, Retry, async_retry, attach, sync_retry, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
-from quoit.client.versions import ConnectionBase, converted
+from quoit.client.versions import ConnectionBase, converted, subscriber_of
 
 __all__ = [
     "BROKEN",
@@ -182,10 +182,22 @@ class Careful(Rule, ConnectionBase):
                 raise
             raise redis.ConnectionError("the connection was closed") from None
 
+    def _send_check(self, owner: Any, *args: Any, **kwargs: Any) -> None:
+        """Send the health check of the PubSub `owner` with the retry policy. If the program closes `owner`
+        between two attempts, the connection may already serve other commands."""
+
+        def attempt() -> None:
+            if subscriber_of(self) is owner:
+                self.send_command(*args, is_attempt=True, **kwargs)
+
+        owner._execute(owner.connection or self, attempt)
+        if subscriber_of(self) is not owner:
+            raise redis.ConnectionError(CLOSED)
+
     def send_command(self, *args: Any, is_attempt: bool = False, **kwargs: Any) -> None:
         name = args[0]
         if name == "PING" and not is_attempt and (owner := checking_subscriber(self, args)):
-            owner._execute(owner.connection, self.send_command, *args, is_attempt=True, **kwargs)
+            self._send_check(owner, *args, **kwargs)
             return
         try:
             if not (words := state_words(name)):

@@ -15,7 +15,7 @@ from quoit.client.interrupts import raise_own
 from quoit.client.kinds import Sent, kind_of, state_words
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
-from quoit.client.versions import AsyncConnectionBase, converted
+from quoit.client.versions import AsyncConnectionBase, converted, subscriber_of
 
 __all__ = ["AsyncCareful"]
 
@@ -187,12 +187,22 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         if self.numbers.doubt is not None and not self.numbers.known:
             raise unknown(self.numbers.doubt)
 
+    async def _send_check(self, owner: Any, *args: Any, **kwargs: Any) -> None:
+        """Send the health check of the PubSub `owner` with the retry policy. If the program closes `owner`
+        between two attempts, the connection may already serve other commands."""
+
+        async def attempt() -> None:
+            if subscriber_of(self) is owner:
+                await self.send_command(*args, is_attempt=True, **kwargs)
+
+        await owner._execute(owner.connection or self, attempt)
+        if subscriber_of(self) is not owner:
+            raise redis.ConnectionError(CLOSED)
+
     async def send_command(self, *args: Any, is_attempt: bool = False, **kwargs: Any) -> None:
         name = args[0]
         if name == "PING" and not is_attempt and (owner := checking_subscriber(self, args)):
-            await owner._execute(
-                owner.connection, self.send_command, *args, is_attempt=True, **kwargs
-            )
+            await self._send_check(owner, *args, **kwargs)
             return
         try:
             if not (words := state_words(name)):
