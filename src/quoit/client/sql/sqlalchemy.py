@@ -11,7 +11,7 @@ first change as sqlite3 does. All other options belong to the address.
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from sqlalchemy import exc, pool
+from sqlalchemy import exc, inspect, pool
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL, Connection
 
@@ -82,7 +82,7 @@ class Joining(Queued):
                 f"expected a Session or a Connection of SQLAlchemy, not {type(owner).__name__}"
             )
         self._owner = owner
-        self._mapper = mapper
+        self._mapper = None if mapper is None else inspect(mapper)
 
     def get_encoder(self) -> Any:
         return self._present().get_encoder()
