@@ -126,7 +126,7 @@ RECORD_MUTANTS = [
     Mutant(
         id="xO8b",
         what="a node of an older release stays connected to a sealed one",
-        module="quoit.runtime.transport",
+        module="quoit.runtime.acceptor",
         function="Acceptor._shake",
         old="if self.protocol < self.events.sealed:",
         new="if False:",

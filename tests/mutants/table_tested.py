@@ -240,7 +240,7 @@ TESTED_MUTANTS = [
     Mutant(
         id="xZ18",
         what="another thread writes into half a frame",
-        module="quoit.runtime.transport",
+        module="quoit.runtime.dialer",
         function="_Outgoing.say",
         old="or self.full",
         new="or False",

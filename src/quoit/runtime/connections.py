@@ -1,5 +1,5 @@
 """Whom this node is connected with: where the other nodes are, which of them it refuses, and which protocols
-it speaks with them. transport.py has the connections themselves."""
+it speaks with them. dialer.py and acceptor.py have the connections themselves."""
 
 import asyncio
 from typing import Protocol
@@ -11,6 +11,8 @@ from quoit.cluster.member import Member
 from quoit.node.config import PeerAddress
 from quoit.node.rollback_guard import Standing
 from quoit.node.runner import Runner
+from quoit.runtime.acceptor import Accepted, Acceptor
+from quoit.runtime.dialer import Dialer
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.encryption import Encryption
 from quoit.runtime.nodes_file import view_of, write_view
@@ -18,7 +20,6 @@ from quoit.runtime.notes import Notes
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.ports import Port, Sockets, listen
 from quoit.runtime.tls import Tls
-from quoit.runtime.transport import Accepted, Acceptor, Dialer
 from quoit.storage.identity import seal
 from quoit.wire.handshake import OLDEST_PROTOCOL, PROTOCOL
 

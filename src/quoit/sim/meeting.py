@@ -1,4 +1,4 @@
-"""The handshake between two simulated nodes, as in runtime/transport.py and runtime/connections.py.
+"""The handshake between two simulated nodes, as in runtime/acceptor.py and runtime/connections.py.
 
 Nodes remember how much their peers had durably written (storage/peer_marks.py). They refuse a node for good
 if its log has lost data since.

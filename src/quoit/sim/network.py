@@ -7,7 +7,7 @@ connection broke are lost or arrive late, and the receiver refuses them once the
 delayed for long, and the node must survive that. Forwarded commands may not, because their protocol
 relies on the order of the connection.
 
-A connection with much data under way is busy, as in runtime/transport.py: the sender learns of it, and
+A connection with much data under way is busy, as in runtime/dialer.py: the sender learns of it, and
 urgent frames overtake the others. If even the sender's queue is full, the connection is cut.
 """
 

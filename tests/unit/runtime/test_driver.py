@@ -22,7 +22,7 @@ from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.node.node import TurnEffects
 from quoit.node.session import Session
-from quoit.runtime import connections, notes, opening, transport, upkeep
+from quoit.runtime import acceptor, connections, notes, opening, upkeep
 from quoit.runtime import driver as driver_module
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
@@ -341,7 +341,7 @@ def accepted(monkeypatch):
     """PeerConnections -> the connections that it accepted."""
     found = {}
 
-    class Acceptor(transport.Acceptor):
+    class Acceptor(acceptor.Acceptor):
         def connection_made(self, made):
             super().connection_made(made)
             found.setdefault(self.events, []).append(made)

@@ -9,9 +9,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from quoit.runtime import names, transport
+from quoit.runtime import names
+from quoit.runtime.acceptor import Accepted, Acceptor
+from quoit.runtime.dialer import Dialer
 from quoit.runtime.names import Names, look_up
-from quoit.runtime.transport import Accepted, Acceptor, Dialer
 from tests.unit.runtime.test_transport import Events, address, free_port, until
 
 
@@ -88,7 +89,7 @@ def test_numeric_addresses_need_no_lookup() -> None:
 
 
 def test_a_dead_first_address_keeps_nobody_apart(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(transport, "_ADDRESS_S", 0.05)
+    monkeypatch.setattr("quoit.runtime.dialer._ADDRESS_S", 0.05)
     port = free_port()
     # A socket whose queue is full drops further connections without an answer.
     with socket.socket() as dead, socket.socket() as first, socket.socket() as second:
