@@ -566,7 +566,7 @@ def test_an_exception_directly_after_news_were_read_empties_the_cache(
         monkeypatch.undo()
         raise InterruptedByLimit
 
-    monkeypatch.setattr(memory, "_is_news", interrupt)
+    monkeypatch.setattr(memory, "is_news", interrupt)
     with pytest.raises(InterruptedByLimit):
         db.get("a")
     assert db.get("a") == b"2"

@@ -248,8 +248,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA3",
         what="the pool hands out a connection in the middle of a transaction",
-        module="quoit.client.memory",
-        function="_Channel.is_spoiled",
+        module="quoit.client.memory_channel",
+        function="Channel.is_spoiled",
         old="        or (self.left and self.in_transaction())\n",
         new="",
         checks="test",
@@ -289,8 +289,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA7",
         what="a thread gives up its blocking command while another one delivers the reply",
-        module="quoit.client.memory",
-        function="_Channel.must_wait",
+        module="quoit.client.memory_channel",
+        function="Channel.must_wait",
         old="with self.store.lock:",
         new="if True:",
         checks="test",
@@ -300,8 +300,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA8",
         what="a transaction in memory goes on without its WATCH after its connection was closed",
-        module="quoit.client.memory",
-        function="_Common._check_transaction",
+        module="quoit.client.memory_channel",
+        function="Common._check_transaction",
         old="if self._was_bound:",
         new="if False:",
         checks="test",
@@ -622,7 +622,7 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xBCCLIENT2",
         what="a long transaction in memory runs again if another task closes its client",
-        module="quoit.client.memory",
+        module="quoit.client.memory_async",
         function="AsyncMemoryConnection._read",
         old="len(self._sent) > 1",
         new="False",
@@ -695,8 +695,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xCSUB2",
         what="an interrupted subscriber in memory gets messages twice",
-        module="quoit.client.memory",
-        function="_Channel.next_reply",
+        module="quoit.client.memory_channel",
+        function="Channel.next_reply",
         old="del replies[:count]",
         new='reader.feed(data); del replies[:count]; data = b""',
         checks="test",

@@ -14,7 +14,7 @@ packing.py           packs commands, even while signals arrive
 duplex.py            reads replies while a long pipeline is being sent
 nodes.py             connections to a cluster
 max_age.py           lets reads return old data, but none that are older than what the client has seen
-store.py             a store in the memory of this process; memory.py connects to it
+store.py             a store in the memory of this process; memory.py and memory_async.py connect to it
 signals.py           lets the program's signal handlers wait while such a store works
 directory.py         connections to a directory; the first one starts its server
 directory_server.py  that server; __main__.py is its entry point

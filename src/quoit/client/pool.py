@@ -201,7 +201,7 @@ def _sync(place: Place) -> dict[str, Any]:
 def _async(place: Place) -> dict[str, Any]:
     """Like `_sync`, for asyncio."""
     if place.kind == places.MEMORY:
-        from quoit.client.memory import AsyncMemoryConnection
+        from quoit.client.memory_async import AsyncMemoryConnection
 
         return {"connection_class": AsyncMemoryConnection, "name": place.name, **NAMELESS}
     if place.kind == places.DIRECTORY:

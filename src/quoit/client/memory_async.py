@@ -1,0 +1,186 @@
+"""Connections of redis.asyncio.Redis to a store in the memory of this process."""
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Sequence
+from typing import Any
+
+import redis
+from hiredis import PushNotification
+from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnection
+
+from quoit.client.memory_channel import LOST, Channel, Common, is_news
+from quoit.client.packing import as_pipeline
+from quoit.client.retries import AsyncSingleAttempt
+from quoit.client.signals import uninterrupted
+from quoit.client.versions import AsyncConnectionBase
+
+__all__ = ["AsyncMemoryConnection"]
+
+
+class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection):
+    """A connection for redis.asyncio.Redis. Only subscribers wait, so other tasks do not run during a
+    command.
+
+    _next  the name of the single command that `send_packed_command` will send next, if it is one
+    """
+
+    _policy = AsyncSingleAttempt
+    _next: Sequence[Any] = ()
+
+    def __init__(self, name: str = "", host: str = "memory", port: int = 0, **options: Any) -> None:
+        self.name = name
+        self.host = host
+        self.port = port
+        super().__init__(**options)
+
+    def repr_pieces(self) -> list[tuple[str, Any]]:
+        return [("name", self.name), ("db", self.db)]
+
+    def __del__(self, *args: Any) -> None:
+        super().__del__(*args)
+        # Without a running loop, redis-py expects the stream to close itself, as a socket does.
+        if getattr(self, "_writer", None) is not None:
+            self._channel.close()
+
+    async def connect_check_health(self, *args: Any, **options: Any) -> None:
+        self._was_bound = False
+        try:
+            await super().connect_check_health(*args, **options)
+        except BaseException:
+            # redis-py would use the connection as if it were ready.
+            await self.disconnect(nowait=True)
+            raise
+        self._channel.ready = True
+
+    async def disconnect(self, *args: Any, **options: Any) -> None:
+        if self._writer is not None:
+            self._keep_state(self._channel)
+        await super().disconnect(*args, **options)
+
+    async def _connect(self) -> None:
+        channel: Any = Channel(self.name)
+        self._reader = self._writer = self._channel = channel
+
+    def _host_error(self) -> str:
+        return f"memory:{self.name}"
+
+    @property
+    def _replies(self) -> Any:
+        parser: Any = self._parser
+        return parser._reader
+
+    async def send_command(self, *words: Any, **options: Any) -> None:
+        self._next = words[:1]
+        try:
+            await super().send_command(*words, **options)
+        finally:
+            self._next = ()
+
+    async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        names, self._next = self._next, ()
+        if not names:
+            command = as_pipeline(command)
+            names = command.names
+        if self._writer is not None and self._must_reopen(self._channel):
+            await self.disconnect(nowait=True)
+        if self._writer is None:
+            self._check_transaction()
+            await self.connect_check_health(check_health=False)
+        uninterrupted(self._channel.send, command)
+        self._sent = names
+
+    def should_reconnect(self) -> bool:
+        if self._writer is not None:
+            self._channel.released()
+        return self._should_reconnect
+
+    async def can_read(self) -> bool:
+        return self._writer is None or self._channel.is_used(self._replies)
+
+    async def read_response(
+        self,
+        disable_decoding: bool = False,
+        timeout: float | None = None,
+        *,
+        disconnect_on_error: bool = True,
+        **options: Any,
+    ) -> Any:
+        if options.get("push_request") and self._writer is not None:
+            # PubSub.run reads before another task subscribes to the first channel.
+            self._channel.listens = True
+        while True:
+            try:
+                reply = await self._read(not disable_decoding, timeout, disconnect_on_error)
+            except redis.ConnectionError as error:
+                if not options.get("push_request"):
+                    self._check_outcome(error)
+                raise
+            if isinstance(reply, redis.ConnectionError):
+                raise reply  # redis-py takes errors such as NOAUTH for one.
+            if type(reply) is not PushNotification:
+                return reply
+            if not is_news(reply):
+                handle = getattr(self._parser, "pubsub_push_handler_func", None)
+                return reply if handle is None else await handle(reply)
+            # redis-py has no cache for asyncio, but the program may have one.
+            handle = getattr(self._parser, "invalidation_push_handler_func", None)
+            if handle is not None:
+                await handle(reply)
+            if options.get("push_request"):
+                return None
+
+    async def _read(self, decode: bool, timeout: float | None, disconnect_on_error: bool) -> Any:
+        if self._writer is None:
+            # Since 8.2, redis-py lets other tasks run between the replies to a long pipeline.
+            raise redis.ConnectionError(
+                LOST if len(self._sent) > 1 else "the connection was closed"
+            )
+        channel = self._channel
+        if channel.must_wait(self._replies):
+            try:
+                if not await self._wait(timeout):
+                    return None
+            except BaseException:
+                # As above. Tasks are often cancelled while they wait.
+                if disconnect_on_error:
+                    await self.disconnect(nowait=True)
+                raise
+            if self._writer is not channel:
+                # Another task has closed the connection, and may be using a new one.
+                if timeout in (None, math.inf):
+                    is_lost = channel.pipe.replies and not channel.is_subscriber()
+                    raise redis.ConnectionError(LOST if is_lost else "the connection was closed")
+                return None
+        return channel.next_reply(self._replies, decode)
+
+    async def _wait(self, seconds: float | None) -> bool:
+        """Let other tasks run until there is something to read. Returns False if the time is over."""
+        store, pipe, served = self._channel.store, self._channel.pipe, self._channel.served
+        loop = asyncio.get_running_loop()
+
+        def notify() -> None:
+            # If the loop was closed, nobody waits any more.
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(arrived.set)
+
+        end_s = math.inf if seconds is None else store.now_s() + seconds
+        try:
+            while not (pipe.replies or pipe.closed):
+                arrived = asyncio.Event()
+                pipe.notify = notify
+                left_s = min(end_s - store.now_s(), store.pass_time(served))
+                if pipe.replies or pipe.closed:
+                    break
+                if left_s <= 0:
+                    # A subscriber that asks in a loop would otherwise stop all other tasks.
+                    await asyncio.sleep(0)
+                    return False
+                # In Python 3.11, asyncio.wait_for can swallow the cancellation of the task.
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(None if left_s == math.inf else left_s):
+                        await arrived.wait()
+            return True
+        finally:
+            pipe.notify = None

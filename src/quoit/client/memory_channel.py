@@ -1,0 +1,262 @@
+"""What takes the place of a socket in memory.py and memory_async.py, and the rules that both follow."""
+
+import sys
+from collections.abc import Sequence
+from threading import get_ident
+from typing import Any
+
+import redis
+from hiredis import PushNotification
+from redis.backoff import NoBackoff
+
+from quoit.client.errors import OutcomeUnknown
+from quoit.client.kinds import HARMLESS, Sent, kind_of, kind_of_pipeline
+from quoit.client.packing import PackedPipeline
+from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
+from quoit.client.rule import has_subscriber
+from quoit.client.signals import uninterrupted
+from quoit.client.store import Pipe, store_named
+from quoit.client.versions import NOT_ENOUGH_DATA
+from quoit.gateways.resp.connection import RespConnection
+
+__all__ = ["LOST", "Channel", "Common", "is_news"]
+
+_NEWS = (b"invalidate", "invalidate", b"tracking-redir-broken", "tracking-redir-broken")
+"""The first word of the messages of CLIENT TRACKING."""
+_MAYBE = "maybe applied"
+"""The beginning of the errors for commands that were run, and whose reply is gone."""
+LOST = f"{_MAYBE}: the connection was closed before the reply"
+
+
+def is_news(message: PushNotification) -> bool:
+    """Whether this is a message of CLIENT TRACKING, which comes between the replies."""
+    return message[0] in _NEWS
+
+
+class Channel:
+    """A connection to the store. It takes the place of a socket, and of an asyncio stream.
+
+    ready   redis-py has sent its first commands, such as SELECT. An exception can prevent that
+    reason  why the store closed the connection, if it said so
+    left    an exception of the program has ended a transaction in its middle
+    outer   the exception that the program was handling when the transaction began (its id)
+    user    the thread that has sent a command and not put the connection back, or 0
+    owes    the number of replies that nobody has read. Without a cache, only the next one counts, because the
+            pool notices the others
+    listens  the client has been a subscriber, or has asked for messages. Such clients send commands without
+             reading the replies first, and go on reading while they have no channels
+    """
+
+    served: RespConnection
+
+    def __init__(self, name: str) -> None:
+        self.store = store_named(name)
+        self.pipe = Pipe()
+        self.transport = self
+        self.ready = False
+        self.reason = ""
+        self.left = False
+        self.outer = 0
+        self.user = 0
+        self.owes = 0
+        self.listens = False
+        uninterrupted(self._connect)
+
+    def _connect(self) -> None:
+        self.served = self.store.connect(self.pipe)
+
+    def send(self, command: Any, owed: int = 1) -> bool:
+        """Run one or more packed commands. Returns False if the client should connect again and repeat this,
+        because nothing was done, and the connection was not in a transaction."""
+        data = command if isinstance(command, bytes) else b"".join(command)
+        self.user = get_ident()
+        if self.served.subscriptions is not None:
+            self.listens = True
+        self.owes = owed
+        if not self.in_transaction():
+            self.outer = id(sys.exc_info()[1])
+        return self.store.feed(self.served, data) or not self.ready or self.in_transaction()
+
+    def is_subscriber(self) -> bool:
+        """Whether the client has ever subscribed. One thread may then send while another one reads."""
+        return self.listens or self.served.subscriptions is not None
+
+    def is_lent(self) -> bool:
+        """Whether only another thread may read the replies."""
+        return self.user not in (0, get_ident()) and not self.is_subscriber()
+
+    def in_transaction(self) -> bool:
+        """Whether the client watches keys or has sent MULTI."""
+        return bool(self.served.session.watched) or self.served.multi is not None
+
+    def next_reply(self, reader: Any, decode: bool) -> Any:
+        """The next reply. It has arrived already, because the store answers every command at once."""
+        replies = self.pipe.replies
+        if count := len(replies):
+            # Other threads may append messages. A signal handler may raise after each call, so no call may
+            # end while the bytes are in both places or in neither.
+            data = b"".join(replies[:count])
+            del replies[:count]
+            reader.feed(data)
+        elif not reader.has_data():
+            raise self._no_reply()
+        reply = reader.gets() if decode else reader.gets(False)
+        if self.owes and type(reply) is not PushNotification:
+            self.owes -= 1
+        if isinstance(reply, redis.ResponseError):
+            if self.pipe.closed:
+                self.reason = f" after this error: {reply}"
+            raise reply
+        if reply is NOT_ENOUGH_DATA:
+            raise self._no_reply()
+        return reply
+
+    def discard_replies(self, connection: Any) -> bool:
+        """Discard the replies to an interrupted command. Returns whether `connection` must be opened again
+        for that. A transaction would not survive it, so raises WatchError if there is no other way."""
+        if self.is_subscriber() or has_subscriber(connection):
+            return False
+        if not self.in_transaction():
+            return True
+        if self.served.is_waiting:
+            self.owes = 0
+            self.close()
+            raise redis.WatchError("a blocking command was interrupted after WATCH; begin again")
+        self.pipe.replies.clear()
+        connection._parser.on_connect(connection)  # This replaces its reader.
+        self.owes = 0
+        return False
+
+    def must_wait(self, reader: Any) -> bool:
+        """Whether the client is a subscriber, watches the others (MONITOR), or has sent a blocking command,
+        and nothing has come."""
+        if self.pipe.replies or self.is_used(reader):
+            return False
+        served = self.served
+        if self.is_subscriber() or served.session.id in served.gateway.monitors.clients:
+            return True
+        # Another thread may have ended the blocking command, and not have written its reply yet.
+        with self.store.lock:
+            return served.is_waiting
+
+    def _no_reply(self) -> redis.ConnectionError:
+        closed = f"the store closed the connection{self.reason}"
+        # A signal handler may have used the same connection between a command and its reply.
+        missing = f"{_MAYBE}: there is no reply"
+        return redis.ConnectionError(closed if self.pipe.closed else missing)
+
+    def is_used(self, reader: Any) -> bool:
+        """Whether the pool must not hand out this connection: there are unread replies, or it is spoiled."""
+        return bool(self.pipe.replies or self.is_spoiled() or reader.has_data())
+
+    def is_spoiled(self) -> bool:
+        """Whether an exception has interrupted a transaction or the connecting, or the store has closed the
+        connection or will do so."""
+        return (
+            self.pipe.closed
+            or not self.ready
+            or self.store.damaged
+            or (self.left and self.in_transaction())
+        )
+
+    def released(self) -> None:
+        """Notice whether the pool gets this connection back because of an exception."""
+        self.user = 0
+        # Without one, the next commands of a pooled client belong to its transaction (careful.py).
+        if self.in_transaction():
+            error = sys.exc_info()[1]
+            is_new = error is not None and id(error) != self.outer
+            self.left = is_new and not isinstance(error, redis.RedisError)
+
+    # The methods of sockets and stream writers that redis-py calls
+
+    def close(self) -> None:
+        self.store.hang_up(self.served)
+        # Another thread or task may wait for a reply.
+        self.pipe.close()
+
+    def shutdown(self, how: int) -> None:
+        """Do nothing, because redis-py calls `close` next."""
+
+    async def wait_closed(self) -> None:
+        """Return at once, because `close` does not take any time."""
+
+    def is_closing(self) -> bool:
+        return False
+
+    def get_extra_info(self, name: str, default: Any = None) -> Any:
+        return default
+
+
+class Common:
+    """What synchronous and asyncio connections share.
+
+    They ignore retry policies. Nothing that fails in a store in memory gets better by itself, and redis-py
+    would take a TimeoutError of the program for one of a server, and repeat a write. They ignore
+    `health_check_interval` as well, because a subscriber would get the reply to a PING instead of waiting.
+
+    _begins  whether the next thing to be sent is a new command or pipeline of redis-py, which has read all
+             earlier replies unless it was interrupted. Libraries may send several commands before they read
+    _was_bound  whether the connection was closed after WATCH or MULTI, and the program has not learned that
+    _sent    the names of the commands that were sent last
+    """
+
+    db: Any
+    _policy: type[SingleAttempt | AsyncSingleAttempt]
+    _begins = False
+    _was_bound = False
+    _sent: Sequence[Any] = ()
+
+    def __init__(self, **options: Any) -> None:
+        options.pop("parser_class", None)  # The replies go directly to the reader of hiredis.
+        super().__init__(**{**options, "health_check_interval": 0})
+        self.retry = self._retry  # redis-py has added the errors of `retry_on_timeout` to it.
+
+    @property
+    def retry(self) -> Any:
+        """The policy that tries once. redis-py takes it when it begins a command or a pipeline."""
+        self._begins = True
+        return self._retry
+
+    @retry.setter
+    def retry(self, policy: Any) -> None:
+        self._retry = self._policy(NoBackoff(), 0, BROKEN)
+
+    def pack_commands(self, commands: Any) -> Any:
+        commands = list(commands)
+        return PackedPipeline(super().pack_commands(commands), commands)  # type: ignore[misc]
+
+    def _check_outcome(self, error: redis.ConnectionError) -> None:
+        """Raise OutcomeUnknown if `error` says that the reply to a write is gone, or if it has ended a
+        pipeline whose first writes may have been applied. Raise DataError if the store could not read a
+        transaction, as rule.py does. A WatchError would make the program send the same one for ever."""
+        names, text = list(self._sent), str(error)
+        is_partial = len(names) > 1 and kind_of_pipeline(names) is Sent.PIPELINE
+        has_written = any(kind_of(name) not in HARMLESS for name in names)
+        if has_written and (is_partial or text.startswith(_MAYBE)):
+            raise OutcomeUnknown(f"{_MAYBE}: {text.removeprefix(f'{_MAYBE}: ')}") from None
+        if len(names) > 1 and "Protocol error" in text:
+            raise redis.DataError(text) from None
+
+    def _must_reopen(self, channel: Channel) -> bool:
+        """Call this before sending. No pool checks the connection of a single client or of a pipeline that
+        watches keys, so it may still have the reply to an interrupted command."""
+        must = self._begins and channel.owes > 0 and channel.discard_replies(self)
+        self._begins = False
+        return must
+
+    def _keep_state(self, channel: Channel | None) -> None:
+        """Let the next connection use the database that the client has selected on this one, as in
+        careful.py. Also remember whether a transaction ends with this one."""
+        if channel is not None and channel.ready:
+            self.db = channel.served.session.db
+            self._was_bound = channel.in_transaction() and not channel.pipe.closed
+
+    def _check_transaction(self) -> None:
+        """Call this before connecting for a command. Raises ConnectionError if the command would go on with a
+        transaction that has lost its WATCH. A pipeline turns that into WatchError."""
+        if self._was_bound:
+            self._was_bound = False
+            raise redis.ConnectionError(
+                "nothing was changed: the connection was closed after WATCH or MULTI"
+            )
