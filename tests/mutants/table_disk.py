@@ -899,7 +899,7 @@ DISK_MUTANTS = [
         id="xBDF2",
         what="the receipt of a repeated blocking pop uses up the log of a full disk",
         module="quoit.shard.replica",
-        function="Replica._propose_own",
+        function="Replica.propose_own",
         old="len(data) > self.host.entry_bytes_max(ends=False)",
         new="False",
         checks="test",

@@ -31,8 +31,8 @@ SQL_MUTANTS = [
     Mutant(
         id="xSQL2",
         what="a commit that comes again has no receipt",
-        module="quoit.shard.replica",
-        function="Replica._receipts",
+        module="quoit.shard.repeats",
+        function="receipts_of",
         old="if once is None or",
         new='if once is None or item.spec.name == "SQL.COMMIT" or',
         checks="SQL",

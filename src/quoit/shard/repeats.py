@@ -1,0 +1,188 @@
+"""How a leader treats commands that may be sent again. Before a batch, it answers those that have run
+already. After the batch, it chooses the receipts for the entry. receipts.py stores them.
+"""
+
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from quoit.base import limits
+from quoit.data.effects import HEAD_BYTES_MAX
+from quoit.data.errors import DISK_FULL
+from quoit.data.table import is_nothing
+from quoit.shard.account import Account
+from quoit.shard.batch import pops, waits_on
+from quoit.shard.holders import HOLDERS_LEVEL
+from quoit.shard.intents import (
+    DECIDE,
+)
+from quoit.shard.items import Item
+from quoit.shard.receipts import OVERTAKEN, UNCHANGED, Kept, Once
+from quoit.wire import resp
+
+if TYPE_CHECKING:
+    from quoit.shard.replica import Replica
+
+__all__ = ["RECEIPTS_PART", "answer_again", "answer_repeated", "receipts_of"]
+
+RECEIPTS_PART = 26
+"""This part of an entry, 2 MiB, is kept free for receipts. The replies of a batch have little more than half
+of that (limits.REPLIES_BYTES_MAX)."""
+_RECEIPTS_MAX = 10_000
+"""How many commands of a batch may get receipts, so that they fit there."""
+_RECEIPT_BYTES = 160
+"""A receipt with a short reply takes at most this much of an entry."""
+_DISK_FULL = resp.error(DISK_FULL)
+
+
+def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[Item]:
+    """Answer the commands that have run before, and refuse writes if the log has no room for their
+    receipts. Returns the commands that have to run."""
+    on_disk = replica.host.entry_bytes_max(ends=False)
+    is_full = on_disk < HEAD_BYTES_MAX
+    most = _RECEIPTS_MAX if is_full else min(_RECEIPTS_MAX, on_disk // _RECEIPT_BYTES)
+    if len(items) > most:
+        replica.put_back(items[most:], now_us)
+        items = items[:most]
+    below = [batch.effects.receipts for batch in replica.inflight]
+    places: dict[bytes, int] = {}
+    waiting: set[Account] = set()
+    left: set[Account] = set()
+    fresh: list[Item] = []
+    later: list[Item] = []
+    skipped: list[Item] = []
+    for item in items:
+        once, owner = item.once, item.origin.owner
+        if owner in waiting or (once is not None and once.number <= places.get(once.place, -1)):
+            # The same command, or a newer one, is in the same batch.
+            waiting.add(owner)
+            later.append(item)
+            continue
+        if once is not None:
+            answer = replica.receipts.answer(once, below, owner)
+            if left and once.is_kept and owner in left:
+                answer = OVERTAKEN, -1
+            skips = answer is not None and _is_skipped(item, answer[0]) and _keeps(replica, item)
+            if is_full and item.spec.write and (skips or answer is None):
+                replica.answer([item], [_DISK_FULL])
+                continue
+            if skips:
+                skipped.append(item)
+                places[once.place] = once.number
+                continue
+            if answer is not None:
+                if answer[0] == OVERTAKEN:
+                    # The client has given up this pipeline, and its newer commands may be in flight.
+                    left.add(owner)
+                answer_again(replica, item, *answer)
+                below = [batch.effects.receipts for batch in replica.inflight]
+                continue
+            places[once.place] = once.number
+        fresh.append(item)
+    if skipped:
+        _skip(replica, skipped)
+    if later:
+        replica.put_back(later, now_us)
+    return fresh
+
+
+def _keeps(replica: "Replica", item: Item) -> bool:
+    """Whether the command may get a receipt. Nothing refuses reads, so theirs would fill the log of a
+    full disk."""
+    return item.spec.write or replica.host.has_room
+
+
+def answer_again(replica: "Replica", item: Item, reply: bytes, place: int) -> None:
+    """Answer a command that has run before. See Receipts.answer."""
+    if _is_skipped(item, reply) and _keeps(replica, item):
+        _skip(replica, [item])
+        return
+    below = [batch.effects.receipts for batch in replica.inflight]
+    # A batch that is being formed has its time already, and may come after this entry.
+    stamp_ms = replica.inflight[-1].effects.stamp_ms if below else replica.state.stamp_ms
+    amended = item.once and replica.receipts.amended(item.once, reply, below, stamp_ms)
+    if amended:
+        _answer_with(replica, amended, [item], reply)
+        return
+    replica.host.counters["writes_recognized"] += 1
+    if place < 0:
+        # It is committed, so this node need not prove that it still leads.
+        replica.answer([item], [reply])
+    else:
+        # It shares the outcome of the batch that has its receipt.
+        replica.inflight[place].items.append(item)
+        replica.inflight[place].replies.append(reply)
+
+
+def _skip(replica: "Replica", items: list[Item]) -> None:
+    """Answer UNCHANGED once that is in the commands' receipts, because their originals may still come."""
+    below = [batch.effects.receipts for batch in replica.inflight]
+    kept: Kept = {}
+    for item in items:
+        if item.once is not None:
+            kept |= replica.receipts.skipped(item.once, replica.now_ms(), below)
+    _answer_with(replica, kept, items, UNCHANGED)
+
+
+def _answer_with(replica: "Replica", receipts: Kept, items: list[Item], reply: bytes) -> None:
+    """Give these commands the reply once the receipts are committed."""
+    stamp_ms = replica.inflight[-1].effects.stamp_ms if replica.inflight else replica.state.stamp_ms
+    if replica.splitting or not replica.core.takes_proposals():
+        for item in items:
+            replica.host.redispatch(replica.id, item)
+    elif replica.propose_own(receipts, {}, stamp_ms, replica.host.clock.now_us()):
+        replica.inflight[-1].items += items
+        replica.inflight[-1].replies += [reply] * len(items)
+        replica.host.counters["writes_recognized"] += len(items)
+    else:
+        replica.answer(items, [_DISK_FULL] * len(items))
+
+
+def receipts_of(
+    replica: "Replica",
+    ran: Iterable[tuple[Item, bytes]],
+    now_ms: int,
+    now_us: int,
+    *,
+    changes: bool,
+    prepares: bool,
+) -> Kept:
+    """The receipts that belong into the entry of these commands. If they have changed nothing, some need
+    none, because they may run again. `prepares` says whether the entry has an intent."""
+    below = [batch.effects.receipts for batch in replica.inflight]
+    kept: list[tuple[Once, bytes, object]] = []
+    void: Kept = {}
+    popped: set[Once] = set()
+    on_disk = replica.host.entry_bytes_max(ends=False)
+    for item, reply in ran:
+        once = item.once
+        if once is None or not (changes or once.is_kept or once.is_again):
+            continue
+        if reply == _DISK_FULL:
+            continue  # A refusal from a receipt would look like that of the repetition itself.
+        if not _keeps(replica, item):
+            if not is_nothing(reply) and not waits_on(item, reply):
+                replica.receipts.omit(once)
+            continue
+        # A blocking command that has found nothing runs again, under the same number.
+        if not is_nothing(reply) and not (item.spec.waits and waits_on(item, reply)):
+            # The steps of transactions belong to no pipeline.
+            kept.append((once, reply, None if item.spec is DECIDE else item.origin.owner))
+            if item.args.pops if item.spec is DECIDE else pops(item.spec, item.args):
+                popped.add(once)
+        elif replica.runner.context.level >= HOLDERS_LEVEL:
+            void |= replica.receipts.voided(once, now_ms, below)
+    if not (kept or void or changes):
+        return {}
+    old = replica.receipts.outdated(now_ms, now_us, below)
+    room = limits.ENTRY_BYTES_MAX - replica.runner.size
+    if prepares:
+        old |= replica.receipts.owed(min(room, on_disk) // (2 * _RECEIPT_BYTES), now_ms, below)
+    if on_disk < limits.ENTRY_BYTES_MAX:
+        # The disk is nearly full. Large replies would use up the room that its log keeps for deletions.
+        room = min(room, on_disk // 16)
+    return old | void | replica.receipts.note(kept, now_ms, below, room, popped)
+
+
+def _is_skipped(item: Item, reply: bytes) -> bool:
+    """Whether a command of a pipeline has got this reply because later ones have run."""
+    return reply == UNCHANGED and item.once is not None and item.once.is_kept
