@@ -19,10 +19,11 @@ import time
 import msgspec
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import Found, NodeSeen, SetState, change_cluster
+from quoit.cluster.changes import Found, NodeSeen, SetState
 from quoit.cluster.decide import decide
 from quoit.cluster.messages import OperationRequest, ShardReport
 from quoit.cluster.observed import Observed
+from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, holders
 from quoit.placement.ring import NodeInfo
 from quoit.placement.shard_map import ShardMap

@@ -6,7 +6,8 @@ import msgspec
 import pytest
 
 import quoit
-from quoit.cluster.changes import ChangeUser, NotYet, SetAllChannels, change_cluster
+from quoit.cluster.changes import ChangeUser, NotYet, SetAllChannels
+from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, encode_cluster
 from quoit.data.users import User
 from quoit.gateways.logins import Logins

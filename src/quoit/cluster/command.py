@@ -7,7 +7,8 @@ outcomes work as for every write. Clients cannot send it, because it is not in t
 import msgspec
 
 from quoit.base.slots import META_DB
-from quoit.cluster.changes import NotYet, Refused, change_cluster, decode_change, number_of
+from quoit.cluster.changes import NotYet, Refused, decode_change
+from quoit.cluster.rules import change_cluster, number_of
 from quoit.cluster.state import ClusterState, decode_cluster, encode_cluster
 from quoit.data.errors import CommandError
 from quoit.data.keys import physical_key

@@ -9,7 +9,8 @@ from quoit.base.errors import BadRequest
 from quoit.cli import serve
 from quoit.cli.cluster import LocalCluster
 from quoit.cli.config import ServeConfig, load, merged, node_options, parse_peer
-from quoit.cluster.changes import Found, SetSettings, change_cluster
+from quoit.cluster.changes import Found, SetSettings
+from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings
 from quoit.detector.settings import DetectorSettings
 

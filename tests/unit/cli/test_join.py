@@ -9,8 +9,9 @@ import pytest
 
 from quoit.cli import join
 from quoit.cli.join import spare_text
-from quoit.cluster.changes import Join, NodeSeen, PlaceShards, change_cluster
+from quoit.cluster.changes import Join, NodeSeen, PlaceShards
 from quoit.cluster.observed import fingerprint
+from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord
 from tests.unit.cluster.test_decide import record
 

@@ -13,7 +13,6 @@ from quoit.cluster.changes import (
     Refused,
     SetNode,
     SetState,
-    change_cluster,
     decode_change,
     encode_change,
 )
@@ -22,6 +21,7 @@ from quoit.cluster.messages import Copy, Load, NodeReport, ShardReport
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.rebalancer import Rebalancer
 from quoit.cluster.reports import Reports
+from quoit.cluster.rules import change_cluster
 from quoit.cluster.splits import MergeRequest, SplitRequest
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, holders
 from quoit.placement.ring import NodeInfo

@@ -22,11 +22,10 @@ from quoit.cluster.changes import (
     SetNode,
     SetSettings,
     SetState,
-    change_cluster,
     decode_change,
     encode_change,
-    number_of,
 )
+from quoit.cluster.rules import change_cluster, number_of
 from quoit.cluster.state import (
     JOBS_MAX,
     ClusterState,

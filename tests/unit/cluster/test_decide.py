@@ -18,7 +18,6 @@ from quoit.cluster.changes import (
     SetNode,
     SetSettings,
     SetState,
-    change_cluster,
 )
 from quoit.cluster.decide import (
     begin_plan,
@@ -32,6 +31,7 @@ from quoit.cluster.decide import (
 from quoit.cluster.jobs import job_view
 from quoit.cluster.messages import Load, OperationRequest, ShardReport
 from quoit.cluster.observed import Observed, fingerprint
+from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, Step
 from quoit.placement.ring import NodeInfo
 from quoit.placement.shard_map import ShardMap

@@ -4,10 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import EndJob, Found, NotYet, change_cluster
+from quoit.cluster.changes import EndJob, Found, NotYet
 from quoit.cluster.decide import begin_plan, begin_revert, decide, preview
 from quoit.cluster.messages import OperationRequest
 from quoit.cluster.planning import cancel_job
+from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, holders
 from quoit.placement.shard_map import ShardMap
 from quoit.quorum.members import Members

@@ -15,13 +15,14 @@ from aiohttp import web
 
 from quoit.base.errors import NotLeader
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import Plain, Refused, change_cluster
+from quoit.cluster.changes import Plain, Refused
 from quoit.cluster.decide import preferred_leader
 from quoit.cluster.member import Member
 from quoit.cluster.membership import STEP_WORDS, Request
 from quoit.cluster.observed import Observed, fingerprint
 from quoit.cluster.planning import cancel_job, kept
 from quoit.cluster.planning import preview as planned
+from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import DECOMMISSIONING, ClusterState, NodeRecord
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error, not_leader
 from quoit.gateways.admin.audit import USER

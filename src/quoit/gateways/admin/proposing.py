@@ -5,17 +5,10 @@ from collections.abc import Callable
 
 from aiohttp import web
 
-from quoit.cluster.changes import (
-    STALE,
-    Change,
-    Guarded,
-    NotYet,
-    Plain,
-    encode_change,
-    require_readable,
-)
+from quoit.cluster.changes import STALE, Change, Guarded, NotYet, Plain, encode_change
 from quoit.cluster.member import Member
 from quoit.cluster.record import UNKNOWN, Proposal
+from quoit.cluster.rules import require_readable
 from quoit.cluster.state import ClusterState
 from quoit.gateways.admin.answers import Wrong, error
 
