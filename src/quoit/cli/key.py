@@ -71,7 +71,7 @@ def rotate(
     if json:
         print_json("KeyRotation", {"directory": data_dir, "old_key_works": keep_old})
     elif keep_old:
-        print(f"both keys open {data_dir}")
+        print(f"the new key and the present ones open {data_dir}")
     else:
         print(f"only the new key opens {data_dir}; give it to the node before its next start")
 

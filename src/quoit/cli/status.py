@@ -99,6 +99,15 @@ def _spare_voters(status: dict[str, Any], shard: dict[str, Any]) -> int:
     return sum(node in up for node in shard["replicas"]) - need
 
 
+def _rejections(status: dict[str, Any]) -> str:
+    """A sentence for each peer that runs but fails the handshake, with a space before it."""
+    return "".join(
+        f" This node reaches {peer['name']}, but rejects it ({peer['rejected']})."
+        for peer in status["peers"]
+        if peer.get("rejected")
+    )
+
+
 def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     """Whether the cluster is healthy, and a summary in words."""
     if missing := status.get("missing_founders"):
@@ -106,6 +115,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
             "This cluster is new. It has no leader, and clients must wait, until all of its nodes have met. "
             f"This node has not met {', '.join(missing)} yet. If the cluster has data already, do not start "
             "it again with empty directories: bring back a node that has them."
+            + _rejections(status)
         )
     if unserved := status.get("unserved"):
         return False, f"{unserved[0].upper()}{unserved[1:]}."
@@ -156,6 +166,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         )
         if writable:
             text += " Clients can read and write as usual."
+    text += _rejections(status)
     for peer in dead:
         back = ", although it has returned" if peer.get("returned") else ""
         text += f" This node considers {peer['name']} dead{back}."
@@ -266,7 +277,7 @@ def _silent_nodes(status: dict[str, Any]) -> list[str]:
         "data. If those are lost, run `quoit settings rebalance off`, join a new node (`quoit node token`), "
         f"and then run `quoit node decommission {peer['name']}` and `quoit settings rebalance on`."
         for peer in _voting(status)
-        if peer.get("state") == "unreachable"
+        if peer.get("state") == "unreachable" and not peer.get("rejected")
     ]
 
 

@@ -35,6 +35,8 @@ class PeerStatus(msgspec.Struct):
     """Whether it refuses writes because its disk is full."""
     directory: str = ""
     """The random number of its data directory; empty if this node has not met it."""
+    rejected: str = ""
+    """Why this node does not accept it although it answers, such as another secret; usually empty."""
 
 
 class ShardStatus(msgspec.Struct):

@@ -32,6 +32,8 @@ _SAVE_AGAIN_S = 10.0
 _PART_S = 5.0
 """How long this node stays connected to a removed node, which still has to answer its clients."""
 
+_REASON_S = 5.0
+"""How long a rejection explains a missing connection. A node dials again every second."""
 _REPEAT_S = 60.0
 _REJECTED_MAX = 256
 """How many logged rejections a node remembers."""
@@ -63,6 +65,7 @@ class PeerConnections:
     servers   listen for them
     _seal_s   when to try again to seal the directory; 0 unless the disk was full
     _rejected  the addresses and reasons that were logged since `_rejected_since_s`
+    _reasons  name of a dialed node -> why this node last rejected it, and when
     """
 
     def __init__(
@@ -90,6 +93,7 @@ class PeerConnections:
         self._loop = asyncio.get_running_loop()
         self._rejected: set[tuple[str, str]] = set()
         self._rejected_since_s = self._loop.time()
+        self._reasons: dict[str, tuple[str, float]] = {}
         self._seal_s = 0.0
 
     async def start(self, sockets: Sockets) -> None:
@@ -297,3 +301,10 @@ class PeerConnections:
         if (address, reason) not in self._rejected:
             self._rejected.add((address, reason))
             logger.warning("peer_rejected", address=address, reason=reason)
+        if any(dialer.address.name == address for dialer in self.dialers.values()):
+            self._reasons[address] = reason, now_s
+
+    def why_rejected(self, name: str) -> str:
+        """Why this node has just closed the connection that it dialed to this peer; "" if it has not."""
+        reason, at_s = self._reasons.get(name, ("", 0.0))
+        return reason if self._loop.time() - at_s < _REASON_S else ""

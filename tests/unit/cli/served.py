@@ -38,6 +38,7 @@ class Driver:
     def __init__(self, member: Member) -> None:
         self.member = member
         self.options = NodeOptions(node=member.config, secret=b"test", data_dir="unused")
+        self.connections = SimpleNamespace(why_rejected=lambda name: "")
 
 
 class Served:

@@ -20,7 +20,9 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
 import quoit
 from quoit.base.errors import BadRequest
+from quoit.cli.status import sentence
 from quoit.cluster.changes import SetSettings
+from quoit.gateways.admin.server import all_routes
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime import connections, encryption, pem, tls
 from quoit.runtime.authority import Authority, company_chain
@@ -196,6 +198,24 @@ async def test_with_plain_off_a_node_without_tls_is_neither_dialed_nor_accepted(
         second.connections.peer_rejected = lambda address, reason: rejected.append(reason)
         await until(lambda: len(rejected) >= 3 or connected(first))
         assert not connected(first) and not connected(second)
+
+
+@in_loop
+async def test_the_status_names_a_peer_with_another_secret_while_it_runs(tmp_path, monkeypatch):
+    async def said(driver):
+        route = next(one for one in all_routes(driver) if one.path == "/v1/status")
+        response = await route.handler(Mock(query={}))
+        return sentence(msgspec.json.decode(response.body))[1]
+
+    ports = free_ports(2)
+    monkeypatch.setattr(connections, "_REASON_S", PATIENCE_S)
+    async with running(secured(tmp_path, 1, ports)) as (first,):
+        assert "secret" not in await said(first)
+        async with running(secured(tmp_path, 2, ports, secret=OTHER)):
+            await until(lambda: first.connections.why_rejected("n2"))
+            assert "secret" in (await said(first)).partition("reaches n2, but rejects it")[2]
+        monkeypatch.setattr(connections, "_REASON_S", 0)
+        assert "secret" not in await said(first)
 
 
 @pytest.mark.parametrize("shown", ["for_node", "for_user"])

@@ -42,6 +42,7 @@ from quoit.gateways.admin.trust import Trust
 from quoit.gateways.logins import Logins, on_a_thread
 from quoit.runtime.audit import Audit
 from quoit.runtime.chronicler import Chronicler
+from quoit.runtime.connections import PeerConnections
 from quoit.runtime.descriptors import others_possible
 from quoit.runtime.encryption import Encryption
 from quoit.runtime.erasure import Erasure
@@ -65,6 +66,7 @@ class Host(Protocol):
     audit: Audit
     erasure: Erasure
     chronicler: Chronicler
+    connections: PeerConnections
 
     @property
     def member(self) -> Member:
@@ -304,6 +306,9 @@ class _Routes:
         found = self._status()
         if found.record_version and (users := self.host.member.cluster.state.users):
             found.users_checksum = zlib.crc32(msgspec.msgpack.encode(users))
+        for peer in found.peers:
+            if not peer.connected:
+                peer.rejected = self.host.connections.why_rejected(peer.name)
         return web.Response(body=msgspec.json.encode(found), content_type="application/json")
 
     async def metrics(self, request: web.Request) -> web.Response:

@@ -66,6 +66,7 @@ class FakeDriver:
         config = NodeConfig(node_id=1, cluster_id="c", nodes=())
         self.options = NodeOptions(node=config, secret=b"s", data_dir="unused")
         self.member = FakeMember()
+        self.connections = SimpleNamespace(why_rejected=lambda name: "")
 
 
 Client = Callable[..., Awaitable[tuple[int, str, Any]]]

@@ -150,7 +150,7 @@ export function promises(f) {
       : `each is on ${one ? 'the one disk' : `the disks of ${f.all ? 'all replicas' : 'a majority'}`} before the reply`],
     ['Reads see the newest write', 'good', 'where that cannot be proved, they are refused, unless the client allows old data'],
     !one && ['Replicas are equal', f.differed ? 'bad' : 'good',
-      f.digests ? `${count(f.digests, 'comparison')}, ${f.differed || 'none'} differed` : 'not compared yet'],
+      f.digests ? `${count(f.digests, 'comparison')}, ${f.differed || 'none'} differed` : 'they apply the same log; not compared yet'],
     ['Every key can be read and written', stuck || f.has_lost ? 'bad' : tight || needed.length ? 'warn' : 'good',
       stuck ? `not those of ${count(stuck, 'shard')}` : f.has_lost ? 'lost keys cannot be read'
         : tight ? `${count(tight, 'shard')} would stop with the next loss`
