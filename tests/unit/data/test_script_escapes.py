@@ -481,3 +481,33 @@ def test_a_script_with_much_memory_does_not_ask_the_clock_all_through_a_shift() 
         for i = 1, 100 do table.insert(t, 1, table.remove(t, 2)) end return t[1]"""
     assert shard.run("EVAL", source, 0, bytes(30 << 20)) == b":1\r\n"
     assert 200 < len(asked) < 5000
+
+
+COROUTINES = "local all = {} for i = 1, 10000 do all[i] = coroutine.wrap(function() end) end"
+
+
+def test_the_coroutines_of_an_earlier_script_take_no_memory() -> None:
+    shard, used = Shard(), []
+    for source in ("return 1", COROUTINES):
+        shard.run("EVAL", source, 0)
+        shard.run("EVAL", "return 1", 0)
+        shard.scripts.interpreter._clear(False)
+        used.append(shard.scripts.interpreter._memory())
+    assert used[1] - used[0] < 100_000
+
+
+def test_the_time_limit_ends_a_coroutine_that_a_library_has_kept() -> None:
+    source = """#!lua name=kept
+        local step
+        redis.register_function('step', function()
+          step = step or coroutine.wrap(function() coroutine.yield(1) for i = 1, 1e7 do end end)
+          return step()
+        end)"""
+    shard = Shard()
+    shard.run("FUNCTION", "LOAD", source)
+    assert shard.run("FCALL", "step", 0) == b":1\r\n"
+    shard.run("EVAL", COROUTINES, 0)
+    shard.run("EVAL", "return 1", 0)
+    shard.scripts.interpreter._clear(False)
+    shard.scripts.run_us_max = 1000
+    assert b"ran for too long" in shard.run("FCALL", "step", 0)

@@ -237,15 +237,32 @@ end
 
 local threads = copy(coroutine)
 
+local HOOKS_MAX = 1000
+local hooks = 0 -- how many coroutines have been created since `forget_hooks`
+
+-- Lua keeps the hook of each coroutine in a table of the registry, and never removes it. Replace that table. The caller
+-- must set its own hook again, and the coroutines that libraries have kept get theirs when they are resumed.
+local function forget_hooks()
+  local registry = debug.getregistry()
+  for key, value in next, registry do
+    if type(key) == 'userdata' and type(value) == 'table' and select(2, next(value)) == watch then
+      registry[key] = {}
+    end
+  end
+  hooks = 0
+end
+
 function threads.create(body)
   local thread = coroutine.create(body)
+  hooks = hooks + 1
   sethook(thread, watch, '', FIRST_LOOK)
   return thread
 end
 
--- Whether the hook of a coroutine was set for less memory than the script uses now. Takes the results of gethook.
-local function is_behind(_, _, count)
-  return count > 1.1 * hook.pause
+-- Whether the hook of a coroutine is forgotten, or was set for less memory than the script uses now. Takes the results of
+-- gethook.
+local function is_behind(known, _, count)
+  return not known or count > 1.1 * hook.pause
 end
 
 local function resumed(ok, ...)
@@ -1091,6 +1108,9 @@ end
 local function start(chunk, client_proto)
   stopped, chosen, loading, proto, resp, origin = false, nil, nil, client_proto, 2, chunk
   reset_json()
+  if hooks > HOOKS_MAX then
+    forget_hooks()
+  end
   traps[1] = traps[1] or newproxy(trap_model)
   seen_kb = collectgarbage('count')
   hook.pause = seen_kb > SMALL_KB and EARLY_LOOK or FIRST_LOOK
