@@ -229,3 +229,8 @@ def test_cmsgpack_rounds_a_long_integer_only_once(code: bytes, number: int) -> N
     packed = code + number.to_bytes(8, "big", signed=True)
     reply = Shard().run("EVAL", "return cmsgpack.unpack(ARGV[1])", 0, packed)
     assert reply == b":%d\r\n" % float(number)
+
+
+@pytest.mark.parametrize("key", [2**31, 1_700_000_000_000])
+def test_json_takes_a_table_with_a_large_number_as_key_for_an_object(key: int) -> None:
+    assert text_of(f"return cjson.encode({{[{key}] = 1}})") == f'{{"{key}":1}}'

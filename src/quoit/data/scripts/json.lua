@@ -62,11 +62,12 @@ local function number_text(value)
   return format('%.' .. settings.precision .. 'g', value)
 end
 
--- The length of a table that is encoded as an array, or 0 for other tables.
+-- The length of a table that is encoded as an array, or 0 for other tables. As in Redis, a key that does not fit into an
+-- int, such as a time in milliseconds, makes the table an object.
 local function array_length(value)
   local last, count = 0, 0
   for key in next, value do
-    if type(key) ~= 'number' or key < 1 or floor(key) ~= key then
+    if type(key) ~= 'number' or key < 1 or key >= 2 ^ 31 or floor(key) ~= key then
       return 0
     end
     last = key > last and key or last
