@@ -88,6 +88,9 @@ Where it deviates from Redis 7.2, on purpose:
   - A zero byte does not end a script's error or status, a JSON text, or a pattern in the slower search.
   - Lua hashes at most 32 bytes of a string, so a script is slow with many long strings that have the same
     length and differ in only a few bytes. Reading 50,000 such JSON texts can exceed the time limit.
+  - `cjson` and `cmsgpack` are written in Lua, and `struct.unpack` copies its string in each call. So a
+    script that encodes or decodes a few megabytes can exceed the time limit.
+  - The error of a call right after `return`, as in `return redis.call(...)`, may not name its line.
   - If the keys of a script are in several shards, it costs least when KEYS names them all. Otherwise the
     node first runs the script without any effect to find its keys. That takes a few rounds if the names
     contain elements of a list (`'user:' .. id`) or a number that counts up, and one round for each key that
