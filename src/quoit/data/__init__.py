@@ -19,6 +19,7 @@ Where it deviates from Redis 7.2, on purpose:
   - XINFO estimates the figures of the radix tree, because quoit has none. It counts the lag of a group, which
     Redis estimates. A consumer's `idle` time goes on while XREADGROUP with BLOCK finds nothing, so it does
     not show whether the consumer is alive.
+  - RANDOMKEY favours the keys of small shards, and keys that share their `{tag}` with few others.
   - SCAN looks at no more than 10,000 keys per call, whatever COUNT says, and refuses a negative cursor.
   - XADD removes no more than 500,000 old entries per call. The next calls go on until the limit is reached.
   - ZREMRANGEBYSCORE, ZREMRANGEBYLEX, and ZREMRANGEBYRANK with a last rank like -1001 remove more than about

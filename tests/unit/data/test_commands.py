@@ -303,6 +303,12 @@ def test_randomkey_finds_every_key(shard):
     assert shard.run("RANDOMKEY") == b"$4\r\nonly\r\n"
 
 
+def test_randomkey_finds_every_key_with_a_common_tag(shard):
+    for number in range(50):
+        shard.run("SET", f"{{tag}}{number}", "v")
+    assert len({shard.run("RANDOMKEY") for _ in range(1000)}) == 50
+
+
 def test_strings_do_not_outgrow_the_limit(shard):
     shard.view.value_bytes_max = 10
     too_long = b"-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n"

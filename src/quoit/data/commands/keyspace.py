@@ -218,13 +218,23 @@ def randomkey(view: View, args: list[bytes], context: Context) -> bytes:
         raise CommandError(SLOTS_MOVED)  # The shard is merged with another one.
     start = low << 32
     place = start + view.draw((high - low + 1) << 32)
+    near = _keys_after(view, db, place, start)
+    slots = [position_of(physical) >> 32 for physical in near]
+    if len(near) == _RANDOM_CHOICES and slots[0] == slots[-1] != place >> 32:
+        # Keys with a common tag share a slot. A position before it finds only the first of them.
+        near = _keys_after(view, db, slots[0] << 32 | view.draw(1 << 32), start)
+    names = _visible((physical[HEAD_BYTES:] for physical in near), context)
+    return resp.bulk(names[view.draw(len(names))]) if names else resp.null(context.proto)
+
+
+def _keys_after(view: View, db: int, place: int, start: int) -> list[bytes]:
+    """The next few engine keys from the position `place` on. After the last key, they go on at `start`."""
     after = (one for one, raw in view.scan(db, place) if raw)
     near = list(islice(after, _RANDOM_CHOICES))
     if len(near) < _RANDOM_CHOICES:
         before = (one for one, raw in view.scan(db, start) if raw and position_of(one) < place)
         near += islice(before, _RANDOM_CHOICES - len(near))
-    names = _visible((physical[HEAD_BYTES:] for physical in near), context)
-    return resp.bulk(names[view.draw(len(names))]) if names else resp.null(context.proto)
+    return near
 
 
 @command(
