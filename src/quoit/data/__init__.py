@@ -38,6 +38,7 @@ Where it deviates from Redis 7.2, on purpose:
     except XREADGROUP, wait on, but get nothing from the keys that they name after that one.
     A new pop that lines up behind them at the same node waits, too, instead of answering WRONGTYPE.
   - LCS is refused if its table would exceed 32 MiB.
+  - SINTERCARD and ZINTERCARD compute the whole intersection, so LIMIT does not make them faster.
   - A Lua script that fails changes nothing. Redis keeps what the script wrote before it failed.
   - If a script's own error begins with BUSY, CLUSTERDOWN, DISKFULL, LOADING or `UNKNOWN maybe applied`, it
     gets the code ERR before that. Clients would otherwise take it for an answer of the node.
