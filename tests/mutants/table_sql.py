@@ -240,6 +240,16 @@ SQL_MUTANTS = [
         test="tests/sql/test_counters.py::test_setting_the_counter_does_not_revive_a_deleted_database",
     ),
     Mutant(
+        id="xSQLblock1",
+        what="a task commits from the block of a savepoint that was rolled back",
+        module="quoit.client.sql.sqlalchemy",
+        function="Joining._present",
+        old="not block.is_active",
+        new="False",
+        checks="test",
+        test="tests/sql/test_frameworks.py::test_the_block_of_a_savepoint_accepts_no_task_after_its_rollback",
+    ),
+    Mutant(
         id="xSQLo1",
         what="the shell ends before the file of .output has its last rows",
         module="quoit.cli.sql_shell",

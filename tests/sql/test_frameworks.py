@@ -120,6 +120,16 @@ def test_a_task_raises_the_errors_of_sqlalchemy(url: str, con: Connection) -> No
             redis_of(session).rpush("mails", "Ada")
 
 
+def test_the_block_of_a_savepoint_accepts_no_task_after_its_rollback(url, db) -> None:
+    with create_engine(f"quoit:///shop?store={url}").begin() as connection:
+        with connection.begin_nested() as savepoint:
+            savepoint.rollback()
+            with pytest.raises(exc.InvalidRequestError, match="has ended"):
+                redis_of(connection).rpush("{shop}mails", "refused")
+        redis_of(connection).rpush("{shop}mails", "kept")
+    assert db.lrange("{shop}mails", 0, -1) == [b"kept"]
+
+
 def test_a_class_chooses_the_engine_for_the_tasks_of_a_session(url, db) -> None:
     class Order(declarative_base()):
         __tablename__ = "orders"

@@ -100,6 +100,13 @@ class Joining(Queued):
             connection = connection.connection({"mapper": self._mapper})
         if not isinstance(connection.dialect, Dialect):
             raise exc.ArgumentError("only a database with a quoit:// URL can commit Redis commands")
+        # SQLAlchemy refuses a statement here, too, but has no public name for the innermost `with` block.
+        block = getattr(connection, "_trans_context_manager", None)
+        if block is not None and not block.is_active:
+            raise exc.InvalidRequestError(
+                "the command was not added, because the transaction or savepoint of this `with` block "
+                "has ended; leave the block first"
+            )
         if not connection.in_transaction():
             connection.begin()
         return connection.connection.redis
