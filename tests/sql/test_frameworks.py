@@ -460,3 +460,18 @@ assert pickle.loads(pickle.dumps(raised.value)).sqlite_errorname == "SQLITE_BUSY
 
 def test_the_errors_of_tasks_are_those_of_django_and_of_sqlite3() -> None:
     _run(_DJANGO_ERRORS)
+
+
+_OLD_DJANGO = """
+import django, pytest
+from django.core.exceptions import ImproperlyConfigured
+from quoit.client.sql.django.base import DatabaseWrapper
+
+django.VERSION = (5, 0, 0, "final", 0)
+with pytest.raises(ImproperlyConfigured, match="Django 5.1 or later"):
+    DatabaseWrapper({"NAME": "memory:/shop", "OPTIONS": {}}).get_connection_params()
+"""
+
+
+def test_the_error_for_an_old_django_names_the_version_that_works() -> None:
+    _run(_OLD_DJANGO)

@@ -11,7 +11,9 @@ from collections.abc import Iterable, Mapping
 from contextlib import closing
 from typing import Any, Self
 
+import django
 from django import db
+from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.sqlite3 import base, client, features, operations
 from django.db.backends.sqlite3._functions import register
 from django.utils.asyncio import async_unsafe
@@ -127,6 +129,8 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
         return _Queued(self.connection.redis)
 
     def get_connection_params(self) -> dict[str, Any]:
+        if django.VERSION < (5, 1):
+            raise ImproperlyConfigured("SQL in quoit needs Django 5.1 or later")
         params = super().get_connection_params()
         if "transaction_mode" not in self.settings_dict["OPTIONS"]:
             self.transaction_mode = "IMMEDIATE"
