@@ -103,6 +103,10 @@ class Parking:
         once = item.once
         if once is not None and once.is_again and not once.since_us:
             once.since_us = self._commands.clock.now_us()
+        if until_us:
+            # It was sent in vain, so the pipeline has been waiting for a leader.
+            owner.delay_since_us = 0
+            until_us -= owner.delay_us
         owner.waiting.append((item.origin.place(item.ticket), shard, item, until_us))
         self.pipelines[owner] = None
 
@@ -117,7 +121,9 @@ class Parking:
         self.wants_turn = False
         room = limits.RELEASED_COMMANDS_MAX
         for owner in list(self.pipelines):
-            if not owner.under_way and not owner.blocked and now_us >= owner.pause_us:
+            if owner.blocked:
+                owner.delay_since_us = owner.delay_since_us or now_us
+            elif not owner.under_way and now_us >= owner.pause_us:
                 room -= len(owner.waiting)
                 self._release(owner, now_us)
                 if owner in self.pipelines:
@@ -138,9 +144,12 @@ class Parking:
         # vain.
         owner.window = min(2 * owner.window, limits.PIPELINE_COMMANDS_MAX)
         owner.begin_burst()
+        if owner.delay_since_us:
+            owner.delay_us += now_us - owner.delay_since_us
         count = listed = 0
         holds = is_after_aside = False
-        for place, (ticket, shard, item, until) in enumerate(waiting[: owner.window]):
+        for place, (ticket, shard, item, undelayed) in enumerate(waiting[: owner.window]):
+            until = undelayed and undelayed + owner.delay_us
             if item.spec is ASIDE:
                 listed += item.args.keys
             if is_after_aside and item.spec is ASIDE and listed <= _LISTED_KEYS_MAX:
@@ -156,7 +165,7 @@ class Parking:
             )
             if router.changes or item.spec is SPANNING:
                 shard, item = route_again(router, commands.serving, shard, item)
-                waiting[place] = (ticket, shard, item, until)
+                waiting[place] = (ticket, shard, item, undelayed)
                 if item.spec.first_key == 0 and type(item.args) is list and is_gone(router, shard):
                     # It is a part of a command on all keys (fanout.py).
                     count += 1
@@ -205,13 +214,14 @@ class Parking:
             )
         if holds and owner.under_way:
             owner.hold()
+        owner.delay_since_us = now_us if owner.under_way else 0
         del waiting[:count]
         if not waiting:
             del self.pipelines[owner]
         elif owner.may_run and not owner.under_way and not (waiting[0][3] and waiting[-1][3]):
             # The first command has no leader to go to, so the waiting time of all of them begins. It may be
             # newer than those behind it, as the next part of a SCAN is.
-            deadline = self.latest_us(owner)
+            deadline = self.latest_us(owner) - owner.delay_us
             waiting[:] = [
                 (ticket, shard, item, until or deadline) for ticket, shard, item, until in waiting
             ]

@@ -58,7 +58,11 @@ class Pipeline(Account):
     sent_to    shard -> the node that gets the commands of this burst for the shard
     answered   shard -> the id of the newest forwarded request that has a reply
     waiting    (ticket, shard, item, until_us): commands for the next burst. If the shard has no leader, a
-               command is refused at `until_us`. That is 0 until it first has to wait for a leader
+               command is refused at `until_us + delay_us`. `until_us` is 0 until it first has to wait for a
+               leader
+    delay_us   how long commands have waited in all for earlier ones to run, or for the client to read. That
+               does not count as waiting for a leader
+    delay_since_us  when the present delay began, or 0
     window     the next burst sends at most twice this number of commands
     throttled  (burst, newest answered request) when another node last refused a command because the client
                must first receive earlier replies
@@ -73,8 +77,8 @@ class Pipeline(Account):
     """
 
     __slots__ = (
-        "answered", "blocked", "burst", "closed", "given_up", "gives_back", "id", "may_finish", "numbering",
-        "pause_us", "sent_to", "throttled", "wait_us", "waiting", "window",
+        "answered", "blocked", "burst", "closed", "delay_since_us", "delay_us", "given_up", "gives_back",
+        "id", "may_finish", "numbering", "pause_us", "sent_to", "throttled", "wait_us", "waiting", "window",
     )  # fmt: skip
 
     def __init__(self, pipeline_id: int = 0) -> None:
@@ -84,6 +88,7 @@ class Pipeline(Account):
         self.sent_to: dict[int, int] = {}
         self.answered: dict[int, int] = {}
         self.waiting: list[tuple[int, int, Item, int]] = []
+        self.delay_us = self.delay_since_us = 0
         self.window = limits.PIPELINE_COMMANDS_MAX
         self.throttled = (-1, -1)
         self.pause_us = 0
@@ -100,14 +105,6 @@ class Pipeline(Account):
         self.burst = (self.burst + 1) & 0xFFFF
         if self.sent_to:
             self.sent_to = {}
-
-    def postpone(self, waited_us: int) -> None:
-        """The waiting commands have spent this time behind a blocking one. It does not count as waiting for a
-        leader."""
-        for place, (ticket, shard, item, until_us) in enumerate(self.waiting):
-            if not until_us:
-                break  # Newer commands have no deadline either.
-            self.waiting[place] = (ticket, shard, item, until_us + waited_us)
 
     def note_throttled(self, shard: int, next_tick_us: int) -> None:
         """Another node refused a command for the shard, because the client must first receive earlier

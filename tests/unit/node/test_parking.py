@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base.slots import slot_of
+from quoit.node.numbering import Claim, Counted
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
 
@@ -476,3 +477,57 @@ def test_with_write_all_a_loaded_script_runs_while_the_leader_is_away(follower):
     cluster.pass_ms(50)
     assert client.replies[old].startswith(b"-NOSCRIPT")
     assert client.replies[new] == b":7\r\n"
+
+
+def resending_in_an_election(cluster, count):
+    """Clients of both followers, whose next commands are a repeated pipeline. The leader has just died."""
+    clients = [Client(cluster, number) for number in cluster.followers()]
+    cluster.stop(cluster.leader())
+    for client in clients:
+        client.session.numbering = Counted(Claim(b"%08d" % client.number, 1, count, count), 1)
+    return clients
+
+
+def pass_with_delays(cluster, milliseconds):
+    """Time passes, and each frame takes a tick."""
+    for _ in range(milliseconds // 10):
+        arriving, cluster.waiting, cluster.slow = cluster.waiting, [], set()
+        for frame in arriving:
+            cluster.deliver(*frame)
+        cluster.slow = {(one, other) for one in ALL for other in ALL}
+        cluster.pass_ms(10)
+
+
+def test_the_time_in_which_earlier_commands_run_does_not_count_as_waiting_for_a_leader():
+    cluster = Cluster(shards=2, leader_wait_us=1_000_000)
+    clients = resending_in_an_election(cluster, 25)
+    for client in clients * 25:
+        client.send("MSET", f"{{a}}{client.number}", "1", f"{{b}}{client.number}", "1")
+    cluster.pass_ms(10)
+    pass_with_delays(cluster, 4_000)
+    for client in clients:
+        assert list(client.replies.values()) == [OK] * 25
+
+
+def test_the_time_in_which_a_client_does_not_read_does_not_count_as_waiting_for_a_leader():
+    cluster = Cluster(leader_wait_us=1_000_000)
+    clients = resending_in_an_election(cluster, 2)
+    for client in clients * 2:
+        client.send("SET", "a", "1")
+    cluster.pass_ms(10)
+    for is_blocked in (True, False):
+        for client in clients:
+            client.session.blocked = is_blocked
+        pass_with_delays(cluster, 1_200)
+    for client in clients:
+        assert list(client.replies.values()) == [OK] * 2
+
+
+def test_the_time_of_refused_attempts_counts_for_the_whole_pipeline(without_shard_2):
+    cluster, keys = without_shard_2
+    client = Client(cluster, cluster.follower(0))
+    client.session.numbering = Counted(Claim(b"12345678", 1), 1)
+    for _ in range(10):
+        client.send("MSET", keys[0], "1", keys[2], "1")
+    pass_with_delays(cluster, 650)
+    assert [reply[:12] for reply in client.replies.values()] == [b"-CLUSTERDOWN"] * 10

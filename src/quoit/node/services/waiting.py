@@ -109,7 +109,6 @@ class _Wait(Origin):
     """A blocking command of a client. It is the origin of its own attempts.
 
     item      the client's command
-    began_us  when its turn in the client's pipeline came
     deadline_us  when the time is over; 0 if never
     kind      the lines in which it waits, see `_kind`
     lines     these lines, once it waits
@@ -127,7 +126,7 @@ class _Wait(Origin):
     """
 
     __slots__ = (
-        "_owner", "args", "attempts", "began_us", "close", "deadline_us", "follows", "item", "kind",
+        "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind",
         "lines", "null", "once", "over", "routed", "seals", "shard", "shards", "spans", "spec", "stuck_us",
         "tried_us", "trying", "waiting",
     )  # fmt: skip
@@ -138,7 +137,6 @@ class _Wait(Origin):
         self.item = item
         self.spec: Spec = item.args.spec
         self.args: list[bytes] = item.args.args
-        self.began_us = waiting.clock.now_us()
         self.deadline_us: int = item.args.deadline_us
         self.kind = _kind(self.spec, self.args)
         self.lines: list[_Line] = []
@@ -441,7 +439,6 @@ class Waiting(Service):
             way_back.find_out(wait.tried_us)
         else:
             self._idle.append(wait.owner)
-        session.postpone(self.clock.now_us() - wait.began_us)
         self.commands.take_back()
         self.commands.answer(wait.shard, wait.item, reply)
         # The next ones may be about to get something, too, or the same error. If a key's version is
