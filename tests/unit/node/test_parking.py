@@ -531,3 +531,14 @@ def test_the_time_of_refused_attempts_counts_for_the_whole_pipeline(without_shar
         client.send("MSET", keys[0], "1", keys[2], "1")
     pass_with_delays(cluster, 650)
     assert [reply[:12] for reply in client.replies.values()] == [b"-CLUSTERDOWN"] * 10
+
+
+@pytest.mark.parametrize("number", sorted(ALL))
+def test_a_transaction_waits_for_a_leader_only_as_long_as_its_client_wants(without_shard_2, number):
+    """Otherwise the client times out, and cannot know that nothing was changed."""
+    cluster, keys = without_shard_2
+    client = Client(cluster, number)
+    client.session.wait_us = 100_000
+    ticket = client.send("MSET", keys[0], "1", keys[2], "1")
+    cluster.pass_ms(130)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
