@@ -377,6 +377,17 @@ MESSAGE_MUTANTS = [
         "test_a_client_hears_of_a_change_before_the_message_that_announces_it",
     ),
     Mutant(
+        id="xWownmset",
+        what="a cache hears of a write to several shards only after the reply",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._decided",
+        old="self.commands.changed(name[0], running.elsewhere)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_tracking.py::"
+        "test_a_client_hears_of_its_write_to_several_shards_no_later_than_the_reply",
+    ),
+    Mutant(
         id="xW47c",
         what="a message overtakes the names that another client has redirected to its subscriber",
         module="quoit.gateways.resp.caching",

@@ -303,3 +303,22 @@ def test_a_client_hears_of_a_change_before_the_message_that_announces_it(
     script = f"redis.call({write}) return redis.call('publish', 'news', 'look')"
     assert writer.ask("EVAL", script, "1", "a") == b":1\r\n"
     assert cache.news() == [named, b"look"]
+
+
+@pytest.mark.parametrize("number", [1, 2, 3])
+@pytest.mark.parametrize("prefixes", [None, []])
+def test_a_client_hears_of_its_write_to_several_shards_no_later_than_the_reply(number, prefixes):
+    """Otherwise its next read would take the old value from the cache."""
+    cluster = Cluster(shards=3)
+    cluster.pass_ms(50)
+    cache = Cache(cluster, number, prefixes)
+    cluster.pass_ms(50)
+    keys = [key_in(cluster, shard).encode() for shard in range(3)]
+    if prefixes is None:
+        cache.tracking.note(cache, keys)
+    cache.news()
+    named = []
+    cache.client.fill = lambda ticket, reply: named.extend(cache.news())
+    cache.client.send("MSET", *[word for key in keys for word in (key, "1")])
+    cluster.run()
+    assert sorted(key for part in named for key in part) == sorted(keys)

@@ -245,7 +245,7 @@ class Tracking(Service):
     # Leaders
 
     def changed(self, shard: int, changes: list[Effects]) -> None:
-        """A replica has applied these changes."""
+        """A replica has applied these changes, or its shard has decided a transaction with them."""
         leads = shard in self.shards.serving
         concerns_own = bool(self.caches) and (leads or self.commands.reads_anywhere)
         peers = [peer for peer in self.peers if peer in self.links.connected] if leads else []
