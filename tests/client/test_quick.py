@@ -148,3 +148,22 @@ def test_a_pool_replaces_its_locks_after_a_fork_that_python_missed(
         pool._checkpid()
     assert pool._lock not in inherited
     assert pool._event_dispatcher._lock not in inherited
+
+
+def test_nobody_gets_the_connection_of_a_closed_subscriber(db: redis.Redis) -> None:
+    """Its reader could still take a reply, or change the number of a write."""
+    db.connection_pool.max_connections = 1
+    used = set()
+    for _ in range(3):
+        with db.pubsub() as subscriber:
+            subscriber.subscribe("news")
+            used.add(subscriber.connection)
+    assert len(used) == 3
+
+
+def test_the_selected_database_outlasts_a_subscriber(db: redis.Redis) -> None:
+    db.select(1)
+    db.set("key", 1)
+    with db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+    assert db.get("key") == b"1"

@@ -318,7 +318,6 @@ def test_a_subscriber_for_asyncio_goes_on_if_its_health_check_cannot_be_sent() -
 
 
 def test_a_health_check_is_not_repeated_after_its_subscriber_was_closed(monkeypatch) -> None:
-    """The connection is back in the pool, where the PING would disturb the numbers of other commands."""
     subscribed = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"
     lost, other = FakeNode(subscribed), FakeNode(subscribed, SILENCE)
     url = f"redis://{lost.address},{other.address}"

@@ -704,6 +704,16 @@ CLIENT_MUTANTS = [
         "test_an_interrupted_subscriber_in_memory_gets_no_message_twice",
     ),
     Mutant(
+        id="xCSPENT",
+        what="a command shares its connection with the reader of a closed subscriber",
+        module="quoit.client.quick",
+        function="QuickPool._successor",
+        old="spent not in self._in_use_connections",
+        new="True",
+        checks="test",
+        test="tests/client/test_quick.py::test_nobody_gets_the_connection_of_a_closed_subscriber",
+    ),
+    Mutant(
         id="xCTLS2",
         what="a write gets a new number although a TLS transport may still send it",
         module="quoit.client.careful_async",

@@ -183,8 +183,8 @@ class Careful(Rule, ConnectionBase):
             raise redis.ConnectionError("the connection was closed") from None
 
     def _send_check(self, owner: Any, *args: Any, **kwargs: Any) -> None:
-        """Send the health check of the PubSub `owner` with the retry policy. If the program closes `owner`
-        between two attempts, the connection may already serve other commands."""
+        """Send the health check of the PubSub `owner` with the retry policy. Raises ConnectionError if the
+        program closes `owner` meanwhile."""
 
         def attempt() -> None:
             if subscriber_of(self) is owner:

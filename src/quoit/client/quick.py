@@ -106,8 +106,24 @@ class QuickPool(PoolBase):
                     idle.append(connection)
         return super().get_connection()
 
+    def _successor(self, spent: Any) -> Any:
+        """A new connection that is in use instead of `spent`, or `spent` if that is not in use."""
+        self._checkpid()
+        with self._lock:
+            if spent not in self._in_use_connections:
+                return spent
+            self._in_use_connections.remove(spent)
+            self._created_connections -= 1
+            made = self.make_connection()
+            # The program may have sent SELECT.
+            getattr(made, "_conn", made).db = spent.db
+            self._in_use_connections.add(made)
+            return made
+
     def release(self, connection: Any) -> None:
         """Put a connection back after its command."""
+        if getattr(connection, "is_spent", False):
+            connection = self._successor(connection)
         if self.quick and self.pid == _process_id:
             with self._lock:
                 if connection in self._in_use_connections and not connection.should_reconnect():

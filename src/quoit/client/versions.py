@@ -243,11 +243,16 @@ def _check_alive(cause: BaseException | None) -> None:
         raise redis.ConnectionError(f"Error while reading from socket: {cause}")
 
 
+def _subscriber_behind(callback: Any) -> Any:
+    """The PubSub whose method `callback` is, or None."""
+    owner = getattr(callback, "__self__", None)
+    return owner if isinstance(owner, (redis.client.PubSub, redis.asyncio.client.PubSub)) else None
+
+
 def subscriber_of(connection: Any) -> Any:
     """The PubSub that uses the connection, or None."""
-    owners = (getattr(callback(), "__self__", None) for callback in connection._connect_callbacks)
-    kinds = (redis.client.PubSub, redis.asyncio.client.PubSub)
-    return next((one for one in owners if isinstance(one, kinds)), None)
+    owners = (_subscriber_behind(callback()) for callback in connection._connect_callbacks)
+    return next((one for one in owners if one is not None), None)
 
 
 def _idle_listener(connection: Any, error: Exception, options: dict[str, Any]) -> Any:
@@ -298,9 +303,21 @@ class ConnectionBase(_Rules, _Sync):
 
     has_cache  whether the connection belongs to redis-py's cache (caching.py)
     _cache_lock  what other threads hold while they read its news, if it does
+    is_spent   whether a PubSub has given the connection back. The pool replaces it, because another thread
+               may still read from it or open it again
     """
 
     has_cache = False
+    is_spent = False
+
+    if not TYPE_CHECKING:
+
+        def deregister_connect_callback(self, callback: Any) -> None:
+            self.is_spent |= _subscriber_behind(callback) is not None
+            usual = getattr(super(), "deregister_connect_callback", None)  # since 5.0.2
+            (usual or super()._deregister_connect_callback)(callback)
+
+        _deregister_connect_callback = deregister_connect_callback
 
     def serve_cache(self, lock: Any) -> None:
         """Note that the connection belongs to the cache, and let exceptions pass its parser. Newer parsers
