@@ -783,3 +783,18 @@ def test_a_cache_needs_no_poll(monkeypatch: pytest.MonkeyPatch, node: FakeNode) 
     node.answers.append(b"$1\r\n1\r\n")
     db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
     assert [db.get("a"), db.get("a")] == [b"1", b"1"]
+
+
+def test_a_client_with_a_cache_can_subscribe(url: str) -> None:
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig(), max_connections=2)
+    for value in (b"1", b"2", b"3"):
+        with db.pubsub() as subscriber:
+            subscriber.subscribe("news")
+            assert subscriber.get_message(timeout=PATIENCE_S)["type"] == "subscribe"
+            db.set("key", value)
+            db.publish("news", value)
+            assert db.get("key") == value
+            subscriber.subscribe("more")
+            assert subscriber.get_message(timeout=PATIENCE_S)["data"] == value
+        assert db.get("key") == value
+        assert db.get_cache().size == 1

@@ -12,7 +12,7 @@ import redis.connection
 from redis.cache import CacheEntryStatus, CacheKey
 from redis.connection import CacheProxyConnection
 
-from quoit.client.versions import NEWS, cache_options
+from quoit.client.versions import NEWS, cache_options, subscriber_behind
 
 __all__ = ["Caching"]
 
@@ -100,6 +100,15 @@ class Caching(CacheProxyConnection):
     @retry.setter
     def retry(self, policy: Any) -> None:
         self._conn.retry = policy
+
+    def register_connect_callback(self, callback: Any) -> None:
+        """A PubSub calls this when it has taken the connection, and gets a plain one instead. The proxy lacks
+        what it needs, and would discard its messages while looking for news."""
+        if (owner := subscriber_behind(callback)) is None:
+            super().register_connect_callback(callback)
+        else:
+            owner.connection = owner.connection_pool.without_cache(self)
+            owner.connection.register_connect_callback(callback)
 
     def send_command(self, *args: Any, **options: Any) -> None:
         """Send a command, unless the cache may answer it.

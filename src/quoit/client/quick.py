@@ -106,6 +106,15 @@ class QuickPool(PoolBase):
                     idle.append(connection)
         return super().get_connection()
 
+    def without_cache(self, proxy: Any) -> Any:
+        """Close a connection of the cache that is in use, and return a plain one in its place."""
+        proxy.disconnect()
+        plain = self.connection_class(**{**self.connection_kwargs, "db": proxy._conn.db})
+        with self._lock:
+            self._in_use_connections.discard(proxy)
+            self._in_use_connections.add(plain)
+        return plain
+
     def _successor(self, spent: Any) -> Any:
         """A new connection that is in use instead of `spent`, or `spent` if that is not in use."""
         self._checkpid()

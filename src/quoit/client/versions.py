@@ -52,6 +52,7 @@ __all__ = [
     "cache_options",
     "converted",
     "growing_pause",
+    "subscriber_behind",
     "subscriber_of",
     "without_decoding",
 ]
@@ -243,7 +244,7 @@ def _check_alive(cause: BaseException | None) -> None:
         raise redis.ConnectionError(f"Error while reading from socket: {cause}")
 
 
-def _subscriber_behind(callback: Any) -> Any:
+def subscriber_behind(callback: Any) -> Any:
     """The PubSub whose method `callback` is, or None."""
     owner = getattr(callback, "__self__", None)
     return owner if isinstance(owner, (redis.client.PubSub, redis.asyncio.client.PubSub)) else None
@@ -251,7 +252,7 @@ def _subscriber_behind(callback: Any) -> Any:
 
 def subscriber_of(connection: Any) -> Any:
     """The PubSub that uses the connection, or None."""
-    owners = (_subscriber_behind(callback()) for callback in connection._connect_callbacks)
+    owners = (subscriber_behind(callback()) for callback in connection._connect_callbacks)
     return next((one for one in owners if one is not None), None)
 
 
@@ -313,7 +314,7 @@ class ConnectionBase(_Rules, _Sync):
     if not TYPE_CHECKING:
 
         def deregister_connect_callback(self, callback: Any) -> None:
-            self.is_spent |= _subscriber_behind(callback) is not None
+            self.is_spent |= subscriber_behind(callback) is not None
             usual = getattr(super(), "deregister_connect_callback", None)  # since 5.0.2
             (usual or super()._deregister_connect_callback)(callback)
 
