@@ -5,6 +5,7 @@ import asyncio
 import inspect
 import socket
 import sys
+import threading
 import time
 import tomllib
 import uuid
@@ -331,3 +332,17 @@ def test_a_health_check_is_not_repeated_after_its_subscriber_was_closed(monkeypa
         with pytest.raises(redis.ConnectionError):
             subscriber.check_health()
         assert not connection.is_connected
+
+
+def test_an_idle_monitor_outlasts_only_the_default_time_out(
+    connect: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = FakeNode()
+    with connect(f"redis://{node.address}").monitor() as monitor:
+        shorten_time_out(monitor.connection)
+        with monkeypatch.context() as patch:
+            patch.setattr("quoit.client.rule.TIMEOUT_S", monitor.connection.socket_timeout)
+            threading.Timer(0.7, node.open[0].sendall, [b'+1.0 [0 lua] "PING"\r\n']).start()
+            assert monitor.next_command()["command"] == "PING"
+        with pytest.raises(redis.TimeoutError):
+            monitor.next_command()

@@ -205,9 +205,9 @@ def unused_ports() -> Iterator[None]:
 def patience(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let quoit's clients and commands in this process wait and retry for PATIENCE_S."""
     for name in (
-        "client.nodes._CONNECT_S", "client.nodes._TIMEOUT_S", "client.directory._TIMEOUT_S",
+        "client.nodes._CONNECT_S", "client.nodes.TIMEOUT_S", "client.directory.TIMEOUT_S",
         "client.retries._PATIENCE_S", "cli.clients.ANSWER_S", "cli.clients.CONNECT_S",
-        "cli.cluster_client._PATIENCE_S",
+        "cli.cluster_client._PATIENCE_S", "client.rule.TIMEOUT_S",
     ):  # fmt: skip
         monkeypatch.setattr(f"quoit.{name}", PATIENCE_S)
     download = admin_client.download

@@ -261,6 +261,8 @@ class Careful(Rule, ConnectionBase):
         if not (self._unread or kwargs.get("push_request")) and (words := self.unsent()):
             self.send_command(*words)
         try:
+            if self._unread < 0 and self._wait_as_monitor():
+                self.update_current_socket_timeout(self.socket_timeout)
             if self.has_cache and kwargs.get("push_request"):
                 reply = self.read_news(*args, **kwargs)
             elif self.has_cache and self._unread > 0:

@@ -272,6 +272,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._unread -= 1
             return self.encoder.decode(b"OK")
         try:
+            if self._unread < 0:
+                self._wait_as_monitor()
             reply = await super().read_response(*args, **kwargs)
             self._unread -= 1
             if self._age_ms:

@@ -25,6 +25,7 @@ from quoit.client.careful import AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.deadline import Deadline
 from quoit.client.errors import DirectoryUnusable
 from quoit.client.owner import Owner, other_owner
+from quoit.client.patience import TIMEOUT_S
 from quoit.client.server_log import open_log
 from quoit.runtime.directory import StartLock, connected_socket, network_file_system
 
@@ -32,7 +33,6 @@ __all__ = ["AsyncDirectoryConnection", "DirectoryConnection"]
 
 IDLE_S = 60.0
 """How long a server without clients waits before it ends."""
-_TIMEOUT_S = 10.0
 _START_S = 60.0
 _STARTS_MAX = 3
 _REASON_BYTES_MAX = 4096
@@ -283,7 +283,7 @@ class DirectoryConnection(_Directory, Careful, UnixDomainSocketConnection):
     """A connection for redis.Redis."""
 
     def __init__(self, directory: str = "", idle_s: float | str = IDLE_S, **options: Any) -> None:
-        options = {"retry": sync_retry(), "socket_timeout": _TIMEOUT_S, **options}
+        options = {"retry": sync_retry(), "socket_timeout": TIMEOUT_S, **options}
         _forget_address(options)
         super().__init__(path=self._open(directory, idle_s), **options)
         if self._deadline is not None:
@@ -306,7 +306,7 @@ class AsyncDirectoryConnection(_Directory, AsyncCareful, AsyncUnixConnection):
     """A connection for redis.asyncio.Redis."""
 
     def __init__(self, directory: str = "", idle_s: float | str = IDLE_S, **options: Any) -> None:
-        options = {"retry": async_retry(), "socket_timeout": _TIMEOUT_S, **options}
+        options = {"retry": async_retry(), "socket_timeout": TIMEOUT_S, **options}
         _forget_address(options)
         super().__init__(path=self._open(directory, idle_s), **options)
 

@@ -19,13 +19,12 @@ from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, syn
 from quoit.client.interrupts import raise_own
 from quoit.client.max_age import Answers, milliseconds
 from quoit.client.numbers import Numbers
+from quoit.client.patience import TIMEOUT_S
 from quoit.client.place import Place
 
 __all__ = ["Hosts", "arguments", "async_arguments"]
 
 _logger = logging.getLogger("quoit")
-_TIMEOUT_S = 10.0
-"""Longer than a node waits to learn the outcome of a write."""
 _CONNECT_S = 1.0
 _KEEPALIVE = {"TCP_KEEPIDLE": 30, "TCP_KEEPALIVE": 30, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 3}
 """A command that waits for ever notices a dead machine only through TCP's probes. redis-py sends them by
@@ -285,7 +284,7 @@ def arguments(place: Place) -> dict[str, Any]:
         "connection_class": TlsNodeConnection if place.tls else NodeConnection,
         "hosts": Hosts(place.hosts),
         "retry": sync_retry(),
-        "socket_timeout": _TIMEOUT_S,
+        "socket_timeout": TIMEOUT_S,
         "socket_connect_timeout": _CONNECT_S,
         "socket_keepalive": True,
         "socket_keepalive_options": _probes(),

@@ -5,8 +5,10 @@ from typing import Any
 
 from quoit.client.kinds import is_transaction, name_of
 
-__all__ = ["seconds", "seconds_of_pipeline"]
+__all__ = ["TIMEOUT_S", "seconds", "seconds_of_pipeline"]
 
+TIMEOUT_S = 10.0
+"""The default of `socket_timeout`. It is longer than a node waits to learn the outcome of a write."""
 _LAST = ("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX")
 _FIRST = ("BLMPOP", "BZMPOP")
 _STREAMS = ("XREAD", "XREADGROUP")

@@ -24,7 +24,7 @@ from quoit.client.kinds import (
 )
 from quoit.client.numbers import Numbers
 from quoit.client.packing import PackedPipeline, as_pipeline
-from quoit.client.patience import seconds, seconds_of_pipeline
+from quoit.client.patience import TIMEOUT_S, seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
 from quoit.client.versions import subscriber_of
 
@@ -114,6 +114,7 @@ class Rule(_Connection):
                messages that nobody has asked for
     _usual_s   the time-out that a blocking command has replaced, or 0
     _limits_silence  whether `limit_silence` has to be undone before the next command, unless it listens
+    _monitors  whether the reply to MONITOR has been asked for, if that was sent last
     _bound     whether WATCH or MULTI was sent. The connection cannot be opened again while this is true.
     _multi     whether MULTI was sent as a single command
     _name      the name of what was sent last, if that is a single command
@@ -134,6 +135,7 @@ class Rule(_Connection):
     _unread: float = 0
     _usual_s = 0.0
     _limits_silence = False
+    _monitors = False
     _bound = False
     _multi = False
     _name: Any = ""
@@ -355,6 +357,7 @@ class Rule(_Connection):
     def _listen(self) -> None:
         """Stop counting the replies, because nobody waits for them."""
         self._unread = -math.inf
+        self._monitors = False
         self.limit_silence(math.inf)
         if self._deadline is not None:
             self._deadline.listens = True
@@ -405,6 +408,15 @@ class Rule(_Connection):
         if more_s > 0:
             self.limit_silence(more_s)
         return more_s > 0 and self._extend(more_s)
+
+    def _wait_as_monitor(self) -> bool:
+        """Lift the time-out for one read after the reply to MONITOR. Returns whether that is necessary. A
+        `socket_timeout` of the program stays, because that is its only way to stop waiting."""
+        if name_of(self._name) != "MONITOR":
+            return False
+        has_begun, self._monitors = self._monitors, True
+        is_default = self._deadline is not None or self.socket_timeout == TIMEOUT_S
+        return has_begun and is_default and self._extend(math.inf)
 
     def _extend(self, more_s: float) -> bool:
         """Add to the time-out until all replies are read. Returns whether that changes it."""
