@@ -798,3 +798,16 @@ def test_a_client_with_a_cache_can_subscribe(url: str) -> None:
             assert subscriber.get_message(timeout=PATIENCE_S)["data"] == value
         assert db.get("key") == value
         assert db.get_cache().size == 1
+
+
+def test_a_cache_does_not_take_the_lines_of_a_monitor(url: str) -> None:
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.set("key", 1)
+    db.get("key")
+    with db.monitor() as monitor:
+        db.echo("first")
+        db.ping()
+        db.get("key")
+        db.echo("second")
+        lines = (line["command"] for line in monitor.listen())
+        assert next(line for line in lines if line.startswith("ECHO")) == "ECHO first"

@@ -89,6 +89,7 @@ class Caching(CacheProxyConnection):
         proxy._cache_lock = lock
         proxy._cache = _View(proxy._cache, proxy._conn)
         proxy._cached_db = proxy._conn.db
+        proxy.encoder = proxy._conn.encoder  # A monitor needs it.
         proxy._conn.serve_cache(lock)
 
     @property
@@ -116,6 +117,9 @@ class Caching(CacheProxyConnection):
         After WATCH, a cached value could be older than the WATCH, and EXEC would overwrite a newer one. After
         MULTI, the cache would keep QUEUED as the value. It also knows nothing of SELECT."""
         self._cache.is_reading = False
+        if args[0] == "MONITOR":
+            # Whoever uses a value that this connection has read looks here for news, and would take lines.
+            self._conn.forget_cached()
         keys = options.get("keys")
         if isinstance(keys, (str, bytes)):
             # The cache would take each letter for a key, and miss the changes. This concerns ZREVRANGE.
