@@ -202,6 +202,28 @@ def test_old_chains_go_and_nothing_else(tmp_path, store, backup):
     assert newest_value(tmp_path) == b"28"
 
 
+def test_the_next_run_completes_a_removal_that_was_interrupted(tmp_path, backup, monkeypatch):
+    backup("create", tmp_path)
+    old = files(tmp_path) - {tmp_path / "store"}
+    for _ in range(2):
+        let_pass(tmp_path, 3)
+        backup("create", tmp_path, "--full")
+    before, place = files(tmp_path), open_place(str(tmp_path))
+    delete = place.delete
+
+    def delete_only_backups(name):
+        if not name.startswith("at-"):
+            raise KeyboardInterrupt
+        delete(name)
+
+    monkeypatch.setattr(place, "delete", delete_only_backups)
+    with pytest.raises(KeyboardInterrupt):
+        prune(Archive(place), 0)
+    assert not backup("verify", tmp_path)["problems"]
+    prune(Archive(open_place(str(tmp_path))), 0)
+    assert files(tmp_path) <= before - old and not backup("verify", tmp_path)["problems"]
+
+
 def test_backups_that_are_removed_while_they_are_verified_are_no_damage(tmp_path, backup):
     made = []
     for _ in range(3):

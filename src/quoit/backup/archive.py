@@ -7,6 +7,7 @@ encrypted (sealing.py).
     SHARD/base-INDEX       a Piece that names all parts of that copy, so that an interrupted run can go on
     SHARD/log-FIRST-LAST   committed entries: [[index, term, kind, data], ...]
     at-MOMENT              a Backup, which is written last
+    store.pruning          an empty marker, while old objects are being removed (prune.py)
 
 A *full* backup begins with a base of each shard. Any other one names the backup before it, and has only what
 is new. A restore needs the objects of this *chain*. An object is created only if its name is free, and the

@@ -9,12 +9,14 @@ from contextlib import suppress
 import msgspec
 
 from quoit.backup.archive import Archive, Backup
-from quoit.backup.errors import Damaged
+from quoit.backup.errors import BackupError, Damaged
 
 __all__ = ["KEEP_MIN_S", "prune"]
 
 KEEP_MIN_S = 3600.0
 """A restore may still read what was the newest backup so long ago, and a run may still need what it wrote."""
+_UNFINISHED = "store.pruning"
+"""This empty object exists during a removal. After an interruption, no backup may name what is left."""
 
 
 def prune(archive: Archive, keep_s: float) -> int:
@@ -26,7 +28,7 @@ def prune(archive: Archive, keep_s: float) -> int:
         return 0
     # Most calls end here, after they have read one or two objects.
     first = next(_readable(archive, sorted(_wanted(ages, keep_s))), None)
-    if first is None or first.full_moment <= min(ages):
+    if first is None or (first.full_moment <= min(ages) and not archive.place.has(_UNFINISHED)):
         return 0
     _read_all(archive, max(ages))
 
@@ -38,6 +40,8 @@ def prune(archive: Archive, keep_s: float) -> int:
     for backup in _readable(archive, (one for one in sorted(ages, reverse=True) if one in kept)):
         kept.add(backup.previous)
         needed.update(one.name for piece in backup.pieces for one in piece.objects)
+    with suppress(BackupError):  # The place may be full.
+        archive.place.create(_UNFINISHED, b"")
     # The newest goes first, so that whatever an interruption leaves can still be restored.
     gone = sorted(ages.keys() - kept, reverse=True)
     for moment in gone:
@@ -45,6 +49,7 @@ def prune(archive: Archive, keep_s: float) -> int:
     for name, age_s in objects.items():
         if age_s > limit_s and name not in needed:
             archive.place.delete(name)
+    archive.place.delete(_UNFINISHED)
     return len(gone)
 
 
