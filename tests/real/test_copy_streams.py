@@ -1,4 +1,4 @@
-"""`quoit copy` of streams whose last ID was lowered."""
+"""`quoit copy` of unusual streams."""
 
 import pytest
 
@@ -47,3 +47,17 @@ def test_a_stream_keeps_a_last_id_that_is_below_its_greatest_deleted_one(old, ne
     monkeypatch.setattr(reading, "_stream", with_deleted)
     assert copy(old.url, new.url) == 0
     assert new.call("XADD", "jobs", "9-*", "n", 2) == b"9-2"
+
+
+def test_a_stream_is_copied_with_a_pending_entry_that_has_no_consumer(old, new, monkeypatch):
+    """XNACK of Redis 8.8 makes such an entry. The server of these tests lacks that command."""
+    old.play("XADD jobs 1-1 n 1 | XGROUP CREATE jobs g 0 | XREADGROUP GROUP g ann STREAMS jobs >")
+    parse = reading._stream
+
+    def released(info):
+        reading.facts(info[b"groups"][0])[b"pending"][0][1] = b""
+        return parse(info)
+
+    monkeypatch.setattr(reading, "_stream", released)
+    assert copy(old.url, new.url) == 0
+    assert new.call("XAUTOCLAIM", "jobs", "g", "bob", 0, 0, "JUSTID")[1] == [b"1-1"]

@@ -196,7 +196,7 @@ def _stream(info: dict[bytes, Any]) -> Stream:
             group[b"name"],
             group[b"last-delivered-id"],
             -1 if group.get(b"entries-read") is None else group[b"entries-read"],
-            sorted(facts(consumer)[b"name"] for consumer in group[b"consumers"]),
+            _consumers(group),
             [(row[0], row[1], row[2], row[3]) for row in group[b"pending"]],
         )
         for group in map(facts, info[b"groups"])
@@ -208,6 +208,12 @@ def _stream(info: dict[bytes, Any]) -> Stream:
         info.get(b"entries-added", info[b"length"]),
         sorted(groups, key=lambda group: group.name),
     )
+
+
+def _consumers(group: dict[bytes, Any]) -> list[bytes]:
+    # After XNACK, a pending entry names the empty consumer. Redis does not list it, but XCLAIM creates it.
+    listed = {facts(consumer)[b"name"] for consumer in group[b"consumers"]}
+    return sorted(listed | {row[1] for row in group[b"pending"]})
 
 
 def _add_field_expiry(store: Store, db: int, values: dict[bytes, Value]) -> set[bytes]:
