@@ -130,21 +130,6 @@ def test_the_block_of_a_savepoint_accepts_no_task_after_its_rollback(url, db) ->
     assert db.lrange("{shop}mails", 0, -1) == [b"kept"]
 
 
-def test_a_begin_event_adds_its_task_once_even_after_it_has_failed(url, con, db) -> None:
-    engine = create_engine(f"quoit:///shop?store={url}&timeout=0")
-    sqlalchemy.event.listen(engine, "begin", lambda one: redis_of(one).rpush("{shop}log", "begun"))
-    with engine.connect() as connection:
-        con.execute("begin immediate")
-        with pytest.raises(exc.OperationalError, match="locked"):
-            connection.begin()
-        con.rollback()
-        for end in connection.commit, connection.rollback:
-            redis_of(connection).rpush("{shop}log", end.__name__)
-            end()
-        connection.begin().commit()
-    assert db.lrange("{shop}log", 0, -1) == [b"begun", b"commit", b"begun"]
-
-
 def test_a_class_chooses_the_engine_for_the_tasks_of_a_session(url, db) -> None:
     class Order(declarative_base()):
         __tablename__ = "orders"

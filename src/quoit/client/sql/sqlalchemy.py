@@ -8,8 +8,6 @@ The options `timeout`, `cache_mb`, `cached_statements` and `detect_types` are th
 first change as sqlite3 does. All other options belong to the address.
 """
 
-import sys
-from traceback import walk_stack
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -109,18 +107,9 @@ class Joining(Queued):
                 "the command was not added, because the transaction or savepoint of this `with` block "
                 "has ended; leave the block first"
             )
-        if not (connection.in_transaction() or _is_beginning(connection)):
+        if not connection.in_transaction():
             connection.begin()
         return connection.connection.redis
-
-
-def _is_beginning(connection: Connection) -> bool:
-    """Whether the caller is a listener of the connection's `begin` event. SQLAlchemy's own flag stays
-    set after a listener has failed, so with its `_autobegin`, later commands would miss their commit."""
-    return any(
-        frame.f_code.co_name == "begin" and frame.f_locals.get("self") is connection
-        for frame, _ in walk_stack(sys._getframe())
-    )
 
 
 def _begin(connection: Any, mode: str) -> None:
