@@ -238,4 +238,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_zones.py::"
         "test_a_job_first_removes_the_extra_voter_that_gives_a_zone_half_of_the_votes",
     ),
+    Mutant(
+        id="xMe5L",
+        what="a move keeps both of its voters while other moves run or its new node is busy",
+        module="quoit.cluster.decide",
+        function="_is_nearly_done",
+        old="step.add in voters and",
+        new="False and",
+        checks="test",
+        test="tests/unit/cluster/test_zones.py::"
+        "test_the_last_step_of_a_move_waits_only_for_a_replica_that_cannot_store",
+    ),
 ]

@@ -417,7 +417,8 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         if step.shard in busy:
             continue
         busy.add(step.shard)  # its later steps wait for this one
-        if count >= state.settings.rebalance_moves:
+        may_wait = not _is_nearly_done(seen, step)
+        if may_wait and count >= state.settings.rebalance_moves:
             out.why.append(f"{count} operations are under way (rebalance_moves)")
             return
         report = seen.shards.get(step.shard)
@@ -431,7 +432,8 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         must_go = step.remove in leaving or step.remove in report.members.learners
         source = 0 if must_go else step.remove
         resumes = step.add in report.members.learners and step.add not in seen.blocked
-        if _paused(state, seen, (report.leader, 0 if resumes else step.add, source), out):
+        nodes = (report.leader, 0 if resumes else step.add, source)
+        if may_wait and _paused(state, seen, nodes, out):
             continue
         if step.add and step.add not in seen.connected and request.kind != "remove-replica":
             out.why.append(f"node {step.add} is not connected")
@@ -469,6 +471,14 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
             count += 1
 
 
+def _is_nearly_done(seen: Observed, step: Step) -> bool:
+    """Whether a move only has to remove its old replica, and the other voters can store entries. That copies
+    nothing, and until then one zone may have half of the votes."""
+    report = seen.shards.get(step.shard)
+    voters = report.members.voters if report is not None else ()
+    return step.add in voters and seen.blocked.isdisjoint(set(voters) - {step.remove})
+
+
 def _is_stalled(seen: Observed, step: Step) -> bool:
     """Whether the step's shard committed nothing for its last operation. The next one may take half a minute
     to fail, too, so other shards go first."""
@@ -477,10 +487,11 @@ def _is_stalled(seen: Observed, step: Step) -> bool:
 
 
 def _turn(state: ClusterState, seen: Observed, step: Step) -> int:
-    """The sort key of a step. Leftover learners are removed first, because they only take up space. Voters
-    without a replacement are removed last, unless they crowd a zone."""
+    """The sort key of a step. Moves that are nearly done go first. Leftover learners are removed next,
+    because they only take up space. Voters without a replacement are removed last, unless they crowd a
+    zone."""
     if step.add:
-        return 1
+        return -1 if _is_nearly_done(seen, step) else 1
     report = seen.shards.get(step.shard)
     if report is not None and step.remove in report.members.learners:
         return 0

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import EndJob, Found, NotYet
 from quoit.cluster.decide import begin_plan, begin_revert, decide, preview
-from quoit.cluster.messages import OperationRequest
+from quoit.cluster.messages import Load, OperationRequest
 from quoit.cluster.planning import cancel_job
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, holders
@@ -183,3 +183,20 @@ def test_the_record_keeps_its_zones_when_an_absent_replica_moves_first(
     (move,) = decide(state, seen_as(seen, META_SHARD, members=Members((1, 2, 3)))).requests
     assert move.source == away
     assert len({zones[node - 1] for node in {1, 2, 3, move.node} - {away}}) == 3
+
+
+@pytest.mark.parametrize("trouble", ["earlier steps", "other moves", "load", "hanging disk"])
+def test_the_last_step_of_a_move_waits_only_for_a_replica_that_cannot_store(trouble: str) -> None:
+    """The leader has handed over to its new replica, so their zone has two of four votes."""
+    state = grown("abcabc")
+    seen = look(state)
+    state = after(state, begin_plan(state, seen))
+    step = state.running().steps[-1]
+    seen = seen_as(seen, step.shard, members=Members((1, 2, 3, step.add)), leader=step.add)
+    if trouble == "other moves":
+        for shard in ((step.shard + 1) % 24, (step.shard + 2) % 24):
+            seen = seen_as(seen, shard, operation=OperationRequest("move", shard, 4, 1))
+    sync_us = {"load": 400_000, "hanging disk": 11_000_000}.get(trouble, 0)
+    requests = decide(state, replace(seen, loads={step.add: Load(sync_us)})).requests
+    last = OperationRequest("remove-replica", step.shard, step.remove, 0, 7)
+    assert (last in requests) == (trouble != "hanging disk")
