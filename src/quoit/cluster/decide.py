@@ -22,7 +22,7 @@ from quoit.cluster.changes import (
     Progress,
     SetState,
 )
-from quoit.cluster.messages import UNCOMMITTED, OperationRequest, ShardReport
+from quoit.cluster.messages import KEEPING_UP, UNCOMMITTED, OperationRequest, ShardReport
 from quoit.cluster.observed import (
     Observed,
     copied,
@@ -408,7 +408,7 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         shard: request for shard, request in seen.under_way().items() if shard != META_SHARD
     }  # fmt: skip
     pairs = {request.pair for request in under_way.values()}
-    count = len(under_way)
+    count = sum(not _only_waits(state, seen, request) for request in under_way.values())
     busy = set(under_way)
     leaving = {node.id for node in state.nodes if node.state == DECOMMISSIONING}
     outdated = 0
@@ -460,15 +460,17 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         out.requests.append(request)
         pairs.add(request.pair)
         count += 1
-    # A slow learner can catch up when clients write less. That may take long, so other moves go first.
-    targets = {request.node for request in (*slow, *under_way.values())}
-    lagging = {node for node in targets if _paused(state, seen, (node,), Decision())}
-    limit = state.settings.rebalance_moves if all(step.add in lagging for step in left) else 1
-    for request in slow:
-        if count < limit and request.pair not in pairs:
-            out.requests.append(request)
-            pairs.add(request.pair)
-            count += 1
+    if slow and not count:
+        # A slow learner can catch up when clients write less. That may take long, so other moves go first.
+        out.requests.append(slow[0])
+
+
+def _only_waits(state: ClusterState, seen: Observed, request: OperationRequest) -> bool:
+    """Whether the operation has copied the data to a node that is too slow to become a voter. That can last
+    for ever, so it does not count towards `rebalance_moves`."""
+    report = seen.shards.get(request.shard)
+    lags = report is not None and report.waits_for == KEEPING_UP
+    return lags and _paused(state, seen, (request.node,), Decision())
 
 
 def _is_nearly_done(seen: Observed, step: Step) -> bool:

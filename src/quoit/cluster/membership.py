@@ -15,7 +15,7 @@ import msgspec
 
 from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.seams import Clock, Trace
-from quoit.cluster.messages import UNCOMMITTED
+from quoit.cluster.messages import KEEPING_UP, UNCOMMITTED
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import ClusterRecord
 from quoit.cluster.state import DECOMMISSIONING, DRAINING, OBSERVERS_LEVEL
@@ -86,6 +86,8 @@ class Operation(msgspec.Struct):
     """When the current step began, or when its node could last take part."""
     unhindered_us: int = 0
     """When the operation last did not have to wait for a change of members to be committed."""
+    copying_us: int = 0
+    """When the learner was last not known to have the data."""
     queried_us: int = 0
     holds: int | None = None
     """The applied index that the step's node reported last; -1 if it has no replica."""
@@ -424,7 +426,9 @@ class Membership(Service):
             if operation.holds == -1 and not operation.is_blocked:
                 core.change(members.with_learner(node), now_us)
         elif what == "vote":
-            operation.waits_for = f"node {node} to catch up"
+            operation.copying_us = operation.copying_us if ready else now_us
+            lags = now_us - operation.copying_us > _AWAY_US
+            operation.waits_for = KEEPING_UP if lags else f"node {node} to catch up"
             after = members.with_voter(node)
             # In a quiet shard, even a node that stores nothing seems to keep up.
             is_able = ready and not operation.is_blocked and core.keeps_up(node)

@@ -5,10 +5,13 @@ import msgspec
 from quoit.node.services.snapshots import Copy
 from quoit.quorum.members import Members
 
-__all__ = ["UNCOMMITTED", "Load", "NodeReport", "OperationRequest", "ShardReport"]
+__all__ = ["KEEPING_UP", "UNCOMMITTED", "Load", "NodeReport", "OperationRequest", "ShardReport"]
 
 UNCOMMITTED = "too few replicas have stored the change of members; it may still take effect"
 """The failure of an operation on a shard that has a leader, but commits nothing."""
+KEEPING_UP = "the new replica to keep up with the writes"
+"""What an operation waits for if its learner has had the data for half a minute. Older releases do not say
+it."""
 
 
 class OperationRequest(msgspec.Struct, frozen=True, array_like=True, tag=140):

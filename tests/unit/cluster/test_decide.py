@@ -29,7 +29,7 @@ from quoit.cluster.decide import (
     undecided,
 )
 from quoit.cluster.jobs import job_view
-from quoit.cluster.messages import Load, OperationRequest, ShardReport
+from quoit.cluster.messages import KEEPING_UP, Load, OperationRequest, ShardReport
 from quoit.cluster.observed import Observed, fingerprint
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, Step
@@ -686,12 +686,8 @@ def test_a_slow_learner_does_not_wait_for_a_copy_that_cannot_go_on_either():
     assert other.shard not in [one.shard for one in decide(state, seen).requests]
 
 
-@pytest.mark.parametrize(
-    ("moves", "third", "expected"),
-    [(2, 0, [4, 5]), (1, 0, [4]), (3, 4, [4, 5]), (2, 6, [4])],
-    ids=["both", "rebalance_moves", "one for each pair", "room for a node that is away"],
-)
-def test_slow_learners_do_not_wait_for_each_other(moves, third, expected):
+@pytest.mark.parametrize(("moves", "third"), [(2, 0), (1, 0), (3, 4), (2, 6)])
+def test_slow_learners_do_not_wait_for_each_other(moves, third):
     """The shard of the first one may stay busy for ever."""
     state, seen = begun(record(nodes=6, shards=3))
     steps = tuple(Step(shard, node, 3, 0) for shard, node in enumerate((4, 5, third)) if node)
@@ -701,7 +697,14 @@ def test_slow_learners_do_not_wait_for_each_other(moves, third, expected):
     seen = replace(seen, loads=loads, connected=seen.connected - {6})
     for step in steps:
         seen = seen_as(seen, step.shard, members=Members((1, 2, 3), (step.add,)))
-    requests = [one for one in decide(state, seen).requests if one.shard != META_SHARD]
-    assert [one.node for one in requests] == expected
-    seen = seen_as(seen, 0, operation=requests[0])
-    assert [one for one in decide(state, seen).requests if one.shard != META_SHARD] == requests[1:]
+
+    def requests():
+        return [one for one in decide(state, seen).requests if one.shard != META_SHARD]
+
+    for node in (4, 5):
+        (request,) = requests()
+        assert request.node == node
+        seen = seen_as(seen, request.shard, operation=request)
+        assert not requests(), "it may still be copying"
+        seen = seen_as(seen, request.shard, waits_for=KEEPING_UP)
+    assert not requests()

@@ -5,6 +5,7 @@ import pytest
 
 from quoit.cluster import membership
 from quoit.cluster.membership import Request
+from quoit.cluster.messages import KEEPING_UP
 from quoit.quorum.core import SharedCore
 from tests.unit.cluster.site import Refused, Site
 
@@ -399,7 +400,7 @@ def move_to_a_lagging_node(monkeypatch):
     request = Request(kind="move", shard=0, node=4, source=leader)
     operation = site.cluster.members[leader].membership.begin(request)
     site.wait(3)
-    assert operation.waits_for == "node 4 to catch up"
+    assert operation.waits_for == KEEPING_UP
     return site, operation
 
 
@@ -439,3 +440,28 @@ def test_a_learner_whose_vote_needs_a_dead_voter_does_not_hold_up_the_next_plan(
     cluster.still = set()
     site.wait(3)
     assert operation.reason == "node 4 could not become a voter in time"
+
+
+def test_a_slow_learner_that_has_its_data_leaves_its_turn_to_the_next_move(monkeypatch):
+    monkeypatch.setattr(membership, "_AWAY_US", 2_000_000)
+    site = Site(size=5)
+    site.settings(split=False, rebalance=False, rebalance_moves=1)
+    site.join(4)
+    site.join(5)
+    site.wait(1)
+    keeps_up, lagging = SharedCore.keeps_up, {4, 5}
+    monkeypatch.setattr(
+        SharedCore, "keeps_up", lambda core, peer: peer not in lagging and keeps_up(core, peer)
+    )
+    site.settings(rebalance=True)
+    site.until(lambda: site.state.running())
+    slow, other = site.state.running().steps
+    site.until(lambda: slow.add in site.members_of(slow.shard))
+    lagging.remove(other.add)
+    disk = site.cluster.members[slow.add].disk
+    monkeypatch.setattr(type(disk), "take_slowest_us", lambda one, now_us: 400_000 * (one is disk))
+    site.wait(1.6)
+    assert other.add not in site.members_of(other.shard)
+    site.until(lambda: site.state.running().steps == (slow,), 5)
+    lagging.clear()
+    site.until(lambda: not site.state.running(), 5)
