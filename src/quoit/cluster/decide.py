@@ -218,12 +218,14 @@ def _decide_without_job(state: ClusterState, seen: Observed, out: Decision) -> N
         return
     under_way = [shard for shard in seen.under_way() if shard != META_SHARD]
     if _is_due(state, seen):
+        if _finish_move(state, seen, out):
+            return
         if under_way:
             out.why.append(f"an operation on shard {under_way[0]} is under way")
-        elif not (_finish_move(state, seen, out) or _splits_first(state, seen, out)):
+        elif not _splits_first(state, seen, out):
             out.change = begin_plan(state, seen)
         return
-    if under_way or seen.quiet_us < _QUIET_US or _finish_move(state, seen, out):
+    if seen.quiet_us < _QUIET_US or _finish_move(state, seen, out) or under_way:
         return
     shards = current_shards(state, seen)
     if [set(shard.replicas) for shard in shards] != [set(shard.replicas) for shard in state.shards]:
@@ -238,9 +240,10 @@ def _finish_move(state: ClusterState, seen: Observed, out: Decision) -> bool:
 
     A leader that moves its own replica leaves the last step to its successor. If the job or the command has
     ended meanwhile, nobody asks for that step, and one zone may keep half of the voters."""
+    skipped = {META_SHARD, *seen.silent, *seen.under_way()}
     for shard, move in seen.moves.items():
         report, node = seen.shards[shard], state.node(move.node)
-        if shard == META_SHARD or shard in seen.silent or node is None or not node.is_holder:
+        if shard in skipped or node is None or not node.is_holder:
             continue
         voters = report.members.voters
         has_extra = node.id in voters and len(voters) > state.settings.replication_factor
@@ -380,6 +383,7 @@ def _supersede(state: ClusterState, seen: Observed, job: Job, out: Decision) -> 
     shards = {step.shard for step in job.steps} & seen.under_way().keys()
     if shards:
         out.why.append(f"superseded; waiting for the operation on shard {min(shards)}")
+        _finish_move(state, seen, out)
         return
     reason = f"{_SUPERSEDED}: the nodes or shards have changed"
     if _is_due(state, seen):

@@ -200,3 +200,23 @@ def test_the_last_step_of_a_move_waits_only_for_a_replica_that_cannot_store(trou
     requests = decide(state, replace(seen, loads={step.add: Load(sync_us)})).requests
     last = OperationRequest("remove-replica", step.shard, step.remove, 0, 7)
     assert (last in requests) == (trouble != "hanging disk")
+
+
+@pytest.mark.parametrize("events", [("join",), ("cancel",), ("cancel", "join")], ids="-".join)
+def test_a_move_of_an_outdated_job_is_finished_while_another_shard_is_copied(events) -> None:
+    model = Model(1, shards=24, zones=3)
+    model.join()
+    model.join()
+    moving = []
+    while len(moving) < 2:
+        model.step()
+        moving = [one for one in model.shards.values() if one.operation and one.id != META_SHARD]
+    shard, other = moving
+    source = shard.leader = shard.operation.ask.source
+    other.operation.due_us += 60_000_000
+    for event in events:
+        getattr(model, event)()
+    hand_over(model, shard)
+    model.run(10 if events == ("cancel",) else 2)
+    assert other.operation is not None
+    assert source not in shard.members.voters
