@@ -68,3 +68,17 @@ def test_xinfo_looks_at_each_pending_entry_only_once(
         own = reply.split(b"$9\r\nconsumers\r\n")[1].split(b"$9\r\npel-count\r\n")[1:]
         assert [one.split(b"\r\n")[3] for one in own] == [b"*%d" % shown] * consumers
         assert len(looks) <= 2 * consumers * each
+
+
+@pytest.mark.parametrize(
+    "again", ["XCLAIM s g c 0 1-0", "XAUTOCLAIM s g c 0 0", "XREADGROUP GROUP g c STREAMS s 0"]
+)
+def test_the_count_of_deliveries_stays_an_integer_that_clients_can_read(
+    shard: Shard, again: str
+) -> None:
+    most = 2**63 - 1
+    _reply(shard, "XADD s 1-0 f v")
+    _reply(shard, "XGROUP CREATE s g 0")
+    _reply(shard, f"XCLAIM s g c 0 1-0 FORCE RETRYCOUNT {most}")
+    _reply(shard, again)
+    assert shard.run("XPENDING", "s", "g", "-", "+", 1).endswith(b":%d\r\n" % most)

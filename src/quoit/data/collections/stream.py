@@ -32,6 +32,8 @@ ZERO_ID = bytes(ID_BYTES)
 UNKNOWN = -1
 """Replaces a number of entries that cannot be computed, because entries in between were deleted."""
 
+_DELIVERIES_MAX = (1 << 63) - 1
+"""Clients read no larger integer."""
 _GROUPS = bytes(4)
 _AFTER = b"\xff"
 """Greater than the part of an entry after the ID, which is a msgpack array."""
@@ -365,7 +367,7 @@ class Group:
     def assign(self, id_: bytes, name: bytes, delivered_ms: int, deliveries: int) -> None:
         """Make an entry pending for a consumer, and no longer for any other. Raises BatchFull."""
         self._require_room(len(name))
-        entry = id_ + _encode(Pending(name, delivered_ms, deliveries))
+        entry = id_ + _encode(Pending(name, delivered_ms, min(deliveries, _DELIVERIES_MAX)))
         old = self.get(id_)
         if old is None:
             self.pending.add(entry)
