@@ -61,6 +61,11 @@ class Leaders:
         # A new learner has not heard from the leader, and a removed replica does not hear from it any more.
         return self.hints.get(shard, 0)
 
+    def is_reachable(self, shard: int) -> bool:
+        """Whether messages reach the shard's leader, which may be this node."""
+        leader = self.of(shard)
+        return leader == self._config.node_id or leader in self._connected
+
     def reached(self, shard: int) -> int:
         """The other node that leads the shard and takes commands now, or 0."""
         leader = self.of(shard)

@@ -11,7 +11,7 @@ import msgspec
 
 from quoit.base import limits
 from quoit.data.scripts.cache import TURN_US
-from quoit.data.table import COMMANDS, Spec
+from quoit.data.table import COMMANDS, Spec, keys_of
 from quoit.node.fanout import MOVED, begins_script, holds_pipeline
 from quoit.node.rerouting import flushes_scripts, is_gone, route_again
 from quoit.node.router import Router
@@ -182,6 +182,7 @@ class Parking:
             is_given_up = owner.given_up and not (
                 owner.gives_back and once is not None and once.is_again
             )
+            awaited = shard
             if is_needed and not (is_given_up or is_old or is_doubtful):
                 reply = self._release_old(owner, shard, item) if type(item) is OldRead else None
                 if reply is None and commands.reads_anywhere:
@@ -199,8 +200,10 @@ class Parking:
                     is_after_aside = item.spec is ASIDE
                     continue
                 must_start_alone = starts_alone(router, item)
+                if (missing := self.leaderless(shard, item)) is not None:
+                    awaited = missing
                 late = until and (
-                    until <= now_us or commands.leaders.is_hopeless(shard, until, now_us)
+                    until <= now_us or commands.leaders.is_hopeless(awaited, until, now_us)
                 )
                 if not late or (must_start_alone and owner.under_way):
                     break
@@ -210,7 +213,7 @@ class Parking:
             commands.answer(
                 shard,
                 item,
-                _refusal_behind(owner) if is_doubtful else commands.leaders.refusal(shard),
+                _refusal_behind(owner) if is_doubtful else commands.leaders.refusal(awaited),
             )
         if holds and owner.under_way:
             owner.hold()
@@ -225,6 +228,23 @@ class Parking:
             waiting[:] = [
                 (ticket, shard, item, until or deadline) for ticket, shard, item, until in waiting
             ]
+
+    def leaderless(self, shard: int, item: Item) -> int | None:
+        """If this node runs a client's command on several shards, one of them whose leader it cannot reach.
+        The command has to wait here, so that the time also counts for those behind it."""
+        commands = self._commands
+        runs_here = item.spec is MOMENT or (item.spec is SPANNING and shard in commands.serving)
+        if not (runs_here and item.origin.direct) or item.args.reply:
+            return None
+        led = set()
+        for db, spec, args in item.args.commands:
+            for key in keys_of(spec, args):
+                used = commands.router.shard(db, key)
+                if used not in led:
+                    if not commands.leaders.is_reachable(used):
+                        return used
+                    led.add(used)
+        return None
 
     def _release_old(self, owner: Pipeline, shard: int, item: OldRead) -> bytes | None:
         """See OldReads.release."""

@@ -542,3 +542,25 @@ def test_a_transaction_waits_for_a_leader_only_as_long_as_its_client_wants(witho
     ticket = client.send("MSET", keys[0], "1", keys[2], "1")
     cluster.pass_ms(130)
     assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+
+
+@pytest.mark.parametrize("number", sorted(ALL))
+@pytest.mark.parametrize("command", ["MGET", "DEL"])
+def test_commands_on_several_shards_wait_for_a_leader_together(without_shard_2, number, command):
+    """Otherwise the last ones could run minutes after their client has given up."""
+    cluster, keys = without_shard_2
+    client = Client(cluster, number)
+    tickets = [client.send(command, keys[0], keys[2]) for _ in range(5)]
+    cluster.pass_ms(450)
+    assert not client.replies
+    cluster.pass_ms(200)
+    assert all(client.replies[ticket].startswith(b"-CLUSTERDOWN") for ticket in tickets)
+
+
+def test_a_read_of_several_shards_waits_only_as_long_as_its_client_wants(without_shard_2):
+    cluster, keys = without_shard_2
+    client = Client(cluster, 1)
+    client.session.wait_us = 100_000
+    ticket = client.send("MGET", keys[0], keys[2])
+    cluster.pass_ms(130)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN shard 2 has no leader")
