@@ -269,8 +269,9 @@ class Audit:
                 raise
         self._name, self._size = name, size + len(data)
         self._last, self.head = (number, digest), head
-        for old in dropped:
-            with contextlib.suppress(OSError, DiskFault):  # The next rotation tries it again.
+        # Going on after a failure would leave a gap in the chain. The next rotation tries again.
+        with contextlib.suppress(OSError, DiskFault):
+            for old in dropped:
                 disk.remove(old)
 
 

@@ -10,6 +10,7 @@ import pytest
 
 from quoit.runtime.audit import Audit, NotAudited
 from quoit.runtime.audit_check import AuditCheck
+from quoit.runtime.disk import RealDisk
 
 
 class AtOnce(Executor):
@@ -105,6 +106,22 @@ def test_rotation_bounds_the_size_and_keeps_the_chain(tmp_path):
     assert problems(log) == [f"n1: line {first} was changed"]
     (log.place / log.files()[0]).unlink()
     assert problems(log) == [f"n1: lines {first} to {log.events()[0]['n'] - 1} are missing"]
+
+
+def test_a_file_that_cannot_be_deleted_leaves_no_gap_and_goes_later(tmp_path, monkeypatch):
+    log = Log(tmp_path / "n1", 400).fill(1)
+    (stuck,), remove = log.files(), RealDisk.remove
+
+    def remove_others(disk, name):
+        if name == stuck:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        remove(disk, name)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(RealDisk, "remove", remove_others)
+        assert not problems(log.fill(40))
+    assert not problems(log.fill(4))
+    assert len(log.files()) == 8
 
 
 def test_a_full_disk_refuses_records_and_keeps_sums_for_later(tmp_path, monkeypatch):
