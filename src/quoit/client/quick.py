@@ -110,6 +110,7 @@ class QuickPool(PoolBase):
         """Close a connection of the cache that is in use, and return a plain one in its place."""
         proxy.disconnect()
         plain = self.connection_class(**{**self.connection_kwargs, "db": proxy._conn.db})
+        plain.is_spent = True
         with self._lock:
             self._in_use_connections.discard(proxy)
             self._in_use_connections.add(plain)

@@ -231,6 +231,11 @@ would lose the messages that are published while it connects again. So it first 
 connection, which a healthy node confirms."""
 
 
+_CLOSING_ENDS_READS = redis.VERSION >= (8, 2)
+"""Whether the reader of a PubSub gets an error when another thread closes that. Otherwise it opens the
+connection again, and hears of later subscriptions only if they get the same one from the pool."""
+
+
 _MISSES_DEATHS = not hasattr(redis.utils, "is_os_level_timeout")  # since 8.2
 """Whether redis-py takes it for an ordinary time-out when TCP gives a connection up. A subscriber for asyncio
 would get None at once from each read, and a blocking command would seem too old to be sent again."""
@@ -304,8 +309,8 @@ class ConnectionBase(_Rules, _Sync):
 
     has_cache  whether the connection belongs to redis-py's cache (caching.py)
     _cache_lock  what other threads hold while they read its news, if it does
-    is_spent   whether a PubSub has given the connection back. The pool replaces it, because another thread
-               may still read from it or open it again
+    is_spent   whether the pool replaces the connection when it comes back, because it has served a PubSub.
+               Another thread may still read from it or open it again
     """
 
     has_cache = False
@@ -314,7 +319,7 @@ class ConnectionBase(_Rules, _Sync):
     if not TYPE_CHECKING:
 
         def deregister_connect_callback(self, callback: Any) -> None:
-            self.is_spent |= subscriber_behind(callback) is not None
+            self.is_spent |= _CLOSING_ENDS_READS and subscriber_behind(callback) is not None
             usual = getattr(super(), "deregister_connect_callback", None)  # since 5.0.2
             (usual or super()._deregister_connect_callback)(callback)
 
