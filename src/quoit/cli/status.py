@@ -102,7 +102,8 @@ def _spare_voters(status: dict[str, Any], shard: dict[str, Any]) -> int:
 def _rejections(status: dict[str, Any]) -> str:
     """A sentence for each peer that runs but fails the handshake, with a space before it."""
     return "".join(
-        f" This node reaches {peer['name']}, but rejects it ({peer['rejected']})."
+        f" This node reaches {peer['name']}, but rejects it ({peer['rejected']}). "
+        "Either of the two may have the wrong secret: correct it, and restart that node."
         for peer in status["peers"]
         if peer.get("rejected")
     )

@@ -36,7 +36,7 @@ class PeerStatus(msgspec.Struct):
     directory: str = ""
     """The random number of its data directory; empty if this node has not met it."""
     rejected: str = ""
-    """Why this node does not accept it although it answers, such as another secret; usually empty."""
+    """Why the handshake with it fails, if it answers but seems to have another secret; usually empty."""
 
 
 class ShardStatus(msgspec.Struct):

@@ -301,10 +301,11 @@ class PeerConnections:
         if (address, reason) not in self._rejected:
             self._rejected.add((address, reason))
             logger.warning("peer_rejected", address=address, reason=reason)
-        if any(dialer.address.name == address for dialer in self.dialers.values()):
+        # Other reasons do not show that the peer runs: it may be frozen, or a new node may have its address.
+        if "secret" in reason and any(one.address.name == address for one in self.dialers.values()):
             self._reasons[address] = reason, now_s
 
     def why_rejected(self, name: str) -> str:
-        """Why this node has just closed the connection that it dialed to this peer; "" if it has not."""
+        """Why a handshake with this peer has just failed, if their secrets may differ; otherwise ""."""
         reason, at_s = self._reasons.get(name, ("", 0.0))
         return reason if self._loop.time() - at_s < _REASON_S else ""

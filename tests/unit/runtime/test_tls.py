@@ -210,7 +210,8 @@ async def test_the_status_names_a_peer_with_another_secret_while_it_runs(tmp_pat
     ports = free_ports(2)
     monkeypatch.setattr(connections, "_REASON_S", PATIENCE_S)
     async with running(secured(tmp_path, 1, ports)) as (first,):
-        assert "secret" not in await said(first)
+        first.connections.peer_rejected("n2", "the peer's certificate is not that of node 2")
+        assert "rejects" not in await said(first)
         async with running(secured(tmp_path, 2, ports, secret=OTHER)):
             await until(lambda: first.connections.why_rejected("n2"))
             assert "secret" in (await said(first)).partition("reaches n2, but rejects it")[2]
