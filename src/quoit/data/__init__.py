@@ -67,7 +67,7 @@ Where it deviates from Redis 7.2, on purpose:
   - CLIENT TRACKING with NOLOOP also names the client's own changes.
   - CLIENT TRACKING notes the keys that a script names in KEYS, as Redis 7.0 does, and no others.
   - EVAL_RO, EVALSHA_RO and FCALL_RO may publish. They run again if their reply is lost, so their messages
-    can arrive twice.
+    can arrive twice. On several shards, a lost reply above 64 KiB can give UNKNOWN instead.
   - CONFIG SET notify-keyspace-events changes all nodes, until all of them have been restarted. The events for
     new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
     changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
