@@ -27,8 +27,8 @@ class AuditCheck:
         """Check the chain of a node's whole log. If the nodes are running, read it after all witnesses: one
         of a line that was written later would look like a loss."""
         hashes: dict[int, str] = {}
-        before, first, first_kept = START, 0, 1
-        oldest, follows = (b"", ""), ""
+        before, first, first_kept, oldest = START, 1, 1, b""
+        follows = {1: START[1]}  # A line with which the log may begin -> the hash before it.
         for line in lines:
             self.lines += 1
             event = parsed(line)
@@ -36,21 +36,20 @@ class AuditCheck:
                 self._broken.append(f"{name}: the line after line {before[0]} cannot be read")
                 continue
             number = event["n"]
-            if first or number == 1:
-                if number != before[0] + 1:
-                    self._broken.append(f"{name}: line {number} follows line {before[0]}")
-                elif chained(before[1], line) != event["hash"]:
-                    self._broken.append(f"{name}: line {number} was changed")
-            else:
-                oldest = (line, event["hash"])
-            first = first or number
+            if not oldest:
+                first, oldest = number, line
+            elif number != before[0] + 1:
+                self._broken.append(f"{name}: line {number} follows line {before[0]}")
+            elif chained(before[1], line) != event["hash"]:
+                self._broken.append(f"{name}: line {number} was changed")
             before = (number, event["hash"])
             hashes[number] = event["hash"]
             if event["what"] == DROPPED and isinstance(event.get("first_kept"), int):
-                first_kept, follows = event["first_kept"], str(event.get("follows"))
+                first_kept = event["first_kept"]
+                follows.setdefault(first_kept, str(event.get("follows")))
         if first > first_kept:
             self._broken.append(f"{name}: lines {first_kept} to {first - 1} are missing")
-        elif first == first_kept > 1 and chained(follows, oldest[0]) != oldest[1]:
+        elif oldest and (first not in follows or chained(follows[first], oldest) != hashes[first]):
             self._broken.append(f"{name}: line {first} was changed")
         self._names[node], self._hashes[node] = name, hashes
 

@@ -108,6 +108,17 @@ def test_rotation_bounds_the_size_and_keeps_the_chain(tmp_path):
     assert problems(log) == [f"n1: lines {first} to {log.events()[0]['n'] - 1} are missing"]
 
 
+@pytest.mark.parametrize("written", [3, 42])
+def test_the_check_finds_a_line_that_was_put_before_the_first(tmp_path, written):
+    log = Log(tmp_path / "n1", 400).fill(written)
+    events = log.events()
+    follows = [event["follows"] for event in events if "follows" in event] or ["0" * 32]
+    number = events[0]["n"] - 1
+    forged = events[0] | {"n": number, "by": "eve", "hash": follows[-1]}
+    log.rewrite(lambda old: [json.dumps(forged, separators=(",", ":")).encode(), b"\n", *old], 0)
+    assert problems(log) == [f"n1: line {number} was changed"]
+
+
 def test_a_file_that_cannot_be_deleted_leaves_no_gap_and_goes_later(tmp_path, monkeypatch):
     log = Log(tmp_path / "n1", 400).fill(1)
     (stuck,), remove = log.files(), RealDisk.remove
