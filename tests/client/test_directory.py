@@ -454,6 +454,20 @@ def test_the_command_line_reads_and_writes_the_keys_of_a_directory(directory, ca
     assert capsys.readouterr().out == "colour\n"
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("command", ["get", "del"])
+def test_a_missing_store_does_not_pass_for_a_missing_key(directory, capsys, command):
+    assert dispatch(["kv", command, "colour", "--url", f"file:{directory}"]) == 4
+    assert "there is no store in" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_the_command_line_gives_advice_for_a_key_that_it_cannot_show(directory, capsys):
+    _client(directory).rpush("jobs", "a")
+    assert dispatch(["kv", "get", "jobs", "--url", f"file:{directory}"]) == 1
+    assert "TYPE shows what the key holds" in capsys.readouterr().err
+
+
 def test_commands_that_give_up_do_not_start_one_server_each(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

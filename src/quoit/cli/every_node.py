@@ -54,6 +54,8 @@ def ask_each(
     for node in nodes:
         try:
             answers[node] = question(node)
-        except (OSError, ValueError, AdminError) as error:
+        except (PermissionError, AdminError) as error:
+            silent[node.name] = f"refused at {node.admin}: {error}"
+        except (OSError, ValueError) as error:
             silent[node.name] = f"no answer at {node.admin}: {error}"
     return answers, silent

@@ -25,7 +25,9 @@ app = new_app("Get, put, delete and list keys. Example: quoit kv put hello world
 @app.command()
 def get(key: str, url: Url = DEFAULT_URL, json: AsJson = False) -> None:
     """Print the value of a key. The exit code is 4 if the key does not exist."""
-    value = Server(url, json).call("GET", key)
+    server = Server(url, json)
+    server.warn_if_new()
+    value = server.call("GET", key)
     if value is None:
         fail(NOT_FOUND, "NOT_FOUND", f"there is no key {key!r}", as_json=json)
     if json:
@@ -77,6 +79,7 @@ def put(
 def delete(keys: list[str], url: Url = DEFAULT_URL, json: AsJson = False) -> None:
     """Delete keys. The exit code is 4 if none of them existed."""
     server = Server(url, json)
+    server.warn_if_new()
     count = sum(server.write("DEL", key) for key in keys)
     if not count:
         fail(NOT_FOUND, "NOT_FOUND", "none of these keys exists", as_json=json)

@@ -170,4 +170,12 @@ class Server:
             code, kind = _REFUSALS["CLUSTERDOWN"]
         elif isinstance(error, redis.exceptions.TryAgainError):
             code, kind = _REFUSALS["TRYAGAIN"]
+        if text.startswith("WRONGTYPE"):
+            fail(
+                code,
+                kind,
+                text,
+                "in redis-cli, TYPE shows what the key holds",
+                as_json=self.as_json,
+            )
         fail(code, kind, text, as_json=self.as_json)

@@ -70,7 +70,7 @@ def read_large(store: Store, db: int, key: bytes) -> Value | None:
         if type_ == b"none":
             return None
         if type_ not in _WHOLE:
-            raise Refused(store.says(f"the type {type_.decode()} belongs to a module"))
+            raise Refused(store.says(f"quoit does not have the type {type_.decode()}"))
         if attempt:
             reply = store.read(db, {key: _with_expiry(store, _WHOLE[type_](key), key)})[key]
         else:
