@@ -35,6 +35,10 @@ _CHECK_US = 1_000_000
 _LOST_FACTOR = 60
 _FASTER = 3
 """A node whose log write hangs hands over only to nodes that are so many times as fast."""
+_RETRY_US_MAX = 60_000_000
+"""The longest wait between two offers to a node in `lead_zones`."""
+_STEADY_US = 3_000_000
+"""An offer to `lead_zones` has succeeded when a node there has led for so long."""
 
 
 class Leadership(Service):
@@ -45,6 +49,7 @@ class Leadership(Service):
     wanted     shard -> its preferred leader, and since when; 0 if it was so at the first check
     retries    shard -> when this node may offer it to its preferred leader again, and how long it waited. A
                node that fetches its data cannot take over, and each offer delays the shard's writes
+    unproven   shard that was offered to `lead_zones` -> its term, and since when a node there may have led it
     """
 
     def __init__(
@@ -73,6 +78,7 @@ class Leadership(Service):
         self.suspended = bool(founding.missing)
         self.wanted: dict[int, tuple[int, int]] = {}
         self.retries: dict[int, tuple[int, int]] = {}
+        self.unproven: dict[int, tuple[int, int]] = {}
         self.next_check_us = 0
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
@@ -140,7 +146,9 @@ class Leadership(Service):
         if now_us < self.next_check_us:
             return
         self.next_check_us = now_us + _CHECK_US
-        self.shards.favoured = self.cluster.state.in_lead_zones
+        if self.shards.favoured != self.cluster.state.in_lead_zones:
+            self.shards.favoured = self.cluster.state.in_lead_zones
+            self.retries, self.unproven = {}, {}
         if self.hangs:
             # Nodes with equally slow disks would pass leaderships around. But what a quiet shard knows of its
             # followers may be outdated, so in the end any of them will do.
@@ -152,9 +160,8 @@ class Leadership(Service):
             self.shards.hand_over(now_us, needs_room=True)
         own = self.cluster.state.node(self.config.node_id)
         leaves = own is not None and own.state != LIVE
-        serving = self.shards.serving
-        self.retries = {shard: retry for shard, retry in self.retries.items() if shard in serving}
-        for replica in serving.values():
+        self._forget_offers(now_us)
+        for replica in self.shards.serving.values():
             preferred = self.preferred(replica)
             known = self.wanted.get(replica.id)
             if known is None or known[0] != preferred:
@@ -167,9 +174,32 @@ class Leadership(Service):
                 self._offer(replica, preferred, self.config.give_back_after_us, now_us)
                 return
 
+    def _forget_offers(self, now_us: int) -> None:
+        """Forget the offers of shards that this node no longer leads. An offer to `lead_zones` counts until a
+        node there leads steadily, because a far or slow one may depose this node and then fail."""
+        shards = self.shards
+        for shard, (term, since_us) in list(self.unproven.items()):
+            replica = shards.replicas.get(shard)
+            if replica is None:
+                del self.unproven[shard]
+            elif replica.core.leader not in shards.favoured or replica.core.term != term:
+                self.unproven[shard] = (replica.core.term, now_us)
+            elif now_us - since_us >= _STEADY_US:
+                del self.unproven[shard]
+        self.retries = {
+            shard: retry
+            for shard, retry in self.retries.items()
+            if shard in shards.serving or shard in self.unproven
+        }
+
     def _offer(self, replica: Replica, to: int, first_wait_us: int, now_us: int) -> None:
         """Transfer the leadership. If that fails, each further offer waits twice as long."""
         wait_us = 2 * self.retries.get(replica.id, (0, first_wait_us))[1]
+        if to in self.shards.favoured:
+            wait_us = min(wait_us, _RETRY_US_MAX)
+            self.unproven[replica.id] = (replica.core.term, now_us)
+        else:
+            self.unproven.pop(replica.id, None)
         self.retries[replica.id] = (now_us + wait_us, wait_us)
         self.trace("give_back", shard=replica.id, to=to)
         replica.core.transfer(to, now_us)

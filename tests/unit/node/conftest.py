@@ -49,6 +49,7 @@ ON_ONE_PROTOCOL = {
     "test_scripts.py",
     "test_several_shards.py",
     "test_shard_orders.py",
+    "test_slow_lead_zones.py",
     "test_snapshot_orders.py",
     "test_snapshots.py",
     "test_spanning.py",
