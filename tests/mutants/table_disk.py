@@ -950,4 +950,26 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_several_bad_blocks.py::"
         + "test_the_keys_in_front_of_a_damaged_table_are_copied",
     ),
+    Mutant(
+        id="xLEX1",
+        what="a lost key that expires during a batch is an empty string for PERSIST",
+        module="quoit.data.view",
+        function="View._live_record",
+        old="if is_lost(raw):",
+        new="if False:",
+        checks="test",
+        test="tests/unit/runtime/test_lost_expiry.py::"
+        + "test_a_key_that_expires_during_a_batch_stays_lost_for_that_batch",
+    ),
+    Mutant(
+        id="xLEX2",
+        what="a lost key that expires during a batch is an empty string for GET",
+        module="quoit.data.view",
+        function="View.get_string",
+        old="if is_lost(raw):",
+        new="if False:",
+        checks="test",
+        test="tests/unit/runtime/test_lost_expiry.py::"
+        + "test_a_key_that_expires_during_a_batch_stays_lost_for_that_batch",
+    ),
 ]

@@ -22,6 +22,7 @@ from quoit.data.deletions import ABSENT, Deletions, Group, group_of
 from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX, Effects
 from quoit.data.errors import (
     KEY_TOO_LONG,
+    LOST,
     TOO_LONG_TO_READ,
     WRONGTYPE,
     BatchFull,
@@ -558,9 +559,12 @@ class View:
             return None
         if len(raw) > _LARGE_BYTES:
             self.wary = _WARY_COMMANDS
-        if raw[0] & EXPIRES and self.now_ms > expiry_of(raw):
-            self._expired(physical)
-            return None
+        if raw[0] & EXPIRES:
+            if self.now_ms > expiry_of(raw):
+                self._expired(physical)
+                return None
+            if is_lost(raw):
+                raise CommandError(LOST)
         return raw
 
     def _expired(self, physical: bytes) -> None:
@@ -606,6 +610,8 @@ class View:
             if self.now_ms > expiry_of(raw):
                 self._expired(physical)
                 return None
+            if is_lost(raw):
+                raise CommandError(LOST)
             if head == STRING | EXPIRES:
                 return raw[17:]
         if head & TYPE == STRING:

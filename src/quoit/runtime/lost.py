@@ -182,7 +182,7 @@ class LossyEngine(BufferedEngine):
         if not any(loss.has(key) for loss in self.losses):
             return None
         expire_ms = self._ends.get(key, 0)
-        # The time of a shard is never behind this clock.
+        # The time of a running batch may be behind this clock. Its view then raises the error itself.
         if 0 < expire_ms < time.time_ns() // 1_000_000:
             return encode_record(STRING, 0, expire_ms, b"")
         raise CommandError(LOST)

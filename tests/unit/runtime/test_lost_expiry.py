@@ -1,0 +1,39 @@
+"""What becomes of a lost key when it, or one of its fields, would have expired."""
+
+import time
+
+import pytest
+
+from quoit.data.keys import physical_key
+from quoit.runtime.lost import Loss, LossyEngine
+from tests.unit.node.harness import Client, Cluster
+
+KEY = physical_key(0, b"a")
+
+
+def lose(cluster: Cluster, number: int) -> None:
+    """Restart a node without the record of the key `a`."""
+    cluster.stop(number)
+    below = cluster.engines[number]
+    below.write([([], {KEY: None})])
+    cluster.engines[number] = LossyEngine(below, 0, 1 << 20, [Loss(1, [(KEY, KEY + b"\0")], None)])
+    cluster.start(number)
+    cluster.settle()
+
+
+@pytest.mark.parametrize(
+    "command", ["GET a", "PERSIST a", "APPEND a x", "GETEX a PERSIST", "RENAME a b", "MGET a b"]
+)
+def test_a_key_that_expires_during_a_batch_stays_lost_for_that_batch(
+    monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    """The time of a batch stands still while the engine's clock goes on."""
+    cluster = Cluster(1, shards=2)
+    Client(cluster, 1).ask("SET", "a", "1", "EX", "100")
+    lose(cluster, 1)
+    monkeypatch.setattr(time, "time_ns", lambda: (cluster.clock.wall_ms() + 101_000) * 1_000_000)
+    client = Client(cluster, 1)
+    assert client.ask(*command.split()).startswith(b"-LOST")
+    assert b"LOST" in client.ask("EVAL", "return redis.call(unpack(ARGV))", "0", *command.split())
+    assert client.ask("SET", "a", "2") == b"+OK\r\n"
+    assert client.ask("GET", "a") == b"$1\r\n2\r\n"
