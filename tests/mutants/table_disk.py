@@ -972,4 +972,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_lost_expiry.py::"
         + "test_a_key_that_expires_during_a_batch_stays_lost_for_that_batch",
     ),
+    Mutant(
+        id="xLEX3",
+        what="the index keeps the time of a lost field for ever",
+        module="quoit.node.services.expiry",
+        function="Expiry._record_due",
+        old="expire_ms + _GRACE_MS < self.clock.wall_ms()",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_lost_expiry.py::"
+        + "test_the_time_of_a_lost_field_leaves_the_index_but_that_of_its_key_stays",
+    ),
 ]

@@ -225,7 +225,7 @@ class Erasure:
         """Whether keys have expired long ago, for example while no process served the directory."""
         before_ms = max(0, self._member.clock.wall_ms() - _REPLY_MS)
         found = []
-        self._runner.run(lambda: found.append(self._member.expiry.has_due(before_ms)))
+        self._runner.run(lambda: found.append(self._member.expiry.has_expired(before_ms)))
         return any(found)
 
     def _drop_replies(self) -> bool:

@@ -37,3 +37,37 @@ def test_a_key_that_expires_during_a_batch_stays_lost_for_that_batch(
     assert b"LOST" in client.ask("EVAL", "return redis.call(unpack(ARGV))", "0", *command.split())
     assert client.ask("SET", "a", "2") == b"+OK\r\n"
     assert client.ask("GET", "a") == b"$1\r\n2\r\n"
+
+
+def test_the_time_of_a_lost_field_leaves_the_index_but_that_of_its_key_stays(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """An entry that is due for ever would make every round of erasure fail."""
+    cluster = Cluster(1)
+    monkeypatch.setattr(time, "time_ns", lambda: cluster.clock.wall_ms() * 1_000_000)
+    Client(cluster, 1).transact("HSET a f 1 g 2", "HEXPIRE a 100 FIELDS 1 f", "EXPIRE a 300")
+    lose(cluster, 1)
+    for entries, reply in (1, b"-LOST"), (0, b":0"):
+        cluster.clock.wall_shift_ms += 200_000
+        cluster.pass_ms(300)
+        assert len(list(cluster.engines[1].scan(b"x", b"y"))) == entries
+        assert Client(cluster, 1).ask("HLEN", "a").startswith(reply)
+
+
+def test_erasure_does_not_wait_for_a_lost_key_that_the_leader_never_had(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Nodes that joined after the loss do not know the key, so they never delete it."""
+    cluster = Cluster(3)
+    monkeypatch.setattr(time, "time_ns", lambda: cluster.clock.wall_ms() * 1_000_000)
+    client, follower = Client(cluster, cluster.leader()), cluster.follower()
+    client.transact("SET a 1 EX 100", "SET b 1 EX 150")
+    cluster.pass_ms(300)
+    for engine in cluster.engines.values():
+        engine.write([([], {KEY: None})])
+    lose(cluster, follower)
+    cluster.clock.wall_shift_ms += 200_000
+    expiry = cluster.members[follower].expiry
+    assert expiry.has_expired(cluster.clock.wall_ms())
+    cluster.pass_ms(500)
+    assert not expiry.has_expired(cluster.clock.wall_ms())

@@ -12,7 +12,7 @@ from quoit.base.seams import Clock
 from quoit.base.slots import home_slot, slot_of
 from quoit.data.errors import CommandError
 from quoit.data.keys import split_index_key, split_physical
-from quoit.data.record import expiry_of, field_expiry_of
+from quoit.data.record import expiry_of, field_expiry_of, is_lost
 from quoit.data.table import COMMANDS
 from quoit.node.dispatcher import Dispatcher
 from quoit.node.service import Service
@@ -106,6 +106,12 @@ class Expiry(Service):
         """Whether the index has an entry from before this time."""
         return any(self.engine.scan(_INDEX_LOW, _INDEX_LOW + before_ms.to_bytes(8, "big")))
 
+    def has_expired(self, before_ms: int) -> bool:
+        """Like `has_due`, but without lost keys, which a leader that joined after the loss never deletes."""
+        entries = self.engine.scan(_INDEX_LOW, _INDEX_LOW + before_ms.to_bytes(8, "big"))
+        records = (self._record_due(index_key) for index_key, _ in entries)
+        return not all(raw and is_lost(raw) for raw in records)
+
     @property
     def may_rest(self) -> bool:
         """Only if no key expires soon, because clients may wait for the notice."""
@@ -164,7 +170,8 @@ class Expiry(Service):
             try:
                 raw = self.engine.read(physical)
             except CommandError:
-                return b""
+                # If the key is still lost after that time, the entry was a field's, or is outdated.
+                return None if expire_ms + _GRACE_MS < self.clock.wall_ms() else b""
         if raw is None or expire_ms not in (expiry_of(raw), field_expiry_of(raw)):
             return None
         return raw
