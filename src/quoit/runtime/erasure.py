@@ -52,6 +52,11 @@ _FOLLOWERS_S = 30.0
 """How long slow followers may keep old entries. Afterwards they need a snapshot."""
 _ATTEMPTS = 16
 """A round that fails is repeated after this part of `erase_after_days`."""
+_BEHIND = "a replica is behind, so it may not know of some deletions"
+_EXPIRED = (
+    "some expired keys or fields are not deleted yet; after damage to the disk, delete the hashes for which "
+    "HLEN answers LOST"
+)
 
 logger = structlog.get_logger("quoit")
 
@@ -151,10 +156,16 @@ class Erasure:
     async def _erase(self) -> None:
         disk, replicas = self._member.disk, self._member.shards.replicas
         goals: dict[int, float] = {}
+
+        def has_caught_up() -> bool:
+            return self._is_current() and self._has_reached(goals)
+
         # A shard without a leader must not keep the data of all others on the disk.
-        is_current = await self._until(
-            lambda: self._is_current() and self._has_reached(goals), _CATCH_UP_S
-        )
+        missing = ""
+        if not await self._until(
+            lambda: has_caught_up() and not self._has_expired_keys(), _CATCH_UP_S
+        ):
+            missing = _EXPIRED if has_caught_up() else _BEHIND
         if not disk.has_room:
             raise _Unfinished("the disk is full")
         segments = await asyncio.to_thread(self._segments)
@@ -178,12 +189,12 @@ class Erasure:
             tables + spares, lambda: self._executor.submit(self._directory.keep_spares)
         ):
             raise _Unfinished("the disk has too little room, or a copy still reads old tables")
-        if not is_current:
-            raise _Unfinished("a replica is behind, so it may not know of some deletions")
+        if missing:
+            raise _Unfinished(missing)
 
     def _is_current(self) -> bool:
         """Whether the engine has all deletions that were due when the round began, as far as this node can
-        tell by itself."""
+        tell by itself. This leaves out expired keys."""
         for replica in self._member.shards.replicas.values():
             core = replica.core
             if not core.leader or core.damaged or core.incomplete:
@@ -196,7 +207,7 @@ class Erasure:
                 return False
             if core.term_at(replica.state.applied_index) != core.term:
                 return False
-        return not self._drop_replies() and not self._has_expired_keys()
+        return not self._drop_replies()
 
     def _has_reached(self, goals: dict[int, float]) -> bool:
         """Whether the followers here have applied as much as their leaders had in this round. A follower's

@@ -14,6 +14,7 @@ import quoit
 from quoit.base.errors import BadRequest
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.services import snapshots
+from quoit.node.services.expiry import Expiry
 from quoit.node.services.history import LOG, Question
 from quoit.runtime import erasure
 from quoit.runtime.directory import DirectoryLock
@@ -362,5 +363,25 @@ def test_a_round_does_not_count_while_a_follower_has_not_heard_of_a_deletion(
         assert not files_with(back.options.data_dir, word)
         for driver in (back, *drivers):
             await driver.stop(0)
+
+    asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_round_names_expired_data_that_cannot_be_deleted(tmp_path, later, monkeypatch):
+    """That happens if a damaged disk has lost the page with an expired field."""
+    monkeypatch.setattr(erasure, "_CATCH_UP_S", 0)
+    monkeypatch.setattr(erasure.Erasure, "_is_current", lambda self: True)
+    monkeypatch.setattr(erasure.Erasure, "_has_reached", lambda self, goals: True)
+    monkeypatch.setattr(Expiry, "has_expired", lambda self, before_ms: True)
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        since_ms = driver.erasure.begun_ms
+        later(4)
+        await until(lambda: driver.erasure.problem or driver.erasure.begun_ms > since_ms)
+        await driver.stop()
+        assert "delete the hashes for which HLEN answers LOST" in driver.erasure.problem
 
     asyncio.run(main())

@@ -50,6 +50,7 @@ INTENT: Items = {intent_key(0, (1, 1, 1)): encode(Intent([], [], RECORD))}
 STATE: Items = {state_key(0): encode_state(ShardState(applied_index=1, slot_high=16383))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("databases", [[0], [1], range(16)])
 def test_exactly_the_keys_that_are_left_keep_their_pages(
     tmp_path: Path, databases: list[int]
