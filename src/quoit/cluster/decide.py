@@ -464,9 +464,16 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         out.requests.append(request)
         pairs.add(request.pair)
         count += 1
-    if slow and not count:
-        # A slow learner can catch up when clients write less. That may take long, so other moves go first.
-        out.requests.append(slow[0])
+    # A slow learner can catch up when clients write less. That may take long, so other moves go first. But
+    # slow learners cannot wait for each other, because leaders of older releases never report KEEPING_UP.
+    targets = {request.node for request in (*slow, *under_way.values())}
+    lagging = {node for node in targets if _paused(state, seen, (node,), Decision())}
+    limit = state.settings.rebalance_moves if all(step.add in lagging for step in left) else 1
+    for request in slow:
+        if count < limit and request.pair not in pairs:
+            out.requests.append(request)
+            pairs.add(request.pair)
+            count += 1
 
 
 def _only_waits(state: ClusterState, seen: Observed, request: OperationRequest) -> bool:

@@ -686,9 +686,14 @@ def test_a_slow_learner_does_not_wait_for_a_copy_that_cannot_go_on_either():
     assert other.shard not in [one.shard for one in decide(state, seen).requests]
 
 
-@pytest.mark.parametrize(("moves", "third"), [(2, 0), (1, 0), (3, 4), (2, 6)])
-def test_slow_learners_do_not_wait_for_each_other(moves, third):
-    """The shard of the first one may stay busy for ever."""
+@pytest.mark.parametrize(
+    ("moves", "third", "at_once"),
+    [(2, 0, [4, 5]), (1, 0, [4]), (3, 4, [4, 5]), (2, 6, [4])],
+    ids=["both", "rebalance_moves", "one for each pair", "room for a node that is away"],
+)
+def test_slow_learners_do_not_wait_for_each_other(moves, third, at_once):
+    """The shard of the first one may stay busy for ever, and a leader of an older release does not say when
+    it has copied the data."""
     state, seen = begun(record(nodes=6, shards=3))
     steps = tuple(Step(shard, node, 3, 0) for shard, node in enumerate((4, 5, third)) if node)
     settings = replace(state.settings, rebalance_moves=moves)
@@ -701,10 +706,12 @@ def test_slow_learners_do_not_wait_for_each_other(moves, third):
     def requests():
         return [one for one in decide(state, seen).requests if one.shard != META_SHARD]
 
-    for node in (4, 5):
-        (request,) = requests()
-        assert request.node == node
-        seen = seen_as(seen, request.shard, operation=request)
-        assert not requests(), "it may still be copying"
-        seen = seen_as(seen, request.shard, waits_for=KEEPING_UP)
+    first, *others = requests()
+    assert [one.node for one in (first, *others)] == at_once
+    seen = seen_as(seen, first.shard, operation=first, waits_for="node 4 to catch up")
+    assert requests() == others
+    seen = seen_as(seen, first.shard, waits_for=KEEPING_UP)
+    (second,) = requests()
+    assert second.node == 5
+    seen = seen_as(seen, second.shard, operation=second, waits_for=KEEPING_UP)
     assert not requests()
