@@ -7,7 +7,7 @@ only on the arguments.
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from itertools import product
+from itertools import accumulate, product
 
 import msgspec
 
@@ -148,6 +148,7 @@ def _steps(
     for old, new in zip(before.shards, after.shards, strict=True):
         come, gone = adds.get(new.id, []), sorted(removes.get(new.id, []))
         living = sum(node in alive for node in old.replicas)
+        places, steps = [], []
         for number in range(max(len(come), len(gone))):
             ranks = {
                 (add, remove): (
@@ -163,8 +164,10 @@ def _steps(
             # Steps that only remove a replica come last, after everything has been added.
             turn = received.get(add, 0) if add else len(before.shards)
             received[add] = turn + 1
-            step = Step(new.id, add, remove, sizes.get(new.id, 0) if add else 0)
-            keyed.append(((-missing, turn, number, new.id), step))
+            places.append((-missing, turn, number, new.id))
+            steps.append(Step(new.id, add, remove, sizes.get(new.id, 0) if add else 0))
+        # A shard's steps run one after the other, so one that has to wait must not overtake the others.
+        keyed += zip(accumulate(places, max), steps, strict=True)
     return tuple(step for _, step in sorted(keyed, key=lambda pair: pair[0]))
 
 

@@ -10,7 +10,9 @@ from quoit.cluster.messages import Load, OperationRequest
 from quoit.cluster.planning import cancel_job
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings, holders
-from quoit.placement.shard_map import ShardMap
+from quoit.placement.plan import plan
+from quoit.placement.ring import NodeInfo
+from quoit.placement.shard_map import ShardMap, ShardRange
 from quoit.quorum.members import Members
 from tests.unit.cluster.model import Model, Shard
 from tests.unit.cluster.test_decide import after, look, seen_as
@@ -220,3 +222,12 @@ def test_a_move_of_an_outdated_job_is_finished_while_another_shard_is_copied(eve
     model.run(10 if events == ("cancel",) else 2)
     assert other.operation is not None
     assert source not in shard.members.voters
+
+
+@pytest.mark.parametrize("trouble", ["full", "away"])
+def test_a_move_does_not_come_behind_one_of_its_shard_that_has_to_wait(trouble: str) -> None:
+    """Nodes 1 and 2 leave. Node 5 receives less than node 4, so its turn would come earlier."""
+    nodes = [NodeInfo(3, "n3", "c"), NodeInfo(4, "n4", "a"), NodeInfo(5, "n5", "b")]
+    before = ShardMap.of((ShardRange(0, 0, 99, (1, 5, 3)), ShardRange(1, 100, 16383, (1, 2, 3))))
+    steps = plan(before, nodes, 3, {}, (1, 2), zones={1: "a", 2: "b"}, **{trouble: {5}}).steps
+    assert [(step.remove, step.add) for step in steps if step.shard == 1] == [(1, 4), (2, 5)]
