@@ -249,4 +249,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_zones.py::"
         "test_the_last_step_of_a_move_waits_only_for_a_replica_that_cannot_store",
     ),
+    Mutant(
+        id="xMe7H",
+        what="a new leader of the record plans before it knows that a disk hangs",
+        module="quoit.cluster.decide",
+        function="_decide_without_job",
+        old=" and not seen.lacks_loads",
+        new="",
+        checks="test",
+        test="tests/unit/cluster/test_procedures.py::"
+        "test_a_new_leader_of_the_record_learns_of_a_hanging_disk_before_it_plans",
+    ),
 ]

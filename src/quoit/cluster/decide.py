@@ -222,7 +222,8 @@ def _decide_without_job(state: ClusterState, seen: Observed, out: Decision) -> N
             return
         if under_way:
             out.why.append(f"an operation on shard {under_way[0]} is under way")
-        elif not _splits_first(state, seen, out):
+        elif not _splits_first(state, seen, out) and not seen.lacks_loads:
+            # Without all loads, the plan might count on a disk that hangs.
             out.change = begin_plan(state, seen)
         return
     if seen.quiet_us < _QUIET_US or _finish_move(state, seen, out) or under_way:

@@ -33,6 +33,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     shards       shard -> the newest report of its leader, the meta shard included
     silent       shards without a recent report: they have no leader
     loads        node -> its load
+    lacks_loads  this node has just begun to lead, and a connected node has not reported its load yet
     connected    this node and the nodes that it can reach
     away_us      node -> how long it has been unreachable
     hot_us       node -> how long it has been overloaded
@@ -54,6 +55,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     shards: dict[int, ShardReport] = {}
     silent: frozenset[int] = frozenset()
     loads: dict[int, Load] = {}
+    lacks_loads: bool = False
     connected: frozenset[int] = frozenset()
     away_us: dict[int, int] = {}
     hot_us: dict[int, int] = {}

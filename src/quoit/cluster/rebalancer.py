@@ -275,7 +275,7 @@ class Rebalancer(Service):
         asked = {
             shard: request for shard, (request, at) in self.asked.items() if now_us - at < _RETRY_US
         }  # fmt: skip
-        # A full node leads no shard, so no plan waits for its report. But it has told all its peers.
+        # A full node has told all its peers, so that is known before its first report.
         loads = {node: Load(is_full=True) for node in connected if node in self.shards_here.full}
         loads |= {node: report.load for node, (report, at) in self.nodes.items() if at > oldest}
         return Observed(
@@ -283,6 +283,7 @@ class Rebalancer(Service):
             shards=dict(self.shards),
             silent=silent,
             loads=loads,
+            lacks_loads=now_us - self.began_us < 2 * EVERY_US and not connected <= loads.keys(),
             connected=connected,
             away_us={node: now_us - since for node, since in self.lost.items()},
             hot_us={node: now_us - since for node, since in self.hot.items() if node in connected},

@@ -465,3 +465,22 @@ def test_a_slow_learner_that_has_its_data_leaves_its_turn_to_the_next_move(monke
     site.until(lambda: site.state.running().steps == (slow,), 5)
     lagging.clear()
     site.until(lambda: not site.state.running(), 5)
+
+
+@pytest.mark.slow
+def test_a_new_leader_of_the_record_learns_of_a_hanging_disk_before_it_plans():
+    """Node 3 comes to lead everything, so its own report covers all shards."""
+    site = Site(size=5, shards=4)
+    site.settings(split=False, rebalance=False)
+    site.join(4)
+    site.join(5)
+    site.wait(1)
+    site.operate("move", 0, 5, source=2)
+    site.insist("drain", "n2")
+    site.wait(2)
+    site.cluster.held = {5}
+    site.wait(12)
+    # Node 1 hands the record over before it has made a plan.
+    site.cluster.members[1].rebalancer.proposing = True
+    site.command("decommission", "n1")
+    site.until(lambda: site.state.node(1).state == "removed", 20)
