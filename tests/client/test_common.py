@@ -350,3 +350,10 @@ def test_a_subscriber_gets_the_replies_to_its_pings_before_the_first_channel(db:
 @pytest.mark.parametrize("option", ["retry_on_error", "unix_socket_path", "connection_pool"])
 def test_an_option_of_redis_py_may_be_none(connect: Connect, url: str, option: str) -> None:
     assert connect(url, **{option: None}).ping()
+
+
+@pytest.mark.parametrize("url", ["directory"], indirect=True)
+def test_a_directory_keeps_its_time_out(url: str) -> None:
+    with quoit.connect(url, socket_timeout=77, single_connection_client=True) as db:
+        connection: Any = db.connection
+        assert connection._sock.gettimeout() == 77

@@ -286,9 +286,9 @@ class DirectoryConnection(_Directory, Careful, UnixDomainSocketConnection):
         options = {"retry": sync_retry(), "socket_timeout": TIMEOUT_S, **options}
         _forget_address(options)
         super().__init__(path=self._open(directory, idle_s), **options)
-        if self._deadline is not None:
-            # redis-py 5.0 drops the time-out of a Unix socket.
-            self.socket_timeout = self._deadline.reply_s
+        # redis-py 5.0 drops the time-out of a Unix socket.
+        deadline = self._deadline
+        self.socket_timeout = options["socket_timeout"] if deadline is None else deadline.reply_s
 
     def _connect(self) -> Any:
         steps = _reach(self.directory, self.idle_s, self._deadline)
