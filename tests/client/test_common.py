@@ -357,3 +357,11 @@ def test_a_directory_keeps_its_time_out(url: str) -> None:
     with quoit.connect(url, socket_timeout=77, single_connection_client=True) as db:
         connection: Any = db.connection
         assert connection._sock.gettimeout() == 77
+
+
+def test_a_monitor_in_memory_stops_waiting_after_its_time_out(connect: Connect) -> None:
+    db = connect(f"memory:{secrets.token_hex(4)}", socket_timeout=0.001)
+    assert db.blpop("queue", 0.01) is None
+    with db.monitor() as monitor, pytest.raises(redis.TimeoutError):
+        monitor.next_command()
+    assert db.incr("count") == 1

@@ -8,7 +8,7 @@ from hiredis import PushNotification
 from redis.connection import AbstractConnection
 
 from quoit.client.errors import OutcomeUnknown
-from quoit.client.memory_channel import LOST, Channel, Common, is_news
+from quoit.client.memory_channel import LOST, SILENT, Channel, Common, is_news
 from quoit.client.packing import Packer, as_pipeline
 from quoit.client.retries import SingleAttempt
 from quoit.client.signals import uninterrupted
@@ -202,7 +202,10 @@ class MemoryConnection(Common, ConnectionBase, AbstractConnection):
             raise redis.ConnectionError(LOST)
         try:
             if channel.must_wait(reader):
-                channel.store.wait(channel.served, channel.pipe, None)
+                if not channel.is_monitor():
+                    channel.store.wait(channel.served, channel.pipe, None)
+                elif not channel.store.wait(channel.served, channel.pipe, self._monitor_s):
+                    raise redis.TimeoutError(SILENT)
         except BaseException:
             # Otherwise the command would go on waiting, and the next one would get its reply.
             if disconnect_on_error:

@@ -10,7 +10,7 @@ import redis
 from hiredis import PushNotification
 from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnection
 
-from quoit.client.memory_channel import LOST, Channel, Common, is_news
+from quoit.client.memory_channel import LOST, SILENT, Channel, Common, is_news
 from quoit.client.packing import as_pipeline
 from quoit.client.retries import AsyncSingleAttempt
 from quoit.client.signals import uninterrupted
@@ -140,7 +140,10 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
         channel = self._channel
         if channel.must_wait(self._replies):
             try:
-                if not await self._wait(timeout):
+                if timeout is None and channel.is_monitor():
+                    if not await self._wait(self._monitor_s):
+                        raise redis.TimeoutError(SILENT)
+                elif not await self._wait(timeout):
                     return None
             except BaseException:
                 # As above. Tasks are often cancelled while they wait.

@@ -12,6 +12,7 @@ from redis.backoff import NoBackoff
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.kinds import HARMLESS, Sent, kind_of, kind_of_pipeline
 from quoit.client.packing import PackedPipeline
+from quoit.client.patience import TIMEOUT_S
 from quoit.client.retries import BROKEN, AsyncSingleAttempt, SingleAttempt
 from quoit.client.rule import has_subscriber
 from quoit.client.signals import uninterrupted
@@ -19,13 +20,14 @@ from quoit.client.store import Pipe, store_named
 from quoit.client.versions import NOT_ENOUGH_DATA
 from quoit.gateways.resp.connection import RespConnection
 
-__all__ = ["LOST", "Channel", "Common", "is_news"]
+__all__ = ["LOST", "SILENT", "Channel", "Common", "is_news"]
 
 _NEWS = (b"invalidate", "invalidate", b"tracking-redir-broken", "tracking-redir-broken")
 """The first word of the messages of CLIENT TRACKING."""
 _MAYBE = "maybe applied"
 """The beginning of the errors for commands that were run, and whose reply is gone."""
 LOST = f"{_MAYBE}: the connection was closed before the reply"
+SILENT = "the monitor has seen no command within socket_timeout"
 
 
 def is_news(message: PushNotification) -> bool:
@@ -81,6 +83,10 @@ class Channel:
         """Whether the client has ever subscribed. One thread may then send while another one reads."""
         return self.listens or self.served.subscriptions is not None
 
+    def is_monitor(self) -> bool:
+        """Whether the client has sent MONITOR."""
+        return self.served.session.id in self.served.gateway.monitors.clients
+
     def is_lent(self) -> bool:
         """Whether only another thread may read the replies."""
         return self.user not in (0, get_ident()) and not self.is_subscriber()
@@ -133,7 +139,7 @@ class Channel:
         if self.pipe.replies or self.is_used(reader):
             return False
         served = self.served
-        if self.is_subscriber() or served.session.id in served.gateway.monitors.clients:
+        if self.is_subscriber() or self.is_monitor():
             return True
         # Another thread may have ended the blocking command, and not have written its reply yet.
         with self.store.lock:
@@ -199,6 +205,7 @@ class Common:
              earlier replies unless it was interrupted. Libraries may send several commands before they read
     _was_bound  whether the connection was closed after WATCH or MULTI, and the program has not learned that
     _sent    the names of the commands that were sent last
+    _monitor_s  how long a monitor waits for the next command, as in rule.py, or None for no limit
     """
 
     db: Any
@@ -209,6 +216,8 @@ class Common:
 
     def __init__(self, **options: Any) -> None:
         options.pop("parser_class", None)  # The replies go directly to the reader of hiredis.
+        timeout_s = options.get("socket_timeout")
+        self._monitor_s: float | None = None if timeout_s == TIMEOUT_S else timeout_s
         super().__init__(**{**options, "health_check_interval": 0})
         self.retry = self._retry  # redis-py has added the errors of `retry_on_timeout` to it.
 
