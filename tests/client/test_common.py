@@ -365,3 +365,15 @@ def test_a_monitor_in_memory_stops_waiting_after_its_time_out(connect: Connect) 
     with db.monitor() as monitor, pytest.raises(redis.TimeoutError):
         monitor.next_command()
     assert db.incr("count") == 1
+
+
+@pytest.mark.skipif(redis.VERSION < (5, 3), reason="redis-py 5.3 has introduced this")
+def test_idle_connections_log_in_again_after_a_new_token(connect: Connect, url: str) -> None:
+    from redis.auth.token import SimpleToken
+
+    db = connect(url)
+    before = db.client_id()
+    renewal = db.connection_pool.re_auth_callback(SimpleToken("new", -1, 0, {"oid": "default"}))
+    if renewal is not None:
+        db._run(renewal)
+    assert db.client_id() != before

@@ -42,6 +42,16 @@ class Pool(QuickPool):
         """A client with a pool of its own, which is closed with the client."""
         return client_of(cls.from_url(url, **options), single=single_connection_client)
 
+    def re_auth_callback(self, token: Any) -> None:
+        """Close the idle connections, so that they log in with their provider's new credentials. redis-py
+        would send AUTH and read its reply as two commands, which looks like an interruption."""
+        self._checkpid()
+        with self._lock:
+            for connection in list(self._available_connections):
+                connection.disconnect()
+            for connection in list(self._in_use_connections):
+                connection.set_re_auth_token(token)
+
 
 class AsyncPool(AsyncPoolBase):
     """Like Pool, for asyncio.
@@ -94,6 +104,14 @@ class AsyncPool(AsyncPoolBase):
         connection = super().get_available_connection()
         self._kept.add(connection)
         return connection
+
+    async def re_auth_callback(self, token: Any) -> None:
+        """See Pool."""
+        async with self._lock:
+            for connection in list(self._available_connections):
+                await connection.disconnect(nowait=True)
+            for connection in list(self._in_use_connections):
+                connection.set_re_auth_token(token)
 
     def reset(self) -> None:
         """Forget all connections."""
