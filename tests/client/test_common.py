@@ -1,6 +1,7 @@
 """What must work in every kind of store, with both kinds of clients."""
 
 import asyncio
+import inspect
 import os
 import secrets
 import threading
@@ -347,9 +348,11 @@ def test_a_subscriber_gets_the_replies_to_its_pings_before_the_first_channel(db:
         assert subscriber.parse_response() == ["subscribe", "news", 1]
 
 
-@pytest.mark.parametrize("option", ["retry_on_error", "unix_socket_path", "connection_pool"])
-def test_an_option_of_redis_py_may_be_none(connect: Connect, url: str, option: str) -> None:
-    assert connect(url, **{option: None}).ping()
+def test_an_option_of_redis_py_may_be_none(connect: Connect, url: str) -> None:
+    db = connect(url)
+    known = inspect.signature(getattr(db, "_target", db).__init__).parameters
+    unset = {name: None for name, option in known.items() if option.default is None}
+    assert connect(url, **unset).ping()
 
 
 @pytest.mark.parametrize("url", ["directory"], indirect=True)

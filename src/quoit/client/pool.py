@@ -155,13 +155,13 @@ def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, A
     if place.kind != places.NODES:
         place = msgspec.structs.replace(place, options=_local(place.options, place.kind))
         return place, _local(options, place.kind)
-    if "ssl" not in options:
-        return place, options
-    tls = place.tls or bool(options["ssl"])
+    tls = place.tls or bool(options.get("ssl"))
+    # A certificate without any `ssl` stays an error, because the program may believe that it uses TLS.
+    is_chosen = "ssl" in options
     rest = {
         name: value
         for name, value in options.items()
-        if name != "ssl" and (tls or not name.startswith("ssl_"))
+        if name != "ssl" and (tls or not (name.startswith("ssl_") and (is_chosen or value is None)))
     }
     return msgspec.structs.replace(place, tls=tls), rest
 
@@ -178,7 +178,10 @@ def _local(options: dict[str, Any], kind: str) -> dict[str, Any]:
 
 def without_unset(options: dict[str, Any]) -> dict[str, Any]:
     """The options without those for which redis.Redis accepts None, and its connections do not."""
-    names = ("retry_on_error", "unix_socket_path", "connection_pool")
+    names = (
+        "retry_on_error", "unix_socket_path", "connection_pool", "auto_close_connection_pool", "charset",
+        "errors",
+    )  # fmt: skip
     return {
         name: value for name, value in options.items() if value is not None or name not in names
     }
