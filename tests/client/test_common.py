@@ -380,3 +380,18 @@ def test_idle_connections_log_in_again_after_a_new_token(connect: Connect, url: 
     if renewal is not None:
         db._run(renewal)
     assert db.client_id() != before
+
+
+@pytest.mark.skipif(redis.VERSION < (5, 3), reason="redis-py 5.3 has introduced this")
+def test_the_dispatcher_of_the_program_gets_the_events_of_the_client(connect: Connect) -> None:
+    from redis.event import AfterPubSubConnectionInstantiationEvent, EventDispatcher
+
+    kinds = []
+
+    class Dispatcher(EventDispatcher):
+        def dispatch(self, event: object) -> None:
+            kinds.append(type(event))
+
+    with connect("memory:", event_dispatcher=Dispatcher()).pubsub() as subscriber:
+        subscriber.subscribe("news")
+    assert AfterPubSubConnectionInstantiationEvent in kinds

@@ -125,7 +125,7 @@ functools.update_wrapper(AsyncPool.__init__, AsyncPoolBase.__init__)
 
 def client_of(pool: Pool, *, single: bool) -> redis.Redis:
     """The client that owns `pool`. If it is `single`, it uses one connection for all its commands."""
-    client = redis.Redis(connection_pool=pool, single_connection_client=single)
+    client = redis.Redis(connection_pool=pool, single_connection_client=single, **_shared(pool))
     client.auto_close_connection_pool = True
     return client
 
@@ -133,10 +133,16 @@ def client_of(pool: Pool, *, single: bool) -> redis.Redis:
 def async_client_of(pool: AsyncPool, *, single: bool) -> redis.asyncio.Redis:
     """Like `client_of`, for asyncio."""
     client: redis.asyncio.Redis = redis.asyncio.Redis(
-        connection_pool=pool, single_connection_client=single
+        connection_pool=pool, single_connection_client=single, **_shared(pool)
     )
     client.auto_close_connection_pool = True
     return client
+
+
+def _shared(pool: Pool | AsyncPool) -> dict[str, Any]:
+    """The options of `pool` that its client needs as well."""
+    events = pool.connection_kwargs.get("event_dispatcher")
+    return {} if events is None else {"event_dispatcher": events}
 
 
 def _suitable(place: Place, options: dict[str, Any]) -> tuple[Place, dict[str, Any]]:
