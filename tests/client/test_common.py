@@ -395,3 +395,13 @@ def test_the_dispatcher_of_the_program_gets_the_events_of_the_client(connect: Co
     with connect("memory:", event_dispatcher=Dispatcher()).pubsub() as subscriber:
         subscriber.subscribe("news")
     assert AfterPubSubConnectionInstantiationEvent in kinds
+
+
+def test_a_subclass_of_int_is_sent_as_its_number(connect: Connect) -> None:
+    class UserId(int):
+        pass
+
+    db = connect("memory:")
+    assert db.echo(UserId(7)) == b"7"
+    with pytest.raises(redis.DataError):
+        db.echo(True)

@@ -89,7 +89,8 @@ class Packer:
 
 
 def _plain(word: Any) -> Any:
-    # hiredis accepts subclasses of float, but not those of int, such as bool.
-    if type(word) is int or isinstance(word, float):
+    kind: Any = type(word)
+    # hiredis refuses the other subclasses of int, such as bool and IntEnum, whose repr is no number.
+    if kind.__repr__ is int.__repr__ or isinstance(word, float):
         return repr(word).encode()
     return bytes(word) if isinstance(word, (bytearray, memoryview)) else word
