@@ -164,3 +164,23 @@ def test_spaces_and_line_breaks_in_keys_and_elements_are_shown(window, cluster):
     assert window.commands() == [["quoit", "kv", "get", "a  b"]]
     window.open(cluster.nodes[0], "data/0.aA")
     assert window.says(r"^c\s+d", "td bdi") == "c  d\ne"
+
+
+def test_find_and_the_way_back_to_all_keys_stay_in_the_chosen_database(window, cluster):
+    page = window.page
+    page.set_viewport_size({"width": 360, "height": 740})
+    window.open(cluster.nodes[0], "data/3.YQ")
+    window.says("Look at a key")
+    window.press("/", "k", "Enter")
+    assert page.url.endswith("/data/3.aw")
+    page.get_by_role("link", name="All keys").click()
+    page.get_by_label("Database").wait_for()
+    assert page.get_by_label("Database").input_value() == "3"
+    for view, db in (("data", "4"), ("queues", "5")):
+        window.open(cluster.nodes[0], view)
+        window.says(view.title(), "[aria-current]")
+        page.get_by_label("Database").fill(db)
+        window.button("Find").click()
+        page.get_by_role("combobox").fill("k")
+        window.press("Enter")
+        assert page.url.endswith(f"/data/{db}.aw")

@@ -5,7 +5,7 @@ import { clock, span } from './model.js';
 import { Button, Choice, Command, Facts, Field, Glyph, Head, Line, Needle, Problem, moment, place, stretches, tense } from './parts.js';
 import { RingView } from './ring.js';
 import { HistoryView, JobsView, NodeView, NodesView, Others, Overview, SettingsView, ShardView, ShardsView } from './cluster.js';
-import { DataView, QueuesView, idOf } from './data.js';
+import { DataView, QueuesView, database, idOf } from './data.js';
 
 /** name -> [view, its letter after `g`, the right that it needs] */
 const VIEWS = {
@@ -52,7 +52,7 @@ function Find(d, f) {
     ...menu().filter((name) => name.startsWith(word)).map((name) => [title(name), 'view', () => go(name)]),
     ...f.nodes.filter((n) => word && n.name.toLowerCase().startsWith(word)).slice(0, 6).map((n) => [n.name, 'node', () => go('node', n.name)]),
     ...f.shards.filter((s) => String(s.id) === word.replace('shard ', '')).map((s) => [`shard ${s.id}`, 'shard', () => go('shard', s.id)]),
-    word && allowed('data') && [d.text, 'key', () => go('data', `0.${idOf(d.text)}`)],
+    word && allowed('data') && [d.text, `key in database ${database()}`, () => go('data', `${database()}.${idOf(d.text)}`)],
   ].filter(Boolean);
   const take = (item) => { close(); item?.[2](); };
   const keys = (e) => {

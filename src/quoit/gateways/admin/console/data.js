@@ -8,6 +8,8 @@ import { Button, Command, Facts, Field, Head, Paged, Problem, Shard, Table } fro
 export const idOf = (key) => btoa(String.fromCharCode(...new TextEncoder().encode(key))).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
 const query = (values) => new URLSearchParams(Object.entries(values).filter(([, value]) => value));
 const Database = (db, take) => Field('Database', db, take, '0');
+/** The database that the open view shows; 0 if it shows none. */
+export const database = () => +(ui.view === 'data' ? ui.form.search?.db ?? ui.id.split('.')[0] : ui.form.db) || 0;
 const past = () => ui.at !== null && 'Only the cluster has a past here: the data are those of now.';
 
 /** Buttons for a list of which only the next place is known. `places` are those that led here. */
@@ -71,7 +73,7 @@ export function DataView() {
       ${data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : 'No such key that you may read.'}</p>`}
       ${Pager(cursors, data?.cursor, (places) => look({ cursors: places }))}</div>
     <div class="value">${id === undefined ? html`<p class="soft wide">Choose a key to see its value, type and time to live.</p>`
-    : html`<a class="back" href=${link('data')}>All keys</a>${Value(chosenDb, id)}`}</div></div>`;
+    : html`<a class="back" href=${link('data')} onclick=${() => edit({ search })}>All keys</a>${Value(chosenDb, id)}`}</div></div>`;
 }
 
 export function QueuesView() {
