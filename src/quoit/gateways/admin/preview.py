@@ -5,6 +5,7 @@ the planners about the result.
 """
 
 import json
+import re
 import shlex
 from collections.abc import Callable, Iterator
 from typing import Any, Literal, Protocol
@@ -37,6 +38,7 @@ from quoit.gateways.admin.trust import Trust
 __all__ = ["preview_routes"]
 
 _STEPS_SHOWN = 8
+_DAY_S = 24 * 60 * 60
 _NEEDS = {"move": ("shard", "source", "to"), "cancel": ("job",), "set": ("name", "value")}
 
 
@@ -222,14 +224,23 @@ class _Planner:
             yield _sentence(stay)
 
     def _set(self, name: str, value: object) -> Iterator[str]:
+        before = getattr(self._state.settings, name, None)
+        if isinstance(before, int) and type(value) is not type(before):
+            wanted = "on or off" if isinstance(before, bool) else "a whole number"
+            raise Refused(f"{name} must be {wanted}")
+        if isinstance(value, int) and value.bit_length() > 64:
+            raise Refused("the number does not fit into 64 bits")
         after = self._after(settings_change(self._trust, self._state, {name: value}))
         if after is self._state:
             yield f"Nothing changes: {name} is {_text(value)} already."
             return
-        before = getattr(self._state.settings, name)
         yield f"{name} changes from {_text(before) or 'nothing'} to {_text(value) or 'nothing'} on all nodes."
         if name == "plain" and not value:
             yield "Connections without TLS are closed, and new ones are refused."
+        if name == "dead_after_s" and (days := after.settings.dead_after_s // _DAY_S) > 1:
+            yield _sentence(
+                f"the cluster will rebuild a lost node's replicas only after {days:,} days"
+            )
         yield from self._moves(after)
 
     def _cancel(self, number: int) -> Iterator[str]:
@@ -260,7 +271,7 @@ def _preview(words: list[str], path: str, body: dict[str, Any]) -> Preview:
 
 def _typed(value: object) -> object:
     """A form sends text, which means what it means on the command line."""
-    if isinstance(value, str) and value.isascii() and value.isdigit() and len(value) < 20:
+    if isinstance(value, str) and re.fullmatch(r" *-?[0-9]{1,100} *", value):
         return int(value)
     words: dict[object, bool] = {"on": True, "true": True, "off": False, "false": False}
     return words.get(value, value)

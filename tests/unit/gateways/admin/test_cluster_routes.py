@@ -209,3 +209,29 @@ def test_a_node_elsewhere_needs_a_token(served: Served) -> None:
     asyncio.run(main())
     with served.lock:
         assert len(served.cluster.members[1].cluster.state.nodes) == 5
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "words"),
+    [
+        ("dead_after_s", "-1", "must be 1 or more, not -1"),
+        ("dead_after_s", "1.5", "must be a whole number"),
+        ("dead_after_s", "on", "must be a whole number"),
+        ("dead_after_s", "9" * 20, "64 bits"),
+        ("dead_after_s", 2**64, "64 bits"),
+        ("rebalance", "1", "must be on or off"),
+    ],
+)
+def test_a_preview_says_why_a_value_does_not_fit(
+    served: Served, name: str, value: object, words: str
+) -> None:
+    action = {"action": "set", "name": name, "value": value}
+    assert words in ask(served.admins[1], "/v1/preview", action)["refused"]
+
+
+def test_a_preview_warns_if_a_lost_node_would_not_be_replaced_for_days(served: Served) -> None:
+    for value, warns in (("7200", False), ("86400000", True)):
+        action = {"action": "set", "name": "dead_after_s", "value": value}
+        found = ask(served.admins[1], "/v1/preview", action)
+        assert not found["refused"]
+        assert found["sentences"][-1].endswith("only after 1,000 days.") == warns
