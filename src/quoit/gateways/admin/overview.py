@@ -6,6 +6,7 @@ They answer at once from what this node knows, also without a quorum. Times are 
 import asyncio
 import math
 from collections import Counter
+from datetime import UTC, datetime
 from itertools import islice
 from typing import Protocol
 
@@ -110,7 +111,11 @@ def _number(request: web.Request, name: str, default: float) -> float:
 
 def _not_kept(host: Host) -> web.Response:
     oldest = host.chronicler.chronicle.oldest
-    kept = f"its oldest is from {oldest}" if oldest is not None else "it has none yet"
+    kept = "it has none yet"
+    if oldest is not None:
+        # A request for the second before would be refused again.
+        moment = datetime.fromtimestamp(math.ceil(oldest), UTC)
+        kept = f"its oldest is from {moment:%Y-%m-%d %H:%M:%S} UTC"
     return error(404, "NOT_KEPT", f"this node keeps no state from that time; {kept}")
 
 

@@ -5,6 +5,7 @@ import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from aiohttp import ClientSession, web
@@ -17,6 +18,7 @@ from quoit.gateways.admin import overview
 from quoit.gateways.admin.answers import error
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.guard import Guard
+from quoit.gateways.admin.overview import past_status
 from quoit.gateways.admin.server import serve_admin
 from quoit.runtime import chronicler
 from quoit.runtime.options import NodeOptions
@@ -175,3 +177,11 @@ def test_settings_are_described_with_their_sources_and_without_secrets(
         )
 
     run(test)
+
+
+def test_the_oldest_state_is_named_by_its_date() -> None:
+    host = Mock()
+    host.chronicler.chronicle.oldest = 1798369398.263
+    host.chronicler.chronicle.status_at.return_value = None
+    answer = past_status(host, Mock(query={"at": "1"}))
+    assert "its oldest is from 2026-12-27 11:03:19 UTC" in answer.text
