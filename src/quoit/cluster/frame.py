@@ -157,6 +157,8 @@ class Frame(msgspec.Struct, kw_only=True):
     digests   Comparisons of replicas since the nodes started.
     differed  Replicas that differed in them.
     has_lost  Whether damage to that node's disk has taken keys of which no other node had a copy.
+    missing_founders  The nodes that it has to meet before a new cluster begins.
+    rejected  The nodes that it reaches, but whose secret seems to differ. Empty in frames of the past.
     """
 
     t: float
@@ -169,6 +171,8 @@ class Frame(msgspec.Struct, kw_only=True):
     digests: int
     differed: int
     has_lost: bool = False
+    missing_founders: list[str] = []
+    rejected: list[str] = []
     rates: Totals
     nodes: list[FrameNode]
     shards: list[FrameShard]

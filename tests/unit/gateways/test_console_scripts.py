@@ -391,3 +391,30 @@ def test_a_node_that_hears_only_observers_may_be_the_one_that_is_cut_off(tab):
     for node in frame.nodes[3:]:
         node.observer = True
     assert "may be cut off" in tab("say(prepare(given).truth.advice);", frame)[0]
+
+
+@pytest.mark.parametrize("down", [(1,), (1, 2)])
+def test_a_new_cluster_waits_for_all_its_founders(tab, down):
+    member = large_member(4, 1, down)
+    missing = [f"n{number}" for number in down]
+    frame = frame_of(member, msgspec.structs.replace(member.status(), missing_founders=missing))
+    frame.shards[0].leader = 0
+    script = """
+    await connect();
+    Object.assign(ui, { live: prepare(given), id: '0' });
+    say(ui.live.truth.advice);
+    await draw(ShardView);
+    """
+    for text in tab(script, frame):
+        assert f"Start {' and '.join(missing)}, or check the network" in text
+
+
+def test_a_peer_with_another_secret_is_not_just_to_be_started(tab):
+    frame = large_frame(4, 1, down=(1,))
+    frame.rejected = ["n1"]
+    script = "say(prepare(given).truth.advice);"
+    (advice,) = tab(script, frame)
+    assert "secret" in advice and "Start n1" not in advice
+    frame.nodes[1].seen = "unreachable"
+    (advice,) = tab(script, frame)
+    assert "secret" in advice and "n2" in advice

@@ -22,6 +22,7 @@ from quoit.gateways.admin.answers import Wrong, as_json, error
 from quoit.gateways.admin.audit import REFUSAL, USER
 from quoit.gateways.admin.routes import Route
 from quoit.runtime.chronicler import Chronicler
+from quoit.runtime.connections import PeerConnections
 
 __all__ = ["AT", "NOT_KEPT", "overview_routes", "past_status"]
 
@@ -63,6 +64,11 @@ class Host(Protocol):
     @property
     def chronicler(self) -> Chronicler:
         """Makes its frames and keeps its chronicle."""
+        ...
+
+    @property
+    def connections(self) -> PeerConnections:
+        """Its connections to the other nodes."""
         ...
 
 
@@ -148,7 +154,10 @@ class _Routes:
     def _frame(self) -> bytes:
         frame = self.host.chronicler.frame()
         if frame is not self.encoded[0]:
-            self.encoded = (frame, msgspec.json.encode(frame))
+            silent = (node.name for node in frame.nodes if node.seen != "live")
+            rejected = [name for name in silent if self.host.connections.why_rejected(name)]
+            shown = msgspec.structs.replace(frame, rejected=rejected)
+            self.encoded = (frame, msgspec.json.encode(shown))
         return self.encoded[1]
 
     async def overview(self, request: web.Request) -> web.Response:

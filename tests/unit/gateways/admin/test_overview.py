@@ -1,6 +1,7 @@
 """The routes of the overview, and the limits of its streams."""
 
 import asyncio
+import json
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -18,11 +19,11 @@ from quoit.gateways.admin import overview
 from quoit.gateways.admin.answers import error
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.guard import Guard
-from quoit.gateways.admin.overview import past_status
+from quoit.gateways.admin.overview import overview_routes, past_status
 from quoit.gateways.admin.server import serve_admin
 from quoit.runtime import chronicler
 from quoit.runtime.options import NodeOptions
-from tests.unit.cluster.large import large_member
+from tests.unit.cluster.large import large_frame, large_member
 
 PATIENCE_S = 120
 Test = Callable[[ClientSession, SimpleNamespace], Awaitable[None]]
@@ -34,6 +35,7 @@ async def served() -> AsyncIterator[tuple[ClientSession, SimpleNamespace]]:
     host = SimpleNamespace(
         member=member,
         chronicler=chronicler.Chronicler(member, lambda: None),
+        connections=Mock(why_rejected=lambda name: ""),
         options=NodeOptions(node=member.config, secret=b"test", data_dir="unused"),
     )
     listening = socket.create_server(("127.0.0.1", 0))
@@ -185,3 +187,11 @@ def test_the_oldest_state_is_named_by_its_date() -> None:
     host.chronicler.chronicle.status_at.return_value = None
     answer = past_status(host, Mock(query={"at": "1"}))
     assert "its oldest is from 2026-12-27 11:03:19 UTC" in answer.text
+
+
+def test_the_overview_names_the_silent_peers_that_have_another_secret() -> None:
+    host = Mock()
+    host.chronicler.frame.return_value = large_frame(4, 1, down=(1, 2))
+    host.connections.why_rejected = lambda name: "" if name == "n1" else "another secret"
+    answer = asyncio.run(overview_routes(host)[0].handler(Mock(query={})))
+    assert json.loads(answer.body)["rejected"] == ["n2"]

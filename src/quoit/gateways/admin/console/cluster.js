@@ -146,7 +146,7 @@ export function ShardView(f) {
   if (!s) return Head({ say: `The cluster has no shard ${ui.id}.` });
   const lag = (m) => (m.index == null || s.commit == null ? null : Math.max(0, s.commit - m.index)), spread = Math.max(200, ...s.members.map(lag));
   const away = s.gone.length ? `${noAnswer(s.gone)} ` : '', late = s.voters.filter((m) => m.behind).length;
-  const head = s.state === 'cut' ? { level: 'bad', say: `Shard ${s.id} ${s.leader ? 'accepts no writes' : 'has no leader'}.`,
+  const head = f.missing_founders?.length ? f.truth : s.state === 'cut' ? { level: 'bad', say: `Shard ${s.id} ${s.leader ? 'accepts no writes' : 'has no leader'}.`,
     rest: `${away}A write needs ${s.needs} of its ${count(s.voters.length, 'replica')}.`, advice: remedy([s]) }
     : !s.leader ? { level: 'warn', say: `Shard ${s.id} is electing a leader.`, rest: `${away}Its commands wait.` }
       : { level: !!away && 'warn', say: `${f.node(s.leader).name} leads shard ${s.id}.`,

@@ -65,7 +65,7 @@ export function prepare(f) {
   f.silent = f.here.filter((n) => !n.up);
   f.having = (state) => f.shards.filter((s) => s.state === state);
   f.running = f.jobs.filter((j) => j.state === 'running');
-  f.truth = truth(f);
+  f.truth = withSecrets(f, truth(f));
   return f;
 }
 
@@ -85,11 +85,24 @@ export function remedy(shards) {
     : `Start ${names(enough.length ? enough : gone)} again with ${verb(enough.length || gone.length, 'its', 'their')} data.`;
 }
 
+/** Starting a node does not help if it runs with another secret. */
+function withSecrets(f, told) {
+  if (!f.rejected?.length) return told;
+  const explained = !f.has_lost && !f.differed && f.silent.every((n) => f.rejected.includes(n.name));
+  return { ...told, advice: `${f.node(f.asked).name} reaches ${list(f.rejected)}, but their secrets seem to differ. `
+    + `Correct the wrong one, and restart that node.${explained ? '' : ` ${told.advice}`}` };
+}
+
 /** What the overview begins with: `say` and `rest` are true, and `advice` is what to do about it. */
 function truth(f) {
   const cut = f.having('cut'), electing = f.having('electing'), me = f.node(f.asked).name;
   const up = f.here.filter((n) => n.up), away = f.silent.length ? `${noAnswer(f.silent)} ` : '';
   const voters = up.filter((n) => !n.observer), record = f.record ? '' : ' Settings and members cannot be changed.';
+  if (f.missing_founders?.length) {
+    const missing = list(f.missing_founders);
+    return { level: 'bad', say: 'The cluster has not begun.', rest: `Commands wait until all its nodes have met. ${me} has not met ${missing} yet.`,
+      advice: `Start ${missing}, or check the network. If the cluster has data already, bring back a node that has them, not an empty one.` };
+  }
   if (cut.length) {
     const share = Math.round(100 * sum(cut, (s) => s.hi - s.lo + 1) / SLOTS);
     const keys = cut.length === f.shards.length ? 'No key can' : `${share || 'Under 1'} % of the keys cannot`;
