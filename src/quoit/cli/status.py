@@ -2,6 +2,7 @@
 
 import time
 from functools import partial
+from operator import itemgetter
 from typing import Annotated, Any
 
 import typer
@@ -269,17 +270,33 @@ def _disk_text(status: dict[str, Any]) -> str:
 
 
 def _silent_nodes(status: dict[str, Any]) -> list[str]:
-    """A line of advice for each unreachable node. Empty while a shard has no leader, because a replacement
+    """A line of advice for each silent node. Empty while a shard has no leader, because a replacement
     needs one; the summary then names the nodes to bring back."""
     if not all(shard["leader"] for shard in _every_shard(status)):
         return []
     return [
-        f"{peer['name']} does not answer. Check its process, log and network, and start it with the same "
-        "data. If those are lost, run `quoit settings rebalance off`, join a new node (`quoit node token`), "
-        f"and then run `quoit node decommission {peer['name']}` and `quoit settings rebalance on`."
+        _advice_about(peer, status)
         for peer in _voting(status)
-        if peer.get("state") == "unreachable" and not peer.get("rejected")
+        if peer.get("state") in ("unreachable", "dead")
+        and not (peer.get("rejected") or peer.get("returned"))
     ]
+
+
+def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
+    """How to bring a node back or replace it, or how to finish if a newer node answers at its address."""
+    name, address = silent["name"], itemgetter("host", "peer_port")
+    finish = f"run `quoit node decommission {name}` and `quoit settings rebalance on`."
+    for peer in _voting(status):
+        if peer["id"] > silent["id"] and _answers(peer) and address(peer) == address(silent):
+            return (
+                f"{name} does not answer, and {peer['name']} has its address now. "
+                f"To finish the replacement, {finish}"
+            )
+    return (
+        f"{name} does not answer. Check its process, log and network, and start it with the same data. "
+        "If those are lost, run `quoit settings rebalance off`, join a new node (`quoit node token`) "
+        f"unless you have one, and then {finish}"
+    )
 
 
 def _missing_copies(admin: str, status: dict[str, Any]) -> list[str]:

@@ -19,6 +19,7 @@ def _status(*states: str, leader: int = 1) -> dict[str, Any]:
     """One shard on all nodes. A frozen node is unreachable, but its connections stay open."""
     peers = [
         {"id": number, "name": f"n{number}", "connected": state != "down",
+         "host": f"db{number}", "peer_port": 7401,
          "state": "live" if state == "live" else "unreachable"}
         for number, state in enumerate(states, 1)
     ]  # fmt: skip
@@ -205,3 +206,21 @@ def test_a_pipe_gets_each_advice_in_one_line(capsys: pytest.CaptureFixture[str])
     advice = " Then run ".join(["`quoit settings rebalance off`."] * 20)
     status._show({"peers": [], "shards": [], "consensus": "raft"}, "", [advice])
     assert advice in capsys.readouterr().out.splitlines()
+
+
+@pytest.mark.parametrize("state", ["unreachable", "dead"])
+def test_after_a_replacement_at_the_same_address_only_the_last_steps_are_advised(
+    state: str,
+) -> None:
+    found = _status("live", "live", "down", "live")
+    found["peers"][2]["state"] = state
+    assert "node token" in status._silent_nodes(found)[0]
+    found["peers"][3]["host"] = "db3"
+    (line,) = status._silent_nodes(found)
+    assert "n4 has its address" in line and "decommission n3" in line and "node token" not in line
+
+
+def test_a_dead_node_that_has_returned_needs_no_advice() -> None:
+    found = _status("live", "live", "live")
+    found["peers"][2].update(state="dead", returned=True)
+    assert not status._silent_nodes(found)

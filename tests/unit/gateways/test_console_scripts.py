@@ -418,3 +418,17 @@ def test_a_peer_with_another_secret_is_not_just_to_be_started(tab):
     frame.nodes[1].seen = "unreachable"
     (advice,) = tab(script, frame)
     assert "secret" in advice and "n2" in advice
+
+
+def test_a_node_that_was_replaced_at_its_address_is_not_to_be_started(tab):
+    frame = large_frame(4, 1, down=(3,))
+    frame.nodes[3].host = frame.nodes[2].host
+    script = """
+    await connect();
+    Object.assign(ui, { live: prepare(given), id: 'n3' });
+    say(ui.live.truth.advice);
+    await draw(NodeView);
+    """
+    advice, page = tab(script, frame)
+    assert "decommission n3" in advice and "Start" not in advice
+    assert "quoit node decommission n3" in page

@@ -115,6 +115,9 @@ export function NodeView(f) {
     memory: bytes(n.memory), 'log sync': ms(n.fsync), clock: offset, 'suspicion (phi)': n.phi?.toFixed(1) ?? '–' })}
       ${isNow() && [
     !n.up && Task('To bring it back', 'Start it with the data directory that it had. It catches up by itself.'),
+    !n.up && !n.observer && held > 0 && !cut && f.record && n.state !== 'decommissioning' && Task('If its data are lost',
+      'Turn rebalance off, join a new node, decommission this one, and turn rebalance on again.', 'decommission',
+      Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
     n.state === 'dead' && Task('To forget it', 'Do this only if it will not return.', 'remove'),
     n.up && n.state === 'live' && f.here.length > 1 && Task('To take it out of service', 'Draining lets other nodes lead its shards. Decommissioning also moves its data away.', 'drain',
       Act('Drain', { action: 'drain', node }, `Drain ${node}`), Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),

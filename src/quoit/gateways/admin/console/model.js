@@ -85,6 +85,14 @@ export function remedy(shards) {
     : `Start ${names(enough.length ? enough : gone)} again with ${verb(enough.length || gone.length, 'its', 'their')} data.`;
 }
 
+/** What to do about the silent nodes while all shards work. A newer node at the same address is a replacement. */
+function aboutSilent(f, when) {
+  const heir = (n) => f.nodes.find((m) => m.up && !m.observer && m.id > n.id && m.host === n.host && m.resp_port === n.resp_port);
+  const old = f.silent.find(heir), rest = f.silent.filter((n) => !heir(n));
+  return [rest.length && `Start ${names(rest)} again with ${verb(rest.length, 'its', 'their')} data${when}.`,
+    old && `${heir(old).name} has the address of ${old.name} now. To finish the replacement, decommission ${old.name} and turn rebalance on.`].filter(Boolean).join(' ');
+}
+
 /** Starting a node does not help if it runs with another secret. */
 function withSecrets(f, told) {
   if (!f.rejected?.length) return told;
@@ -146,7 +154,7 @@ function truth(f) {
     level: away || risk || tight || !f.record ? 'warn' : 'ok', say,
     brief: away.trim() || record.trim() || tight.trim() || 'A replica is catching up.',
     rest: live + may + record + tight + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
-    advice: away && risk ? `Start ${names(f.silent)} again with ${verb(f.silent.length, 'its', 'their')} data${safe.length ? '' : ' before you stop another node'}.`
+    advice: away && risk ? aboutSilent(f, safe.length ? '' : ' before you stop another node')
       : tight ? `Free some disk space on ${names(full)}.` : risk ? 'Wait until all replicas have caught up.'
         : !single || f.all ? '' : voters.length < 3 ? 'With three nodes, the cluster goes on when one fails.'
           : 'For three copies of the data, rebalance must be on and replication_factor 3.',
