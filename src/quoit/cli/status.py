@@ -72,9 +72,14 @@ def _voting(status: dict[str, Any]) -> list[dict[str, Any]]:
     return [peer for peer in status["peers"] if not peer.get("observer")]
 
 
+def _is_away(peer: dict[str, Any]) -> bool:
+    state = peer.get("state")
+    return state == "unreachable" or (state == "dead" and not peer.get("returned"))
+
+
 def _answers(peer: dict[str, Any]) -> bool:
     """Whether the node answers. The connections of a frozen one stay open for a while."""
-    return bool(peer["connected"]) and peer.get("state") != "unreachable"
+    return bool(peer["connected"]) and not _is_away(peer)
 
 
 def _needs_all(status: dict[str, Any]) -> bool:
@@ -145,7 +150,10 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
         spare = max(0, min([spare, *(_spare_voters(roomy, shard) for shard in shards)]))
         lose = f"you can lose {spare or 'no'} more node{'' if spare == 1 else 's'}"
     dead = [peer for peer in peers if peer.get("state") == "dead"]
-    live = sum(1 for peer in peers if _answers(peer) and peer not in dead)
+    behind = {node for shard in _every_shard(status) for node in _behind(status, shard)}
+    lagging = [peer for peer in peers if _answers(peer) and peer["id"] in behind]
+    silent = [peer for peer in lagging if peer.get("state") == "suspect"]
+    live = sum(1 for peer in peers if _answers(peer) and peer not in dead) - len(silent)
     text = f"{leaders}; {live} of {len(peers)} nodes live; {lose}."
     stuck = {node for one in shards if _spare_voters(status, one) < 0 for node in one["replicas"]}
     if away := [peer["name"] for peer in peers if peer["id"] in stuck and not _answers(peer)]:
@@ -181,8 +189,9 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     if damaged:
         verb = "is" if len(damaged) == 1 else "are"
         text += f" {len(damaged)} of this node's replicas {verb} damaged and cannot vote yet."
-    behind = {node for shard in _every_shard(status) for node in _behind(status, shard)}
-    late = [peer["name"] for peer in peers if _answers(peer) and peer["id"] in behind]
+    if silent:
+        text += f" Just fallen silent: {', '.join(peer['name'] for peer in silent)}."
+    late = [peer["name"] for peer in lagging if peer not in silent]
     if late:
         text += f" Still catching up: {', '.join(late)}."
     listed = {peer["id"] for peer in status["peers"]}
@@ -277,8 +286,7 @@ def _silent_nodes(status: dict[str, Any]) -> list[str]:
     return [
         _advice_about(peer, status)
         for peer in _voting(status)
-        if peer.get("state") in ("unreachable", "dead")
-        and not (peer.get("rejected") or peer.get("returned"))
+        if _is_away(peer) and not peer.get("rejected")
     ]
 
 

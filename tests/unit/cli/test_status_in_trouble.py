@@ -224,3 +224,18 @@ def test_a_dead_node_that_has_returned_needs_no_advice() -> None:
     found = _status("live", "live", "live")
     found["peers"][2].update(state="dead", returned=True)
     assert not status._silent_nodes(found)
+
+
+def test_a_node_that_has_just_frozen_is_not_said_to_catch_up() -> None:
+    found = _status("live", "live", "live")
+    found["peers"][1]["state"] = "suspect"
+    found["shards"][0]["behind"] = [2]
+    healthy, text = status.sentence(found)
+    assert not healthy
+    assert text.endswith("2 of 3 nodes live; you can lose no more nodes. Just fallen silent: n2.")
+
+
+def test_a_frozen_node_does_not_answer_again_by_being_declared_dead() -> None:
+    found = _status("live", "frozen", "live")
+    found["peers"][1]["state"] = "dead"
+    assert "you can lose no more nodes" in status.sentence(found)[1]
