@@ -82,3 +82,16 @@ def test_the_count_of_deliveries_stays_an_integer_that_clients_can_read(
     _reply(shard, f"XCLAIM s g c 0 1-0 FORCE RETRYCOUNT {most}")
     _reply(shard, again)
     assert shard.run("XPENDING", "s", "g", "-", "+", 1).endswith(b":%d\r\n" % most)
+
+
+def test_the_counts_of_added_and_read_entries_stay_integers_that_clients_can_read(
+    shard: Shard,
+) -> None:
+    most = 2**63 - 1
+    _reply(shard, "XADD s 1-0 f v")
+    _reply(shard, f"XSETID s 1-0 ENTRIESADDED {most}")
+    _reply(shard, f"XGROUP CREATE s g 1-0 ENTRIESREAD {most}")
+    _reply(shard, "XADD s 2-0 f v")
+    _reply(shard, "XREADGROUP GROUP g c STREAMS s >")
+    assert b"entries-added\r\n:%d\r\n" % most in shard.run("XINFO", "STREAM", "s")
+    assert b"entries-read\r\n:%d\r\n" % most in shard.run("XINFO", "GROUPS", "s")

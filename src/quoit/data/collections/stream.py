@@ -32,7 +32,7 @@ ZERO_ID = bytes(ID_BYTES)
 UNKNOWN = -1
 """Replaces a number of entries that cannot be computed, because entries in between were deleted."""
 
-_DELIVERIES_MAX = (1 << 63) - 1
+_COUNT_MAX = (1 << 63) - 1
 """Clients read no larger integer."""
 _GROUPS = bytes(4)
 _AFTER = b"\xff"
@@ -144,7 +144,7 @@ class Stream(Collection):
         """Add an entry. Its ID must be greater than `last`."""
         self._tree.add(id_ + _encode(fields))
         self.last = id_
-        self.added += 1
+        self.added = min(self.added + 1, _COUNT_MAX)
         self._touch()
 
     def remove(self, id_: bytes) -> bool:
@@ -367,7 +367,7 @@ class Group:
     def assign(self, id_: bytes, name: bytes, delivered_ms: int, deliveries: int) -> None:
         """Make an entry pending for a consumer, and no longer for any other. Raises BatchFull."""
         self._require_room(len(name))
-        entry = id_ + _encode(Pending(name, delivered_ms, min(deliveries, _DELIVERIES_MAX)))
+        entry = id_ + _encode(Pending(name, delivered_ms, min(deliveries, _COUNT_MAX)))
         old = self.get(id_)
         if old is None:
             self.pending.add(entry)
@@ -420,7 +420,7 @@ class Group:
             if id_ > self.last:
                 follows = self.last >= stream.first and not stream.has_gap_after(self.last)
                 if self.read != UNKNOWN and follows:
-                    self.read += 1
+                    self.read = min(self.read + 1, _COUNT_MAX)
                 else:
                     self.read = stream.count_until(id_)
                 self.last = id_
