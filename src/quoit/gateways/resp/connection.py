@@ -32,7 +32,7 @@ from quoit.gateways.resp.client import Client
 from quoit.gateways.resp.gate import answer_own, refuse, run_checked
 from quoit.gateways.resp.intake import PIPELINE_BYTES, PIPELINE_COMMANDS
 from quoit.gateways.resp.outlet import CLOSED, DRAINING, LINGERING, OPEN, REFUSING, Outlet, Sizes
-from quoit.gateways.resp.own import full_name, unknown_command, wrong_arity
+from quoit.gateways.resp.own import full_name, may_be_long, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
 from quoit.gateways.resp.subscriptions import Subscriptions
 from quoit.gateways.resp.traffic import SAMPLE_NS, is_timed
@@ -436,7 +436,10 @@ class RespConnection(Outlet):
                             reply = self._muted(reply, ticket, spec.name)
                             special = self._special
                             if self.completing or (
-                                spec.group == "pubsub" and commands and self._give_way()
+                                spec.handler is None
+                                and commands
+                                and may_be_long(spec, args)
+                                and self._give_way()
                             ):
                                 self._backlog, commands = commands, deque()  # This ends the loop.
                         elif spec.handler is None:
@@ -444,7 +447,7 @@ class RespConnection(Outlet):
                             special = self._special
                             reply = self._muted(reply, ticket) if special else reply
                             if self.completing or (
-                                spec.group == "pubsub" and commands and self._give_way()
+                                commands and may_be_long(spec, args) and self._give_way()
                             ):
                                 self._backlog, commands = commands, deque()
                         else:

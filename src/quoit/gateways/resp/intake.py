@@ -3,6 +3,7 @@
 Many clients may send thousands of commands at the same time. If the node read all of them at once, it would
 send no heartbeats meanwhile. So after some time, the rest of what has arrived waits for the next pass.
 Messages have a time of their own, and even single ones wait, because each may have thousands of receivers.
+Pipelines of other long commands of the gateway, such as CLIENT LIST, share that time.
 Pipelines that had to wait for something else, such as a leader, take their turns like new input.
 """
 

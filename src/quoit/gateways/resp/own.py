@@ -15,6 +15,7 @@ __all__ = [
     "OwnHandler",
     "address",
     "full_name",
+    "may_be_long",
     "own",
     "plain",
     "run_own",
@@ -69,6 +70,13 @@ def full_name(spec: Spec, args: list[bytes]) -> str:
         if subcommand in spec.subcommands:
             return f"{spec.name}|{subcommand}"
     return spec.name
+
+
+def may_be_long(spec: Spec, args: list[bytes]) -> bool:
+    """Whether one of the gateway's commands may go through all subscribers, clients, users or commands."""
+    if spec.name == "CLIENT":
+        return args[1].upper() in (b"KILL", b"LIST")
+    return spec.group == "pubsub" or spec.name in ("ACL", "COMMAND", "SLOWLOG")
 
 
 def unknown_command(args: list[bytes]) -> bytes:

@@ -1,0 +1,30 @@
+"""Many of the gateway's own commands that take long or have large replies."""
+
+from collections.abc import Callable
+
+import pytest
+
+from tests.unit.gateways.harness import Place, encode
+
+
+@pytest.mark.parametrize("before", ["PING", "CLIENT TRACKING ON"])
+@pytest.mark.parametrize(
+    "line", ["CLIENT LIST TYPE pubsub", "CLIENT KILL ID 99", "COMMAND DOCS get", "ACL CAT geo"]
+)
+def test_a_pipeline_of_long_commands_lets_others_have_their_turn(
+    monkeypatch: pytest.MonkeyPatch, before: str, line: str
+) -> None:
+    place, words = Place(), line.split()
+    client = place.client()
+    client.run(*before.split())
+    reply = client.run(*words)
+    calls = place.gateway.calls
+    monkeypatch.setattr("quoit.gateways.resp.intake.monotonic", lambda: 0.015 * calls[words[0]])
+    passes: list[Callable[[], None]] = []
+    place.gateway.intake.soon = passes.append
+    client.send(encode(*words) * 10 + encode("PING"))
+    assert client.taken() == reply * 3
+    while passes:
+        passes.pop(0)()
+    assert client.taken() == reply * 7 + b"+PONG\r\n"
+    assert client.transport.reading
