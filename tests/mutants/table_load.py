@@ -241,4 +241,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_cluster_port.py"
         "::test_a_script_of_a_user_with_limited_rights_does_not_overtake_a_redirected_write",
     ),
+    Mutant(
+        id="xOWNROOM1",
+        what="the gateway's own replies in a transaction fill the memory",
+        module="quoit.gateways.resp.transaction",
+        function="Transaction.complete",
+        old="room -= len(reply)",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_long_own_commands.py"
+        "::test_the_gateways_replies_in_a_transaction_have_a_limit",
+    ),
 ]

@@ -4,6 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
+from quoit.base import limits
+from quoit.gateways.resp.splice import elements
 from tests.unit.gateways.harness import Place, encode
 
 
@@ -28,3 +30,16 @@ def test_a_pipeline_of_long_commands_lets_others_have_their_turn(
         passes.pop(0)()
     assert client.taken() == reply * 7 + b"+PONG\r\n"
     assert client.transport.reading
+
+
+def test_the_gateways_replies_in_a_transaction_have_a_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    client = Place().client()
+    large = client.run("COMMAND", "INFO", "client")
+    monkeypatch.setattr(limits, "TRANSACTION_REPLIES_BYTES_MAX", 2 * len(large) + 100)
+    for line in ("MULTI", *["COMMAND INFO client"] * 3, "INCR a", "CLIENT SETNAME last"):
+        client.run(*line.split())
+    replies = elements(client.run("EXEC"))
+    assert replies.pop(2).startswith(b"-ERR this command ran, but")
+    assert replies == [large, large, b":1\r\n", b"+OK\r\n"]

@@ -32,6 +32,7 @@ _COMMAND_BYTES = 150
 """What a queued command takes besides its arguments."""
 _REVOKED = "NOPERM the rights have changed since MULTI, so nothing was run: "
 _TOO_BIG = "ERR this transaction is too big and will be discarded"
+_NO_ROOM = b"-ERR this command ran, but the replies of the transaction are too large together\r\n"
 _GIVEN_UP = b"-ERR this connection is being closed; nothing was run\r\n"
 
 
@@ -137,6 +138,7 @@ class Transaction:
         if not _has_run(answer):
             return answer
         parts = elements(answer)
+        room = limits.TRANSACTION_REPLIES_BYTES_MAX - len(answer)
         for place, (_, spec, args) in enumerate(self._commands):
             if spec.handler is None:
                 try:
@@ -147,7 +149,12 @@ class Transaction:
                     # Otherwise it would count as a bug in EXEC itself, which stops the node.
                     connection.give_up(error)
                     return b""
-                parts.insert(place, reply if reply is not None else resp.NULL2)
+                if reply is None:
+                    reply = resp.NULL2
+                elif len(reply) > max(room, len(_NO_ROOM)):
+                    reply = _NO_ROOM
+                room -= len(reply)
+                parts.insert(place, reply)
             elif spec.group == "scripting" and place < len(parts):
                 connection.gateway.access.note_script(connection, parts[place])
         if connection.caching is not None and any(
