@@ -983,26 +983,4 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_lost_expiry.py::"
         + "test_the_time_of_a_lost_field_leaves_the_index_but_that_of_its_key_stays",
     ),
-    Mutant(
-        id="xORP1",
-        what="a salvage deletes pages whose record the log still has",
-        module="quoit.runtime.orphans",
-        function="drop_orphans",
-        old="orphans.pop(generation, None)",
-        new="pass",
-        checks="test",
-        test="tests/unit/runtime/test_orphans.py::"
-        + "test_pages_stay_if_their_record_may_come_back",
-    ),
-    Mutant(
-        id="xORP2",
-        what="a salvage deletes function libraries because no record refers to them",
-        module="quoit.runtime.orphans",
-        function="drop_orphans",
-        old=" and not is_library(address)",
-        new="",
-        checks="test",
-        test="tests/unit/runtime/test_orphans.py::"
-        + "test_pages_stay_if_their_record_may_come_back",
-    ),
 ]

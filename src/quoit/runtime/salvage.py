@@ -7,7 +7,6 @@ compaction needs the block, and then no write succeeds any more.
 2. A scan copies all records. Where it meets a bad block, it goes on behind it. What lies between is a *gap*.
 3. Other tables may have keys in the gap as well. For each of them, a read shows whether its newest value was
    in the bad block: the filter of a table knows which keys the table has.
-4. The pages of lost keys are deleted from the copy (orphans.py).
 
 If the damage is only in the newest tables, and the log still has all that is in them, these tables are left
 out instead, and nothing is lost. After a power cut, disks that ignore syncs have such damage. If the log is
@@ -33,7 +32,6 @@ from quoit.quorum.agreement import CONFIG
 from quoit.quorum.members import decode_members
 from quoit.runtime.disk import fault
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
-from quoit.runtime.orphans import drop_orphans
 from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.shard.intents import transactions_range
@@ -132,8 +130,6 @@ def salvage(
                 for start, end in USER_RANGES
             ]
             gaps = [(low, high) for low, high in parts if low < high]
-            if recovery is not None:
-                drop_orphans(target, gaps, _applied(target), recovery)
         states = {marks + key: state for key, state in target.scan(*OWN_RANGES[0])}
         # With a key behind all others, the last table overlaps all earlier ones. So none of these still
         # counts as new after RocksDB has merged the last one.
@@ -480,12 +476,6 @@ def _states(pairs: Iterable[tuple[bytes, bytes]]) -> dict[bytes, ShardState]:
     """The state records of the replicas here, under their engine keys."""
     states = {key: decode_state(raw) for key, raw in pairs if key[:1] == b"!"}
     return {key: state for key, state in states.items() if not state.removed}
-
-
-def _applied(engine: Engine) -> dict[int, int]:
-    """Shard -> the applied index of its replica here."""
-    states = _states(engine.scan(*OWN_RANGES[0]))
-    return {int.from_bytes(key[1:], "big"): state.applied_index for key, state in states.items()}
 
 
 def voters_of(own: dict[bytes, bytes], recovery: Recovery | None = None) -> list[tuple[int, ...]]:
