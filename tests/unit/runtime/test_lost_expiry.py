@@ -4,7 +4,8 @@ import time
 
 import pytest
 
-from quoit.data.keys import physical_key
+from quoit.data.effects import WHOLE
+from quoit.data.keys import index_key, physical_key
 from quoit.runtime.lost import Loss, LossyEngine
 from tests.unit.node.harness import Client, Cluster
 
@@ -71,3 +72,17 @@ def test_erasure_does_not_wait_for_a_lost_key_that_the_leader_never_had(
     assert expiry.has_expired(cluster.clock.wall_ms())
     cluster.pass_ms(500)
     assert not expiry.has_expired(cluster.clock.wall_ms())
+
+
+def test_erasure_passes_many_lost_keys_in_steps() -> None:
+    """Each costs a read of the damaged files, during which the node serves nobody."""
+    cluster = Cluster(1)
+    below, expiry = cluster.engines[1], cluster.members[1].expiry
+    below.write([([], {index_key(5, physical_key(1, b"%d" % n)): WHOLE for n in range(2500)})])
+    expiry.engine = LossyEngine(below, 0, 1 << 20, [Loss(1, [(b"m\1", b"m\2")], None)])
+    assert [expiry.has_expired(9) for _ in range(3)] == [True, True, False]
+    for expire_ms in (4, 6):
+        expiry.engine.write([([], {index_key(expire_ms, KEY): WHOLE})])
+        assert all(expiry.has_expired(9) for _ in range(4))
+        expiry.engine.write([([], {index_key(expire_ms, KEY): None})])
+        assert not all(expiry.has_expired(9) for _ in range(3))

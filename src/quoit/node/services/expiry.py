@@ -55,6 +55,8 @@ _SWEEP_BYTES = 1 << 20
 _REST_US = 5_000_000
 """The pause of the sweep after the end of the index. A key whose expiry time changes all the time leaves many
 deleted entries in the engine. If the index is short, each part of the sweep passes over all of them."""
+_LOST_AT_ONCE = 1_000
+"""Reading so many lost keys in the damaged files takes about 30 ms."""
 _SOON_MS = 2_000
 """This is much longer than the pause between two ticks of a service that rests."""
 _TIME_SHARD_US = 3_000
@@ -75,6 +77,7 @@ class Expiry(Service):
     cursor    the index key at which the next step begins; empty for the start of the index
     swept     the index key at which the next part of the sweep begins, and `sweep_us` when it does
     sweep_entries  how many entries that part has
+    passed    the index key up to which `has_expired` has found only lost keys
     """
 
     def __init__(self, clock: Clock, engine: Engine, shards: Shards, commands: Dispatcher) -> None:
@@ -91,6 +94,7 @@ class Expiry(Service):
         self.swept = _INDEX_LOW
         self.sweep_us = 0
         self.sweep_entries = _ENTRIES_PER_SWEEP
+        self.passed = _INDEX_LOW
 
     @property
     def waiting(self) -> int:
@@ -107,10 +111,16 @@ class Expiry(Service):
         return any(self.engine.scan(_INDEX_LOW, _INDEX_LOW + before_ms.to_bytes(8, "big")))
 
     def has_expired(self, before_ms: int) -> bool:
-        """Like `has_due`, but without lost keys, which a leader that joined after the loss never deletes."""
-        entries = self.engine.scan(_INDEX_LOW, _INDEX_LOW + before_ms.to_bytes(8, "big"))
-        records = (self._record_due(index_key) for index_key, _ in entries)
-        return not all(raw and is_lost(raw) for raw in records)
+        """Like `has_due`, but without lost keys, which a leader that joined after the loss never deletes.
+        Also True while there are too many of these to tell. The next call goes on behind them."""
+        high = _INDEX_LOW + before_ms.to_bytes(8, "big")
+        for count, (index_key, _) in enumerate(self.engine.scan(min(self.passed, high), high)):
+            raw = self._record_due(index_key)
+            if count == _LOST_AT_ONCE or not (raw and is_lost(raw)):
+                return True
+            self.passed = index_key + b"\0"
+        self.passed = _INDEX_LOW
+        return False
 
     @property
     def may_rest(self) -> bool:
