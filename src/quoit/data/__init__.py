@@ -82,7 +82,13 @@ Where it deviates from Redis 7.2, on purpose:
     Strings hide their metatable. The flags and named arguments of `redis.register_function` are lower case.
   - `bit` takes the lowest 32 bits of any number. From 2^51 on, Redis takes other bits, so a hash function
     whose products are that large has other results. `struct` extends the sign of integers of more than 8
-    bytes, aligns only to powers of 2, and unpacks at most 7,000 values.
+    bytes, aligns only to powers of 2, and unpacks at most 7,000 values. `struct.size` refuses unknown
+    options.
+  - Where Redis cuts a count, a position or a bound to 32 bits, as in `math.random`, `string.rep`, `unpack`
+    and `table.remove`, quoit takes the whole number or refuses it. Infinity and NaN may differ there, too.
+  - `collectgarbage` only counts; its other options do nothing and return 0. `string.dump` does not exist,
+    `pcall()` without a function fails, and `getmetatable(cjson.null)` is false. Errors about the arguments
+    of Lua functions, or in the handler of `xpcall`, may have other texts.
   - In a script, `pairs(_G)` and `next` miss globals that the script has not used yet, and `next` finds
     nothing in a library such as `redis`. `table.insert` refuses positions below -10,000.
   - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So

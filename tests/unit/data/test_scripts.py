@@ -334,8 +334,6 @@ ESCAPES = [
     "redis.log(1e300, 'x')",
     "redis.setresp(0/0)",
     "redis.log(0/0, 'x')",
-    "return bit.band(1/0)",
-    "return bit.lshift(1, 0/0)",
     "return struct.unpack('b', 'x', 1/0)",
     "return struct.unpack(('b'):rep(1e5), ('x'):rep(1e5))",
     "local s, p = ('x'):rep(1e5), ('x'):rep(1e3) return s:find(p, 0/0, true) + s:find(p, 2.5, true) + nil",

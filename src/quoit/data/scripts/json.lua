@@ -1,7 +1,8 @@
 -- cjson: a replacement for the library lua-cjson, which is part of Redis.
 
--- `check` stops a script whose time is over. `null` is that of an earlier instance of the library, or nil.
-local check, null = ...
+-- `check` stops a script whose time is over, and `take` converts arguments (see sandbox.lua). `null` is that of an
+-- earlier instance of the library, or nil.
+local check, take, null = ...
 
 local find, format, gsub, byte, char, sub = string.find, string.format, string.gsub, string.byte, string.char, string.sub
 local concat, floor = table.concat, math.floor
@@ -17,7 +18,7 @@ end
 
 local DEFAULTS = {
   decode_depth = 1000, encode_depth = 1000, precision = 14, invalid_encode = false, invalid_decode = true,
-  sparse_convert = false, sparse_ratio = 2, sparse_safe = 10,
+  sparse_convert = false, sparse_ratio = 2, sparse_safe = 10, keep_buffer = true,
 }
 local settings = DEFAULTS
 
@@ -348,11 +349,7 @@ function cjson.decode(...)
   if select('#', ...) ~= 1 then
     error("bad argument #1 to 'decode' (expected 1 argument)", 2)
   end
-  local text = ...
-  if type(text) ~= 'string' and type(text) ~= 'number' then
-    error("bad argument #1 to 'decode' (string expected, got " .. type(text) .. ')', 2)
-  end
-  text = tostring(text)
+  local text = take.string((...), 1, 'decode')
   local value, at = decode_value(text, skip(text, 1), 0)
   at = skip(text, at)
   if at <= #text then
@@ -371,9 +368,17 @@ local function set(name, value)
   return settings[name]
 end
 
+local function refuse_surplus(place, ...)
+  if select('#', ...) > 0 then
+    error('bad argument #' .. place .. ' (found too many arguments)', 3)
+  end
+end
+
 local function whole(name, low, high)
-  return function(value)
-    if value ~= nil and (type(value) ~= 'number' or value < low or value > high or floor(value) ~= value) then
+  return function(value, ...)
+    refuse_surplus(2, ...)
+    value = take.integer(value, 1, '?', settings[name])
+    if value < low or value > high then
       error('bad argument #1 (expected integer between ' .. low .. ' and ' .. high .. ')', 2)
     end
     return set(name, value)
@@ -381,7 +386,8 @@ local function whole(name, low, high)
 end
 
 local function switch(name, extra)
-  return function(value)
+  return function(value, ...)
+    refuse_surplus(2, ...)
     if value == 'off' or value == 'on' then
       value = value == 'on'
     elseif value ~= nil and type(value) ~= 'boolean' and value ~= extra then
@@ -398,7 +404,9 @@ cjson.encode_keep_buffer = switch('keep_buffer')
 cjson.encode_invalid_numbers = switch('invalid_encode', 'null')
 cjson.decode_invalid_numbers = switch('invalid_decode')
 
-function cjson.encode_sparse_array(convert, ratio, safe)
+function cjson.encode_sparse_array(...)
+  local convert, ratio, safe = ...
+  refuse_surplus(4, select(4, ...))
   return switch('sparse_convert')(convert), whole('sparse_ratio', 0, 2 ^ 31 - 1)(ratio),
     whole('sparse_safe', 0, 2 ^ 31 - 1)(safe)
 end

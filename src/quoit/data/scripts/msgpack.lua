@@ -1,9 +1,9 @@
 -- cmsgpack: MessagePack (https://github.com/msgpack/msgpack/blob/master/spec.md), encoded as in Redis.
--- `struct` encodes floating-point numbers.
+-- `struct` encodes floating-point numbers, and `take` converts arguments (see sandbox.lua).
 
-local struct = ...
+local struct, take = ...
 
-local byte, char, sub, concat, floor, modf = string.byte, string.char, string.sub, table.concat, math.floor, math.modf
+local byte, char, sub, concat, floor = string.byte, string.char, string.sub, table.concat, math.floor
 
 local NESTING_MAX = 16
 
@@ -215,9 +215,8 @@ end
 
 -- Up to `limit` values from `offset` on, their number, and the offset after them, or -1 at the end of the text.
 local function some(text, limit, offset)
-  if type(text) ~= 'string' then
-    error("bad argument #1 to 'unpack' (string expected, got " .. type(text) .. ')', 3)
-  elseif limit < 0 or offset < 0 then
+  text = take.string(text, 1, 'unpack')
+  if limit < 0 or offset < 0 then
     error('Invalid request to unpack with offset of ' .. offset .. ' and limit of ' .. limit .. '.', 3)
   elseif offset > #text then
     error('Start offset ' .. offset .. ' greater than input length ' .. #text .. '.', 3)
@@ -236,12 +235,12 @@ function cmsgpack.unpack(text)
 end
 
 function cmsgpack.unpack_one(text, offset)
-  local values, count, following = some(text, 1, (modf(offset or 0)))
+  local values, count, following = some(text, 1, take.integer(offset, 2, 'unpack_one', 0))
   return following, unpack(values, 1, count)
 end
 
 function cmsgpack.unpack_limit(text, limit, offset)
-  limit, offset = modf(limit), (modf(offset or 0))
+  limit, offset = take.integer(limit, 2, 'unpack_limit'), take.integer(offset, 3, 'unpack_limit', 0)
   if limit == 0 and offset == 0 then
     return cmsgpack.unpack(text)
   end

@@ -12,6 +12,7 @@ A format of `struct` is a sequence of these options. `n` stands for a size, with
 
 import struct
 from collections.abc import Callable, Iterator
+from math import copysign, isfinite, isnan
 
 __all__ = ["BITS", "pack", "size", "unpack"]
 
@@ -23,13 +24,13 @@ _FORMAT_MAX = 100_000
 _PACKED_MAX = 64 * 1024 * 1024
 
 
-def _options(format_: bytes) -> Iterator[tuple[str, int, str, int]]:
+def _options(format_: object) -> Iterator[tuple[str, int, str, int]]:
     """(option, size, byte order, alignment) of each part of a format."""
     order = "little"
     alignment = 1
-    if len(format_) > _FORMAT_MAX:
+    text = _string(format_).decode("latin-1")
+    if len(text) > _FORMAT_MAX:
         raise ValueError("format is too long")
-    text = format_.decode("latin-1")
     at = 0
     while at < len(text):
         option = text[at]
@@ -67,13 +68,16 @@ def _padding(at: int, width: int, alignment: int) -> int:
 
 def _string(value: object) -> bytes:
     """A string, or a number as Lua's `tostring` writes it."""
+    if isinstance(value, float) and isnan(value) and copysign(1, value) < 0:
+        return b"-nan"
     return value if isinstance(value, bytes) else format(value, ".14g").encode()
 
 
 def _float(value: object) -> float:
     if isinstance(value, (int, float)):
         return value
-    text = _string(value)
+    # Lua reads up to the first zero byte, and allows no underscores between digits.
+    text = _string(value).partition(b"\0")[0].replace(b"_", b"?")
     try:
         return float.fromhex(text.decode()) if b"0x" in text.lower() else float(text)
     except ValueError:
@@ -85,7 +89,7 @@ def _integer(value: object) -> int:
     return int(number) if abs(number) < 1 << 64 else -(1 << 63)
 
 
-def pack(format_: bytes, *values: object) -> bytes:
+def pack(format_: object, *values: object) -> bytes:
     """struct.pack(format, value, ...)."""
     out = bytearray()
     rest = iter(values)
@@ -119,10 +123,13 @@ def pack(format_: bytes, *values: object) -> bytes:
     return bytes(out)
 
 
-def unpack(format_: bytes, data: bytes, position: int | None = None) -> tuple[object, ...]:
+def unpack(
+    format_: object, packed: object, position: object = None, *_: object
+) -> tuple[object, ...]:
     """struct.unpack(format, data [, position]): the values, and the position after them."""
+    data = _string(packed)
     found: list[object] = []
-    at = 0 if position is None else int(position) - 1
+    at = 0 if position is None else _integer(position) - 1
     if at < 0:
         raise ValueError("offset must be 1 or greater")
     for option, width, order, alignment in _options(format_):
@@ -152,10 +159,10 @@ def unpack(format_: bytes, data: bytes, position: int | None = None) -> tuple[ob
             signed = option.islower()
             number = int.from_bytes(raw, "big" if order == "big" else "little", signed=signed)
             found.append(number if abs(number) < 1 << 63 else float(number))
-    return (*found, at + 1)
+    return (*found, float(at + 1))  # lupa raises for integers of more than 64 bits.
 
 
-def size(format_: bytes) -> int:
+def size(format_: object, *_surplus: object) -> int:
     """struct.size(format)."""
     at = 0
     for option, width, _, alignment in _options(format_):
@@ -166,7 +173,8 @@ def size(format_: bytes) -> int:
 
 
 def _unsigned(value: object) -> int:
-    return round(_float(value)) & 0xFFFFFFFF
+    number = _float(value)
+    return round(number) & 0xFFFFFFFF if isfinite(number) else 0
 
 
 def _signed(value: int) -> int:
@@ -192,7 +200,7 @@ def _shifted(step: Callable[[int, int], int]) -> Callable[..., int]:
 
 
 def _tohex(value: object, digits: object = 8, *_: object) -> bytes:
-    count = max(-8, min(8, round(_float(digits))))
+    count = max(-8, min(8, _signed(_unsigned(digits))))
     text = f"{_unsigned(value):08x}"[8 - abs(count) :]
     return (text.upper() if count < 0 else text).encode()
 

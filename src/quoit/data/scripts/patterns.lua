@@ -279,7 +279,7 @@ end
 -- The position at which a search begins if a script gives it `from`.
 local function position(subject, from)
   from = math.modf(tonumber(from) or 1)
-  return from < 0 and math.max(#subject + from + 1, 1) or math.min(math.max(from, 1), #subject + 1)
+  return from < 0 and math.max(#subject + from + 1, 1) or math.min(from > 1 and from or 1, #subject + 1)
 end
 
 local function first_match(subject, pattern, from)
@@ -300,9 +300,13 @@ local function text_of(value)
   return type(value) == 'number' and tostring(value) or value
 end
 
+local function is_optional_number(value)
+  return value == nil or tonumber(value) ~= nil
+end
+
 -- Whether to call Lua's own function, because it is fast enough or will report an invalid argument.
-local function quick(subject, pattern)
-  if type(subject) ~= 'string' or type(pattern) ~= 'string' then
+local function quick(subject, pattern, from)
+  if type(subject) ~= 'string' or type(pattern) ~= 'string' or not is_optional_number(from) then
     return true
   end
   local count = steps(#subject, pattern)
@@ -315,12 +319,12 @@ end
 local safe = {}
 
 function safe.find(subject, pattern, from, plain)
-  subject = text_of(subject)
+  subject, pattern = text_of(subject), text_of(pattern)
   if type(pattern) == 'string' and (plain or not find(pattern, SPECIALS)) then
     if type(subject) == 'string' and #subject > MANY then
       check()
     end
-    if type(subject) == 'string' and #subject * #pattern > STEPS then
+    if type(subject) == 'string' and #subject * #pattern > STEPS and is_optional_number(from) then
       local start = locate_near(subject, pattern, from)
       if start == 0 then
         return nil
@@ -328,7 +332,7 @@ function safe.find(subject, pattern, from, plain)
       return start, start + #pattern - 1
     end
     return find(subject, pattern, from, true)
-  elseif quick(subject, pattern) then
+  elseif quick(subject, pattern, from) then
     return find(subject, pattern, from)
   end
   local start, stop, capture, count = first_match(subject, pattern, from)
@@ -339,8 +343,8 @@ function safe.find(subject, pattern, from, plain)
 end
 
 function safe.match(subject, pattern, from)
-  subject = text_of(subject)
-  if quick(subject, pattern) then
+  subject, pattern = text_of(subject), text_of(pattern)
+  if quick(subject, pattern, from) then
     return match(subject, pattern, from)
   end
   local start, _, capture, count = first_match(subject, pattern, from)
@@ -360,7 +364,7 @@ local function found(...)
 end
 
 function safe.gmatch(subject, pattern)
-  subject = text_of(subject)
+  subject, pattern = text_of(subject), text_of(pattern)
   if type(pattern) == 'string' and byte(pattern) == 94 then
     pattern = '%' .. pattern -- In gmatch, `^` is no anchor.
   end
@@ -399,6 +403,7 @@ function safe.gsub(subject, pattern, replacement, most)
   end
   local kind = type(replacement)
   local is_valid = type(pattern) == 'string' and (kind == 'string' or kind == 'table' or kind == 'function')
+    and is_optional_number(most)
   if not is_valid or quick(subject, pattern) and not is_costly(subject, replacement) then
     return gsub(subject, pattern, replacement, most)
   end

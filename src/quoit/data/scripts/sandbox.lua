@@ -111,6 +111,32 @@ local function copy(library)
   return copied
 end
 
+-- Our replacements for functions in C take their arguments as those do. `place` and `name` are for the error message.
+-- An argument with a `default` may be nil.
+local take = {}
+
+local function bad_argument(value, place, name, expected)
+  return format("bad argument #%d to '%s' (%s expected, got %s)", place, name, expected, type(value))
+end
+
+-- Unlike C, this does not cut the number to 32 bits.
+function take.integer(value, place, name, default)
+  if value == nil and default then
+    return default
+  end
+  local whole = modf(tonumber(value) or error(bad_argument(value, place, name, 'number'), 3))
+  return (whole > 0 or whole < 0) and whole or 0 -- neither -0 nor NaN
+end
+
+function take.string(value, place, name, default)
+  if value == nil and default then
+    return default
+  elseif type(value) ~= 'string' and type(value) ~= 'number' then
+    error(bad_argument(value, place, name, 'string'), 3)
+  end
+  return tostring(value)
+end
+
 local base = {
   _VERSION = _VERSION, assert = assert, error = error, getmetatable = getmetatable, ipairs = ipairs, next = next,
   rawequal = rawequal, rawset = rawset, select = select,
@@ -161,11 +187,22 @@ local function handled(handler, ok, ...)
   return false, (select(2, base.pcall(handler, ...)))
 end
 
-function base.xpcall(body, handler)
-  return handled(handler, pcall(body))
+function base.xpcall(body, ...)
+  if select('#', ...) == 0 then
+    error("bad argument #2 to 'xpcall' (value expected)", 2)
+  end
+  return handled((...), pcall(body))
 end
 
-function base.collectgarbage(what)
+local GARBAGE_OPTIONS = {
+  collect = true, count = true, restart = true, setpause = true, setstepmul = true, step = true, stop = true,
+}
+
+function base.collectgarbage(what, amount)
+  if not GARBAGE_OPTIONS[take.string(what, 1, 'collectgarbage', 'collect')] then
+    error("bad argument #1 to 'collectgarbage' (invalid option '" .. what .. "')", 2)
+  end
+  take.integer(amount, 2, 'collectgarbage', 0)
   return what == 'count' and collectgarbage('count') or 0
 end
 
@@ -190,7 +227,10 @@ local POSITION_MAX = 2 ^ 31 - 2
 
 -- Lua 5.1 crashes when the number of values overflows. It cuts both positions to 32 bits before it counts.
 function base.unpack(values, first, last)
-  first, last = tonumber(first) or 1, tonumber(last) or #values
+  if type(values) ~= 'table' then
+    error(bad_argument(values, 1, 'unpack', 'table'), 2)
+  end
+  first, last = take.integer(first, 2, 'unpack', 1), take.integer(last, 3, 'unpack', #values)
   if last - first >= 7999 then
     error('too many results to unpack', 2)
   elseif first == 1 and last == #values then
@@ -210,15 +250,15 @@ local function compile(source, name)
 end
 
 function base.loadstring(source, name)
-  if type(source) ~= 'string' then
-    error("bad argument #1 to 'loadstring' (string expected, got " .. type(source) .. ')', 2)
-  elseif #source > python.source_max then
+  source = take.string(source, 1, 'loadstring')
+  name = take.string(name, 2, 'loadstring', source)
+  if #source > python.source_max then
     return nil, 'the source is too long'
   elseif python.tangled(source) then
     return nil, 'the source has too many branches'
   end
   local trap = traps[1]
-  local chunk, problem = compile(given(python.rewritten(source)), name or source)
+  local chunk, problem = compile(given(python.rewritten(source)), name)
   if chunk then
     return setfenv(chunk, env)
   end
@@ -227,12 +267,21 @@ end
 
 -- Lua 5.1 is not safe if other code runs during compilation, so read the whole source first.
 function base.load(reader, name)
+  name = take.string(name, 2, 'load', '=(load)')
+  if type(reader) ~= 'function' then
+    error(bad_argument(reader, 1, 'load', 'function'), 2)
+  end
   local parts = {}
   repeat
-    local part = reader()
+    local ok, part = base.pcall(reader)
+    if not ok then
+      return nil, part
+    elseif part ~= nil and type(part) ~= 'string' and type(part) ~= 'number' then
+      return nil, 'reader function must return a string'
+    end
     parts[#parts + 1] = part
   until part == nil or part == ''
-  return base.loadstring(concat(parts), name or '=(load)')
+  return base.loadstring(concat(parts), name)
 end
 
 local threads = copy(coroutine)
@@ -325,6 +374,23 @@ local function checked(value, ...)
   return value, ...
 end
 
+-- The place of the last optional argument, for the functions that have any.
+local LAST_OPTIONAL = {band = math.huge, bor = math.huge, bxor = math.huge, tohex = 2, unpack = 3}
+
+-- Python gets only strings and numbers. Any other value is an error, unless the function has no use for it. To find that
+-- out, call the function with the arguments before that value, which is at `place`.
+local function call_without(place, name, body, ...)
+  local args = {...}
+  if place > (LAST_OPTIONAL[name] or 0) then
+    local trap = traps[1]
+    local results = {given(body(unpack(args, 1, place - 1)))}
+    if results[1] ~= nil then
+      return results
+    end
+  end
+  error(bad_argument(args[place], place, name, 'number'), 3)
+end
+
 local function imported(functions)
   local library = {}
   for name, body in pairs(functions) do
@@ -336,7 +402,8 @@ local function imported(functions)
         if kind == 'string' then
           size = size + #value
         elseif kind ~= 'number' and not (value == nil and number == 3 and name == 'unpack') then
-          error('bad argument #' .. number .. " to '" .. name .. "' (number expected, got " .. kind .. ')', 2)
+          check_size(size)
+          return unpack(call_without(number, name, body, ...))
         end
       end
       check_size(size)
@@ -347,15 +414,15 @@ local function imported(functions)
   return library
 end
 
-local cjson, reset_json = chunks.json(check)
+local cjson, reset_json = chunks.json(check, take)
 function cjson.new()
-  local other = chunks.json(check, cjson.null)
+  local other = chunks.json(check, take, cjson.null)
   other.new = cjson.new
   return other
 end
 
 local libraries = {bit = imported(bits), cjson = cjson, struct = imported(packing)}
-libraries.cmsgpack = chunks.msgpack(libraries.struct)
+libraries.cmsgpack = chunks.msgpack(libraries.struct, take)
 
 local strings = copy(string)
 strings.dump = nil
@@ -426,17 +493,16 @@ end
 
 -- Lua's own function has no limit, and appends long texts byte by byte.
 function strings.rep(text, count)
-  if type(text) ~= 'string' or not tonumber(count) then
-    return string.rep(text, count)
-  end
-  count = tonumber(count)
-  if #text * count > python.memory_max then
+  text, count = take.string(text, 1, 'rep'), take.integer(count, 2, 'rep')
+  if text == '' or count <= 0 then
+    return ''
+  elseif #text * count > python.memory_max then
     error('not enough memory', 0)
   elseif #text * count > 1e4 then
     check()
   end
   if #text * count < 1e5 then
-    return string.rep(text, #text == 0 and 0 or count)
+    return string.rep(text, count)
   end
   local block, copies, parts = text, 1, {}
   while #block < 5e4 do
@@ -560,7 +626,8 @@ local common -- the state {high, low} that scripts share, or nil before the firs
 local chosen -- the state of the running script if it has called math.randomseed, else nil
 
 local function seed(value)
-  value = modf(value) % 2 ^ 32
+  value = take.integer(value, 1, 'randomseed')
+  value = abs(value) < math.huge and value % 2 ^ 32 or 0
   chosen = {floor(value / 2 ^ 8), value % 2 ^ 8 * 2 ^ 16 + 0x330E}
 end
 
@@ -576,16 +643,17 @@ end
 
 numbers.randomseed = seed
 
-function numbers.random(first, last)
-  local drawn = random()
-  first, last = tonumber(first), tonumber(last)
-  if not first then
+function numbers.random(...)
+  local drawn, count, first, last = random(), select('#', ...), ...
+  if count == 0 then
     return drawn
+  elseif count == 1 then
+    first, last = 1, take.integer(first, 1, 'random')
+  elseif count == 2 then
+    first, last = take.integer(first, 1, 'random'), take.integer(last, 2, 'random')
+  else
+    error('wrong number of arguments', 2)
   end
-  if not last then
-    first, last = 1, first
-  end
-  first, last = modf(first), (modf(last))
   if first > last then
     error("bad argument to 'random' (interval is empty)", 2)
   end
@@ -713,6 +781,15 @@ function redis.call(...)
   return reply
 end
 
+-- The text from `from` on, without line breaks at its ends.
+local function trimmed(text, from)
+  local first = find(text, '[^\r\n]', from)
+  if #text > 1e4 then
+    check()
+  end
+  return first and string.match(text, '^.*[^\r\n]', first) or ''
+end
+
 local function single(field)
   return function(...)
     local text = ...
@@ -721,9 +798,8 @@ local function single(field)
     end
     if field == 'err' then
       text = gsub(text, '^%-', '')
-      if not find(text, ' ', 1, true) then
-        text = 'ERR ' .. text
-      end
+      local space = find(text, ' ', 1, true)
+      text = space and sub(text, 1, space) .. trimmed(text, space + 1) or 'ERR ' .. trimmed(text, 1)
     end
     return {[field] = text}
   end
@@ -744,7 +820,7 @@ function redis.sha1hex(...)
 end
 
 function redis.setresp(...)
-  local version = tonumber((...))
+  local version = modf(tonumber((...)) or 0)
   if select('#', ...) ~= 1 then
     fail('redis.setresp() requires one argument.')
   elseif version ~= 2 and version ~= 3 then
@@ -760,7 +836,7 @@ function redis.log(...)
     fail('redis.log() requires two arguments or more.')
   elseif not tonumber(level) then
     fail('First argument must be a number (log level).')
-  elseif not (tonumber(level) >= 0 and tonumber(level) <= 3) then
+  elseif not (tonumber(level) > -1 and tonumber(level) < 4) then
     fail('Invalid log level.')
   end
   local words = {}
@@ -776,10 +852,10 @@ end
 
 -- This only checks its arguments, because replicas always receive the effects of a script.
 function redis.set_repl(...)
-  local flags = tonumber((...))
+  local flags = tonumber((...)) or 0
   if select('#', ...) ~= 1 then
     fail('redis.set_repl() requires one argument.')
-  elseif not flags or flags < 0 or flags > 3 then
+  elseif not (flags > -1 and flags < 4) then
     fail('Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.')
   end
 end

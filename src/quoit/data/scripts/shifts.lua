@@ -8,7 +8,7 @@
 -- `hook.pause` is the number of instructions between two calls of the hook. `seed` returns a random number.
 local hook, check, check_length, seed = ...
 
-local insert, remove, floor, modf = table.insert, table.remove, math.floor, math.modf
+local insert, remove, floor, fmod = table.insert, table.remove, math.floor, math.fmod
 local rawget, rawset, select, tonumber, type = rawget, rawset, select, tonumber, type
 local gethook, sethook = debug.gethook, debug.sethook
 
@@ -75,7 +75,7 @@ function safe.insert(values, ...)
     elseif first < length then
       ahead = ahead - (length - first) / hook.pause
       if ahead < 0 and finds_hole(values) then
-        return insert_slowly(values, modf(first), (select(2, ...)))
+        return insert_slowly(values, first - fmod(first, 1), (select(2, ...)))
       end
     end
   end
