@@ -1,9 +1,68 @@
-"""Asking all nodes: what the user hears of those that give no result."""
+"""Commands that ask other nodes than the one that the user has named."""
+
+import json
+from typing import Any
 
 import pytest
 
+from quoit.cli import admin_client, audit, cluster_client, every_node, shard, shard_work, top
 from quoit.cli.admin_client import AdminError
+from quoit.cli.credentials import Credentials
 from quoit.cli.every_node import Place, ask_each
+
+FIRST = "https://a.test:7400"
+PEERS = [
+    {"id": number, "name": f"n{number}", "host": host, "admin_port": 7400, "connected": True}
+    for number, host in enumerate(("a.test", "b.test"), 1)
+]
+STATUS = {
+    "node_id": 1, "peers": PEERS,
+    "shards": [{"id": 0, "replicas": [1, 2], "learners": [], "role": "follower", "term": 1,
+                "last_index": 1, "applied_index": 1}],
+}  # fmt: skip
+COMMANDS = {
+    "audit": lambda: audit.main(["--admin", FIRST]),
+    "top": lambda: top._fetch_all(FIRST, False),
+    "shard info": lambda: shard.main(["info", "0", "--json", "--admin", FIRST]),
+    "shard move": lambda: shard_work.ask_leader(FIRST, 0, {}),
+}
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_the_password_goes_to_other_nodes_with_tls_if_the_address_has_https(
+    command: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nodes with a certificate of a public authority need no --ca, so only the address asks for TLS."""
+    with_tls = []
+
+    def exchange(connection: Any, admin: str, path: str, body: Any, headers: Any) -> Any:
+        if connection.host == "a.test" and body is not None:
+            return 421, json.dumps({"error": {"admin": "b.test:7400", "leader": 2}}).encode()
+        if connection.host == "b.test" and "Authorization" in headers and path != "/livez":
+            with_tls.append(connection._tls is not None)
+        return 200, json.dumps({**STATUS, "files": []}).encode()
+
+    monkeypatch.setattr(admin_client, "_exchange", exchange)
+    for module in (admin_client, cluster_client):
+        monkeypatch.setattr(module, "known", Credentials())
+    monkeypatch.setenv("QUOIT_PASSWORD", "p")
+    monkeypatch.delenv("QUOIT_CA", raising=False)
+    COMMANDS[command]()
+    assert set(with_tls) == {True}
+
+
+@pytest.mark.parametrize(("command", "claim"), [("verify", "intact"), ("show", "empty")])
+def test_audit_claims_nothing_about_logs_that_it_could_not_read(
+    command: str, claim: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def refuse(*_: object) -> None:
+        raise AdminError(403, {"message": "this user lacks the right"})
+
+    monkeypatch.setattr(every_node, "ask_cluster", lambda *_, **__: STATUS)
+    monkeypatch.setattr(audit, "ask", refuse)
+    assert audit.main([command, "--admin", "a.test:7400"]) == 6
+    said = "".join(capsys.readouterr())
+    assert "lacks the right" in said and claim not in said
 
 
 @pytest.mark.parametrize(
