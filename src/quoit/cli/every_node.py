@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import cache
 from typing import Any, NamedTuple, TypeVar
 
-from quoit.cli.admin_client import AdminError
+from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import as_safe_as, ask_cluster
 
 __all__ = ["Place", "admin_of", "ask_each", "places", "with_scheme"]
@@ -13,11 +13,15 @@ T = TypeVar("T")
 
 
 class Place(NamedTuple):
-    """A node, and the address of its admin port."""
+    """A node, and the address of its admin port.
+
+    away_from  its cluster if it is not live there, so that another node may have its address; otherwise ""
+    """
 
     id: int
     name: str
     admin: str
+    away_from: str = ""
 
 
 @cache
@@ -41,9 +45,21 @@ def places(admin: str, *, as_json: bool) -> list[Place]:
             peer["id"],
             peer["name"],
             admin if peer["id"] == status["node_id"] else admin_of(peer, admin),
+            "" if _is_live(peer) else status["cluster_id"],
         )
         for peer in status["peers"]
     ]
+
+
+def _is_live(peer: dict[str, Any]) -> bool:
+    return bool(peer["connected"] and peer.get("state", "live") == "live")
+
+
+def _check_identity(node: Place) -> None:
+    """Raise OSError if another node answers at the address, as after a replacement."""
+    status = ask(node.admin, "/v1/status")
+    if (status["cluster_id"], status["node_id"]) != (node.away_from, node.id):
+        raise OSError(f"{status['node_name']} of cluster {status['cluster_id']} has this address")
 
 
 def ask_each(
@@ -53,6 +69,8 @@ def ask_each(
     answers, silent = {}, {}
     for node in nodes:
         try:
+            if node.away_from:
+                _check_identity(node)
             answers[node] = question(node)
         except (PermissionError, AdminError) as error:
             silent[node.name] = f"refused at {node.admin}: {error}"

@@ -277,6 +277,8 @@ def _ask_member(admin: str, peer: dict[str, Any], shard: int) -> dict[str, Any] 
         status = fetch_status(admin_of(peer, admin), 1.0)
     except (OSError, ValueError):
         return None
+    if status["node_id"] != peer["id"]:  # Its replacement may have the same address.
+        return None
     return next((one for one in status["shards"] if one["id"] == shard), None)
 
 

@@ -16,7 +16,7 @@ PEERS = [
     for number, host in enumerate(("a.test", "b.test"), 1)
 ]
 STATUS = {
-    "node_id": 1, "peers": PEERS,
+    "cluster_id": "c", "node_id": 1, "peers": PEERS,
     "shards": [{"id": 0, "replicas": [1, 2], "learners": [], "role": "follower", "term": 1,
                 "last_index": 1, "applied_index": 1}],
 }  # fmt: skip
@@ -78,3 +78,22 @@ def test_a_refusal_is_told_apart_from_silence(error, reason):
         raise error
 
     assert ask_each([Place(1, "n1", "a:1")], question) == ({}, {"n1": reason})
+
+
+@pytest.mark.parametrize(
+    ("cluster", "node", "is_itself"), [("c", 2, True), ("c", 3, False), ("other", 2, False)]
+)
+def test_no_other_node_answers_for_one_that_is_away(cluster, node, is_itself, monkeypatch):
+    """A replacement often has the old address. Its audit log would look like a forged one."""
+    away = {**PEERS[1], "connected": False}
+    there = {**STATUS, "cluster_id": cluster, "node_id": node, "node_name": f"n{node}"}
+
+    def exchange(connection, *_):
+        status = there if connection.host == "b.test" else {**STATUS, "peers": [PEERS[0], away]}
+        return 200, json.dumps(status).encode()
+
+    monkeypatch.setattr(admin_client, "_exchange", exchange)
+    answers, silent = ask_each(every_node.places("a.test:7400", as_json=False), lambda _: "log")
+    assert (len(answers), list(silent)) == ((2, []) if is_itself else (1, ["n2"]))
+    if cluster == "c":
+        assert (shard._ask_member("a.test:7400", away, 0) is not None) == is_itself
