@@ -293,6 +293,12 @@ def _silent_nodes(status: dict[str, Any]) -> list[str]:
 def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
     """How to bring a node back or replace it, or how to finish if a newer node answers at its address."""
     name, address = silent["name"], itemgetter("host", "peer_port")
+    votes = any(silent["id"] in shard["replicas"] for shard in _every_shard(status))
+    if silent["state"] == "dead" and not votes:
+        return (
+            f"{name} does not answer, and other nodes have its data. Start it again, or if it will not "
+            f"return, run `quoit node remove {name}`."
+        )
     finish = f"run `quoit node decommission {name}` and `quoit settings rebalance on`."
     for peer in _voting(status):
         if peer["id"] > silent["id"] and _answers(peer) and address(peer) == address(silent):

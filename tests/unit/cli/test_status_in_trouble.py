@@ -239,3 +239,11 @@ def test_a_frozen_node_does_not_answer_again_by_being_declared_dead() -> None:
     found = _status("live", "frozen", "live")
     found["peers"][1]["state"] = "dead"
     assert "you can lose no more nodes" in status.sentence(found)[1]
+
+
+def test_a_dead_node_whose_replicas_were_rebuilt_needs_no_replacement() -> None:
+    found = _status("live", "live", "down", "live")
+    found["peers"][2]["state"] = "dead"
+    found["shards"][0]["replicas"].remove(3)
+    (line,) = status._silent_nodes(found)
+    assert "quoit node remove n3" in line and "rebalance" not in line
