@@ -304,7 +304,7 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
         if peer["id"] > silent["id"] and _answers(peer) and address(peer) == address(silent):
             return (
                 f"{name} does not answer, and {peer['name']} has its address now. "
-                f"To finish the replacement, {finish}"
+                f"If it replaces {name}, {finish} Otherwise start {name} at another address."
             )
     return (
         f"{name} does not answer. Check its process, log and network, and start it with the same data. "

@@ -218,6 +218,8 @@ def test_after_a_replacement_at_the_same_address_only_the_last_steps_are_advised
     found["peers"][3]["host"] = "db3"
     (line,) = status._silent_nodes(found)
     assert "n4 has its address" in line and "decommission n3" in line and "node token" not in line
+    # n4 may also be an old member that got this address at a restart.
+    assert "start n3 at another address" in line
 
 
 def test_a_dead_node_that_has_returned_needs_no_advice() -> None:

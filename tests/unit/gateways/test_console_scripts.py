@@ -431,4 +431,5 @@ def test_a_node_that_was_replaced_at_its_address_is_not_to_be_started(tab):
     """
     advice, page = tab(script, frame)
     assert "decommission n3" in advice and "Start" not in advice
+    assert "Otherwise start n3 at another address" in advice
     assert "quoit node decommission n3" in page

@@ -85,12 +85,13 @@ export function remedy(shards) {
     : `Start ${names(enough.length ? enough : gone)} again with ${verb(enough.length || gone.length, 'its', 'their')} data.`;
 }
 
-/** What to do about the silent nodes while all shards work. A newer node at the same address is a replacement. */
+/** What to do about the silent nodes while all shards work. A newer node at the same address may be a replacement. */
 function aboutSilent(f, when) {
   const heir = (n) => f.nodes.find((m) => m.up && !m.observer && m.id > n.id && m.host === n.host && m.resp_port === n.resp_port);
   const old = f.silent.find(heir), rest = f.silent.filter((n) => !heir(n));
   return [rest.length && `Start ${names(rest)} again with ${verb(rest.length, 'its', 'their')} data${when}.`,
-    old && `${heir(old).name} has the address of ${old.name} now. To finish the replacement, decommission ${old.name} and turn rebalance on.`].filter(Boolean).join(' ');
+    old && `${heir(old).name} has the address of ${old.name} now. If it is a replacement, decommission ${old.name} and turn rebalance on. `
+      + `Otherwise start ${old.name} at another address.`].filter(Boolean).join(' ');
 }
 
 /** Starting a node does not help if it runs with another secret. */
