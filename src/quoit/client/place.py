@@ -11,6 +11,7 @@ The options are those of redis-py's URLs, `wait=SECONDS`: every command has ende
 directory.py).
 """
 
+import os
 import re
 import urllib.parse
 from typing import Any
@@ -20,7 +21,7 @@ from redis.connection import parse_url
 
 from quoit.runtime.paths import expanded
 
-__all__ = ["DIRECTORY", "MEMORY", "NODES", "PORT", "Place", "parse"]
+__all__ = ["DIRECTORY", "MEMORY", "NODES", "PORT", "Place", "absolute", "parse"]
 
 MEMORY = "memory"
 DIRECTORY = "file"
@@ -77,6 +78,15 @@ def parse(url: str) -> Place:
     raise ValueError(
         f"{shown!r} is not the address of a store; write memory:, file:DIRECTORY or redis://HOST[,HOST...]"
     )
+
+
+def absolute(url: str) -> str:
+    """An address of the same store that does not depend on the working directory. Raises ValueError."""
+    if not url.startswith(f"{DIRECTORY}:"):
+        return url
+    path = os.path.abspath(parse(url).name).replace("%", "%25").replace("?", "%3F")
+    _, mark, query = url.partition("?")
+    return f"{DIRECTORY}:{path}{mark}{query}"
 
 
 def _nodes(url: str, scheme: str) -> Place:

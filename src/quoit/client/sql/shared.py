@@ -24,6 +24,7 @@ from queue import Empty, SimpleQueue
 import redis
 
 from quoit.client.errors import OutcomeUnknown
+from quoit.client.place import absolute
 from quoit.client.pool import Pool
 from quoit.client.signals import uninterrupted
 from quoit.client.sql.cache import Cache, Conflict, Snapshot
@@ -297,9 +298,8 @@ _recent: deque[Shared] = deque(maxlen=_KEPT)
 
 def shared_for(store: str | redis.Redis, name: bytes) -> Shared:
     """This process's Shared for a database of the store with this address, or of this client."""
-    directory = os.getcwd() if isinstance(store, str) and store.startswith("file:") else ""
     if isinstance(store, str):
-        return _find((store, directory, name), partial(Pool.client, store), name)
+        return _find((absolute(store), name), partial(Pool.client, store), name)
     return _find((id(store), name), lambda: store, name)
 
 

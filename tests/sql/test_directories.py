@@ -1,0 +1,30 @@
+"""Which directory an address means after the program has changed its working directory."""
+
+from pathlib import Path
+
+import pytest
+
+import quoit.sql
+from quoit.client.place import absolute, parse
+from tests.sql.conftest import remote_of
+
+
+def test_an_absolute_address_needs_no_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    address = f"file:{tmp_path}/data"
+    first = quoit.sql.connect(address, "shop")
+    (tmp_path / "release").mkdir()
+    monkeypatch.chdir(tmp_path / "release")
+    (tmp_path / "release").rmdir()
+    assert remote_of(quoit.sql.connect(address, "shop")) is remote_of(first)
+
+
+@pytest.mark.parametrize("name", ["a?b", "a%20b", "a b#ü", "a\udcff"])
+def test_the_working_directory_may_have_any_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    (tmp_path / name).mkdir()
+    monkeypatch.chdir(tmp_path / name)
+    place = parse(absolute("file:./my%20data?db=2"))
+    assert (place.name, place.options) == (str(tmp_path / name / "my data"), {"db": 2})
