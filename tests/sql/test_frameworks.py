@@ -460,3 +460,21 @@ with pytest.raises(ImproperlyConfigured, match="Django 5.1 or later"):
 
 def test_the_error_for_an_old_django_names_the_version_that_works() -> None:
     _run(_OLD_DJANGO)
+
+
+def test_an_engine_keeps_the_directory_of_its_first_connection(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directories = []
+
+    def connect(store: str, name: str, **options: object) -> Connection:
+        directories.append(Path(store.removeprefix("file:")).absolute())
+        return Connection(url, name)
+
+    monkeypatch.setattr("quoit.client.sql.dbapi.connect", connect)
+    engine = create_engine("quoit:///shop?store=file:./data")
+    monkeypatch.chdir(tmp_path)
+    with engine.connect():
+        monkeypatch.chdir(tmp_path.parent)
+        engine.connect().close()
+    assert directories == [tmp_path / "data"] * 2

@@ -8,6 +8,7 @@ The options `timeout`, `cache_mb`, `cached_statements` and `detect_types` are th
 first change as sqlite3 does. All other options belong to the address.
 """
 
+from functools import cached_property
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -15,6 +16,7 @@ from sqlalchemy import exc, inspect, pool
 from sqlalchemy.dialects.sqlite.pysqlite import SQLiteDialect_pysqlite
 from sqlalchemy.engine import URL, Connection
 
+from quoit.client.place import absolute
 from quoit.client.sql import dbapi
 from quoit.client.sql.login import with_login
 from quoit.client.sql.tasks import Queued
@@ -53,6 +55,18 @@ class Dialect(SQLiteDialect_pysqlite):
         if query:
             store += ("&" if "?" in store else "?") + urlencode(query)
         return [store, url.database], {**options, "check_same_thread": False}
+
+    @cached_property
+    def _stores(self) -> dict[str, str]:
+        """Address -> what it meant at its first connection. The working directory may change later."""
+        return {}
+
+    def connect(self, *args: Any, **options: Any) -> Any:
+        if args and isinstance(store := args[0], str) and store.startswith("file:"):
+            if store not in self._stores:
+                self._stores[store] = absolute(store)
+            args = (self._stores[store], *args[1:])
+        return super().connect(*args, **options)
 
     def do_begin(self, dbapi_connection: Any) -> None:
         if self._transaction_mode:
