@@ -385,4 +385,7 @@ def _write_libraries(store: Store, values: dict[bytes, Value | None]) -> dict[by
                 store.call(0, "FUNCTION", "LOAD", "REPLACE", value.data)
         except Refused as error:
             failures[name] = str(error)
+    if 0 < len(failures) < len(values):
+        # A library that was replaced later may have had the function until then.
+        return _write_libraries(store, {name: values[name] for name in failures})
     return failures
