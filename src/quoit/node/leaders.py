@@ -1,6 +1,6 @@
 """Knows who leads each shard, and whether it is worth waiting for a leader."""
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 from quoit.base.seams import Clock
 from quoit.node.config import NodeConfig
@@ -65,6 +65,10 @@ class Leaders:
         """Whether messages reach the shard's leader, which may be this node."""
         leader = self.of(shard)
         return leader == self._config.node_id or leader in self._connected
+
+    def first_unreachable(self, shards: Iterable[int]) -> int | None:
+        """The first of these shards whose leader is not reachable, or None."""
+        return next((shard for shard in shards if not self.is_reachable(shard)), None)
 
     def reached(self, shard: int) -> int:
         """The other node that leads the shard and takes commands now, or 0."""

@@ -11,8 +11,8 @@ import msgspec
 
 from quoit.base import limits
 from quoit.data.scripts.cache import TURN_US
-from quoit.data.table import COMMANDS, Spec, keys_of
-from quoit.node.fanout import MOVED, begins_script, holds_pipeline
+from quoit.data.table import COMMANDS, Spec
+from quoit.node.fanout import MOVED, begins_script, holds_pipeline, leaderless
 from quoit.node.rerouting import flushes_scripts, is_gone, route_again
 from quoit.node.router import Router
 from quoit.node.session import Pipeline, Session
@@ -99,7 +99,8 @@ class Parking:
         self.wants_turn = False
 
     def park(self, owner: Pipeline, shard: int, item: Item, until_us: int) -> None:
-        """Keep the item for a later burst. Without a leader it is refused at `until_us`, unless that is 0."""
+        """Keep the item for a later burst. Without a leader it is refused at `until_us`. If that is 0, it
+        keeps the deadline that it had here before, if any."""
         once = item.once
         if once is not None and once.is_again and not once.since_us:
             once.since_us = self._commands.clock.now_us()
@@ -107,6 +108,8 @@ class Parking:
             # It was sent in vain, so the pipeline has been waiting for a leader.
             owner.delay_since_us = 0
             until_us -= owner.delay_us
+        else:
+            until_us = item.parked_until_us
         owner.waiting.append((item.origin.place(item.ticket), shard, item, until_us))
         self.pipelines[owner] = None
 
@@ -150,6 +153,7 @@ class Parking:
         holds = is_after_aside = False
         for place, (ticket, shard, item, undelayed) in enumerate(waiting[: owner.window]):
             until = undelayed and undelayed + owner.delay_us
+            item.parked_until_us = undelayed
             if item.spec is ASIDE:
                 listed += item.args.keys
             if is_after_aside and item.spec is ASIDE and listed <= _LISTED_KEYS_MAX:
@@ -221,9 +225,18 @@ class Parking:
         del waiting[:count]
         if not waiting:
             del self.pipelines[owner]
-        elif owner.may_run and not owner.under_way and not (waiting[0][3] and waiting[-1][3]):
-            # The first command has no leader to go to, so the waiting time of all of them begins. It may be
-            # newer than those behind it, as the next part of a SCAN is.
+        elif owner.may_run and not owner.under_way:
+            self._start_waiting(owner)
+        client = owner.client
+        if waiting and not owner.under_way and client is not None and client.waiting:
+            client.delay_since_us = now_us
+            self._start_waiting(client)
+
+    def _start_waiting(self, owner: Pipeline) -> None:
+        """The first command has no leader to go to, so the waiting time of all of them begins. It may be
+        newer than those behind it, as the next part of a SCAN is."""
+        waiting = owner.waiting
+        if not (waiting[0][3] and waiting[-1][3]):
             deadline = self.latest_us(owner) - owner.delay_us
             waiting[:] = [
                 (ticket, shard, item, until or deadline) for ticket, shard, item, until in waiting
@@ -236,15 +249,17 @@ class Parking:
         runs_here = item.spec is MOMENT or (item.spec is SPANNING and shard in commands.serving)
         if not (runs_here and item.origin.direct) or item.args.reply:
             return None
-        led = set()
-        for db, spec, args in item.args.commands:
-            for key in keys_of(spec, args):
-                used = commands.router.shard(db, key)
-                if used not in led:
-                    if not commands.leaders.is_reachable(used):
-                        return used
-                    led.add(used)
-        return None
+        router, transaction = commands.router, item.args
+        shards = router.transaction(transaction.watched, transaction.commands)
+        is_listing = (
+            item.spec is MOMENT and transaction.alone and transaction.commands[0][1].name == "KEYS"
+        )
+        if is_listing and item.origin.led_only and len(router.all_shards) > 1:
+            # It asks no other node.
+            return leaderless(commands, shards)
+        shards += [router.shard(db, key) for db, key in transaction.more]
+        shards += [used for db, _ in transaction.patterns for used in router.database(db)]
+        return commands.leaders.first_unreachable(dict.fromkeys(shards))
 
     def _release_old(self, owner: Pipeline, shard: int, item: OldRead) -> bytes | None:
         """See OldReads.release."""

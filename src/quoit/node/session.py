@@ -16,12 +16,14 @@ from quoit.shard.account import Account
 from quoit.shard.items import Item, Watched
 from quoit.shard.receipts import Once
 
-__all__ = ["BY_SETTING", "FIRST_WAITING", "Pipeline", "ReplySink", "Session"]
+__all__ = ["BY_SETTING", "FIRST_WAITING", "NO_LIMIT", "Pipeline", "ReplySink", "Session"]
 
 BY_SETTING = -1
 """The age that a plain READONLY accepts: the cluster's `readonly_max_age_ms`."""
 FIRST_WAITING = 1 << 39
 """The pipelines of blocking commands have ids from here on (services/waiting.py), and others smaller ones."""
+NO_LIMIT = 1 << 62
+"""The `wait_us` of a pipeline that waits for leaders as long as its node allows."""
 
 
 class ReplySink(Protocol):
@@ -73,12 +75,15 @@ class Pipeline(Account):
     gives_back  those that may have run are sent again nevertheless, because what they have taken goes back
     may_finish  a transaction that has begun goes on nevertheless, because the client waits for its reply
     wait_us    a command waits for a leader for at most this time
+    client     the session for whose blocking command it runs the first attempt, or None. While that waits
+               for a leader, so do the session's later commands
     numbering  gives its commands numbers, if they have any
     """
 
     __slots__ = (
-        "answered", "blocked", "burst", "closed", "delay_since_us", "delay_us", "given_up", "gives_back",
-        "id", "may_finish", "numbering", "pause_us", "sent_to", "throttled", "wait_us", "waiting", "window",
+        "answered", "blocked", "burst", "client", "closed", "delay_since_us", "delay_us", "given_up",
+        "gives_back", "id", "may_finish", "numbering", "pause_us", "sent_to", "throttled", "wait_us",
+        "waiting", "window",
     )  # fmt: skip
 
     def __init__(self, pipeline_id: int = 0) -> None:
@@ -95,7 +100,8 @@ class Pipeline(Account):
         self.blocked = False
         self.closed = False
         self.given_up = self.gives_back = self.may_finish = False
-        self.wait_us = 1 << 62
+        self.wait_us = NO_LIMIT
+        self.client: Pipeline | None = None
         self.numbering: Numbering | None = None
 
     def begin_burst(self) -> None:

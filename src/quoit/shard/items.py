@@ -18,6 +18,7 @@ class Item(msgspec.Struct, eq=False):
     once    set if the leader must recognize the command when it comes again
     size    what it counts for in `Dispatcher.pending_bytes`, which is about the size of its arguments
     has_begun  whether a batch has a part of its changes (Unfinished), so that it cannot be refused any more
+    parked_until_us  the deadline with which it last left `Pipeline.waiting`, or 0
     """
 
     origin: Any
@@ -29,11 +30,13 @@ class Item(msgspec.Struct, eq=False):
     once: Once | None = None
     size: int = 0
     has_begun: bool = False
+    parked_until_us: int = 0
 
     def becomes(self, spec: Spec, args: Any) -> "Item":
         """The same command in another form."""
         return Item(
-            self.origin, self.ticket, spec, args, self.db, self.proto, self.once, self.size, self.has_begun
+            self.origin, self.ticket, spec, args, self.db, self.proto, self.once, self.size, self.has_begun,
+            self.parked_until_us,
         )  # fmt: skip
 
 

@@ -564,3 +564,57 @@ def test_a_read_of_several_shards_waits_only_as_long_as_its_client_wants(without
     ticket = client.send("MGET", keys[0], keys[2])
     cluster.pass_ms(130)
     assert client.replies[ticket].startswith(b"-CLUSTERDOWN shard 2 has no leader")
+
+
+def send_for_shard_2(client, keys, kind):
+    """Send a command that needs shard 2, although it does not simply go there."""
+    if kind == "watched":
+        client.session.watched = {(0, keys[2].encode()): 1}
+        return client.send_exec(f"INCR {keys[0]}")
+    words = {
+        "keys": ("KEYS", "*"),
+        "flush": ("FLUSHDB",),
+        "script": ("EVAL", "return redis.call('get', ARGV[1])", "1", keys[0], keys[2]),
+        "counting script": ("EVAL", "return redis.call('dbsize')", "1", keys[0]),
+        "pop": ("BLPOP", keys[2], "0"),
+        "pop of two": ("BLPOP", keys[0], keys[2], "0"),
+    }
+    return client.send(*words[kind])
+
+
+@pytest.mark.parametrize(("is_home", "wait_ms"), [(True, 500), (True, 200), (False, 200)])
+@pytest.mark.parametrize(
+    "kind", ["keys", "flush", "watched", "script", "counting script", "pop", "pop of two"]
+)
+def test_a_pipeline_waits_only_once_for_a_leader(without_shard_2, kind, is_home, wait_ms):
+    cluster, keys = without_shard_2
+    client = Client(cluster, cluster.leader(0) if is_home else cluster.follower(0))
+    client.session.wait_us = wait_ms * 1000
+    tickets = [send_for_shard_2(client, keys, kind) for _ in range(6)]
+    cluster.pass_ms(wait_ms - 20)
+    assert not client.replies
+    cluster.pass_ms(120)
+    assert [client.replies.get(one, b"")[:12] for one in tickets] == [b"-CLUSTERDOWN"] * 6
+    assert cluster.idle()
+
+
+def test_blocking_commands_whose_time_is_over_wait_only_once_and_get_null(without_shard_2):
+    cluster, keys = without_shard_2
+    client = Client(cluster, 1)
+    client.session.wait_us = 100_000
+    for _ in range(10):
+        client.send("BLPOP", keys[2], "0.3")
+    cluster.pass_ms(450)
+    assert list(client.replies.values()) == [b"*-1\r\n"] * 10
+
+
+def test_a_later_command_behind_a_blocking_one_gets_its_whole_time(without_shard_2):
+    cluster, keys = without_shard_2
+    client = Client(cluster, 1)
+    first = client.send("BLPOP", keys[2], "0")
+    cluster.pass_ms(400)
+    second = client.send("BLPOP", keys[2], "0")
+    cluster.pass_ms(450)
+    assert list(client.replies) == [first]
+    cluster.pass_ms(100)
+    assert client.replies[second].startswith(b"-CLUSTERDOWN shard 2")

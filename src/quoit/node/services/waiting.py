@@ -42,9 +42,10 @@ from quoit.data.table import Spec, decode_nothing, is_nothing, keys_of
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
 from quoit.node.numbering import Forwards
+from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
 from quoit.node.services.returning import RETURNABLE, Return, Returns
-from quoit.node.session import FIRST_WAITING, Pipeline, Session
+from quoit.node.session import FIRST_WAITING, NO_LIMIT, Pipeline, Session
 from quoit.node.shards import Shards
 from quoit.shard.batch import MOVING
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
@@ -272,7 +273,30 @@ class Waiting(Service):
         ):
             self._line_up(wait)
         else:
-            self._try(wait)
+            self._try_first(wait)
+
+    def _try_first(self, wait: _Wait) -> None:
+        """Run a new command. It waits for a missing leader together with the rest of its client's pipeline,
+        or else until its own time is over, if that is soon."""
+        commands, item, now_us = self.commands, wait.item, self.clock.now_us()
+        session = wait.owner.client = item.origin
+        # A repetition would get UNKNOWN, and the attempt of a reader of changes may last for hours.
+        needs_full_time = wait.is_repeated or wait.spec is FOLLOW
+        shards = [] if needs_full_time else sorted(self._shards_of(wait))
+        missing = commands.leaders.first_unreachable(shards)
+        ends_soon = now_us < wait.deadline_us <= now_us + commands.config.leader_wait_us
+        if missing is not None and not ends_soon:
+            until_us = commands.parking.latest_us(session)
+            if item.parked_until_us:
+                until_us = item.parked_until_us + session.delay_us
+            if self._is_late(wait):
+                wait.over = wait.null
+            if until_us <= now_us or commands.leaders.is_hopeless(missing, until_us, now_us):
+                commands.counters["refused"] += 1
+                self.tried(wait, commands.leaders.refusal(missing))
+                return
+            wait.owner.wait_us = until_us - now_us
+        self._try(wait)
 
     def _end_at(self, at_us: int, wait: _Wait) -> None:
         self._count += 1
@@ -315,6 +339,7 @@ class Waiting(Service):
     def tried(self, wait: _Wait, reply: bytes) -> None:
         """An attempt has this reply."""
         wait.trying = False
+        wait.owner.client, wait.owner.wait_us = None, NO_LIMIT
         if reply == UNKNOWN and wait.spec.name == "XREAD":
             # It has changed nothing, although a transaction over several shards counts as a write.
             reply = self.commands.leaders.refusal(wait.shard)
