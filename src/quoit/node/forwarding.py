@@ -386,7 +386,8 @@ class Forwarder:
     # On the client's node
 
     def answered(self, frame: Frame) -> list[tuple[int, int]]:
-        """Handle the replies and refusals in `frame`. Return (shard, leader or 0) for each refusal."""
+        """Handle the replies and refusals in `frame`. Return (shard, leader or 0) for each refusal by a node
+        that does not lead the shard."""
         take = self.sent.pop
         answer = self.network.answer
         for request, reply in frame.replies:
@@ -410,7 +411,12 @@ class Forwarder:
                 sent.item.origin.owner.note_throttled(sent.shard, next_tick_us)
                 self.network.redispatch(sent.shard, sent.item, throttled=True)
             else:
-                hints.append((sent.shard, leader))
+                if leader == sent.peer:
+                    # The command may only lack the leader of another shard, so other clients go on.
+                    retry_us = self.network.clock.now_us() + 2 * self.network.config.tick_us
+                    sent.item.origin.owner.retry_us[sent.shard] = retry_us
+                else:
+                    hints.append((sent.shard, leader))
                 self.network.redispatch(sent.shard, sent.item, sent.until_us)
         return hints
 

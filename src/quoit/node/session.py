@@ -69,6 +69,7 @@ class Pipeline(Account):
     throttled  (burst, newest answered request) when another node last refused a command because the client
                must first receive earlier replies
     pause_us   no burst begins before this time
+    retry_us   shard -> when to forward commands again after its leader has refused one of this pipeline
     blocked    the client does not read its replies, so no burst begins
     closed     the client has disconnected, and its replies are dropped
     given_up   the client may have sent its commands again elsewhere, so those that have not begun are refused
@@ -82,8 +83,8 @@ class Pipeline(Account):
 
     __slots__ = (
         "answered", "blocked", "burst", "client", "closed", "delay_since_us", "delay_us", "given_up",
-        "gives_back", "id", "may_finish", "numbering", "pause_us", "sent_to", "throttled", "wait_us",
-        "waiting", "window",
+        "gives_back", "id", "may_finish", "numbering", "pause_us", "retry_us", "sent_to", "throttled",
+        "wait_us", "waiting", "window",
     )  # fmt: skip
 
     def __init__(self, pipeline_id: int = 0) -> None:
@@ -97,6 +98,7 @@ class Pipeline(Account):
         self.window = limits.PIPELINE_COMMANDS_MAX
         self.throttled = (-1, -1)
         self.pause_us = 0
+        self.retry_us: dict[int, int] = {}
         self.blocked = False
         self.closed = False
         self.given_up = self.gives_back = self.may_finish = False

@@ -618,3 +618,16 @@ def test_a_later_command_behind_a_blocking_one_gets_its_whole_time(without_shard
     assert list(client.replies) == [first]
     cluster.pass_ms(100)
     assert client.replies[second].startswith(b"-CLUSTERDOWN shard 2")
+
+
+def test_a_transaction_that_lacks_a_leader_does_not_delay_other_clients(without_shard_2):
+    cluster, keys = without_shard_2
+    client, other = Client(cluster, cluster.follower(0)), Client(cluster, cluster.follower(0))
+    client.session.numbering = Counted(Claim(b"12345678", 1), 1)
+    client.send("MSET", keys[0], "1", keys[2], "1")
+    for _ in range(10):
+        cluster.pass_ms(10)
+        ticket = other.send("SET", keys[0], "2")
+        cluster.run()
+        assert other.replies.get(ticket) == OK
+    assert client.node.counters["forwards"] < 20, "the transaction itself pauses"
