@@ -247,7 +247,7 @@ class Parking:
         The command has to wait here, so that the time also counts for those behind it."""
         commands = self._commands
         runs_here = item.spec is MOMENT or (item.spec is SPANNING and shard in commands.serving)
-        if not (runs_here and item.origin.direct) or item.args.reply:
+        if not (runs_here and isinstance(item.origin.owner, Session)) or item.args.reply:
             return None
         router, transaction = commands.router, item.args
         shards = router.transaction(transaction.watched, transaction.commands)

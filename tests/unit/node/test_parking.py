@@ -576,6 +576,7 @@ def send_for_shard_2(client, keys, kind):
         "flush": ("FLUSHDB",),
         "script": ("EVAL", "return redis.call('get', ARGV[1])", "1", keys[0], keys[2]),
         "counting script": ("EVAL", "return redis.call('dbsize')", "1", keys[0]),
+        "library": ("FUNCTION", "FLUSH"),
         "pop": ("BLPOP", keys[2], "0"),
         "pop of two": ("BLPOP", keys[0], keys[2], "0"),
     }
@@ -584,7 +585,8 @@ def send_for_shard_2(client, keys, kind):
 
 @pytest.mark.parametrize(("is_home", "wait_ms"), [(True, 500), (True, 200), (False, 200)])
 @pytest.mark.parametrize(
-    "kind", ["keys", "flush", "watched", "script", "counting script", "pop", "pop of two"]
+    "kind",
+    ["keys", "flush", "library", "watched", "script", "counting script", "pop", "pop of two"],
 )
 def test_a_pipeline_waits_only_once_for_a_leader(without_shard_2, kind, is_home, wait_ms):
     cluster, keys = without_shard_2
