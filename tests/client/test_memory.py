@@ -834,3 +834,31 @@ def test_the_log_does_not_grow_with_the_number_of_transactions(name: str) -> Non
     (replica,) = store_named(name).node.replicas.values()
     assert replica.core.last_index - replica.core.first_index < 20
     assert db.get("count") == b"100"
+
+
+@pytest.mark.skipif(redis.VERSION < (8, 2), reason="older releases lack some of these methods")
+def test_a_connection_has_the_methods_that_concern_sockets(name: str) -> None:
+    with quoit.connect(f"memory:{name}", single_connection_client=True) as db:
+        connection: Any = db.connection
+        assert connection.getpeername() is None
+        assert connection.get_resolved_ip() is None
+        connection.update_current_socket_timeout(5)
+        assert db.ping()
+
+
+def test_a_connection_for_asyncio_handles_the_news_that_have_come(name: str) -> None:
+    async def main() -> None:
+        async with quoit.connect_async(
+            f"memory:{name}", protocol=3, single_connection_client=True
+        ) as db:
+            connection: Any = db.connection
+            await db.execute_command("CLIENT", "TRACKING", "ON")
+            await db.get("k")
+            await connection.process_invalidation_messages()
+            quoit.connect(f"memory:{name}").set("k", "v")
+            assert await connection.can_read_destructive()
+            await connection.process_invalidation_messages()
+            assert not await connection.can_read_destructive()
+            assert not connection._channel.is_subscriber()
+
+    asyncio.run(main())

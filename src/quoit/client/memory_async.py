@@ -99,6 +99,18 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
     async def can_read(self) -> bool:
         return self._writer is None or self._channel.is_used(self._replies)
 
+    async def can_read_destructive(self) -> bool:
+        return await self.can_read()
+
+    async def process_invalidation_messages(self) -> None:
+        while self._writer is not None and (self._channel.pipe.replies or self._replies.has_data()):
+            channel, listens = self._channel, self._channel.listens
+            try:
+                await self.read_response(push_request=True)
+            finally:
+                # A listener would keep the replies to interrupted commands.
+                channel.listens = listens
+
     async def read_response(
         self,
         disable_decoding: bool = False,

@@ -235,6 +235,15 @@ class Common:
         commands = list(commands)
         return PackedPipeline(super().pack_commands(commands), commands)  # type: ignore[misc]
 
+    def getpeername(self) -> None:
+        """A store in memory has no IP address."""
+
+    def get_resolved_ip(self) -> None:
+        """Like `getpeername`. redis-py would look the store's name up in the DNS."""
+
+    def update_current_socket_timeout(self, relaxed_timeout: float | None = None) -> None:
+        """Do nothing, because there is no socket."""
+
     def _check_outcome(self, error: redis.ConnectionError) -> None:
         """Raise OutcomeUnknown if `error` says that the reply to a write is gone, or if it has ended a
         pipeline whose first writes may have been applied. Raise DataError if the store could not read a
