@@ -862,3 +862,19 @@ def test_a_connection_for_asyncio_handles_the_news_that_have_come(name: str) -> 
             assert not connection._channel.is_subscriber()
 
     asyncio.run(main())
+
+
+def test_a_read_ends_after_the_time_that_its_caller_allows(name: str) -> None:
+    db = quoit.connect(f"memory:{name}")
+    with db.client() as one:
+        connection: Any = one.connection
+        connection.send_command("BLPOP", "queue", 30)
+        with pytest.raises(redis.TimeoutError):
+            connection.read_response(timeout=0, disconnect_on_error=False)
+        db.rpush("queue", "first")
+        assert connection.read_response(timeout=0) == [b"queue", b"first"]
+        connection.send_command("BLPOP", "queue", 30)
+        with pytest.raises(redis.TimeoutError):
+            connection.read_response(timeout=0.001)
+        db.rpush("queue", "second")
+        assert one.lpop("queue") == b"second"

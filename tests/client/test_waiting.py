@@ -271,7 +271,7 @@ def test_a_thread_waits_for_messages_in_memory_after_it_has_left_its_last_channe
     for _ in range(2):
         subscriber.parse_response()
     # Another thread subscribes while this one waits.
-    monkeypatch.setattr(store_named(name), "wait", lambda *_: subscriber.subscribe("new"))
+    monkeypatch.setattr(store_named(name), "wait", lambda *_: subscriber.subscribe("new") or True)
     assert subscriber.parse_response() == [b"subscribe", b"new", 1]
 
 

@@ -166,7 +166,7 @@ class MemoryConnection(Common, ConnectionBase, AbstractConnection):
     def _respond(self, decode: bool, disconnect_on_error: bool, options: dict[str, Any]) -> Any:
         while True:
             try:
-                reply = self._read(decode, disconnect_on_error)
+                reply = self._read(decode, disconnect_on_error, options.get("timeout", ...))
             except redis.ConnectionError as error:
                 words = self.unsent()
                 if words is None:
@@ -196,15 +196,16 @@ class MemoryConnection(Common, ConnectionBase, AbstractConnection):
             self.disconnect()
             raise
 
-    def _read(self, decode: bool, disconnect_on_error: bool) -> Any:
+    def _read(self, decode: bool, disconnect_on_error: bool, timeout: object) -> Any:
+        """The next reply. `timeout` is in seconds, None for no limit, or anything else for the default."""
         channel, reader = self._sock, self._parser._reader
         if channel is None or reader is None:
             raise redis.ConnectionError(LOST)
         try:
             if channel.must_wait(reader):
-                if not channel.is_monitor():
-                    channel.store.wait(channel.served, channel.pipe, None)
-                elif not channel.store.wait(channel.served, channel.pipe, self._monitor_s):
+                if not isinstance(timeout, int | float | None):
+                    timeout = self._monitor_s if channel.is_monitor() else None
+                if not channel.store.wait(channel.served, channel.pipe, timeout):
                     raise redis.TimeoutError(SILENT)
         except BaseException:
             # Otherwise the command would go on waiting, and the next one would get its reply.

@@ -27,7 +27,7 @@ _NEWS = (b"invalidate", "invalidate", b"tracking-redir-broken", "tracking-redir-
 _MAYBE = "maybe applied"
 """The beginning of the errors for commands that were run, and whose reply is gone."""
 LOST = f"{_MAYBE}: the connection was closed before the reply"
-SILENT = "the monitor has seen no command within socket_timeout"
+SILENT = "the store has sent nothing within the time-out"
 
 
 def is_news(message: PushNotification) -> bool:
