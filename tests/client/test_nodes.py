@@ -302,3 +302,23 @@ def test_a_tilde_means_the_home_directory(tmp_path: Path, monkeypatch: pytest.Mo
 def test_none_is_not_an_address():
     with pytest.raises(ValueError, match="None is not the address of a store"):
         quoit.connect(None)
+
+
+SUBSCRIBED = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"
+
+
+def failures_of(db: Any) -> int:
+    """How often the client has blamed a node. Each time, its other connections leave that node."""
+    return sum(db.connection_pool.connection_kwargs["hosts"].failures.values())
+
+
+@pytest.mark.skipif(redis.VERSION < (8, 2), reason="older releases do not return within a message")
+def test_a_message_that_comes_in_parts_is_no_failure_of_its_node() -> None:
+    node = FakeNode(SUBSCRIBED + SUBSCRIBED[:9])
+    with quoit.connect(f"redis://{node.address}", protocol=2) as db, db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=PATIENCE_S)
+        assert subscriber.get_message(timeout=0.001) is None
+        node.open[0].sendall(SUBSCRIBED[9:])
+        assert subscriber.get_message(timeout=PATIENCE_S)
+        assert failures_of(db) == 0

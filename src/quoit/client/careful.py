@@ -295,7 +295,10 @@ class Careful(Rule, ConnectionBase):
             if kwargs.get("push_request"):
                 # No reply is missing, so the last command is neither undone nor in doubt.
                 raise_own(error)
-                self.avoid()
+                # A subscriber that polls may allow less time than a long message takes.
+                polls = isinstance(kwargs.get("timeout"), int | float)
+                if not (polls and type(error) is redis.TimeoutError):
+                    self.avoid()
                 raise
             self._failed()
             raise_own(error)
