@@ -1,5 +1,6 @@
 """Connections to a cluster find a node that answers, and say clearly why there is none."""
 
+import asyncio
 import shutil
 import socket
 import ssl
@@ -16,7 +17,7 @@ import quoit
 from quoit.client import place
 from tests.client import disturbed
 from tests.client.disturbed import interrupt, moments
-from tests.client.fake import SILENCE, FakeNode, shorten_time_out
+from tests.client.fake import HANG_UP, SILENCE, FakeNode, shorten_time_out
 from tests.real.nodes import PATIENCE_S, until
 
 Connect = Callable[..., Any]
@@ -322,3 +323,41 @@ def test_a_message_that_comes_in_parts_is_no_failure_of_its_node() -> None:
         node.open[0].sendall(SUBSCRIBED[9:])
         assert subscriber.get_message(timeout=PATIENCE_S)
         assert failures_of(db) == 0
+
+
+def test_closing_a_listener_is_no_failure_of_its_node() -> None:
+    db = quoit.connect(f"redis://{FakeNode(SILENCE).address}")
+    subscriber: Any = db.pubsub()
+    subscriber.subscribe("news")
+    connection = subscriber.connection
+    read = connection._parser.read_response
+
+    def close_and_read(*args: Any, **options: Any) -> Any:
+        subscriber.close()  # As another thread would.
+        return read(*args, **options)
+
+    connection._parser.read_response = close_and_read
+    with pytest.raises(redis.ConnectionError):
+        connection.read_response(disconnect_on_error=False, push_request=True)
+    assert failures_of(db) == 0
+
+
+def test_closing_a_listener_for_asyncio_is_no_failure_of_its_node() -> None:
+    async def main() -> None:
+        db = quoit.connect_async(f"redis://{FakeNode(SILENCE).address}")
+        subscriber: Any = db.pubsub()
+        await subscriber.subscribe("news")
+        read = subscriber.connection.read_response(disconnect_on_error=False, push_request=True)
+        error, _ = await asyncio.gather(read, subscriber.aclose(), return_exceptions=True)
+        assert isinstance(error, redis.ConnectionError)
+        assert failures_of(db) == 0
+
+    asyncio.run(main())
+
+
+def test_a_listener_leaves_a_node_that_hangs_up(connect: Connect) -> None:
+    first, second = FakeNode(HANG_UP, SUBSCRIBED), FakeNode(SUBSCRIBED)
+    with connect(f"redis://{first.address},{second.address}", protocol=2).pubsub() as subscriber:
+        subscriber.subscribe("news")
+        subscriber.parse_response()
+    assert second.names == [b"SUBSCRIBE"]

@@ -252,6 +252,16 @@ class Careful(Rule, ConnectionBase):
                 self._wait_as_usual()
         self._sent = sending
 
+    def _is_fault_of_node(self, error: Exception, sock: object, options: dict[str, Any]) -> bool:
+        """Whether the node is to blame that no message could be read from `sock` with these `options`. The
+        pool's other subscribers then leave it, and may lose messages."""
+        if type(error) is redis.TimeoutError and isinstance(options.get("timeout"), int | float):
+            return False  # A subscriber that polls may allow less time than a long message takes.
+        # Another thread may have closed the subscriber. The parser learns that first.
+        parser: Any = self._parser
+        is_open = self._sock is sock and parser._sock is not None
+        return is_open or bool(options.get("disconnect_on_error", True))
+
     def read_response(self, *args: Any, **kwargs: Any) -> Any:
         """Return the next reply. Raises OutcomeUnknown if a write gets none."""
         if self._answered:
@@ -260,6 +270,7 @@ class Careful(Rule, ConnectionBase):
             return self.encoder.decode(b"OK")
         if not (self._unread or kwargs.get("push_request")) and (words := self.unsent()):
             self.send_command(*words)
+        sock = self._sock
         try:
             if self._unread < 0 and self._wait_as_monitor():
                 self.update_current_socket_timeout(self.socket_timeout)
@@ -295,9 +306,7 @@ class Careful(Rule, ConnectionBase):
             if kwargs.get("push_request"):
                 # No reply is missing, so the last command is neither undone nor in doubt.
                 raise_own(error)
-                # A subscriber that polls may allow less time than a long message takes.
-                polls = isinstance(kwargs.get("timeout"), int | float)
-                if not (polls and type(error) is redis.TimeoutError):
+                if self._is_fault_of_node(error, sock, kwargs):
                     self.avoid()
                 raise
             self._failed()

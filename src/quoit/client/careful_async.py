@@ -271,6 +271,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._answered = False
             self._unread -= 1
             return self.encoder.decode(b"OK")
+        writer = self._writer
         try:
             if self._unread < 0:
                 self._wait_as_monitor()
@@ -293,7 +294,11 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         except BROKEN as error:
             self._failed()
             raise_own(error)
-            self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
+            # The node is not to blame if another task has closed a subscriber.
+            parser: Any = self._parser
+            is_open = self._writer is writer and parser._connected
+            if is_open or kwargs.get("disconnect_on_error", True):
+                self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
             raise self._unanswered(error) from None
         finally:
             if self._usual_s and not (self._unread > 0 and self.is_connected):
