@@ -535,3 +535,19 @@ def test_reset_ends_a_transaction_and_selects_the_first_database(
     node.greetings.clear()
     assert one.get("k") == b"v"
     assert [b"SELECT", b"3"] not in node.greetings
+
+
+def test_nobody_gets_the_reply_to_a_read_whose_own_time_was_over() -> None:
+    node = FakeNode(SILENCE)
+
+    async def main() -> None:
+        url = f"redis://{node.address}"
+        async with quoit.connect_async(url, single_connection_client=True) as db:
+            connection: Any = db.connection
+            await connection.send_command("BLPOP", "queue", 0)
+            assert await connection.read_response(timeout=0.001) is None
+            until(lambda: not node.answers)
+            node.open[0].sendall(b"+late\r\n")
+            assert await db.get("k") == b"OK"
+
+    asyncio.run(main())

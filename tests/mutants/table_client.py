@@ -724,4 +724,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_loops.py::"
         "test_a_write_survives_a_tls_transport_that_was_closed_twice",
     ),
+    Mutant(
+        id="xCpoll",
+        what="a read whose time is over counts as a reply, so the next command gets that reply",
+        module="quoit.client.careful_async",
+        function="_has_passed",
+        old="_now_s() >= end_s",
+        new="False",
+        checks="test",
+        test=_TEST_CAREFUL + "test_nobody_gets_the_reply_to_a_read_whose_own_time_was_over",
+    ),
 ]

@@ -19,6 +19,17 @@ from quoit.client.versions import AsyncConnectionBase, converted, subscriber_of
 
 __all__ = ["AsyncCareful"]
 
+_TIMER_SLACK_S = 0.002
+"""uvloop rounds to milliseconds, so its timers can end early."""
+
+
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def _has_passed(end_s: float | None) -> bool:
+    return end_s is not None and _now_s() >= end_s
+
 
 def _abort(transport: Any) -> bool:
     """Close a transport at once. Returns whether some of its data will certainly never be sent."""
@@ -256,12 +267,13 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 self._wait_as_usual()
         self._sent = sending
 
-    async def read_response(self, *args: Any, **kwargs: Any) -> Any:
+    async def read_response(
+        self, disable_decoding: bool = False, timeout: float | None = None, **kwargs: Any
+    ) -> Any:
         if self._opening is not None and self._opening.is_of_another_task():
             # A listener takes the connection for open during the login, and would read the replies to that.
-            timeout_s = kwargs.get("timeout")
             try:
-                async with asyncio.timeout(None if timeout_s == math.inf else timeout_s) as limit:
+                async with asyncio.timeout(None if timeout == math.inf else timeout) as limit:
                     await self._await_opening()
             except TimeoutError:
                 if limit.expired():
@@ -275,7 +287,11 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         try:
             if self._unread < 0:
                 self._wait_as_monitor()
-            reply = await super().read_response(*args, **kwargs)
+            end_s = None if timeout is None else _now_s() + timeout - _TIMER_SLACK_S
+            reply = await super().read_response(disable_decoding, timeout=timeout, **kwargs)
+            if reply is None and self._unread > 0 and _has_passed(end_s):
+                # redis-py also returns None when the time is over, so the reply may still come.
+                return None
             self._unread -= 1
             if self._age_ms:
                 self.note_answer()
