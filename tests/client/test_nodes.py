@@ -361,3 +361,17 @@ def test_a_listener_leaves_a_node_that_hangs_up(connect: Connect) -> None:
         subscriber.subscribe("news")
         subscriber.parse_response()
     assert second.names == [b"SUBSCRIBE"]
+
+
+def test_a_connection_closes_although_its_node_does_not_confirm_that() -> None:
+    async def main() -> None:
+        url = f"redis://{FakeNode().address}"
+        async with quoit.connect_async(url, single_connection_client=True) as db:
+            connection: Any = db.connection
+            # TLS waits like this for a node that stands still.
+            connection._writer.wait_closed = asyncio.Event().wait
+            connection.socket_connect_timeout = 0.001
+            await connection.disconnect()
+            assert not connection.is_connected
+
+    asyncio.run(main())

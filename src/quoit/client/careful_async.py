@@ -131,6 +131,10 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 writer.write_eof()
         try:
             await super().disconnect(*args, **options)
+        except redis.TimeoutError as error:
+            # TLS waits for the node's goodbye. The error would keep a subscriber from trying the next node.
+            _abort(writer.transport)
+            raise_own(error)
         except AttributeError:
             # The finalizer of another client has closed this connection in the meantime.
             if self._writer is not None:
