@@ -551,3 +551,17 @@ def test_nobody_gets_the_reply_to_a_read_whose_own_time_was_over() -> None:
             assert await db.get("k") == b"OK"
 
     asyncio.run(main())
+
+
+@pytest.mark.skipif(redis.VERSION < (5, 3), reason="redis-py 5.3 has introduced this")
+def test_a_write_keeps_its_reply_if_a_new_token_cannot_be_sent(connect: Connect) -> None:
+    from redis.auth.token import SimpleToken
+
+    node = FakeNode()
+    db = connect(f"redis://{node.address}")
+    db.get("k")
+    (connection,) = db.connection_pool._available_connections
+    connection.set_re_auth_token(SimpleToken("new", -1, 0, {"oid": "default"}))
+    node.unlucky = 1
+    assert db.set("k", "v") is True
+    assert db.get("k") == b"OK"

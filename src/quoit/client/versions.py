@@ -241,6 +241,11 @@ _MISSES_DEATHS = not hasattr(redis.utils, "is_os_level_timeout")  # since 8.2
 would get None at once from each read, and a blocking command would seem too old to be sent again."""
 
 
+_RENEWALS_RAISE = redis.VERSION < (8, 2)
+"""Whether a failed AUTH with a new token may replace the result of the command that has released the
+connection. So the connection closes instead, and asks its provider at the next login."""
+
+
 def _check_alive(cause: BaseException | None) -> None:
     """Raise ConnectionError if the `cause` of a time-out is that TCP has given the connection up."""
     if cause is not None and cause.args == ("Timeout reading from socket",):
@@ -415,6 +420,13 @@ class ConnectionBase(_Rules, _Sync):
                 listener.on_connect(self)
             return super().read_response(*args, **options)
 
+    if not TYPE_CHECKING and _RENEWALS_RAISE:
+
+        def re_auth(self) -> None:
+            if self._re_auth_token is not None:
+                self._re_auth_token = None
+                self.disconnect()
+
     if not hasattr(AbstractConnection, "is_connected"):  # since 8.0
 
         @property
@@ -500,6 +512,13 @@ class AsyncConnectionBase(_Rules, _Async):
             if not _is_unsubscribing(listener):
                 await listener.on_connect(self)
             return await super().read_response(disable_decoding, *args, **options)
+
+    if not TYPE_CHECKING and _RENEWALS_RAISE:
+
+        async def re_auth(self) -> None:
+            if self._re_auth_token is not None:
+                self._re_auth_token = None
+                await self.disconnect(nowait=True)
 
     if not hasattr(AsyncAbstractConnection, "__del__"):  # since 5.1
 
