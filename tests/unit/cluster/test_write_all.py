@@ -1,0 +1,30 @@
+"""With write-all, a new leader serves only when all voters answer. Until then, the old one has to stay."""
+
+import pytest
+
+from quoit.cluster.state import ClusterState
+from tests.unit.node.harness import Client, Cluster
+
+
+@pytest.mark.parametrize("fault", ["dies", "freezes"])
+@pytest.mark.parametrize("reason", ["preferred", "lead_zones"])
+def test_a_leader_keeps_its_shard_while_a_voter_is_away(reason, fault, monkeypatch):
+    cluster = Cluster(consensus="paxos", quorum="all", give_back_after_us=30_000)
+    heir = cluster.leader()
+    leader, away = cluster.followers()
+    cluster.nodes[heir].replicas[0].core.transfer(leader, cluster.clock.us)
+    cluster.pass_ms(100)
+    assert Client(cluster, leader).ask("SET", "a", "1") == b"+OK\r\n"
+    cluster.slow = {link for one in (heir, leader) for link in ((one, away), (away, one))}
+    Client(cluster, leader).ask("SET", "a", "2")
+    if fault == "dies":
+        cluster.stop(away)
+    if reason == "lead_zones":
+        monkeypatch.setattr(ClusterState, "in_lead_zones", frozenset([heir]))
+    cluster.pass_s(4)
+    assert Client(cluster, heir).ask("GET", "a") == b"$1\r\n1\r\n"
+    cluster.release()
+    if fault == "dies":
+        cluster.start(away)
+    cluster.pass_s(4)
+    assert cluster.leader() == heir
