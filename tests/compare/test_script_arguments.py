@@ -58,6 +58,11 @@ DIFFERENT = re.compile(
     r"pcall\(\)|xpcall\((?!echo).+, (?!echo)|getmetatable\(('|cjson.null)|struct.size\((\d|' 0x)"
 )
 """Calls that may differ. With a handler that fails, xpcall only returns another text."""
+LENIENT = re.compile(
+    r"(unpack|xpcall|collectgarbage|load|loadstring|math.random|cjson.(en|de)code_\w+)\("
+    r"|cmsgpack.unpack_.*false|(bit|struct)\..*'1_0'|string.(find|match|gsub)\(\('a'\)"
+)
+"""Calls that may succeed although the real server refuses them, because programs may rely on that."""
 
 NAMES = """
 local names = {}
@@ -125,6 +130,8 @@ def _differences(shard, real: Connection, name: str) -> list[str]:
         for args, ours, theirs in zip(some, *replies, strict=True):
             call = f"{name}({', '.join(args)})"
             if ours == theirs or (name in VARYING and "fails" not in (ours, theirs)):
+                continue
+            if theirs == "fails" and LENIENT.match(call):
                 continue
             if not (DIFFERENT.match(call) or (KEEPS_ALL_BITS.search(name) and {*args} & {*HUGE})):
                 found.append(f"{call} {ours!r}, but on the real server {theirs!r}")

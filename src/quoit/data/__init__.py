@@ -86,9 +86,11 @@ Where it deviates from Redis 7.2, on purpose:
     options.
   - Where Redis cuts a count, a position or a bound to 32 bits, as in `math.random`, `string.rep`, `unpack`
     and `table.remove`, quoit takes the whole number or refuses it. Infinity and NaN may differ there, too.
+  - Lua functions accept some invalid arguments that Redis refuses, as in `math.random(nil)` or `xpcall(f)`.
   - `collectgarbage` only counts; its other options do nothing and return 0. `string.dump` does not exist,
     `pcall()` without a function fails, and `getmetatable(cjson.null)` is false. Errors about the arguments
     of Lua functions, or in the handler of `xpcall`, may have other texts.
+    In a coroutine, `load` raises the error of its reader instead of returning it.
   - In a script, `pairs(_G)` and `next` miss globals that the script has not used yet, and `next` finds
     nothing in a library such as `redis`. `table.insert` refuses positions below -10,000.
   - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So

@@ -117,9 +117,7 @@ def test_unpack_refuses_positions_that_overflow_in_c() -> None:
         "0, -2^31 - 1",
     ]
     replies = run_apart([f"return unpack({{}}, {one})" for one in ranges])
-    assert all("out of bounds" in reply or "too many results" in reply for reply in replies), (
-        replies
-    )
+    assert all("out of bounds" in reply for reply in replies), replies
 
 
 def test_the_arguments_of_acl_check_cmd_count_as_memory() -> None:

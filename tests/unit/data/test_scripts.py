@@ -55,6 +55,40 @@ def test_a_script_that_fails_changes_nothing_and_a_caught_call_only_its_own(shar
     assert reply == b"-MY own\r\n" and shard.run("EXISTS", "k") == b":0\r\n"
 
 
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "math.random(nil) < 1",
+        "math.random(false, 10) < 1",
+        "math.random(1, nil) == 1",
+        "math.random(2, 2, 3) == 2",
+        "unpack({7}, false, 'x') == 7",
+        "xpcall(function() end)",
+        "collectgarbage('generational', {}) == 0",
+        "loadstring('return true', false)()",
+        "load(function() end, false)",
+        "load(setmetatable({}, {__call = function() end}))",
+        "coroutine.wrap(load)(function() coroutine.yield(7) end) == 7",
+        "cjson.encode_max_depth(5, 6) == 5",
+        "cjson.encode_keep_buffer(true, 1)",
+        "cjson.encode_sparse_array(true, 1, 2, 3)",
+        "cmsgpack.unpack_one('a', false) == -1",
+        "cmsgpack.unpack_limit('a', 1, false) == -1",
+        "bit.tobit('1_0') == 10",
+        "struct.pack('b', '9_7') == 'a'",
+        "string.rep(1, 2^32 + 2) == '11'",
+        "string.rep(1, 1/0) == ''",
+        "('a'):rep(1e4):find(('a'):rep(2000), false, true) == 1",
+        "('a'):rep(30):find(('a*'):rep(9) .. '$', false) == 1",
+        "('a'):rep(30):match(('a*'):rep(9) .. '$', false)",
+        "('a'):rep(30):gsub(('a*'):rep(9) .. '$', '', false) == ''",
+        "redis.set_repl(0/0) == nil",
+    ],
+)
+def test_odd_arguments_that_earlier_releases_accepted_still_work(shard, condition):
+    assert evaluate(shard, f"return ({condition}) and 1") == b":1\r\n"
+
+
 ENDLESS = [
     "while true do end",
     "while true do pcall(function() while true do end end) end",

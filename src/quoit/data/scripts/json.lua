@@ -368,16 +368,9 @@ local function set(name, value)
   return settings[name]
 end
 
-local function refuse_surplus(place, ...)
-  if select('#', ...) > 0 then
-    error('bad argument #' .. place .. ' (found too many arguments)', 3)
-  end
-end
-
 local function whole(name, low, high)
-  return function(value, ...)
-    refuse_surplus(2, ...)
-    value = take.integer(value, 1, '?', settings[name])
+  return function(value)
+    value = value == nil and settings[name] or take.integer(value, 1, '?')
     if value < low or value > high then
       error('bad argument #1 (expected integer between ' .. low .. ' and ' .. high .. ')', 2)
     end
@@ -386,8 +379,7 @@ local function whole(name, low, high)
 end
 
 local function switch(name, extra)
-  return function(value, ...)
-    refuse_surplus(2, ...)
+  return function(value)
     if value == 'off' or value == 'on' then
       value = value == 'on'
     elseif value ~= nil and type(value) ~= 'boolean' and value ~= extra then
@@ -404,9 +396,7 @@ cjson.encode_keep_buffer = switch('keep_buffer')
 cjson.encode_invalid_numbers = switch('invalid_encode', 'null')
 cjson.decode_invalid_numbers = switch('invalid_decode')
 
-function cjson.encode_sparse_array(...)
-  local convert, ratio, safe = ...
-  refuse_surplus(4, select(4, ...))
+function cjson.encode_sparse_array(convert, ratio, safe)
   return switch('sparse_convert')(convert), whole('sparse_ratio', 0, 2 ^ 31 - 1)(ratio),
     whole('sparse_safe', 0, 2 ^ 31 - 1)(safe)
 end

@@ -235,12 +235,12 @@ function cmsgpack.unpack(text)
 end
 
 function cmsgpack.unpack_one(text, offset)
-  local values, count, following = some(text, 1, take.integer(offset, 2, 'unpack_one', 0))
+  local values, count, following = some(text, 1, take.integer(offset or 0, 2, 'unpack_one'))
   return following, unpack(values, 1, count)
 end
 
 function cmsgpack.unpack_limit(text, limit, offset)
-  limit, offset = take.integer(limit, 2, 'unpack_limit'), take.integer(offset, 3, 'unpack_limit', 0)
+  limit, offset = take.integer(limit, 2, 'unpack_limit'), take.integer(offset or 0, 3, 'unpack_limit')
   if limit == 0 and offset == 0 then
     return cmsgpack.unpack(text)
   end

@@ -76,8 +76,8 @@ def _string(value: object) -> bytes:
 def _float(value: object) -> float:
     if isinstance(value, (int, float)):
         return value
-    # Lua reads up to the first zero byte, and allows no underscores between digits.
-    text = _string(value).partition(b"\0")[0].replace(b"_", b"?")
+    # Lua reads up to the first zero byte.
+    text = _string(value).partition(b"\0")[0]
     try:
         return float.fromhex(text.decode()) if b"0x" in text.lower() else float(text)
     except ValueError:

@@ -300,13 +300,9 @@ local function text_of(value)
   return type(value) == 'number' and tostring(value) or value
 end
 
-local function is_optional_number(value)
-  return value == nil or tonumber(value) ~= nil
-end
-
 -- Whether to call Lua's own function, because it is fast enough or will report an invalid argument.
-local function quick(subject, pattern, from)
-  if type(subject) ~= 'string' or type(pattern) ~= 'string' or not is_optional_number(from) then
+local function quick(subject, pattern)
+  if type(subject) ~= 'string' or type(pattern) ~= 'string' then
     return true
   end
   local count = steps(#subject, pattern)
@@ -324,7 +320,7 @@ function safe.find(subject, pattern, from, plain)
     if type(subject) == 'string' and #subject > MANY then
       check()
     end
-    if type(subject) == 'string' and #subject * #pattern > STEPS and is_optional_number(from) then
+    if type(subject) == 'string' and #subject * #pattern > STEPS then
       local start = locate_near(subject, pattern, from)
       if start == 0 then
         return nil
@@ -332,7 +328,7 @@ function safe.find(subject, pattern, from, plain)
       return start, start + #pattern - 1
     end
     return find(subject, pattern, from, true)
-  elseif quick(subject, pattern, from) then
+  elseif quick(subject, pattern) then
     return find(subject, pattern, from)
   end
   local start, stop, capture, count = first_match(subject, pattern, from)
@@ -344,7 +340,7 @@ end
 
 function safe.match(subject, pattern, from)
   subject, pattern = text_of(subject), text_of(pattern)
-  if quick(subject, pattern, from) then
+  if quick(subject, pattern) then
     return match(subject, pattern, from)
   end
   local start, _, capture, count = first_match(subject, pattern, from)
@@ -403,7 +399,6 @@ function safe.gsub(subject, pattern, replacement, most)
   end
   local kind = type(replacement)
   local is_valid = type(pattern) == 'string' and (kind == 'string' or kind == 'table' or kind == 'function')
-    and is_optional_number(most)
   if not is_valid or quick(subject, pattern) and not is_costly(subject, replacement) then
     return gsub(subject, pattern, replacement, most)
   end

@@ -111,8 +111,8 @@ local function copy(library)
   return copied
 end
 
--- Our replacements for functions in C take their arguments as those do. `place` and `name` are for the error message.
--- An argument with a `default` may be nil.
+-- Our replacements for functions in C convert their arguments as those do. `place` and `name` are for the error message.
+-- Some replacements also accept invalid arguments. They must go on doing so, because stored functions may rely on it.
 local take = {}
 
 local function bad_argument(value, place, name, expected)
@@ -120,18 +120,13 @@ local function bad_argument(value, place, name, expected)
 end
 
 -- Unlike C, this does not cut the number to 32 bits.
-function take.integer(value, place, name, default)
-  if value == nil and default then
-    return default
-  end
+function take.integer(value, place, name)
   local whole = modf(tonumber(value) or error(bad_argument(value, place, name, 'number'), 3))
   return (whole > 0 or whole < 0) and whole or 0 -- neither -0 nor NaN
 end
 
-function take.string(value, place, name, default)
-  if value == nil and default then
-    return default
-  elseif type(value) ~= 'string' and type(value) ~= 'number' then
+function take.string(value, place, name)
+  if type(value) ~= 'string' and type(value) ~= 'number' then
     error(bad_argument(value, place, name, 'string'), 3)
   end
   return tostring(value)
@@ -187,22 +182,11 @@ local function handled(handler, ok, ...)
   return false, (select(2, base.pcall(handler, ...)))
 end
 
-function base.xpcall(body, ...)
-  if select('#', ...) == 0 then
-    error("bad argument #2 to 'xpcall' (value expected)", 2)
-  end
-  return handled((...), pcall(body))
+function base.xpcall(body, handler)
+  return handled(handler, pcall(body))
 end
 
-local GARBAGE_OPTIONS = {
-  collect = true, count = true, restart = true, setpause = true, setstepmul = true, step = true, stop = true,
-}
-
-function base.collectgarbage(what, amount)
-  if not GARBAGE_OPTIONS[take.string(what, 1, 'collectgarbage', 'collect')] then
-    error("bad argument #1 to 'collectgarbage' (invalid option '" .. what .. "')", 2)
-  end
-  take.integer(amount, 2, 'collectgarbage', 0)
+function base.collectgarbage(what)
   return what == 'count' and collectgarbage('count') or 0
 end
 
@@ -227,10 +211,7 @@ local POSITION_MAX = 2 ^ 31 - 2
 
 -- Lua 5.1 crashes when the number of values overflows. It cuts both positions to 32 bits before it counts.
 function base.unpack(values, first, last)
-  if type(values) ~= 'table' then
-    error(bad_argument(values, 1, 'unpack', 'table'), 2)
-  end
-  first, last = take.integer(first, 2, 'unpack', 1), take.integer(last, 3, 'unpack', #values)
+  first, last = tonumber(first) or 1, tonumber(last) or #values
   if last - first >= 7999 then
     error('too many results to unpack', 2)
   elseif first == 1 and last == #values then
@@ -251,14 +232,13 @@ end
 
 function base.loadstring(source, name)
   source = take.string(source, 1, 'loadstring')
-  name = take.string(name, 2, 'loadstring', source)
   if #source > python.source_max then
     return nil, 'the source is too long'
   elseif python.tangled(source) then
     return nil, 'the source has too many branches'
   end
   local trap = traps[1]
-  local chunk, problem = compile(given(python.rewritten(source)), name)
+  local chunk, problem = compile(given(python.rewritten(source)), name or source)
   if chunk then
     return setfenv(chunk, env)
   end
@@ -267,13 +247,17 @@ end
 
 -- Lua 5.1 is not safe if other code runs during compilation, so read the whole source first.
 function base.load(reader, name)
-  name = take.string(name, 2, 'load', '=(load)')
-  if type(reader) ~= 'function' then
+  if type(reader) ~= 'function' and type(reader) ~= 'table' then
     error(bad_argument(reader, 1, 'load', 'function'), 2)
   end
   local parts = {}
   repeat
-    local ok, part = base.pcall(reader)
+    local ok, part
+    if coroutine.running() then
+      ok, part = true, reader() -- It may yield, which pcall would prevent.
+    else
+      ok, part = base.pcall(reader)
+    end
     if not ok then
       return nil, part
     elseif part ~= nil and type(part) ~= 'string' and type(part) ~= 'number' then
@@ -281,7 +265,7 @@ function base.load(reader, name)
     end
     parts[#parts + 1] = part
   until part == nil or part == ''
-  return base.loadstring(concat(parts), name)
+  return base.loadstring(concat(parts), name or '=(load)')
 end
 
 local threads = copy(coroutine)
@@ -493,7 +477,11 @@ end
 
 -- Lua's own function has no limit, and appends long texts byte by byte.
 function strings.rep(text, count)
-  text, count = take.string(text, 1, 'rep'), take.integer(count, 2, 'rep')
+  count = take.integer(count, 2, 'rep')
+  if type(text) ~= 'string' then
+    text = take.string(text, 1, 'rep')
+    count = abs(count) < 2 ^ 63 and (count + 2 ^ 31) % 2 ^ 32 - 2 ^ 31 or 0 -- Earlier releases let C cut it to 32 bits.
+  end
   if text == '' or count <= 0 then
     return ''
   elseif #text * count > python.memory_max then
@@ -643,17 +631,16 @@ end
 
 numbers.randomseed = seed
 
-function numbers.random(...)
-  local drawn, count, first, last = random(), select('#', ...), ...
-  if count == 0 then
+function numbers.random(first, last)
+  local drawn = random()
+  first, last = tonumber(first), tonumber(last)
+  if not first then
     return drawn
-  elseif count == 1 then
-    first, last = 1, take.integer(first, 1, 'random')
-  elseif count == 2 then
-    first, last = take.integer(first, 1, 'random'), take.integer(last, 2, 'random')
-  else
-    error('wrong number of arguments', 2)
   end
+  if not last then
+    first, last = 1, first
+  end
+  first, last = modf(first), (modf(last))
   if first > last then
     error("bad argument to 'random' (interval is empty)", 2)
   end
@@ -855,7 +842,7 @@ function redis.set_repl(...)
   local flags = tonumber((...)) or 0
   if select('#', ...) ~= 1 then
     fail('redis.set_repl() requires one argument.')
-  elseif not (flags > -1 and flags < 4) then
+  elseif flags <= -1 or flags >= 4 then
     fail('Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.')
   end
 end
