@@ -478,3 +478,23 @@ def test_an_engine_keeps_the_directory_of_its_first_connection(
         monkeypatch.chdir(tmp_path.parent)
         engine.connect().close()
     assert directories == [tmp_path / "data"] * 2
+
+
+_DJANGO_DIRECTORIES = """
+import os
+from django.conf import settings
+places = {"default": "./data", "bare": "data", "slash": f"{os.getcwd()}/data/", "other": "data2"}
+backend = "django.core.cache.backends.redis.RedisCache"
+settings.configure(
+    DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": f"file:{os.getcwd()}/data/shop"}},
+    CACHES={name: {"BACKEND": backend, "LOCATION": f"file:{path}"} for name, path in places.items()},
+)
+from django.db import connection
+found = connection.validation.check()
+assert [one.msg.split("'")[1] for one in found] == ["default", "bare", "slash"], found
+"""
+
+
+@pytest.mark.slow
+def test_django_warns_of_a_cache_however_its_directory_is_written() -> None:
+    _run(_DJANGO_DIRECTORIES)

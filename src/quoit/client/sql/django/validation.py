@@ -1,5 +1,6 @@
 """Django's system checks of the settings, which `migrate` and `check --database` run."""
 
+import os
 import re
 from contextlib import suppress
 from typing import Any
@@ -9,7 +10,7 @@ from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.db.backends.base.validation import BaseDatabaseValidation
 
-from quoit.client.place import NODES, parse
+from quoit.client.place import DIRECTORY, NODES, parse
 from quoit.client.sql.django.address import split
 
 __all__ = ["DatabaseValidation"]
@@ -50,8 +51,9 @@ def _cache_places(cache: dict[str, Any]) -> set[tuple[object, str]]:
 
 def _places(url: str, db: object = 0) -> set[tuple[object, str]]:
     """(node or store, database number) for all that the address names. `db` counts if it names no number."""
-    with suppress(ValueError):
+    with suppress(ValueError, OSError):
         place = parse(url)
-        stores = place.hosts if place.kind == NODES else [(place.kind, place.name)]
+        name = os.path.realpath(place.name) if place.kind == DIRECTORY else place.name
+        stores = place.hosts if place.kind == NODES else [(place.kind, name)]
         return {(store, str(place.options.get("db", db))) for store in stores}
     return set()
