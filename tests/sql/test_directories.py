@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 import quoit.sql
+from quoit.client.directory import _module_path
 from quoit.client.place import absolute, parse
 from tests.sql.conftest import remote_of
 
@@ -28,3 +29,15 @@ def test_the_working_directory_may_have_any_name(
     monkeypatch.chdir(tmp_path / name)
     place = parse(absolute("file:./my%20data?db=2"))
     assert (place.name, place.options) == (str(tmp_path / name / "my data"), {"db": 2})
+
+
+def test_a_server_gets_its_modules_without_a_working_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "release").mkdir()
+    with monkeypatch.context() as patch:
+        patch.chdir(tmp_path / "release")
+        (tmp_path / "release").rmdir()
+        patch.setattr("sys.path", ["", ".", "/packages"])
+        found = _module_path()
+    assert found == "/packages"

@@ -249,7 +249,10 @@ def _module_path() -> str:
     server would otherwise run a file of the program that has a name such as resource.py."""
     library = sysconfig.get_path("stdlib")
     standard = (library, os.path.join(library, "lib-dynload"))
-    paths = map(os.path.abspath, sys.path)
+    paths = []
+    for path in sys.path:
+        with contextlib.suppress(FileNotFoundError):  # The working directory may have been removed.
+            paths.append(os.path.abspath(path))
     return os.pathsep.join(sorted(paths, key=lambda path: path not in standard))
 
 
