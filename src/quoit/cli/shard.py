@@ -279,6 +279,11 @@ def _ask_member(admin: str, peer: dict[str, Any], shard: int) -> dict[str, Any] 
         return None
     if status["node_id"] != peer["id"]:  # Its replacement may have the same address.
         return None
+    if not peer["connected"] and (known := peer.get("directory")):
+        # So may a node of another store, with the same number.
+        own = next((one for one in status["peers"] if one["id"] == peer["id"]), peer)
+        if own.get("directory", known) != known:
+            return None
     return next((one for one in status["shards"] if one["id"] == shard), None)
 
 

@@ -97,3 +97,15 @@ def test_no_other_node_answers_for_one_that_is_away(cluster, node, is_itself, mo
     assert (len(answers), list(silent)) == ((2, []) if is_itself else (1, ["n2"]))
     if cluster == "c":
         assert (shard._ask_member("a.test:7400", away, 0) is not None) == is_itself
+
+
+@pytest.mark.parametrize(
+    ("known", "own", "is_itself"),
+    [("7", "7", True), ("7", "8", False), ("", "8", True), ("7", "", True)],
+)
+def test_shard_info_ignores_a_node_of_another_store(known, own, is_itself, monkeypatch):
+    """The first node of each store has the same number. Older releases name no directories."""
+    there = {**STATUS, "peers": [PEERS[0] | ({"directory": own} if own else {})]}
+    monkeypatch.setattr(shard, "fetch_status", lambda *_: there)
+    away = {**PEERS[0], "connected": False, "directory": known}
+    assert (shard._ask_member("b.test:7400", away, 0) is not None) == is_itself
