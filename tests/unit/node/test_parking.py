@@ -593,11 +593,24 @@ def test_a_pipeline_waits_only_once_for_a_leader(without_shard_2, kind, is_home,
     client = Client(cluster, cluster.leader(0) if is_home else cluster.follower(0))
     client.session.wait_us = wait_ms * 1000
     tickets = [send_for_shard_2(client, keys, kind) for _ in range(6)]
-    cluster.pass_ms(wait_ms - 20)
+    # The client's limit does not include the time for which a command is told to wait.
+    cluster.pass_ms((500 if kind.startswith("pop") else wait_ms) - 20)
     assert not client.replies
     cluster.pass_ms(120)
     assert [client.replies.get(one, b"")[:12] for one in tickets] == [b"-CLUSTERDOWN"] * 6
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("seconds", ["0", "3", "30"])
+def test_a_blocking_command_outlasts_an_election_although_its_client_is_in_a_hurry(seconds):
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    client.ask("RPUSH", "q", "x")
+    client.session.wait_us = 20_000
+    cluster.stop(cluster.leader())
+    ticket = client.send("BLPOP", "q", seconds)
+    cluster.pass_ms(1_000)
+    assert client.replies[ticket] == b"*2\r\n$1\r\nq\r\n$1\r\nx\r\n"
 
 
 def test_blocking_commands_whose_time_is_over_wait_only_once_and_get_null(without_shard_2):

@@ -291,6 +291,9 @@ class Waiting(Service):
                 until_us = item.parked_until_us + session.delay_us
             if self._is_late(wait):
                 wait.over = wait.null
+            else:
+                # The client's own limit does not include the time for which the command is told to wait.
+                until_us += max(0, commands.config.leader_wait_us - session.wait_us)
             if until_us <= now_us or commands.leaders.is_hopeless(missing, until_us, now_us):
                 commands.counters["refused"] += 1
                 self.tried(wait, commands.leaders.refusal(missing))
