@@ -228,7 +228,7 @@ def _check(config: ServeConfig) -> None:
         raise BadRequest("election_timeout_ms must be at least three times heartbeat_ms")
     bounds = {
         "node_id": (0, 65_535), "workers": (1, 64), "shards": (1, 1024),
-        "replication_factor": (1, REPLICAS_MAX), "drift_ppm": (0, 500_000),
+        "replication_factor": (1, REPLICAS_MAX), "drift_ppm": (0, 499_999),
         "digest_interval_s": (1, 1_000_000), "dead_after_s": (1, 1_000_000), "suspect_phi": (0.5, 100),
         "cache_bytes": (0, 1 << 40), "stop_wait_s": (0, 1_000_000), "resp_port": (1, 65_535),
         "admin_port": (1, 65_535), "peer_port": (1, 65_535), "cluster_port": (0, 65_535),

@@ -126,6 +126,7 @@ def test_no_setting_is_taken_for_the_variable_of_a_service() -> None:
         ({"QUOIT_QUORUM": "some"}, ["majority or all"]),
         ({"QUOIT_HEARTBEAT_MS": "200"}, ["three times"]),
         ({"QUOIT_HEARTBEAT_MS": "0"}, ["heartbeat"]),
+        ({"QUOIT_DRIFT_PPM": "500000"}, ["drift_ppm", "499999"]),
         ({"QUOIT_NODE_ID": "-1"}, ["node_id"]),
         ({"QUOIT_PEERS": "one"}, ["'one'", "ID=HOST"]),
     ],
