@@ -305,6 +305,8 @@ class Snapshots(Service):
         """End useless or stuck transfers, repeat overdue chunks, and send the next ones."""
         self.budget.refill(now_us)
         for sending in list(self.sending.values()):
+            if now_us >= sending.ends_us:
+                self._move_to_back(sending.peer)
             if now_us >= sending.ends_us or not self._is_wanted(sending.shard, sending.peer):
                 self._end(sending, ok=False, now_us=now_us)
             elif sending.must_repeat(now_us):
@@ -314,6 +316,12 @@ class Snapshots(Service):
         self._send_ready(now_us)
         if self.behind:
             self._end_catching_up(now_us)
+
+    def _move_to_back(self, peer: int) -> None:
+        """Let other peers have their turn first. If this one's disk hangs, each of its transfers would keep
+        them waiting for KEEP_US."""
+        for key in [key for key in self.queue if key[1] == peer]:
+            self.queue[key] = self.queue.pop(key)
 
     def _end_catching_up(self, now_us: int) -> None:
         """No longer keep the log for followers that have caught up, have left or have been away for long."""
