@@ -375,3 +375,40 @@ def test_a_connection_closes_although_its_node_does_not_confirm_that() -> None:
             assert not connection.is_connected
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("answer", "leaves"),
+    [(HANG_UP, False), (SILENCE, True), (b"-CLUSTERDOWN no leader\r\n", True)],
+)
+def test_a_listener_follows_another_connection_only_if_its_node_may_be_stalled(
+    answer: bytes, leaves: bool
+) -> None:
+    first, second = FakeNode(SUBSCRIBED, answer), FakeNode()
+    url = f"redis://{first.address},{second.address}"
+    with quoit.connect(url, protocol=2, single_connection_client=True) as db:
+        subscriber: Any = db.pubsub()
+        subscriber.subscribe("news")
+        subscriber.parse_response()
+        if answer == SILENCE:
+            shorten_time_out(db.connection)
+        other: Any = db.connection
+        other.send_command("GET", "k")
+        with pytest.raises(redis.RedisError):
+            other.read_response()
+        subscriber.connection.connect()  # As `listen` does before each message.
+        assert subscriber.connection.port == (second if leaves else first).port
+
+
+def test_a_listener_stays_when_an_idle_monitor_times_out() -> None:
+    first, second = FakeNode(SUBSCRIBED), FakeNode()
+    with quoit.connect(f"redis://{first.address},{second.address}", protocol=2) as db:
+        subscriber: Any = db.pubsub()
+        subscriber.subscribe("news")
+        subscriber.parse_response()
+        with db.monitor() as monitor:
+            shorten_time_out(monitor.connection)
+            with pytest.raises(redis.TimeoutError):
+                monitor.next_command()
+        subscriber.connection.connect()
+        assert subscriber.connection.port == first.port

@@ -96,8 +96,26 @@ def test_a_subscriber_keeps_its_messages_when_another_connection_fails() -> None
     with pytest.raises(quoit.OutcomeUnknown):
         db.incr("n")
     assert next(messages)["data"] == b"hello"
-    # Now it has nothing to lose, and leaves the node, which may hang.
+    subscriber.connection.connect()  # As `listen` does before it waits.
+    db.publish("news", "more")
+    assert next(messages)["data"] == b"more"
+
+
+@pytest.mark.slow
+def test_a_subscriber_reads_its_messages_and_then_leaves_a_frozen_node() -> None:
+    cluster = SimulatedCluster()
+    db = cluster.client()
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    messages = subscriber.listen()
     assert next(messages)["type"] == "subscribe"
+    db.publish("news", "hello")
+    cluster.pause(1)
+    db.get("k")
+    assert next(messages)["data"] == b"hello"
+    began = cluster.now
+    assert next(messages)["type"] == "subscribe"
+    assert cluster.now - began < 5
 
 
 def test_an_asyncio_subscriber_keeps_its_messages_when_another_connection_fails() -> None:

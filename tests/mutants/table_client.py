@@ -734,4 +734,15 @@ CLIENT_MUTANTS = [
         checks="test",
         test=_TEST_CAREFUL + "test_nobody_gets_the_reply_to_a_read_whose_own_time_was_over",
     ),
+    Mutant(
+        id="xCstay",
+        what="a subscriber connects again and loses messages because another connection was closed",
+        module="quoit.client.nodes",
+        function="Hosts.avoid",
+        old="+= is_stall",
+        new="+= 1",
+        checks="test",
+        test="tests/client/test_nodes.py::"
+        "test_a_listener_follows_another_connection_only_if_its_node_may_be_stalled",
+    ),
 ]

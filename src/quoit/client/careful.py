@@ -238,7 +238,7 @@ class Careful(Rule, ConnectionBase):
             super().send_packed_command(while_reading(self, command), False)
         except BROKEN as error:
             raise_own(error)
-            self.avoid()
+            self.avoid(is_stall=self._is_stall(error))
             raise self._unsent(sending, error) from None
         except AttributeError as error:
             raise_own(error)
@@ -252,9 +252,13 @@ class Careful(Rule, ConnectionBase):
                 self._wait_as_usual()
         self._sent = sending
 
+    def _is_stall(self, error: Exception) -> bool:
+        """Whether `error` means that the node has not answered in time. It owes a monitor no answer."""
+        return isinstance(error, redis.TimeoutError) and not (self._unread < 0 and self._monitors)
+
     def _is_fault_of_node(self, error: Exception, sock: object, options: dict[str, Any]) -> bool:
         """Whether the node is to blame that no message could be read from `sock` with these `options`. The
-        pool's other subscribers then leave it, and may lose messages."""
+        pool then avoids it."""
         if type(error) is redis.TimeoutError and isinstance(options.get("timeout"), int | float):
             return False  # A subscriber that polls may allow less time than a long message takes.
         # Another thread may have closed the subscriber. The parser learns that first.
@@ -307,11 +311,12 @@ class Careful(Rule, ConnectionBase):
                 # No reply is missing, so the last command is neither undone nor in doubt.
                 raise_own(error)
                 if self._is_fault_of_node(error, sock, kwargs):
-                    self.avoid()
+                    self.avoid(is_stall=self._is_stall(error))
                 raise
             self._failed()
             raise_own(error)
-            self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
+            is_lost = not isinstance(error, redis.AuthenticationError)
+            self.avoid(is_lost=is_lost, is_stall=self._is_stall(error))
             raise self._unanswered(error) from None
         except AttributeError as error:
             raise_own(error)

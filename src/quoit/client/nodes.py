@@ -39,6 +39,8 @@ class Hosts:
     """The addresses of the nodes, the preferred one first.
 
     failures  the number of failed connections to each address
+    stalls    how many of these failures suggest that the node is frozen or cut off. Only synchronous
+              connections tell them apart
     answers   when each node answered last, if the pool accepts old data
     _moved_s  when the preferred address changed last
     _lost     the addresses whose failure was logged, and to which no connection was made since
@@ -49,15 +51,17 @@ class Hosts:
         self._moved_s = 0.0
         self.answers = Answers(hosts)
         self.failures = dict.fromkeys(hosts, 0)
+        self.stalls = dict.fromkeys(hosts, 0)
         self._lost: dict[tuple[str, int], None] = {}
 
     def __iter__(self) -> Iterator[tuple[str, int]]:
         """Iterate in the present order, even if another thread changes the order meanwhile."""
         return iter(self._order)
 
-    def avoid(self, host: tuple[str, int], *, is_lost: bool = True) -> None:
+    def avoid(self, host: tuple[str, int], *, is_lost: bool = True, is_stall: bool = True) -> None:
         """Count a failure of `host`, and move it to the end if it is the preferred one."""
         self.failures[host] += 1
+        self.stalls[host] += is_stall
         if is_lost and host not in self._lost and len(self.failures) > 1:
             self._lost[host] = None
             _logger.warning("quoit node %s:%d does not answer; trying the others", *host)
@@ -145,8 +149,8 @@ class _Node:
             return False
         return self.is_connected and self._must_move()  # type: ignore[attr-defined]
 
-    def avoid(self, *, is_lost: bool = True) -> None:
-        self.hosts.avoid((self.host, self.port), is_lost=is_lost)
+    def avoid(self, *, is_lost: bool = True, is_stall: bool = True) -> None:
+        self.hosts.avoid((self.host, self.port), is_lost=is_lost, is_stall=is_stall)
 
     def _is_suspect(self) -> bool:
         """Whether another connection to the same node has failed since this one was opened. If the node
@@ -169,7 +173,12 @@ def _all_failed(errors: list[Exception]) -> Exception:
 
 
 class NodeConnection(_Node, Careful, Connection):
-    """A connection for redis.Redis."""
+    """A connection for redis.Redis.
+
+    _stalls  the number of its node's stalls when the connection was opened
+    """
+
+    _stalls = 0
 
     def __init__(self, hosts: Hosts, max_age: float | None = None, **options: Any) -> None:
         self.hosts = hosts
@@ -183,6 +192,12 @@ class NodeConnection(_Node, Careful, Connection):
         if must_leave and not self._has_messages():
             self.disconnect()
         super().connect()
+
+    def _is_suspect(self) -> bool:
+        if self._unread < 0:
+            # A subscriber loses messages when it moves, and notices by itself that its node has died.
+            return self.hosts.stalls[self.host, self.port] != self._stalls
+        return super()._is_suspect()
 
     def _has_messages(self) -> bool:
         """Whether this is a subscriber that has yet to read something."""
@@ -205,6 +220,7 @@ class NodeConnection(_Node, Careful, Connection):
             for host in self.hosts:
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
+                self._stalls = self.hosts.stalls[host]
                 try:
                     super().connect_check_health(check_health, retry_socket_connect=False)
                     self.hosts.reached(host)
@@ -213,7 +229,7 @@ class NodeConnection(_Node, Careful, Connection):
                     raise
                 except BROKEN as error:
                     errors.append(error)
-                    self.avoid()
+                    self.avoid(is_stall=self._is_stall(error))
             else:
                 raise _all_failed(errors)
             self.socket_timeout = patience

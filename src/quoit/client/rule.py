@@ -203,9 +203,10 @@ class Rule(_Connection):
             return False
         return self.numbers.doubt is None and not self._logs_in
 
-    def avoid(self, *, is_lost: bool = True) -> None:
+    def avoid(self, *, is_lost: bool = True, is_stall: bool = True) -> None:
         """Prefer other nodes, if there are several, because this connection's node failed. `is_lost` tells
-        whether the connection broke."""
+        whether the connection broke, and `is_stall` whether the node may be frozen or cut off, which its
+        subscribers would not notice."""
 
     def limit_silence(self, blocks_s: float) -> None:
         """Notice a dead machine while a command blocks for so long. 0 undoes this."""
