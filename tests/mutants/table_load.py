@@ -252,4 +252,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_long_own_commands.py"
         "::test_the_gateways_replies_in_a_transaction_have_a_limit",
     ),
+    Mutant(
+        id="xKILLED1",
+        what="the pipeline of a killed client goes on, and overwrites newer values",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection.cancel_pipeline",
+        old="self.session.given_up = True",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_killed_pipeline.py"
+        "::test_the_waiting_writes_of_a_killed_client_do_not_run",
+    ),
 ]

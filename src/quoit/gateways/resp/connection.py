@@ -999,6 +999,12 @@ class RespConnection(Outlet):
         self._run(backlog)
         self.flush()
 
+    def cancel_pipeline(self) -> None:
+        """Do not run the commands that wait on the node, which could take minutes. A single command goes on,
+        because it may be a transaction that has yet to publish its messages."""
+        if self.session.waiting and self._waiting > 1:
+            self.session.given_up = True
+
     def kill(self) -> None:
         """Disconnect for CLIENT KILL. Without `abort`, a client that does not read would stay, and so would
         its replies."""

@@ -385,4 +385,5 @@ def _disconnect(connection: "RespConnection", client: "RespConnection") -> None:
     if client is connection:
         connection.finish()
     else:
+        client.cancel_pipeline()
         client.kill()
