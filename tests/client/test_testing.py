@@ -552,3 +552,15 @@ def test_a_few_reads_at_the_leader_take_no_time(quoit_cluster: SimulatedCluster,
             assert len({db.pttl("a") for _ in range(50)}) == 1
         if kind == "async":
             db.aclose()
+
+
+def test_a_simulated_node_tells_the_time_by_which_its_keys_expire(
+    quoit_cluster: SimulatedCluster,
+) -> None:
+    db: Any = quoit_cluster.client()
+    quoit_cluster._skip(3_600_000)
+    seconds, _ = db.time()
+    assert db.info("server")["server_time_usec"] // 10**6 - seconds in (0, 1)
+    assert db.lastsave().timestamp() - seconds in (0, 1)
+    db.set("lease", 1, exat=seconds + 60)
+    assert 50 < db.ttl("lease") <= 60

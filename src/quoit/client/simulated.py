@@ -386,7 +386,7 @@ class Served:
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
-        self.gateway = _Gateway()
+        self.gateway = _Gateway(self.machine)
         self.pipes: dict[Connection, Pipe] = {}
 
     @property
@@ -434,7 +434,7 @@ class Served:
         for pipe in self.pipes.values():
             pipe.close()
         self.pipes = {}
-        self.gateway = _Gateway()
+        self.gateway = _Gateway(self.machine)
 
 
 class Connection(RespConnection):
@@ -457,13 +457,17 @@ class Connection(RespConnection):
 class _Gateway(RespGateway):
     """The gateway of a node whose time is virtual."""
 
-    def __init__(self) -> None:
+    def __init__(self, machine: Machine) -> None:
         super().__init__(RespSettings())
+        self._machine = machine
         self._connections = 0
 
     def connect(self, host: Any, *, trusted: bool = False) -> Connection:
         self._connections += 1
         return Connection(self, host, self._connections)
+
+    def wall_us(self) -> int:
+        return self._machine.clock.wall_ms() * 1000
 
     def status(self, teller: Teller) -> NodeStatus:
         """Return the status without the cache, whose age is measured in real time."""

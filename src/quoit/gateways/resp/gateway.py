@@ -412,6 +412,10 @@ class RespGateway:
         self.connections_received = self.connections_rejected = 0
         self.output_limit_disconnections = self.input_bytes = self.output_bytes = 0
 
+    def wall_us(self) -> int:
+        """The node's Unix time in microseconds."""
+        return time.time_ns() // 1000
+
     def status(self, teller: Teller) -> NodeStatus:
         """The node's status, at most 100 ms old. The cache helps when many clients ask for the map at
         once."""

@@ -8,7 +8,6 @@ node, so that monitoring tools can add them up.
 import os
 import platform
 import resource
-import time
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -66,7 +65,7 @@ def _server(gateway: "RespGateway", status: NodeStatus) -> Facts:
         "process_id": gateway.process_id,
         "run_id": gateway.run_id(status),
         "tcp_port": gateway.settings.port,
-        "server_time_usec": time.time_ns() // 1000,
+        "server_time_usec": gateway.wall_us(),
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s // 86400,
         "hz": 100,

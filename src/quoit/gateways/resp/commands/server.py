@@ -1,6 +1,5 @@
 """Commands about the server: TIME, MONITOR, LOLWUT, ROLE, LASTSAVE, WAIT, WAITAOF, QUOIT."""
 
-import time
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -30,7 +29,7 @@ A quoit: one slab, held up by several stones. quoit """
 @own("TIME", 1, group="server", since="2.6.0", flags=("fast",), summary="This node's Unix time.")
 def time_(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
     """TIME -> [seconds, microseconds]."""
-    now_us = time.time_ns() // 1000
+    now_us = connection.gateway.wall_us()
     return resp.bulk_array([b"%d" % (now_us // 1_000_000), b"%d" % (now_us % 1_000_000)])
 
 
@@ -77,7 +76,7 @@ def role(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
 )
 def lastsave(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes:
     """LASTSAVE."""
-    return resp.integer(int(time.time()))
+    return resp.integer(connection.gateway.wall_us() // 1_000_000)
 
 
 def _backups(connection: "RespConnection") -> bytes:
