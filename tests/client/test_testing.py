@@ -564,3 +564,14 @@ def test_a_simulated_node_tells_the_time_by_which_its_keys_expire(
     assert db.lastsave().timestamp() - seconds in (0, 1)
     db.set("lease", 1, exat=seconds + 60)
     assert 50 < db.ttl("lease") <= 60
+
+
+def test_a_simulated_cluster_ignores_a_parser_in_python(quoit_cluster: SimulatedCluster) -> None:
+    from redis._parsers import _AsyncRESP2Parser, _RESP2Parser
+
+    async def main() -> None:
+        async with quoit_cluster.async_client(parser_class=_AsyncRESP2Parser, protocol=2) as client:
+            assert await client.incr("n") == 2
+
+    assert quoit_cluster.client(parser_class=_RESP2Parser, protocol=2).incr("n") == 1
+    asyncio.run(main())

@@ -298,6 +298,9 @@ def _common(cluster: "SimulatedCluster", nodes: list[int]) -> dict[str, Any]:
 def _suitable(options: dict[str, Any]) -> dict[str, Any]:
     """Tests often pass the options that their program has in production."""
     options = without_unset(options)
+    if not hasattr(options.get("parser_class"), "read_from_socket"):
+        # The channels offer only what the parsers of hiredis need.
+        options.pop("parser_class", None)
     return {name: value for name, value in options.items() if not name.startswith("ssl")}
 
 
