@@ -617,3 +617,19 @@ def test_the_errors_of_a_connection_name_its_directory(tmp_path: Path) -> None:
     db = quoit.connect(f"file:{tmp_path}")
     connection: Any = db.connection_pool.make_connection()
     assert connection._host_error() == str(tmp_path)
+
+
+def test_a_server_starts_although_python_prints_something(
+    directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "sitecustomize.py").write_text("print('tracing is on', flush=True)")
+    # Some systems have such a module in their standard library.
+    monkeypatch.setattr(
+        "quoit.client.directory._module_path", lambda: os.pathsep.join([str(tmp_path), *sys.path])
+    )
+    assert _client(directory).ping()
+    other = tmp_path / "other"
+    other.mkdir()
+    (other / "workers.json").touch()
+    with pytest.raises(DirectoryUnusable, match="cannot be used: it belongs to"):
+        _client(other).ping()

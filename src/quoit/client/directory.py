@@ -26,7 +26,7 @@ from quoit.client.deadline import Deadline
 from quoit.client.errors import DirectoryUnusable
 from quoit.client.owner import Owner, other_owner
 from quoit.client.patience import TIMEOUT_S
-from quoit.client.server_log import open_log
+from quoit.client.server_log import REASON_MARK, open_log
 from quoit.runtime.directory import StartLock, connected_socket, network_file_system
 
 __all__ = ["AsyncDirectoryConnection", "DirectoryConnection"]
@@ -35,7 +35,7 @@ IDLE_S = 60.0
 """How long a server without clients waits before it ends."""
 _START_S = 60.0
 _STARTS_MAX = 3
-_REASON_BYTES_MAX = 4096
+_REASON_BYTES_MAX = 64 * 1024
 _LOG = "server.log"
 _PAUSE_S = 0.002
 _left: dict[tuple[int, Path], tuple[int, float]] = {}
@@ -76,6 +76,15 @@ def _unusable(directory: Path, reason: object) -> DirectoryUnusable:
     return DirectoryUnusable(
         f"the directory {directory} cannot be used: {reason}; the command was not run"
     )
+
+
+def _read_reason(pipe: int) -> str:
+    """Why the server cannot run, or "" if it has closed the pipe without a reason. Raises BlockingIOError
+    while it starts."""
+    output = os.read(pipe, _REASON_BYTES_MAX)
+    if output and REASON_MARK not in output:
+        raise BlockingIOError
+    return output.partition(REASON_MARK)[2].decode(errors="replace")
 
 
 class _Start:
@@ -132,7 +141,7 @@ class _Start:
                 self._launch()
             return True
         with contextlib.suppress(BlockingIOError):
-            self._ended(os.read(self.reason, _REASON_BYTES_MAX).decode(errors="replace"))
+            self._ended(_read_reason(self.reason))
         return True
 
     def leave(self) -> None:
@@ -157,7 +166,7 @@ class _Start:
         reason, until_s = _left[key]
         try:
             # If it has failed, the cause may be gone by now. The next server will tell.
-            os.read(reason, _REASON_BYTES_MAX)
+            _read_reason(reason)
         except BlockingIOError:
             if time.monotonic() < until_s:
                 return True

@@ -17,6 +17,7 @@ import structlog
 
 from quoit.base.errors import BadRequest, EngineDamaged, QuoitError
 from quoit.base.slots import META_SHARD
+from quoit.client.server_log import REASON_MARK
 from quoit.gateways.resp.gateway import RespGateway, settings_of_process
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.directory import DirectoryLock, connected_socket
@@ -55,7 +56,7 @@ def main(directory: Path, idle_s: float) -> int:
             run_process(_serve(options, lock, idle_s, output))
     except (QuoitError, OSError) as error:
         with contextlib.suppress(OSError):
-            os.write(_STDOUT, str(error).encode())
+            os.write(_STDOUT, REASON_MARK + str(error).encode())
         return 1
     finally:
         output.finish()

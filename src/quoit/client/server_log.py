@@ -9,8 +9,11 @@ from typing import IO
 
 from quoit.client.owner import Owner
 
-__all__ = ["open_log"]
+__all__ = ["REASON_MARK", "open_log"]
 
+REASON_MARK = b"\x1e"
+"""On the server's standard output, the reason why it cannot run follows this byte. Modules that Python
+imports at its start may print there, too."""
 _HEAD = b'{"event": "quoit_server_log", "level": "info"}\n'
 _BYTES_MAX = 1024 * 1024
 _START_BYTES = 64 * 1024
