@@ -633,3 +633,11 @@ def test_a_server_starts_although_python_prints_something(
     (other / "workers.json").touch()
     with pytest.raises(DirectoryUnusable, match="cannot be used: it belongs to"):
         _client(other).ping()
+
+
+def test_a_server_starts_although_the_module_path_has_an_unset_variable(
+    directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "path", [*sys.path, None])
+        assert _client(directory).ping()

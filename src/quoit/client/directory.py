@@ -260,8 +260,9 @@ def _module_path() -> str:
     standard = (library, os.path.join(library, "lib-dynload"))
     paths = []
     for path in sys.path:
-        with contextlib.suppress(FileNotFoundError):  # The working directory may have been removed.
-            paths.append(os.path.abspath(path))
+        # The working directory may have been removed, and Python ignores entries such as None.
+        with contextlib.suppress(FileNotFoundError, TypeError):
+            paths.append(os.path.abspath(os.fsdecode(path)))
     return os.pathsep.join(sorted(paths, key=lambda path: path not in standard))
 
 
