@@ -575,3 +575,18 @@ def test_a_simulated_cluster_ignores_a_parser_in_python(quoit_cluster: Simulated
 
     assert quoit_cluster.client(parser_class=_RESP2Parser, protocol=2).incr("n") == 1
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("fixture", ["quoit_memory", "quoit_cluster"])
+def test_text_is_written_as_encoding_errors_says(
+    fixture: str, request: pytest.FixtureRequest
+) -> None:
+    store = request.getfixturevalue(fixture)
+    strict = store.client()
+    db = store.client(decode_responses=True, encoding_errors="surrogateescape")
+    strict.set("name", b"caf\xe9")
+    db.set("copy", db.get("name"), ex=1000)
+    db.pipeline().append("copy", db.get("name")).execute()
+    with pytest.raises(UnicodeEncodeError):
+        strict.set("copy", db.get("name"))
+    assert strict.get("copy") == b"caf\xe9" * 2

@@ -71,7 +71,8 @@ class Careful(Rule, ConnectionBase):
     _retry: Retry
 
     def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **{"command_packer": Packer(), **options})
+        packer = Packer(options.get("encoding_errors"))
+        super().__init__(*args, **{"command_packer": packer, **options})
 
     @property
     def retry(self) -> Retry:

@@ -28,7 +28,8 @@ class MemoryConnection(Common, ConnectionBase, AbstractConnection):
         self.name = name
         self.host = host
         self.port = port
-        super().__init__(**{"command_packer": Packer(), **options})
+        packer = Packer(options.get("encoding_errors"))
+        super().__init__(**{"command_packer": packer, **options})
 
     def repr_pieces(self) -> list[tuple[str, Any]]:
         return [("name", self.name), ("db", self.db)]

@@ -76,6 +76,9 @@ class Packer:
     exception, as that of Ctrl-C does, hiredis ends the process with a segmentation fault.
     """
 
+    def __init__(self, encoding_errors: str | None = None) -> None:
+        self._encoding_errors = encoding_errors or "strict"
+
     def pack(self, *words: Any) -> list[bytes]:
         """The command in RESP. Raises redis.DataError if a word has an unsuitable type."""
         name = words[0]
@@ -86,6 +89,11 @@ class Packer:
             return [hiredis.pack_command((*names, *rest))]
         except TypeError as error:
             raise redis.DataError(error) from error
+        except UnicodeEncodeError:
+            errors = self._encoding_errors
+        # hiredis encodes strictly, so it refuses text with surrogates.
+        rest = [word.encode(errors=errors) if isinstance(word, str) else word for word in rest]
+        return self.pack(name, *rest)
 
 
 def _plain(word: Any) -> Any:
