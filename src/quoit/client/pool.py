@@ -186,7 +186,7 @@ def without_unset(options: dict[str, Any]) -> dict[str, Any]:
     """The options without those for which redis.Redis accepts None, and its connections do not."""
     names = (
         "retry_on_error", "unix_socket_path", "connection_pool", "auto_close_connection_pool", "charset",
-        "errors",
+        "errors", "maint_notifications_config",
     )  # fmt: skip
     return {
         name: value for name, value in options.items() if value is not None or name not in names
