@@ -11,7 +11,15 @@ from tests.unit.gateways.harness import Place, encode
 
 @pytest.mark.parametrize("before", ["PING", "CLIENT TRACKING ON"])
 @pytest.mark.parametrize(
-    "line", ["CLIENT LIST TYPE pubsub", "CLIENT KILL ID 99", "COMMAND DOCS get", "ACL CAT geo"]
+    "line",
+    [
+        "CLIENT LIST TYPE pubsub",
+        "CLIENT KILL ID 99",
+        "COMMAND DOCS get",
+        "ACL CAT geo",
+        "INFO clients",
+        "CONFIG GET max*",
+    ],
 )
 def test_a_pipeline_of_long_commands_lets_others_have_their_turn(
     monkeypatch: pytest.MonkeyPatch, before: str, line: str

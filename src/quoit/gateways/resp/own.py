@@ -73,10 +73,12 @@ def full_name(spec: Spec, args: list[bytes]) -> str:
 
 
 def may_be_long(spec: Spec, args: list[bytes]) -> bool:
-    """Whether one of the gateway's commands may go through all subscribers, clients, users or commands."""
+    """Whether a gateway's command may go through all subscribers, clients, users, settings or commands."""
     if spec.name == "CLIENT":
         return args[1].upper() in (b"KILL", b"LIST")
-    return spec.group == "pubsub" or spec.name in ("ACL", "COMMAND", "SLOWLOG")
+    if spec.name == "CONFIG":
+        return args[1].upper() == b"GET"
+    return spec.group == "pubsub" or spec.name in ("ACL", "COMMAND", "INFO", "SLOWLOG")
 
 
 def unknown_command(args: list[bytes]) -> bytes:
