@@ -474,4 +474,15 @@ MESSAGE_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_channels.py::test_a_message_between_two_parts_of_the_names_arrives",
     ),
+    Mutant(
+        id="xWrelay",
+        what="only the node that got CONFIG SET tells the others which notifications to send",
+        module="quoit.node.services.notices",
+        function="Notices._adopt",
+        old="in self.links.connected:",
+        new="in self.links.connected if self.links.own == 1 else ():",
+        checks="test",
+        test="tests/unit/node/test_notices.py::"
+        "test_a_node_learns_the_choice_of_one_that_it_cannot_reach",
+    ),
 ]

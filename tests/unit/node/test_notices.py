@@ -91,6 +91,13 @@ def test_a_node_that_was_away_learns_the_choice(cluster, subscriber):
     assert events(subscriber) == []
 
 
+def test_a_node_learns_the_choice_of_one_that_it_cannot_reach(cluster):
+    cluster.disconnect(1, 3)
+    cluster.members[1].notices.choose("Ex")
+    cluster.run()
+    assert [member.notices.chosen.flags for member in cluster.members.values()] == ["Ex"] * 3
+
+
 def test_a_value_is_not_taken_for_an_option(cluster, subscriber):
     Client(cluster, 3).ask("SET", "a", "EX")
     cluster.run()

@@ -38,11 +38,12 @@ class Notices(Service):
     def choose(self, flags: str) -> None:
         """Use these flags on all nodes from now on."""
         self._adopt(Chosen(flags, max(self.clock.wall_ms(), self.chosen.made_ms + 1)))
-        for peer in self.links.connected:
-            self.links.send(peer, self.number, self.chosen)
 
     def _adopt(self, chosen: Chosen) -> None:
         self.chosen = chosen
+        # Each node passes it on, because the one that has chosen may not reach all others.
+        for peer in self.links.connected:
+            self.links.send(peer, self.number, chosen)
         for replica in self.shards.replicas.values():
             replica.runner.notify(chosen.flags)
 
