@@ -485,4 +485,15 @@ MESSAGE_MUTANTS = [
         test="tests/unit/node/test_notices.py::"
         "test_a_node_learns_the_choice_of_one_that_it_cannot_reach",
     ),
+    Mutant(
+        id="xWretrack",
+        what="a key that is named before the reply to a script is not tracked any more",
+        module="quoit.gateways.resp.gate",
+        function="_run_cached",
+        old="caching.track(keys)",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_caching.py::"
+        "test_a_key_stays_tracked_if_it_is_named_before_the_reply_to_a_script",
+    ),
 ]

@@ -486,3 +486,20 @@ def test_a_message_for_another_client_does_not_hurry_the_names(
     place.client().run("SUBSCRIBE", "news")
     announce(place)
     assert reader.taken() == b""
+
+
+def test_a_key_stays_tracked_if_it_is_named_before_the_reply_to_a_script(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A store in memory applies a script's changes at once, such as the deletion of an expired key."""
+    host = Host()
+    client, other = host.client(), host.client()
+    client.run("HELLO", 3)
+    client.run("CLIENT", "TRACKING", "ON")
+    other.run("SET", "a", 1, "PX", 1)
+    host.cluster.clock.us += 5000
+    monkeypatch.setattr(host.commands, "_volatile", True)
+    named = b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n"
+    assert client.run("EVAL", "return redis.call('GET', KEYS[1])", 1, "a") == named + b"_\r\n"
+    other.run("SET", "a", 2)
+    assert client.taken() == named

@@ -105,9 +105,13 @@ class Caching:
         if not wanted:
             return []
         keys = _read_keys(commands)
-        if keys and options.prefixes is None and self._connection is not None:
-            self._connection.host.member.tracking.note(self, keys)
+        self.track(keys)
         return keys
+
+    def track(self, keys: list[bytes]) -> None:
+        """Tell the client of the next change of each of these keys."""
+        if keys and self.options.prefixes is None and self._connection is not None:
+            self._connection.host.member.tracking.note(self, keys)
 
     def expect(self, ticket: int, keys: list[bytes]) -> None:
         """The command with this ticket reads these keys, and its reply cannot be sent at once."""

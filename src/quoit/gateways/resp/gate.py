@@ -97,6 +97,9 @@ def _run_cached(
         connection.multi.commands() if is_exec and connection.multi else [(spec, args)]
     )
     reply = _run_now(connection, spec, args, ticket)
+    if spec.write and reply is not None:
+        # A store in memory has already named the keys that this script has changed or found expired.
+        caching.track(keys)
     if keys and (reply is None or connection.is_waiting):
         caching.expect(ticket, keys)
     if spec.waits is not None and not spec.write and reply is None:
