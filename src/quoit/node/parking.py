@@ -37,6 +37,7 @@ _LISTED_KEYS_MAX = 1000
 Each shard that they ask counts as a key, because the node refuses commands if too many parts wait."""
 _AGAIN_US_MAX = FORGET_MS * 250
 """How long a command may wait until it is sent again. Its receipt lives much longer."""
+_NO_ANSWER = b"-CLUSTERDOWN shard %d did not answer in time; nothing was changed, try again\r\n"
 _AFTER_DOUBT = (
     b"-CLUSTERDOWN an earlier command of this pipeline failed or may have run; this one did not\r\n"
 )
@@ -214,11 +215,8 @@ class Parking:
             count += 1
             owner.sent()
             commands.counters["refused"] += 1
-            commands.answer(
-                shard,
-                item,
-                _refusal_behind(owner) if is_doubtful else commands.leaders.refusal(awaited),
-            )
+            refusal = _refusal_behind(owner) if is_doubtful else self._refusal(owner, awaited, item)
+            commands.answer(shard, item, refusal)
         if holds and owner.under_way:
             owner.hold()
         owner.delay_since_us = now_us if owner.under_way else 0
@@ -231,6 +229,23 @@ class Parking:
         if waiting and not owner.under_way and client is not None and client.waiting:
             client.delay_since_us = now_us
             self._start_waiting(client)
+
+    def _refusal(self, owner: Pipeline, shard: int, item: Item) -> bytes:
+        """The reply to a command that has waited for the shard in vain."""
+        if self._commands.clock.now_us() < owner.retry_us.get(shard, 0):
+            # The shard has a leader, which has just sent a command of this pipeline back.
+            return self.no_answer(shard, item)
+        return self._commands.leaders.refusal(shard)
+
+    def no_answer(self, shard: int, item: Item) -> bytes:
+        """The reply to a command that the shard's leader has not run in time. For a transaction, it names the
+        shard that has no leader, if this node knows one."""
+        if item.spec is SPANNING:
+            leaders, router = self._commands.leaders, self._commands.router
+            shards = router.transaction(item.args.watched, item.args.commands)
+            if (missing := leaders.first_unreachable(shards)) is not None:
+                return leaders.refusal(missing)
+        return _NO_ANSWER % shard
 
     def _start_waiting(self, owner: Pipeline) -> None:
         """The first command has no leader to go to, so the waiting time of all of them begins. It may be

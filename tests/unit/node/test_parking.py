@@ -646,3 +646,21 @@ def test_a_transaction_that_lacks_a_leader_does_not_delay_other_clients(without_
         cluster.run()
         assert other.replies.get(ticket) == OK
     assert client.node.counters["forwards"] < 20, "the transaction itself pauses"
+
+
+@pytest.mark.parametrize("wait_ms", [100, 110])
+@pytest.mark.parametrize("kind", ["flush", "watched", "script", "pop of two"])
+def test_a_refusal_does_not_blame_the_home_of_a_forwarded_transaction(
+    without_shard_2, kind, wait_ms
+):
+    cluster, keys = without_shard_2
+    client = Client(cluster, cluster.follower(0))
+    client.session.numbering = Counted(Claim(b"12345678", 1), 1)
+    client.session.wait_us = wait_ms * 1000
+    tickets = [send_for_shard_2(client, keys, kind) for _ in range(2)]
+    behind = client.send("SET", keys[0], "1")
+    cluster.pass_ms(600)
+    # Only the home knows which keys a script uses without naming them.
+    blamed = b"shard 0 did not answer" if kind == "script" else b"shard 2 has no leader"
+    assert all(blamed in client.replies[ticket] for ticket in tickets), client.replies
+    assert b"shard 0 has no leader" not in client.replies[behind]
