@@ -328,5 +328,15 @@ WAITING_MUTANTS = [
         checks="test",
         test=_TEST_GONE + "test_a_stopping_node_answers_all_commands_before_a_blocking_one",
     ),
+    Mutant(
+        id="xW44h",
+        what="CLIENT KILL drops a reply that has an element",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.deliver_now",
+        old="session.sink.fill(ticket, reply)",
+        new="pass",
+        checks="test",
+        test=_TEST_GONE + "test_a_killed_client_gets_the_element_or_leaves_it",
+    ),
     *MESSAGE_MUTANTS,
 ]

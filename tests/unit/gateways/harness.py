@@ -136,6 +136,9 @@ class FakeNode:
         )
         return None
 
+    def deliver_now(self, sessions: object) -> None:
+        """No replies wait between turns."""
+
     def close_session(self, session: Session) -> None:
         session.closed = True
         self.closed.append(session.id)

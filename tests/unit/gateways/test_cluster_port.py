@@ -415,3 +415,9 @@ def test_a_replica_in_the_map_answers_reads_of_clients_that_ask_for_that() -> No
     assert client.replies(replica) == b"+OK\r\n$1\r\n1\r\n"
     client.send(replica, "SET", "a", "2")
     assert client.replies(replica).startswith(b"-MOVED")
+
+
+def test_client_kill_works_on_this_port() -> None:
+    client = ClusterClient(Cluster())
+    assert client.ask(1, "CLIENT", "KILL", "SKIPME", "no") == 1
+    assert client.transports[1].closed

@@ -282,3 +282,28 @@ def test_a_stopping_node_answers_all_commands_before_a_blocking_one(
     worker.lost()
     messages = subscriber.taken()
     assert messages.count(b"before") == 3 and b"after" not in messages
+
+
+@pytest.mark.parametrize("before", [b"", encode("SET", "a", 1)])
+@pytest.mark.parametrize("steps", range(12))
+def test_a_killed_client_gets_the_element_or_leaves_it(steps: int, before: bytes) -> None:
+    """A leader's reply waits for the end of the turn, and CLIENT KILL can come first."""
+    cluster = Cluster()
+    if cluster.leader() == 1:
+        cluster.move_leader()
+    host = Host(cluster)
+    worker, other = host.client(), host.client()
+    other.run("RPUSH", "jobs", "work")
+    worker.send(before + encode("BLPOP", "jobs", 0))
+    for _ in range(steps):
+        for number in cluster.nodes:
+            cluster.turn(number)
+        frames, cluster.frames = cluster.frames, []
+        for frame in frames:
+            cluster.deliver(*frame)
+        for number in list(cluster.writes):
+            cluster.persist(number)
+    other.run("CLIENT", "KILL", "ID", worker.connection.session.id)
+    worker.lost()
+    assert (worker.taken() + other.run("LRANGE", "jobs", 0, -1)).count(b"work") == 1
+    assert cluster.idle()

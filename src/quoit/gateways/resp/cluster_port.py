@@ -124,6 +124,7 @@ class ClusterCommands:
         self.submit_aside = self._inner.submit_aside
         self.reply = self._inner.reply
         self.watch = self._inner.watch
+        self.deliver_now = self._inner.deliver_now
         self.close_session = self._inner.close_session
         self.counters = self._inner.counters
 

@@ -1005,9 +1005,11 @@ class RespConnection(Outlet):
         if self.session.waiting and self._waiting > 1:
             self.session.given_up = True
 
-    def kill(self) -> None:
+    def kill(self, *, sends_replies: bool = False) -> None:
         """Disconnect for CLIENT KILL. Without `abort`, a client that does not read would stay, and so would
-        its replies."""
+        its replies. With `sends_replies`, a client that reads first gets those that are complete."""
+        if sends_replies and not self._congested:
+            self._send()
         # The transport may report the end much later, and a blocking command must take nothing meanwhile.
         self.host.member.waiting.dismiss(self.session)
         if self._congested:

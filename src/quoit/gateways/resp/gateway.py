@@ -116,6 +116,10 @@ class Commands(Protocol):
         """Watch keys, for WATCH."""
         ...
 
+    def deliver_now(self, sessions: set[Session]) -> None:
+        """Give these sessions the replies that wait for the end of the turn."""
+        ...
+
     def close_session(self, session: Session) -> None:
         """Forget a client that is gone."""
         ...

@@ -335,7 +335,7 @@ def _kill(connection: "RespConnection", args: list[bytes]) -> bytes:
         address = plain(args[2])
         for client in list(clients.values()):
             if client.address("peername") == address:
-                _disconnect(connection, client)
+                _disconnect(connection, [client])
                 return resp.OK
         return b"-ERR No such client\r\n"
     if len(args) % 2:
@@ -372,18 +372,18 @@ def _kill(connection: "RespConnection", args: list[bytes]) -> bytes:
             skip_me = value.lower() == b"yes"
         else:
             return _SYNTAX
-    killed = 0
-    for client in chosen:
-        if client is connection and skip_me:
-            continue
-        _disconnect(connection, client)
-        killed += 1
-    return resp.integer(killed)
+    chosen = [client for client in chosen if not (client is connection and skip_me)]
+    _disconnect(connection, chosen)
+    return resp.integer(len(chosen))
 
 
-def _disconnect(connection: "RespConnection", client: "RespConnection") -> None:
-    if client is connection:
+def _disconnect(connection: "RespConnection", clients: list["RespConnection"]) -> None:
+    if connection in clients:
         connection.finish()
-    else:
+    others = [client for client in clients if client is not connection]
+    for client in others:
         client.cancel_pipeline()
-        client.kill()
+    # A reply may have the only copy of an element, which nobody puts back once its wait has ended.
+    connection.host.commands.deliver_now({client.session for client in others})
+    for client in others:
+        client.kill(sends_replies=True)
