@@ -338,5 +338,16 @@ WAITING_MUTANTS = [
         checks="test",
         test=_TEST_GONE + "test_a_killed_client_gets_the_element_or_leaves_it",
     ),
+    Mutant(
+        id="xW44i",
+        what="a client that hangs up during a long first attempt takes the element along",
+        module="quoit.node.services.waiting",
+        function="Waiting.end_input",
+        old="self._note_gone(session)",
+        new="pass",
+        checks="test",
+        test=_TEST_GONE
+        + "test_an_element_goes_back_if_its_client_hangs_up_during_a_long_first_attempt",
+    ),
     *MESSAGE_MUTANTS,
 ]

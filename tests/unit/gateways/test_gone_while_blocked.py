@@ -307,3 +307,25 @@ def test_a_killed_client_gets_the_element_or_leaves_it(steps: int, before: bytes
     worker.lost()
     assert (worker.taken() + other.run("LRANGE", "jobs", 0, -1)).count(b"work") == 1
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("has_waited", [True, False])
+def test_an_element_goes_back_if_its_client_hangs_up_during_a_long_first_attempt(
+    has_waited: bool,
+) -> None:
+    """A client that ends its input at once may be a script that still reads the reply."""
+    host = Host()
+    worker, other = host.client(), host.client()
+    other.run("RPUSH", "jobs", "work")
+    host.cluster.held.add(1)
+    worker.run("BLPOP", "jobs", 0)
+    host.cluster.pass_s(has_waited)
+    worker.connection.eof_received()
+    host.cluster.pass_s(1)
+    host.cluster.held.clear()
+    host.turn()
+    assert (b"work" in worker.taken()) != has_waited
+    assert worker.transport.closed
+    worker.lost()
+    assert other.run("LLEN", "jobs") == b":%d\r\n" % has_waited
+    assert host.cluster.idle() and not host.member.waiting._gone

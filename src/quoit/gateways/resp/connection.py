@@ -233,8 +233,7 @@ class RespConnection(Outlet):
             waiting.dismiss(self.session)
             self.close()
         else:
-            self.session.ended = True
-            waiting.end(self.session)
+            waiting.end_input(self.session)
         self.host.kick()
 
     def _run_before_wait(self) -> None:

@@ -497,6 +497,14 @@ class Waiting(Service):
         if wait is not None:
             wait.follows = True
 
+    def end_input(self, session: Session) -> None:
+        """The client sends nothing more, so its wait ends. If it has waited, it has probably timed out, and
+        an element that its attempt takes goes back."""
+        if self.has_waited(session):
+            self._note_gone(session)
+        session.ended = True
+        self.end(session)
+
     def dismiss(self, session: Session) -> None:
         """End the wait of a client that the node disconnects. An element that it has taken goes back."""
         self.give_up(session)
