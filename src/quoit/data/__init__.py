@@ -35,7 +35,8 @@ Where it deviates from Redis 7.2, on purpose:
     removes nothing is no change.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
   - If a key gets another type while a command waits for it, BLMOVE and BRPOPLPUSH end with WRONGTYPE. Others,
-    except XREADGROUP, wait on, but get nothing from the keys that they name after that one.
+    except XREADGROUP, wait on, but get nothing from the keys that they name after that one. XREAD gets
+    nothing from any of its keys meanwhile, and a pop with several keys loses its place in line.
     A new pop that lines up behind them at the same node waits, too, instead of answering WRONGTYPE.
   - LCS is refused if its table would exceed 32 MiB.
   - SINTERCARD and ZINTERCARD compute the whole intersection, so LIMIT does not make them faster.
