@@ -123,6 +123,11 @@ USER_MUTANTS = [
         "test_the_password_goes_to_other_nodes_with_tls_if_the_address_has_https",
     ),
     _mutant(
+        24, "a node of another store answers for one that is away", "cli.every_node:_check_identity",
+        "has_other_directory(status, node.directory)", "False",
+        "tests/unit/cli/test_every_node.py::test_no_node_of_another_store_answers_for_one_that_is_away",
+    ),
+    _mutant(
         23, "a change of users does not wait for another one that it forbids", "cluster.users:Users.received",
         " and not self._proposes_from_before(message.version)", "",
         _REVOCATION + "test_a_change_waits_for_a_change_of_users_that_is_tried_again",

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, TypeVar
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import as_safe_as, ask_cluster
 
-__all__ = ["Place", "admin_of", "ask_each", "places", "with_scheme"]
+__all__ = ["Place", "admin_of", "ask_each", "has_other_directory", "places", "with_scheme"]
 
 T = TypeVar("T")
 
@@ -16,12 +16,14 @@ class Place(NamedTuple):
     """A node, and the address of its admin port.
 
     away_from  its cluster if it is not live there, so that another node may have its address; otherwise ""
+    directory  the random number of its data directory, or "" if that is unknown
     """
 
     id: int
     name: str
     admin: str
     away_from: str = ""
+    directory: str = ""
 
 
 @cache
@@ -46,6 +48,7 @@ def places(admin: str, *, as_json: bool) -> list[Place]:
             peer["name"],
             admin if peer["id"] == status["node_id"] else admin_of(peer, admin),
             "" if _is_live(peer) else status["cluster_id"],
+            peer.get("directory", ""),
         )
         for peer in status["peers"]
     ]
@@ -55,11 +58,22 @@ def _is_live(peer: dict[str, Any]) -> bool:
     return bool(peer["connected"] and peer.get("state", "live") == "live")
 
 
+def has_other_directory(status: dict[str, Any], expected: str) -> bool:
+    """Whether the node with this status is known to have another data directory than the `expected` one.
+    Nodes of two stores can have the same number and cluster name. Older releases name no directories."""
+    return bool(expected) and any(
+        peer["id"] == status["node_id"] and peer.get("directory", expected) != expected
+        for peer in status["peers"]
+    )
+
+
 def _check_identity(node: Place) -> None:
     """Raise OSError if another node answers at the address, as after a replacement."""
     status = ask(node.admin, "/v1/status")
     if (status["cluster_id"], status["node_id"]) != (node.away_from, node.id):
         raise OSError(f"{status['node_name']} of cluster {status['cluster_id']} has this address")
+    if has_other_directory(status, node.directory):
+        raise OSError("a node with another data directory has this address")
 
 
 def ask_each(

@@ -12,6 +12,7 @@ from quoit.cli.admin_client import AdminError, ask, is_here, look_here
 from quoit.cli.cert import expiry_text
 from quoit.cli.cluster_client import count
 from quoit.cli.credentials import known
+from quoit.cli.every_node import has_other_directory
 
 __all__ = ["Report", "lines_of", "security_lines"]
 
@@ -61,6 +62,8 @@ def _report(admin: str, own: Report, peer: dict[str, Any]) -> Report | None:
         if not is_local and (is_here(host) or not known.authorities()):
             return None
         status = ask(address, "/v1/status")
+        if not peer["connected"] and has_other_directory(status, peer.get("directory", "")):
+            return None
         if (status["cluster_id"], status["node_id"]) == (own.status["cluster_id"], peer["id"]):
             return Report(status, ask(address, "/v1/at-rest"))
     return None

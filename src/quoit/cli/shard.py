@@ -7,7 +7,7 @@ from typing import Annotated, Any, NoReturn
 import typer
 
 from quoit.cli.cluster_client import ask_cluster
-from quoit.cli.every_node import admin_of
+from quoit.cli.every_node import admin_of, has_other_directory
 from quoit.cli.password import without_password
 from quoit.cli.shard_work import Refused, Unreachable, ask_leader, carry_out, describe
 from quoit.cli.shared import (
@@ -279,11 +279,8 @@ def _ask_member(admin: str, peer: dict[str, Any], shard: int) -> dict[str, Any] 
         return None
     if status["node_id"] != peer["id"]:  # Its replacement may have the same address.
         return None
-    if not peer["connected"] and (known := peer.get("directory")):
-        # So may a node of another store, with the same number.
-        own = next((one for one in status["peers"] if one["id"] == peer["id"]), peer)
-        if own.get("directory", known) != known:
-            return None
+    if not peer["connected"] and has_other_directory(status, peer.get("directory", "")):
+        return None
     return next((one for one in status["shards"] if one["id"] == shard), None)
 
 

@@ -5,7 +5,16 @@ from typing import Any
 
 import pytest
 
-from quoit.cli import admin_client, audit, cluster_client, every_node, shard, shard_work, top
+from quoit.cli import (
+    admin_client,
+    audit,
+    cluster_client,
+    every_node,
+    security_status,
+    shard,
+    shard_work,
+    top,
+)
 from quoit.cli.admin_client import AdminError
 from quoit.cli.credentials import Credentials
 from quoit.cli.every_node import Place, ask_each
@@ -109,3 +118,22 @@ def test_shard_info_ignores_a_node_of_another_store(known, own, is_itself, monke
     monkeypatch.setattr(shard, "fetch_status", lambda *_: there)
     away = {**PEERS[0], "connected": False, "directory": known}
     assert (shard._ask_member("b.test:7400", away, 0) is not None) == is_itself
+
+
+@pytest.mark.parametrize(
+    ("known", "own", "is_itself"),
+    [("7", "7", True), ("7", "8", False), ("", "8", True), ("7", "", True)],
+)
+def test_no_node_of_another_store_answers_for_one_that_is_away(known, own, is_itself, monkeypatch):
+    """Most stores have the default name, too."""
+    away = {**PEERS[0], "connected": False, "directory": known}
+    here = {**STATUS, "node_id": 2, "peers": [away, PEERS[1]]}
+    there = {**STATUS, "peers": [PEERS[0] | ({"directory": own} if own else {})]}
+    monkeypatch.setattr(every_node, "ask_cluster", lambda *_, **__: here)
+    for module in (every_node, security_status):
+        monkeypatch.setattr(module, "ask", lambda *_: there)
+    monkeypatch.setattr(security_status, "known", Credentials(ca="known"))
+    _, silent = ask_each(every_node.places("b.test:7400", as_json=False), lambda _: "log")
+    assert list(silent) == ([] if is_itself else ["n1"])
+    report = security_status._report("b.test:7400", security_status.Report(here, {}), away)
+    assert (report is not None) == is_itself
