@@ -31,7 +31,7 @@ from quoit.runtime.nodes_file import ClusterView, write_view
 from quoit.runtime.record_file import RECORD_FILE, read_record, write_record
 from quoit.storage.peer_marks import read_peer_marks, write_peer_marks
 from quoit.storage.small_file import read_file, replace_file
-from quoit.wire.handshake import join_proof
+from quoit.wire.handshake import join_proof, secrets_in
 
 __all__ = ["check_new", "find_others", "is_shut_out", "joined", "say_if_spare", "spare_text"]
 
@@ -349,13 +349,19 @@ def _register(config: ServeConfig, cluster_id: str, replaces: int) -> dict[str, 
         body["replaces"] = replaces
     if config.observer:
         body["observer"] = True  # Older releases refuse a request with this field.
-    body["proof"] = join_proof(secret_of(config, cluster_id), cluster_id, body)
+    # While the secret is changed, the files of the nodes differ, but each has this one's first line.
+    all_lines = secret_of(config, cluster_id)
+    secret = secrets_in(all_lines)[0]
     deadline = time.monotonic() + _PATIENCE_S
     while True:
+        body["proof"] = join_proof(secret, cluster_id, body)
         try:
             assigned: dict[str, Any] = ask(config.join, "/v1/nodes", body, 10.0)
             return assigned
         except AdminError as error:
+            if error.code == "WRONG_SECRET" and secret != all_lines:
+                secret = all_lines  # Releases before protocol 8 take them for one secret.
+                continue
             if config.observer and error.status == 400 and "observer" in str(error):
                 raise BadRequest(
                     f"an observer needs level {OBSERVERS_LEVEL}, but the node at {config.join} runs an older "

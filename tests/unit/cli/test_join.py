@@ -1,6 +1,7 @@
 """What a node that has just joined says about itself, and whose addresses `--join` adopts."""
 
 import asyncio
+from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any
 
@@ -8,11 +9,14 @@ import msgspec
 import pytest
 
 from quoit.cli import join
+from quoit.cli.admin_client import AdminError
+from quoit.cli.config import ServeConfig
 from quoit.cli.join import spare_text
 from quoit.cluster.changes import Join, NodeSeen, PlaceShards
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord
+from quoit.wire.handshake import join_proof
 from tests.unit.cluster.test_decide import record
 
 
@@ -70,3 +74,29 @@ def test_a_node_adopts_no_addresses_from_another_cluster_of_the_same_name(
     driver: Any = SimpleNamespace(member=member, learn_nodes=learned.append)
     asyncio.run(join.find_others(driver, "other:1"))
     assert bool(learned) == adopted
+
+
+@pytest.mark.parametrize(
+    ("own", "accepted", "joins"),
+    [
+        (["old", "new"], [["old"]], True),
+        (["new", "old"], [["old"], ["new"], ["old", "new"]], True),
+        (["new", "old"], [["new"]], True),
+        (["old", "new"], [["old", "new"]], True),  # A release before protocol 8.
+        (["new", "old"], [["old"]], False),  # Its peers would refuse its handshakes.
+        (["new"], [["old"]], False),
+    ],
+)
+def test_a_node_joins_while_the_secret_is_changed(own, accepted, joins, tmp_path, monkeypatch):
+    def text(lines):
+        return "\n".join(line * 11 for line in lines)
+
+    def ask(admin, path, body, timeout_s):
+        if body["proof"] not in [join_proof(text(one).encode(), "c", body) for one in accepted]:
+            raise AdminError(403, {"code": "WRONG_SECRET"})
+        return {"id": 4}
+
+    monkeypatch.setattr(join, "ask", ask)
+    config = ServeConfig(data_dir=str(tmp_path), secret=text(own))
+    with nullcontext() if joins else pytest.raises(AdminError):
+        assert join._register(config, "c", 0) == {"id": 4}
