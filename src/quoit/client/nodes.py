@@ -5,9 +5,13 @@ the nodes, so when one of them finds that a node has failed, the others avoid th
 """
 
 import logging
+import os
 import socket
 import time
 from collections.abc import Iterator
+from contextlib import suppress
+from copy import copy
+from stat import S_ISREG
 from typing import Any
 
 import redis
@@ -286,12 +290,38 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
 
 
 class AsyncTlsNodeConnection(AsyncNodeConnection, AsyncSSLConnection):
-    """Like AsyncNodeConnection, with TLS."""
+    """Like AsyncNodeConnection, with TLS.
+
+    _loaded  the inode, size and time of each certificate file when it was read; None before that
+    """
+
+    _loaded: list[tuple[int, int, int]] | None = None
 
     def __init__(self, hosts: Hosts, max_age: float | None = None, **options: Any) -> None:
         # redis-py 7.1 and older ignore a certificate whose key is in the same file.
         options["ssl_keyfile"] = options.get("ssl_keyfile") or options.get("ssl_certfile")
         super().__init__(hosts, max_age, **options)
+
+    async def _connect(self) -> None:
+        # If a file was deleted or is half written, the connection keeps what it has.
+        with suppress(OSError):
+            self._follow_files()
+        await super()._connect()
+
+    def _follow_files(self) -> None:
+        """Read the certificates again if their files have changed. redis-py's asyncio connections read them
+        only once, so they could never connect again after the cluster's secret has changed."""
+        files = [os.stat(path) for path in (self.ca_certs, self.certfile, self.keyfile) if path]
+        # A pipe can be read only once.
+        if not all(S_ISREG(one.st_mode) for one in files):
+            return
+        found = [(one.st_ino, one.st_size, one.st_mtime_ns) for one in files]
+        if self._loaded not in (None, found):
+            renewed = copy(self.ssl_context)
+            renewed.context = None
+            renewed.get()
+            self.ssl_context = renewed
+        self._loaded = found
 
 
 def arguments(place: Place) -> dict[str, Any]:

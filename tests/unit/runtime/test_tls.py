@@ -603,3 +603,35 @@ async def test_a_node_without_tls_says_once_that_its_peer_has_it(tmp_path, monke
     reasons = [call.kwargs.get("reason", "") for call in logger.warning.call_args_list]
     (reason,) = [one for one in reasons if "--plain" in one or "a frame" in one]
     assert "the peer uses TLS, but this node has none" in reason
+
+
+@pytest.mark.slow
+@in_loop
+async def test_an_asyncio_client_reads_changed_certificates_when_it_connects_again(tmp_path):
+    secret, ca, user = tmp_path / "secret", tmp_path / "ca", tmp_path / "user"
+    made = secured(tmp_path, secret=SECRET + b"\n" + OTHER, secret_file=str(secret))
+    old, new = (Authority(one, made.node.cluster_id) for one in (SECRET, OTHER))
+    ca.write_text(old.certificate)
+    user.write_bytes(old.for_user("default"))
+    async with running(made) as (driver,):
+        db = quoit.connect_async(
+            f"rediss://127.0.0.1:{driver.port}?ssl_ca_certs={ca}&ssl_certfile={user}",
+            socket_connect_timeout=PATIENCE_S,
+            socket_timeout=PATIENCE_S,
+        )
+
+        async def connect_once():
+            assert await db.ping()
+            await db.connection_pool.disconnect()
+
+        await connect_once()
+        ca.write_text(old.certificate + new.certificate)
+        user.write_bytes(new.for_user("default"))
+        secret.write_bytes(OTHER)
+        await until(lambda: made.secret == OTHER)
+        await connect_once()
+        # A file that cannot be used leaves the client with what it has.
+        user.write_text("half written")
+        await connect_once()
+        ca.unlink()
+        await connect_once()
