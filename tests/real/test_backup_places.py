@@ -415,3 +415,18 @@ def test_a_restore_into_the_current_directory_says_to_enter_it_again(
     monkeypatch.chdir(tmp_path / "then")
     assert dispatch(["backup", "restore", str(tmp_path), "."]) == 0
     assert 'cd "$PWD"' in capsys.readouterr().out
+
+
+def test_malformed_settings_of_a_bucket_are_refused(s3, monkeypatch):
+    for name, value in (
+        ("AWS_ENDPOINT_URL", f"127.0.0.1:{s3.server_port}"),
+        ("AWS_SESSION_TOKEN", "hidden\n"),
+        ("AWS_CONDITIONAL_PUT", "disabled"),
+    ):
+        with (
+            monkeypatch.context() as patch,
+            pytest.raises(BackupError, match="environment") as caught,
+        ):
+            patch.setenv(name, value)
+            open_place("s3://backups").create("name", b"")
+        assert "hidden" not in str(caught.value)

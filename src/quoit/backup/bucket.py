@@ -115,6 +115,18 @@ class Bucket:
             yield
         except (OSError, ValueError, BaseError) as error:
             raise _explained(self.url, error) from error
+        except NotImplementedError as error:
+            raise Refused(
+                f"cannot use {self.url}: the environment turns off conditional writes, which backups need"
+            ) from error
+        except BaseException as error:
+            # obstore panics if it cannot build a request, and no module exports the class of that error.
+            if type(error).__name__ != "PanicException":
+                raise
+            raise Refused(
+                f"cannot make a request to {self.url}; check that the endpoint in the environment begins "
+                "with https:// or http://, and that no variable ends with a space or a line break"
+            ) from error
 
 
 def _explained(url: str, error: Exception) -> BackupError:
