@@ -28,11 +28,7 @@ class _Handler(BaseHTTPRequestHandler):
                 objects[name] = (body, datetime.now(UTC))
                 self.reply(200, b"")
         elif self.command == "POST":
-            key = body.decode().partition("<Key>")[2].partition("</Key>")[0]
-            objects.pop(key, None)
-            self.reply(
-                200, f"<DeleteResult><Deleted><Key>{key}</Key></Deleted></DeleteResult>".encode()
-            )
+            self.delete(body.decode().partition("<Key>")[2].partition("</Key>")[0])
         elif not name:
             self.list(dict(parse_qsl(url.query)).get("prefix", ""))
         elif name in objects:
@@ -41,6 +37,13 @@ class _Handler(BaseHTTPRequestHandler):
             self.refuse(404, "NoSuchKey")
 
     do_GET = do_HEAD = do_POST = do_PUT = answer
+
+    def delete(self, key):
+        result = f"<Error><Key>{key}</Key><Code>AccessDenied</Code><Message>No</Message></Error>"
+        if self.server.deletes:
+            self.server.objects.pop(key, None)
+            result = f"<Deleted><Key>{key}</Key></Deleted>"
+        self.reply(200, f"<DeleteResult>{result}</DeleteResult>".encode())
 
     def list(self, prefix):
         found = set()
@@ -77,10 +80,11 @@ def serving():
 
     objects     name -> (bytes, when they were written)
     overwrites  whether it ignores the condition of a write, as some servers do
+    deletes     whether the credentials allow deleting
     faults      (status, code) of the errors with which it answers the next writes
     """
     with ThreadingHTTPServer(("127.0.0.1", 0), _Handler) as server:
-        server.objects, server.overwrites, server.faults = {}, False, []
+        server.objects, server.overwrites, server.deletes, server.faults = {}, False, True, []
         thread = threading.Thread(target=server.serve_forever, args=(0.02,))
         thread.start()
         try:

@@ -17,7 +17,7 @@ import quoit
 from quoit.backup import bucket
 from quoit.backup.archive import Archive
 from quoit.backup.create import create
-from quoit.backup.errors import BackupError, Conflict, Damaged, Unreachable
+from quoit.backup.errors import BackupError, Conflict, Damaged, Refused, Unreachable
 from quoit.backup.place import open_place
 from quoit.backup.prune import prune
 from quoit.backup.restore import replayed
@@ -430,3 +430,17 @@ def test_malformed_settings_of_a_bucket_are_refused(s3, monkeypatch):
             patch.setenv(name, value)
             open_place("s3://backups").create("name", b"")
         assert "hidden" not in str(caught.value)
+
+
+def test_a_refusal_is_not_taken_for_a_bucket_that_cannot_be_reached(s3):
+    """With --every, the command would otherwise run for ever without making a backup."""
+    place = open_place("s3://backups")
+    for code in ("ExpiredToken", "InvalidToken"):
+        s3.faults.append((400, code))
+        with pytest.raises(Refused, match=code):
+            place.create("name", b"")
+    s3.deletes = False
+    with pytest.raises(Refused, match="AccessDenied"):
+        place.delete("name")
+    with pytest.raises(Refused, match="not a valid address"):
+        open_place("s3://backups/a//b")

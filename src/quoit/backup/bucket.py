@@ -28,6 +28,8 @@ _PATIENCE_S = 15.0
 """A request that has failed for so long is not repeated. So one without an answer ends within 75 seconds and
 one pause."""
 _PAUSE_S = 0.5
+_REFUSALS = ("ExpiredToken", "InvalidToken", "AccessDenied")
+"""S3 sends the first two with status 400, and the last one with status 200 if it concerns a deletion."""
 
 T = TypeVar("T")
 
@@ -134,13 +136,15 @@ def _explained(url: str, error: Exception) -> BackupError:
     text = str(error)
     status = re.search(r"status code: (\d+)[\w ]*", text)
     # The rest of a server's answer may repeat the request with its session token.
-    code = re.search(r"<Code>(\w+)</Code>", text)
+    code = re.search(r"<Code>(\w+)</Code>", text) or re.search(r"\(code: (\w+)\)", text)
     reason = code[1] if code else status[0] if status else text.partition("\n")[0]
     is_refused = isinstance(error, PermissionDeniedError | UnauthenticatedError)
-    if is_refused or (status and status[1] in ("401", "403")):
+    if is_refused or reason in _REFUSALS or (status and status[1] in ("401", "403")):
         return Refused(f"{url} refuses access ({reason}); check the credentials and their rights")
     if isinstance(error, FileNotFoundError) or (status and status[1] == "404"):
         return Refused(f"the bucket of {url} does not exist ({reason}); create it first")
+    if text.startswith("Generic URL error"):
+        return Refused(f"{url} is not a valid address ({reason})")
     if "BadScheme" in text:
         return Refused(f"the endpoint of {url} has no TLS; to accept that, set AWS_ALLOW_HTTP=true")
     if "error sending request" in reason:
