@@ -228,4 +228,14 @@ HISTORY_MUTANTS = [
         test="tests/unit/node/test_survivors.py::"
         "test_an_older_replica_does_not_hide_that_a_damaged_log_had_more",
     ),
+    Mutant(
+        id="xPRUNEUNREADABLE",
+        what="a backup that cannot be read for a moment loses its objects",
+        module="quoit.backup.prune",
+        function="_readable",
+        old="except Unreadable as",
+        new="except () as",
+        checks="test",
+        test="tests/real/test_backup_places.py::test_an_unreadable_backup_keeps_what_it_may_need",
+    ),
 ]

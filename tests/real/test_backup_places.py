@@ -9,6 +9,7 @@ import sys
 import tempfile
 from contextlib import closing
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 import redis
@@ -444,3 +445,41 @@ def test_a_refusal_is_not_taken_for_a_bucket_that_cannot_be_reached(s3):
         place.delete("name")
     with pytest.raises(Refused, match="not a valid address"):
         open_place("s3://backups/a//b")
+
+
+@pytest.fixture
+def unreadable(monkeypatch):
+    """The files in this set have a bad sector."""
+    paths, read = set(), Path.read_bytes
+
+    def read_bytes(path):
+        if path in paths:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return read(path)
+
+    monkeypatch.setattr(Path, "read_bytes", read_bytes)
+    return paths
+
+
+def test_an_unreadable_backup_is_named_and_does_not_stop_new_ones(tmp_path, backup, unreadable):
+    backup("create", tmp_path)
+    (first,) = tmp_path.glob("at-*")
+    unreadable.add(first)
+    made = backup("create", tmp_path, "--full")
+    found = backup("verify", tmp_path)
+    assert made["restores"] == found["restores"] and first.name in found["problems"][0]
+
+
+def test_an_unreadable_backup_keeps_what_it_may_need(tmp_path, backup, unreadable):
+    for _ in range(3):
+        let_pass(tmp_path, 3)
+        backup("create", tmp_path, "--full")
+    before = files(tmp_path)
+    unreadable.update(sorted(tmp_path.glob("at-*"))[:-1])
+    with pytest.raises(BackupError):
+        prune(Archive(open_place(str(tmp_path))), 0)
+    assert files(tmp_path) == before
+    for _ in range(2):
+        let_pass(tmp_path, 3)
+        backup("create", tmp_path, "--keep", "1h")
+    assert not unreadable & files(tmp_path)

@@ -13,6 +13,7 @@ __all__ = [
     "Refused",
     "Unavailable",
     "Unreachable",
+    "Unreadable",
     "WrongKey",
 ]
 
@@ -27,6 +28,10 @@ class Conflict(BackupError):
 
 class Damaged(BackupError):
     """An object is missing, or is not what was written."""
+
+
+class Unreadable(Damaged):
+    """The disk cannot read an object. On a network file system, that may pass."""
 
 
 class NoRoom(BackupError):

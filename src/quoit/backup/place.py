@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
-from quoit.backup.errors import BackupError, NoRoom
+from quoit.backup.errors import BackupError, NoRoom, Unreadable
 from quoit.runtime.paths import expanded
 
 __all__ = ["PARTIAL", "Place", "open_place", "sync"]
@@ -88,7 +88,12 @@ class Directory:
 
     def read(self, name: str) -> bytes | None:
         with self._errors(), suppress(FileNotFoundError):
-            return (self.path / name).read_bytes()
+            try:
+                return (self.path / name).read_bytes()
+            except OSError as error:
+                if error.errno != errno.EIO:
+                    raise
+                raise Unreadable(f"{name} cannot be read ({error.strerror})") from error
         return None
 
     def has(self, name: str) -> bool:

@@ -9,7 +9,7 @@ from contextlib import suppress
 import msgspec
 
 from quoit.backup.archive import Archive, Backup
-from quoit.backup.errors import BackupError, Damaged
+from quoit.backup.errors import BackupError, Damaged, Unreadable
 
 __all__ = ["KEEP_MIN_S", "prune"]
 
@@ -62,10 +62,15 @@ def _wanted(ages: dict[int, float], keep_s: float) -> set[int]:
 
 
 def _readable(archive: Archive, moments: Iterable[int]) -> Iterator[Backup]:
-    """These backups without the damaged ones, which restore nothing and so need nothing."""
+    """These backups without the damaged ones, which restore nothing and so need nothing. Raises
+    Unreadable, because such a backup may be whole."""
     for moment in moments:
-        with suppress(Damaged):
+        try:
             yield archive.backup(moment)
+        except Unreadable as error:
+            raise Unreadable(f"no old backup was removed, because {error}") from error
+        except Damaged:
+            continue
 
 
 def _read_all(archive: Archive, moment: int) -> None:
