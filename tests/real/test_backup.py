@@ -24,6 +24,7 @@ from quoit.cli.cluster import LocalCluster
 from quoit.cli.main import dispatch
 from quoit.data.keys import physical_key
 from quoit.data.record import decode_record
+from quoit.runtime.upkeep import Upkeep
 from quoit.storage.memory import MemoryEngine
 
 pytestmark = pytest.mark.slow
@@ -282,3 +283,14 @@ def test_a_restored_sql_database_never_repeats_a_version(tmp_path, backup):
         assert db.execute_command("SQL.READ", "shop", kept, 70_000)[0].startswith(b"kept")
         assert commit(db, kept, b"another") > later
         assert db.execute_command("SQL.PULL", "shop", later)[2] is None
+
+
+def test_a_restore_without_room_for_its_first_flush_says_so(tmp_path, backup, monkeypatch):
+    place, url, target = tmp_path / "backups", f"file:{tmp_path}/data", tmp_path / "target"
+    with closing(quoit.connect(url)) as db:
+        db.set("key", "v")
+        backup("create", place, "--url", url)
+    # As on a full disk, the node ends with its records only in the log.
+    monkeypatch.setattr(Upkeep, "_empty_buffer", lambda _: None)
+    code, error = backup("restore", place, target / "then")
+    assert code == 1 and "full" in error["message"] and not list(target.iterdir())

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from quoit.backup.errors import BackupError, Conflict
+from quoit.backup.errors import BackupError, Conflict, NoRoom
 from quoit.backup.place import sync
 from quoit.base.limits import SLOTS
 from quoit.base.slots import META_DB
@@ -64,6 +64,9 @@ def build_store(
         with closing(
             SparedEngine(str(building / "data"), RealDisk(str(building)).free_bytes)
         ) as engine:
+            if engine.get(RECORD_KEY) is None:
+                # A node ends without an error if its last flush has no room.
+                raise NoRoom("cannot create the new store: the disk is full; make room")
             seq = fill(engine)
             state = decode_state(engine.get(state_key(shard)))
             # The old store has gone on counting. Clients that still have pages of a SQLite
