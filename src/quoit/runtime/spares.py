@@ -129,14 +129,18 @@ class SparedEngine(RocksEngine):
     def _keep(self) -> None:
         with os.scandir(self._path) as found:
             names = {one.name for one in found if _is_vital(one.name)}
+        failure: OSError | DiskFault | None = None
         # First make room.
         for name in self._copied.keys() - names - {_OWN}:
-            del self._copied[name]
-            self._spare.remove(name)
+            try:
+                with contextlib.suppress(FileNotFoundError):
+                    self._spare.remove(name)
+                del self._copied[name]
+            except DiskFault as error:
+                failure = error
         if self._own is not None:
             self._write(_OWN, 0, msgspec.msgpack.encode(self._own))
             self._own = None
-        unreadable: OSError | None = None
         for name in names:
             is_table = name.endswith(_TABLE)
             # A table never changes once it is complete.
@@ -146,12 +150,12 @@ class SparedEngine(RocksEngine):
                 except FileNotFoundError:
                     pass  # RocksDB has just deleted it.
                 except OSError as error:
-                    unreadable = error  # The others need their copies all the more.
+                    failure = error  # The others need their copies all the more.
         if self._changed:
             self._spare.sync_directory()
             self._changed = False
-        if unreadable is not None:
-            raise unreadable
+        if failure is not None:
+            raise failure
 
     def _copy(self, name: str, *, is_table: bool) -> None:
         path = self._path / name
