@@ -113,6 +113,8 @@ def test_a_bad_block_costs_only_its_keys(tmp_path: Path, seed: int, kind: str) -
                 lost.append(f"k{number}")
             else:
                 assert value(number) in reply
+        if (await client.ask("EXISTS", "list")).startswith(b"-LOST"):
+            lost.append("list")
         assert len(lost) < 100
         status = driver.member.status()
         assert not lost or "database 0" in status.lost
