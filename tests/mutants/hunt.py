@@ -31,6 +31,7 @@ from tests.mutants.table_observers import OBSERVER_MUTANTS
 from tests.mutants.table_old_reads import OLD_READ_MUTANTS
 from tests.mutants.table_once import ONCE_MUTANTS
 from tests.mutants.table_paxos import PAXOS_MUTANTS
+from tests.mutants.table_proofs import PROOF_MUTANTS
 from tests.mutants.table_record import RECORD_MUTANTS
 from tests.mutants.table_replicas import REPLICA_MUTANTS
 from tests.mutants.table_silence import SILENCE_MUTANTS
@@ -48,7 +49,7 @@ MUTANTS = [
     *GENERAL_MUTANTS, *PAXOS_MUTANTS, *TRANSACTION_MUTANTS, *SPLITTING_MUTANTS, *MEMBER_MUTANTS,
     *EXPIRY_MUTANTS, *FEED_MUTANTS, *DATA_MUTANTS, *REPLICA_MUTANTS, *LOAD_MUTANTS,
     *USER_MUTANTS, *OLD_READ_MUTANTS, *OBSERVER_MUTANTS,
-    *CONTRACT_MUTANTS, *SILENCE_MUTANTS, *LATE_VOTE_MUTANTS,
+    *CONTRACT_MUTANTS, *SILENCE_MUTANTS, *LATE_VOTE_MUTANTS, *PROOF_MUTANTS,
     *LOCK_MUTANTS, *COMMAND_MUTANTS, *WAITING_MUTANTS, *RECORD_MUTANTS, *DISK_MUTANTS, *CLIENT_MUTANTS,
     *ONCE_MUTANTS, *SQL_MUTANTS, *HISTORY_MUTANTS, *TESTED_MUTANTS,
 ]  # fmt: skip

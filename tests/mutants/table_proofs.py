@@ -1,0 +1,43 @@
+"""The mutants of commands that change nothing, so that no entry shows when they ran. `Mutant` in patch.py
+explains the fields."""
+
+from tests.mutants.patch import Mutant
+
+__all__ = ["PROOF_MUTANTS"]
+
+_REPLICA = "quoit.shard.replica"
+_TESTS = "tests/unit/node/test_unproven_reads.py::"
+
+PROOF_MUTANTS = [
+    Mutant(
+        id="xPr1",
+        what="a batch in flight counts as the proof for later commands",
+        module=_REPLICA,
+        function="Replica._answer_proven",
+        old="if self.core.lease_valid(now_us):",
+        new="if read.seen or self.core.lease_valid(now_us):",
+        checks="test",
+        test=_TESTS + "test_a_batch_in_flight_proves_nothing_about_later_commands",
+    ),
+    Mutant(
+        id="xPr2",
+        what="a command is answered before the batch that it has seen is committed",
+        module=_REPLICA,
+        function="Replica._answer_read",
+        old="seen = read.seen",
+        new="seen = None",
+        checks="test",
+        test=_TESTS + "test_a_proven_command_still_waits_for_the_batch_that_it_has_seen",
+    ),
+    Mutant(
+        id="xPr3",
+        what="a read under a lease overtakes those that wait for their proof",
+        module=_REPLICA,
+        function="Replica._answer_proven",
+        old="if self.unproven_reads:",
+        new="if False:",
+        checks="test",
+        test=_TESTS
+        + "test_a_read_under_a_renewed_lease_does_not_overtake_one_that_waits_for_its_proof",
+    ),
+]
