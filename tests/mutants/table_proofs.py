@@ -40,4 +40,15 @@ PROOF_MUTANTS = [
         test=_TESTS
         + "test_a_read_under_a_renewed_lease_does_not_overtake_one_that_waits_for_its_proof",
     ),
+    Mutant(
+        id="xPr4",
+        what="a write is repeated while the old leader may still answer a later read",
+        module="quoit.node.forwarding",
+        function="Forwarder.leader_changed",
+        old="item.origin.owner in waiting or ",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_order_of_repetitions.py::"
+        "test_a_write_is_not_repeated_after_a_later_read_of_its_pipeline",
+    ),
 ]

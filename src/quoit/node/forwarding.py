@@ -447,7 +447,15 @@ class Forwarder:
         the other commands, not longer, because later commands of their sessions have to wait, too. A leader
         that handed over its leadership replies at once, and one that is cut off never will."""
         older = [request for request, sent in self._sent_for(shard) if sent.peer != leader]
-        others = self._retry(older)
+        left = {request: self.sent[request].item for request in self._retry_reads(older)}
+        # A write that has changed nothing has no receipt. Its repetition would run after a later read that
+        # the previous leader still answers. It could not leave before that read has ended anyway.
+        waiting = {item.origin.owner for item in left.values() if item.once is None}
+        others = [
+            request
+            for request, item in left.items()
+            if item.origin.owner in waiting or not self._retry_write(request)
+        ]
         if leader and others:
             grace_us = 2 * self.network.config.election_timeout_us
             self.shortened.append((now_us + grace_us, others))
@@ -490,27 +498,25 @@ class Forwarder:
             if now_us >= self.patience_us or now_us - sent.sent_us > limits.COMMAND_US:
                 overdue.append(request)
         if overdue:
-            self._time_out(overdue)
+            # A request may have reached several deadlines.
+            self._time_out(sorted(set(overdue)))
 
     def _time_out(self, requests: list[int]) -> None:
-        for request in self._retry(requests):
+        for request in [one for one in self._retry_reads(requests) if not self._retry_write(one)]:
             sent = self.sent.pop(request, None)
             if sent is not None:
                 self.network.unknown(sent.shard, sent.item)
 
-    def _retry(self, requests: list[int]) -> list[int]:
-        """Send those of the commands again that can be sent again. Returns the others."""
-        others = []
-        for request in self._retry_reads(requests):
-            sent = self.sent[request]
-            # A read before this write must not be sent again, because it might see the write.
-            owner = sent.item.origin.owner
-            owner.answered[sent.shard] = max(owner.answered.get(sent.shard, 0), request)
-            if self._repeat(sent):
-                del self.sent[request]
-            else:
-                others.append(request)
-        return others
+    def _retry_write(self, request: int) -> bool:
+        """Send the command again instead of waiting for its reply. Returns as `_repeat` does."""
+        sent = self.sent[request]
+        # A read before this write must not be sent again, because it might see the write.
+        owner = sent.item.origin.owner
+        owner.answered[sent.shard] = max(owner.answered.get(sent.shard, 0), request)
+        if not self._repeat(sent):
+            return False
+        del self.sent[request]
+        return True
 
     def _repeat(self, sent: Sent) -> bool:
         """Send a command again whose outcome is unknown. False if the leader would not recognize it, or if

@@ -1,0 +1,41 @@
+"""A forwarded write that has changed nothing has no receipt, so its repetition runs again."""
+
+import pytest
+
+from tests.unit.node.harness import Client, Cluster
+
+
+def pipeline_without_replies(**settings):
+    """A follower's client has sent two writes without effect, and a read between them. Their replies are
+    on a slow link when the follower hears of a new leader, on which another client frees the lock."""
+    cluster = Cluster(**settings)
+    old = cluster.leader()
+    own, new = cluster.followers()
+    client = Client(cluster, own)
+    client.ask("SET", "lock", "other")
+    cluster.pass_ms(100)
+    cluster.slow = {(old, own)}
+    commands = ("SETNX lock mine", "GET lock", "DEL missing")
+    tickets = [client.send(*command.split()) for command in commands]
+    cluster.run()
+    cluster.nodes[old].replicas[0].core.transfer(new, cluster.clock.us)
+    cluster.pass_ms(20)
+    assert Client(cluster, new).ask("DEL", "lock") == b":1\r\n"
+    return cluster, lambda: [client.replies[ticket] for ticket in tickets]
+
+
+def test_a_write_is_not_repeated_after_a_later_read_of_its_pipeline():
+    cluster, replies = pipeline_without_replies()
+    cluster.release()
+    cluster.pass_ms(100)
+    assert replies() == [b":0\r\n", b"$5\r\nother\r\n", b":0\r\n"]
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("wait_ms", [610, 4000])
+def test_the_write_is_repeated_once_the_read_has_failed(wait_ms):
+    """With the shorter wait, the commands' own deadline and that for the old leader fall together."""
+    cluster, replies = pipeline_without_replies(outcome_wait_us=wait_ms * 1000)
+    cluster.pass_ms(700)
+    assert [reply.split()[0] for reply in replies()] == [b":1", b"-CLUSTERDOWN", b":0"]
+    assert cluster.idle()
