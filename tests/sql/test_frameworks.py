@@ -498,3 +498,27 @@ assert [one.msg.split("'")[1] for one in found] == ["default", "bare", "slash"],
 @pytest.mark.slow
 def test_django_warns_of_a_cache_however_its_directory_is_written() -> None:
     _run(_DJANGO_DIRECTORIES)
+
+
+_DJANGO_HINT = r"""
+import re
+from django.conf import settings
+cache = {
+    "BACKEND": "django.core.cache.backends.redis.RedisCache",
+    "LOCATION": "redis://host1,host2,host3/1",
+    "OPTIONS": {"pool_class": "quoit.client.Pool"},
+}
+settings.configure(
+    DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": "redis://host1,host2,host3/shop"}},
+    CACHES={"default": cache},
+)
+from django.db import connection
+(warning,) = connection.validation.check()
+cache["LOCATION"] = re.findall(r'\["(.*)"\]', warning.hint)
+assert cache["LOCATION"] and not connection.validation.check(), warning.hint
+"""
+
+
+@pytest.mark.slow
+def test_a_cache_that_follows_the_hint_of_djangos_warning_is_safe() -> None:
+    _run(_DJANGO_HINT)

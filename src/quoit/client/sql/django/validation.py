@@ -31,7 +31,8 @@ class DatabaseValidation(BaseDatabaseValidation):  # type: ignore[misc]
             checks.Warning(
                 f"clear() of the cache {alias!r} would delete the database {self.connection.alias!r}, "
                 "because it sends FLUSHDB",
-                hint="Give the cache another database number, as in redis://host1,host2,host3/1.",
+                hint='Give the cache another database number, as in ["redis://host1,host2,host3/1"]. '
+                "LOCATION must be a list, because Django splits a plain string at commas.",
                 id="quoit.W001",
             )
             for alias, cache in settings.CACHES.items()
