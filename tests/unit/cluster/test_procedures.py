@@ -484,3 +484,11 @@ def test_a_new_leader_of_the_record_learns_of_a_hanging_disk_before_it_plans():
     site.cluster.members[1].rebalancer.proposing = True
     site.command("decommission", "n1")
     site.until(lambda: site.state.node(1).state == "removed", 20)
+
+
+@pytest.mark.parametrize(
+    ("shards", "kept"), [(1, "a replica of shard 0"), (2, "replicas of 2 shards")]
+)
+def test_a_refused_removal_does_not_count_the_record_as_a_shard(shards, kept):
+    with pytest.raises(Refused, match=f"n3 keeps the cluster's record and {kept};"):
+        Site(shards=shards).command("remove", "n3")

@@ -1,6 +1,7 @@
 """Checks before a node is drained, decommissioned or removed. They use the cluster's record and the view of
 the node that received the request: a voter counts if it is connected to that node."""
 
+from quoit.base.slots import META_SHARD
 from quoit.cluster.member import Member
 from quoit.cluster.state import (
     DEAD,
@@ -114,9 +115,8 @@ def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> Non
         if record.id in member.announcements.members_of(shard).everyone
     ]
     if keeps and record.state != DEAD:
-        more = f" and {len(keeps) - 1} more" if keeps[1:] else ""
         advice = _instead_of_remove(member, state, record)
-        raise _refuse(f"{record.name} keeps {shard_name(keeps[0])}{more}; {advice}")
+        raise _refuse(f"{record.name} keeps {_replicas_text(keeps)}; {advice}")
     if keeps and (short := _short(member, record.id)):
         raise _refuse(
             f"{record.name} is dead, but its data are still needed, because {short}; "
@@ -125,6 +125,17 @@ def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> Non
     if record.state != JOINING and (unclear := _unclear(member, state)):
         text = f"{record.name} may have data that are still needed, because {unclear}"
         raise Wrong(error(503, "NOT_YET", f"{text}; nothing was changed, try again"))
+
+
+def _replicas_text(shards: list[int]) -> str:
+    """A node's replicas in words. The cluster's record does not count as a shard, as in `quoit node ls`."""
+    data = [shard for shard in shards if shard != META_SHARD]
+    parts = [shard_name(META_SHARD)] if META_SHARD in shards else []
+    if len(data) == 1:
+        parts.append(f"a replica of shard {data[0]}")
+    elif data:
+        parts.append(f"replicas of {len(data)} shards")
+    return " and ".join(parts)
 
 
 def _instead_of_remove(member: Member, state: ClusterState, record: NodeRecord) -> str:
