@@ -11,7 +11,7 @@ import pytest
 from quoit.base.slots import META_SHARD
 from quoit.cli import job as job_module
 from quoit.cli import shard as shard_module
-from quoit.cli.admin_client import ask
+from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import entries
 from quoit.cli.config import load
 from quoit.cli.main import dispatch
@@ -369,3 +369,18 @@ def test_a_decommission_ends_with_the_removal_although_its_job_goes_on(
     monkeypatch.setattr(job_module.time, "sleep", lambda seconds: None)
     job_module.follow_about("a:1", 3, False, [])
     assert capsys.readouterr().out == "n3 is removed\n"
+
+
+@pytest.mark.slow
+def test_a_plan_by_hand_waits_until_a_new_leader_of_the_record_knows_all_loads(
+    served: Served,
+) -> None:
+    served.sleep(2)
+    leader = served.leader(META_SHARD)
+    rebalancer = served.cluster.members[leader].rebalancer
+    rebalancer.began_us = served.cluster.clock.us
+    del rebalancer.nodes[5]
+    with pytest.raises(AdminError, match="not reported their load") as refused:
+        ask(served.admins[leader], "/v1/ring/apply", {})
+    assert refused.value.status == 503
+    assert quoit(served, "ring", "apply") == 0

@@ -18,7 +18,7 @@ import msgspec
 from aiohttp import web
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import NotYet, Plain, Refused
+from quoit.cluster.changes import Change, NotYet, Plain, Refused
 from quoit.cluster.decide import undecided
 from quoit.cluster.jobs import JobView, job_view
 from quoit.cluster.member import Member
@@ -204,7 +204,14 @@ class RingRoutes:
         )  # fmt: skip
 
     async def apply(self, request: web.Request) -> web.Response:
-        return await self._begin(request, Nothing, lambda state, seen, _: begin_plan(state, seen))
+        def begin(state: ClusterState, seen: Observed, _: Nothing) -> Change:
+            change = begin_plan(state, seen)
+            if seen.lacks_loads:
+                # The plan might count on a disk that hangs.
+                raise NotYet("some nodes have not reported their load yet; try again soon")
+            return change
+
+        return await self._begin(request, Nothing, begin)
 
     async def revert(self, request: web.Request) -> web.Response:
         return await self._begin(
