@@ -127,7 +127,9 @@ def _is_reached(admin: str, shard: int, body: dict[str, Any]) -> bool:
         status = fetch_status(admin)
     except OSError:
         return False
-    found = next(one for one in status["shards"] if one["id"] == shard)
+    found = next((one for one in status["shards"] if one["id"] == shard), None)
+    if found is None:  # It was merged meanwhile.
+        return False
     node, everyone = body["node"], found["replicas"] + found["learners"]
     if body["kind"] == "remove-replica":
         return node not in everyone

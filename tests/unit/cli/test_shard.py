@@ -214,3 +214,19 @@ def test_an_operation_whose_first_answer_is_lost_is_not_called_refused(
     monkeypatch.setattr(shard_work, "ask", lose_one)
     assert quoit("add-replica", "0", "n4", admin=served.admins[5]) == 0
     assert served.voters(0) == {1, 2, 3, 4}
+
+
+@pytest.mark.slow
+def test_an_operation_on_a_shard_that_is_merged_meanwhile_ends_with_a_message(
+    served: Served, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def merge_first(admin: str, path: str, *given: Any, **options: Any) -> Any:
+        if path.endswith("/operation") and served.cluster.held:
+            assert quoit("merge", "1", admin=served.admins[1]) == 0
+            served.cluster.held = set()
+        return ask(admin, path, *given, **options)
+
+    served.cluster.held = {4}
+    monkeypatch.setattr(shard_work, "ask", merge_first)
+    assert quoit("add-replica", "1", "n4", admin=served.admins[1]) == 5
+    assert "there is no shard 1" in capsys.readouterr().err
