@@ -82,19 +82,38 @@ def carry_out(
             # The operation may have been complete before the leader changed, so that nothing is left to do.
             if begun and _is_reached(admin, shard, body):
                 return {"state": "done"}
-            if begun and "under way" in str(error) and time.monotonic() < deadline:
+            if not (begun and "under way" in str(error)):
+                raise
+            if same := _same_operation(admin, shard, body):
+                at, found = same
+            elif time.monotonic() < deadline:
                 time.sleep(_RETRY_S)
                 continue
-            raise
+            else:
+                raise
         begun = True
         found = _wait(at, shard, found, tell, names)
         if found["state"] == "done":
             return found
         if found["state"] == "failed":
             raise Refused(found["reason"])
-        tell("the leader changed; continuing with the new one")
+        if found["state"] == "unanswered":
+            tell("the leader has not answered; asking again")
+        else:
+            tell("the leader changed; continuing with the new one")
         deadline = time.monotonic() + _PATIENCE_S
         time.sleep(_RETRY_S)
+
+
+def _same_operation(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any] | None:
+    """The leader's admin address and its running operation, if that is the one that `body` asks for. An
+    operation goes on when a response about it is lost."""
+    at, _ = ask_leader(admin, shard, {**body, "dry_run": True})
+    try:
+        found = ask(at, f"/v1/shards/{shard}/operation", timeout_s=5.0)
+    except (OSError, AdminError):
+        return None
+    return (at, found) if found["state"] == "running" and body.items() <= found.items() else None
 
 
 def _wait(
@@ -116,7 +135,7 @@ def _wait(
         try:
             found = ask(at, f"/v1/shards/{shard}/operation", timeout_s=5.0)
         except (OSError, AdminError) as error:
-            return {**found, "state": "interrupted", "reason": str(error)}
+            return {**found, "state": "unanswered", "reason": str(error)}
         if found["id"] != operation:
             return {**found, "state": "interrupted", "reason": "another operation was begun"}
 

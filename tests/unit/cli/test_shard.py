@@ -230,3 +230,23 @@ def test_an_operation_on_a_shard_that_is_merged_meanwhile_ends_with_a_message(
     monkeypatch.setattr(shard_work, "ask", merge_first)
     assert quoit("add-replica", "1", "n4", admin=served.admins[1]) == 5
     assert "there is no shard 1" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_a_long_operation_is_followed_to_its_end_although_an_answer_is_lost(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lost: list[str] = []
+    end_us = served.cluster.clock.us + 3_000_000
+
+    def lose_one(admin: str, path: str, *given: Any, **options: Any) -> Any:
+        served.cluster.held = {4} if served.cluster.clock.us < end_us else set()
+        if path.endswith("/operation") and not lost:
+            lost.append(path)
+            raise TimeoutError
+        return ask(admin, path, *given, **options)
+
+    monkeypatch.setattr(shard_work, "ask", lose_one)
+    monkeypatch.setattr(shard_work, "_PATIENCE_S", 1.0)
+    assert quoit("add-replica", "0", "n4", admin=served.admins[1]) == 0
+    assert served.voters(0) == {1, 2, 3, 4}
