@@ -260,4 +260,15 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_procedures.py::"
         "test_a_new_leader_of_the_record_learns_of_a_hanging_disk_before_it_plans",
     ),
+    Mutant(
+        id="xMe8B",
+        what="a move by hand removes its source although another voter has left meanwhile",
+        module="quoit.cli.shard_work",
+        function="_has_both",
+        old="return sorted(",
+        new="return True or sorted(",
+        checks="test",
+        test="tests/unit/cli/test_shard.py::"
+        "test_a_move_keeps_its_source_if_another_voter_has_left_meanwhile",
+    ),
 ]

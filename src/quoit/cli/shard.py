@@ -213,7 +213,7 @@ def _run(
     admin: str, shard: int, kind: str, node: str, source: str | None, dry_run: bool, as_json: bool
 ) -> None:
     status = _status(admin, as_json)
-    _shard(status, shard, as_json)
+    voters = _shard(status, shard, as_json)["replicas"]
     body: dict[str, Any] = {"kind": kind, "node": _node(status, node, as_json)}
     if source is not None:
         body["source"] = _node(status, source, as_json)
@@ -227,7 +227,7 @@ def _run(
         def tell(text: str) -> None:
             print(f"shard {shard}: {text}", file=sys.stderr, flush=True)
 
-        carry_out(admin, shard, body, tell, names)
+        carry_out(admin, shard, body, tell, names, voters)
     except Refused as error:
         fail(CONFLICT, "REFUSED", str(error), as_json=as_json)
     except Unreachable as error:

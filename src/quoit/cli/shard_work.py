@@ -68,11 +68,16 @@ def ask_leader(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any]:
 
 
 def carry_out(
-    admin: str, shard: int, body: dict[str, Any], tell: Callable[[str], None], names: dict[int, str]
+    admin: str,
+    shard: int,
+    body: dict[str, Any],
+    tell: Callable[[str], None],
+    names: dict[int, str],
+    voters: list[int],
 ) -> dict[str, Any]:
     """Start the operation and wait until it ends. If the leader changes, continue with the new one. Returns
-    the leader's last response. Raises Refused or Unreachable."""
-    begun = False
+    the leader's last response. `voters` are the shard's present ones. Raises Refused or Unreachable."""
+    begun = adds = False
     deadline = time.monotonic() + _PATIENCE_S
     while True:
         try:
@@ -82,6 +87,10 @@ def carry_out(
             # The operation may have been complete before the leader changed, so that nothing is left to do.
             if begun and _is_reached(admin, shard, body):
                 return {"state": "done"}
+            if adds and "already a member" in str(error) and _has_both(admin, shard, body, voters):
+                # A new leader finishes a move only if the shard has more voters than `replication_factor`.
+                body, adds = {"kind": "remove-replica", "node": body["source"]}, False
+                continue
             if not (begun and "under way" in str(error)):
                 raise
             if same := _same_operation(admin, shard, body):
@@ -92,6 +101,7 @@ def carry_out(
             else:
                 raise
         begun = True
+        adds |= body["kind"] == "move" and ["vote", body["node"]] in found["steps"]
         found = _wait(at, shard, found, tell, names)
         if found["state"] == "done":
             return found
@@ -103,6 +113,12 @@ def carry_out(
             tell("the leader changed; continuing with the new one")
         deadline = time.monotonic() + _PATIENCE_S
         time.sleep(_RETRY_S)
+
+
+def _has_both(admin: str, shard: int, body: dict[str, Any], before: list[int]) -> bool:
+    """Whether the move in `body` has added its new voter to those `before` it, and no voter has left."""
+    _, plan = ask_leader(admin, shard, {**body, "dry_run": True})
+    return sorted(plan["voters"]) == sorted([*before, body["node"]])
 
 
 def _same_operation(admin: str, shard: int, body: dict[str, Any]) -> tuple[str, Any] | None:

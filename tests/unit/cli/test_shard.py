@@ -250,3 +250,29 @@ def test_a_long_operation_is_followed_to_its_end_although_an_answer_is_lost(
     monkeypatch.setattr(shard_work, "_PATIENCE_S", 1.0)
     assert quoit("add-replica", "0", "n4", admin=served.admins[1]) == 0
     assert served.voters(0) == {1, 2, 3, 4}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("count", [1, 2])
+def test_the_leader_moves_although_its_shard_has_too_few_voters(served: Served, count: int) -> None:
+    admin, leader = served.admins[5], served.leader(0)
+    for node in sorted(served.voters(0) - {leader})[count - 1 :]:
+        assert quoit("remove-replica", "0", str(node), admin=admin) == 0
+    stay = served.voters(0) - {leader}
+    assert quoit("move", "0", str(leader), "n4", admin=admin) == 0
+    assert served.voters(0) == {*stay, 4}
+
+
+@pytest.mark.slow
+def test_a_move_keeps_its_source_if_another_voter_has_left_meanwhile(served: Served) -> None:
+    admin, leader = served.admins[5], served.leader(0)
+    other = min(served.voters(0) - {leader})
+
+    def remove_other(text: str) -> None:
+        if "the leader changed" in text:
+            assert quoit("remove-replica", "0", str(other), admin=admin) == 0
+
+    move = {"kind": "move", "node": 4, "source": leader}
+    with pytest.raises(shard_work.Refused, match="already a member"):
+        shard_work.carry_out(admin, 0, move, remove_other, {}, [1, 2, 3])
+    assert served.voters(0) == {1, 2, 3, 4} - {other}
