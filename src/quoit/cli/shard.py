@@ -6,6 +6,7 @@ from typing import Annotated, Any, NoReturn
 
 import typer
 
+from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.every_node import admin_of, has_other_directory
 from quoit.cli.password import without_password
@@ -213,11 +214,14 @@ def _run(
     admin: str, shard: int, kind: str, node: str, source: str | None, dry_run: bool, as_json: bool
 ) -> None:
     status = _status(admin, as_json)
-    voters = _shard(status, shard, as_json)["replicas"]
-    body: dict[str, Any] = {"kind": kind, "node": _node(status, node, as_json)}
-    if source is not None:
-        body["source"] = _node(status, source, as_json)
+    found = _shard(status, shard, as_json)
     names = _names(status)
+    # A removed node is no peer any more, but it stays a member until its replica is replaced.
+    if removed := {*found["replicas"], *found["learners"]} - names.keys():
+        names |= _recorded_names(admin, removed)
+    body: dict[str, Any] = {"kind": kind, "node": _node(names, node, as_json)}
+    if source is not None:
+        body["source"] = _node(names, source, as_json)
     try:
         if dry_run:
             _, plan = ask_leader(admin, shard, {**body, "dry_run": True})
@@ -227,7 +231,7 @@ def _run(
         def tell(text: str) -> None:
             print(f"shard {shard}: {text}", file=sys.stderr, flush=True)
 
-        carry_out(admin, shard, body, tell, names, voters)
+        carry_out(admin, shard, body, tell, names, found["replicas"])
     except Refused as error:
         fail(CONFLICT, "REFUSED", str(error), as_json=as_json)
     except Unreachable as error:
@@ -297,8 +301,7 @@ def _shard(status: dict[str, Any], shard: int, as_json: bool) -> dict[str, Any]:
     return dict(found)
 
 
-def _node(status: dict[str, Any], text: str, as_json: bool) -> int:
-    names = _names(status)
+def _node(names: dict[int, str], text: str, as_json: bool) -> int:
     found = number_of(text, names)
     if not found:
         known = ", ".join(names.values())
@@ -309,6 +312,15 @@ def _node(status: dict[str, Any], text: str, as_json: bool) -> int:
 
 def _names(status: dict[str, Any]) -> dict[int, str]:
     return {peer["id"]: peer["name"] for peer in status["peers"]}
+
+
+def _recorded_names(admin: str, nodes: set[int]) -> dict[int, str]:
+    """The names of these nodes in the cluster's record; none if the node at `admin` cannot tell them."""
+    try:
+        records = [one["record"] for one in ask(admin, "/v1/nodes?all")]
+    except (AdminError, OSError, ValueError):
+        return {}
+    return {one["id"]: one["name"] for one in records if one["id"] in nodes}
 
 
 def _listed(nodes: list[int], names: dict[int, str]) -> str:

@@ -241,7 +241,7 @@ def test_a_node_whose_name_is_the_number_of_another_one_is_not_mistaken(
     path = ask(admin, "/v1/preview", {"action": "drain", "node": "1"})["request"]["path"]
     assert ask(admin, path.removesuffix("/drain"))["record"]["id"] == 2
     assert ask(admin, "/v1/nodes/1?number")["record"]["id"] == 1
-    assert shard_module._node(ask(admin, "/v1/status"), "1", False) == 2
+    assert shard_module._node(shard_module._names(ask(admin, "/v1/status")), "1", False) == 2
     assert find_node(served.cluster.members[4].status(), "1") == 2
 
 
@@ -384,3 +384,20 @@ def test_a_plan_by_hand_waits_until_a_new_leader_of_the_record_knows_all_loads(
         ask(served.admins[leader], "/v1/ring/apply", {})
     assert refused.value.status == 503
     assert quoit(served, "ring", "apply") == 0
+
+
+def remove_dead(served: Served, number: int) -> None:
+    assert quoit(served, "settings", "dead_after_s", "3", node=1) == 0
+    with served.lock:
+        served.cluster.stop(number)
+    served.sleep(12)
+    assert quoit(served, "node", "remove", str(number), node=1) == 0
+
+
+@pytest.mark.slow
+def test_the_replicas_of_a_removed_node_can_be_replaced_by_hand(served: Served) -> None:
+    remove_dead(served, 3)
+    assert quoit(served, "shard", "leader", "0", "--to", "n3") == 5
+    assert quoit(served, "shard", "move", "0", "n3", "n4") == 0
+    assert quoit(served, "shard", "remove-replica", "1", "3") == 0
+    assert (served.voters(0), served.voters(1)) == ({1, 2, 4}, {1, 2})
