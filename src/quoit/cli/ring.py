@@ -73,7 +73,7 @@ def plan(admin: Admin = DEFAULT, json: AsJson = False) -> None:
     for number, step in enumerate(found["steps"], 1):
         print(f"{number:>4}. {_step(step, names)}")
     if not found["steps"]:
-        print("nothing to move: every replica is where it should be")
+        print("nothing to move with the present nodes")
         return
     print(
         f"copies {found['copies']} (at least {found['copies_min']}), "

@@ -401,3 +401,14 @@ def test_the_replicas_of_a_removed_node_can_be_replaced_by_hand(served: Served) 
     assert quoit(served, "shard", "move", "0", "n3", "n4") == 0
     assert quoit(served, "shard", "remove-replica", "1", "3") == 0
     assert (served.voters(0), served.voters(1)) == ({1, 2, 4}, {1, 2})
+
+
+@pytest.mark.slow
+def test_an_empty_plan_does_not_claim_that_no_replica_is_missing(
+    served: Served, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for spare in ("n4", "n5"):
+        assert quoit(served, "node", "remove", spare, node=1) == 0
+    remove_dead(served, 3)
+    assert quoit(served, "ring", "plan", node=1) == 0
+    assert capsys.readouterr().out.endswith("nothing to move with the present nodes\n")
