@@ -198,9 +198,10 @@ def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlie
             fail(FAILED, "JOB_FAILED", jobs[-1]["reason"], "quoit job show", as_json=as_json)
         elif time.monotonic() > deadline:
             why = "; ".join(_reasons(admin, as_json, others)) or "no job has begun"
-            text = (
-                f"{record['name']} is still being decommissioned: {why}; the cluster goes on trying"
-            )
+            then = "the cluster goes on trying"
+            if jobs and jobs[-1]["reason"] == "cancelled by request":
+                then = f"job {jobs[-1]['id']} was cancelled; to go on, run: quoit ring apply"
+            text = f"{record['name']} is still being decommissioned: {why}; {then}"
             fail(FAILED, "STILL_WAITING", text, "quoit node ls", as_json=as_json)
         elif waiting.is_long:
             waiting.tell(_reasons(admin, as_json, others))

@@ -332,8 +332,8 @@ def _leaving(state: ClusterState, seen: Observed) -> bool:
 def _is_stranded(state: ClusterState, seen: Observed) -> bool:
     """Whether a shard has a replica on a node that should have none, although others could hold it, or has
     too few replicas. The last plan may have been made while the shard had no leader, and an operator or a
-    late request may have removed a replica since. A job that was cancelled by hand stays ended until another
-    node is decommissioned."""
+    late request may have removed a replica since. A job that was cancelled by hand stays ended until the next
+    request to decommission a node."""
     last = state.jobs[-1] if state.jobs else None
     if last is not None and last.state == "cancelled" and not last.reason.startswith(_SUPERSEDED):
         since = [node.since_ms for node in state.nodes if node.state == DECOMMISSIONING]

@@ -216,7 +216,7 @@ def _update_node(state: ClusterState, change: NodeSeen, now_ms: int) -> ClusterS
 
 def _set_state(state: ClusterState, change: SetState, now_ms: int) -> ClusterState:
     node = _require_node(state, change.node)
-    if node.state == change.state:
+    if node.state == change.state and not _was_cancelled(state, node):
         return state
     if node.state == REMOVED:
         if change.state != DEAD:
@@ -245,6 +245,14 @@ def _set_state(state: ClusterState, change: SetState, now_ms: int) -> ClusterSta
     if change.state not in allowed:
         raise Refused(f"there is no state {change.state!r}; choose one of: {', '.join(allowed)}")
     return _with_node(state, _replace(node, state=change.state, since_ms=now_ms))
+
+
+def _was_cancelled(state: ClusterState, node: NodeRecord) -> bool:
+    """Whether the newest job was cancelled after the node's decommission began. A later `since_ms` lets the
+    rebalancer plan again."""
+    if node.state != DECOMMISSIONING or not state.jobs:
+        return False
+    return state.jobs[-1].state == "cancelled" and node.since_ms <= state.jobs[-1].ended_ms
 
 
 def _set_node(state: ClusterState, change: SetNode, now_ms: int) -> ClusterState:

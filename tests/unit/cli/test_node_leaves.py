@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import msgspec
 import pytest
+import typer
 
 from quoit.base.slots import META_SHARD
 from quoit.cli import job as job_module
@@ -412,3 +413,19 @@ def test_an_empty_plan_does_not_claim_that_no_replica_is_missing(
     remove_dead(served, 3)
     assert quoit(served, "ring", "plan", node=1) == 0
     assert capsys.readouterr().out.endswith("nothing to move with the present nodes\n")
+
+
+@pytest.mark.slow
+def test_a_cancelled_decommission_goes_on_only_when_it_is_requested_again(
+    served: Served, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(job_module, "_BEGIN_S", 8.0)
+    assert quoit(served, "settings", "rebalance_moves", "1") == 0
+    assert quoit(served, "node", "decommission", "n3", "--no-wait") == 0
+    while not ask(served.admins[1], "/v1/jobs"):
+        served.sleep(0.05)
+    assert quoit(served, "job", "cancel") == 0
+    with pytest.raises(typer.Exit):
+        job_module.follow_about(served.admins[1], 3, False, [])
+    assert "job 1 was cancelled; to go on" in capsys.readouterr().err
+    assert quoit(served, "node", "decommission", "n3") == 0
