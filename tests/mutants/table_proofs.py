@@ -51,4 +51,15 @@ PROOF_MUTANTS = [
         test="tests/unit/node/test_order_of_repetitions.py::"
         "test_a_write_is_not_repeated_after_a_later_read_of_its_pipeline",
     ),
+    Mutant(
+        id="xPr5",
+        what="a pipeline goes on at a returning leader although its write will be repeated",
+        module="quoit.node.forwarding",
+        function="Forwarder.leader_changed",
+        old="left[request].origin.owner.hold()",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_order_of_repetitions.py::"
+        "test_a_pipeline_does_not_go_on_at_a_returning_leader_before_its_write_is_repeated",
+    ),
 ]

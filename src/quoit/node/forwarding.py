@@ -459,6 +459,9 @@ class Forwarder:
         if leader and others:
             grace_us = 2 * self.network.config.election_timeout_us
             self.shortened.append((now_us + grace_us, others))
+            # If the previous leader returns, it must not answer later commands before these are repeated.
+            for request in others:
+                left[request].origin.owner.hold()
 
     def _sent_for(self, shard: int) -> list[tuple[int, Sent]]:
         """The shard's items of `sent`, oldest first. Hundreds of shards may change their leaders in one turn,

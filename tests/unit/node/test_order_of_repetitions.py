@@ -39,3 +39,27 @@ def test_the_write_is_repeated_once_the_read_has_failed(wait_ms):
     cluster.pass_ms(700)
     assert [reply.split()[0] for reply in replies()] == [b":1", b"-CLUSTERDOWN", b":0"]
     assert cluster.idle()
+
+
+def test_a_pipeline_does_not_go_on_at_a_returning_leader_before_its_write_is_repeated():
+    cluster = Cluster()
+    old = cluster.leader()
+    own, new = cluster.followers()
+    client = Client(cluster, own)
+    client.ask("SET", "lock", "other")
+    cluster.slow = {(own, old)}
+    client.send("GET", "lock")
+    write = client.send("SETNX", "lock", "mine")
+    for leader, successor in ((old, new), (new, old)):
+        cluster.nodes[leader].replicas[0].core.transfer(successor, cluster.clock.us)
+        cluster.pass_ms(50)
+    read = client.send("GET", "lock")
+    cluster.pass_ms(600)
+    cluster.release()
+    cluster.slow = {(old, own)}
+    cluster.run()
+    assert Client(cluster, old).ask("DEL", "lock") == b":1\r\n"
+    cluster.release()
+    cluster.pass_ms(100)
+    assert (client.replies[write], client.replies[read]) == (b":0\r\n", b"$5\r\nother\r\n")
+    assert cluster.idle()
