@@ -77,7 +77,14 @@ def _redundancy(view: ClusterView) -> str:
 
 
 def _prefers_tls(settings: ServeConfig, protection: Protection, plain: bool) -> bool:
-    return protection.tls(settings)[0] is not None and (protection.secured or not plain)
+    # A node that joins does not know the cluster's setting `plain` yet, and TLS works in either case.
+    may_need = protection.secured or not plain or bool(settings.join)
+    return protection.tls(settings)[0] is not None and may_need
+
+
+def _authority(settings: ServeConfig, protection: Protection) -> str:
+    """The file with which clients verify the node, or a placeholder if only the user knows it."""
+    return "YOUR-CA.pem" if settings.tls_cert_file else str(protection.home / "ca.pem")
 
 
 def _addresses(
@@ -98,7 +105,7 @@ def _data_and_note(
     free = shutil.disk_usage(settings.data_dir).free
     rows = [("data", f"{settings.data_dir}  ({human_bytes(free)} free)")]
     tls, why = protection.tls(settings)
-    ca = protection.home / "ca.pem"
+    ca = _authority(settings, protection)
     notes = []
     if protection.password_ignored:
         notes.append("the user default was changed, so this node's own password no longer works")
@@ -137,7 +144,7 @@ def _next(
         return "next", f"quoit node token{where}   prints the command that adds a machine"
     words = "-a PASSWORD " if needs_password(settings) else ""
     if tls:
-        words += f"--tls --cacert {protection.home / 'ca.pem'} "
+        words += f"--tls --cacert {_authority(settings, protection)} "
     where = "" if host == "127.0.0.1" else f"-h {host} "
     status = "quoit status" if settings.admin_port == 7400 else f"quoit status --admin {admin}"
     return "next", f"redis-cli {where}-p {port} {words}set hello world   ·   {status}"

@@ -66,3 +66,18 @@ def test_the_stored_user_default_decides_whether_there_is_a_password(
     text = "\n".join(_lines(tmp_path))
     assert ("there is no password" in text) == is_open
     assert ("-a PASSWORD" in text) != is_open
+
+
+def test_a_joining_node_offers_tls_because_its_cluster_may_demand_it(tmp_path: Path) -> None:
+    config = node_options(load({"data_dir": str(tmp_path)}, {})).node
+    flags = {"data_dir": str(tmp_path), "join": "127.0.0.1:9001", "secret": "s" * 32}
+    view = view_of(config, config.nodes)
+    assert "rediss://" not in banner(view, load(flags, {}))
+    assert "rediss://" in banner(view, load({**flags, "tls_names": ["127.0.0.1"]}, {}))
+
+
+def test_the_clusters_authority_is_not_offered_for_your_own_certificate(tmp_path: Path) -> None:
+    config = node_options(load({"data_dir": str(tmp_path)}, {})).node
+    settings = load({"data_dir": str(tmp_path), "secret": "s" * 32, "tls_cert_file": "own.pem"}, {})
+    text = banner(view_of(config, config.nodes), settings, plain=False)
+    assert "--tls --cacert YOUR-CA.pem " in text
