@@ -140,17 +140,18 @@ class Quarantine:
             if not alone:
                 return False
         note = msgspec.structs.replace(self._note, found_ms=[*recent, wall_ms])
+        # The path may mean nothing outside this process (see DirectoryLock.place).
+        reason = str(error).replace(f"{self._path}/", "")
         if engine and alone:
-            # The path may be another one in the next process (see DirectoryLock.place).
-            note.salvages = str(error).replace(f"{self._path}/", "")
+            note.salvages = reason
         elif engine:
-            note.reason, note.waits = str(error), True
+            note.reason, note.waits = reason, True
         try:
             self._write(note)
         except DiskFault as fault:
             logger.error("damage_not_noted", reason=str(fault))
             return False
-        logger.error("engine_damaged" if engine else "log_damaged", reason=str(error))
+        logger.error("engine_damaged" if engine else "log_damaged", reason=reason)
         if again:
             self.advice = _ALONE if alone else _PEERS
         return again
@@ -270,7 +271,7 @@ class Quarantine:
         self._disk.sync_directory()
         self._write(_Note(note.found_ms, note.reason, False))
         logger.warning(
-            "engine_set_aside", reason=note.reason, kept=str(aside),
+            "engine_set_aside", reason=note.reason, kept=aside.name,
             meaning="this node's data are rebuilt from its peers",
         )  # fmt: skip
 

@@ -1,6 +1,7 @@
 """What is noted of damage, what is set aside, and when a node gives up."""
 
 import pytest
+from structlog.testing import CapturingLogger
 
 from quoit.base.errors import Corruption, DiskFault, DiskFull, Diverged, EngineDamaged
 from quoit.quorum.agreement import CONFIG, Entry
@@ -254,3 +255,13 @@ def test_no_changed_bit_in_the_note_keeps_the_node_from_starting(tmp_path):
         changed[bit // 8] ^= 1 << bit % 8
         note.write_bytes(changed)
         Quarantine(str(tmp_path), alone=False)
+
+
+def test_the_log_names_files_without_the_path_that_only_this_process_can_use(tmp_path, monkeypatch):
+    fill(tmp_path)
+    monkeypatch.setattr(quarantine, "logger", CapturingLogger())
+    opened(tmp_path).found(EngineDamaged(f"block 7 in {tmp_path}/data/table"), 1000)
+    opened(tmp_path).repair(lambda: Recovery({}), 1)
+    events = [call.kwargs for call in quarantine.logger.calls]
+    assert [event["reason"] for event in events] == ["block 7 in data/table"] * 2
+    assert events[1]["kept"] == "data.damaged"
