@@ -15,7 +15,7 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
-from quoit.cli.credentials import HOW_TO_TRUST, known, unverified
+from quoit.cli.credentials import HOW_TO_TRUST, certificate_advice, known, unverified
 from quoit.cli.password import HOW_TO_GIVE, password_from_environment, user_from_environment
 from quoit.gateways.admin.keys import KEY_HEADER
 
@@ -189,7 +189,8 @@ def _exchange(
         return response.status, response.read()
     except ssl.SSLCertVerificationError as error:
         raise PermissionError(
-            f"the certificate of {admin} is not trusted ({error.verify_message}); {HOW_TO_TRUST}"
+            f"the certificate of {admin} is not trusted ({error.verify_message}); "
+            f"{certificate_advice(error)}"
         ) from None
     except (OSError, http.client.HTTPException) as error:
         if may_be_applied:

@@ -42,6 +42,7 @@ from quoit.cli import shared
 from quoit.cli.any_node import AnyNode
 from quoit.cli.clients import for_commands
 from quoit.cli.cluster_client import size
+from quoit.cli.credentials import certificate_advice
 from quoit.cli.new_store import building, interrupted_by, print_next
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.progress import showing
@@ -272,7 +273,10 @@ def _errors(place: str, as_json: bool) -> Iterator[None]:
         hint = "a backup needs a user with +history +quoit|admin %R~*"
         fail(shared.AUTH, "FORBIDDEN", str(error), hint, as_json=as_json)
     except redis.RedisError as error:
-        hint = "give --url redis://HOST:PORT or --url file:DIRECTORY, or set QUOIT_URL"
+        hint = (
+            certificate_advice(error)
+            or "give --url redis://HOST:PORT or --url file:DIRECTORY, or set QUOIT_URL"
+        )
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except Unavailable as error:
         fail(shared.UNAVAILABLE, "TRY_AGAIN", str(error), "quoit status", as_json=as_json)

@@ -16,6 +16,7 @@ import typer
 
 from quoit.base.errors import QuoitError
 from quoit.cli import shared
+from quoit.cli.credentials import certificate_advice
 from quoit.cli.progress import showing
 from quoit.cli.shared import fail, new_app, print_json, run_app
 from quoit.copying.copier import Options, Tally, announcing_waits
@@ -192,7 +193,7 @@ def _errors(as_json: bool) -> Iterator[None]:
             hint += f"; this command ignores {unread[0]}, which does not say whose password it is"
         fail(shared.AUTH, "UNAUTHENTICATED", str(error), hint, as_json=as_json)
     except Unreachable as error:
-        hint = "--ca FILE names the authority to trust" if "CERTIFICATE" in str(error) else _AGAIN
+        hint = certificate_advice(error, "--ca FILE names the authority to trust") or _AGAIN
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except (QuoitError, sqlite3.Error) as error:
         fail(shared.FAILED, "FAILED", str(error), _AGAIN, as_json=as_json)

@@ -19,7 +19,7 @@ from quoit.runtime import pem
 from quoit.runtime.paths import expanded
 from quoit.runtime.tls import ANY_NODE
 
-__all__ = ["HOW_TO_TRUST", "Credentials", "known", "unverified"]
+__all__ = ["HOW_TO_TRUST", "Credentials", "certificate_advice", "known", "unverified"]
 
 HOW_TO_TRUST = (
     "give --ca FILE or set QUOIT_CA; the file is ca.pem in the data directory of any node"
@@ -114,6 +114,16 @@ def _own_file(place: int, name: str) -> str:
         if os.fstat(descriptor).st_uid != os.fstat(place).st_uid:
             raise PermissionError(name)
         return file.read()
+
+
+def certificate_advice(error: Exception, how_to_trust: str = HOW_TO_TRUST) -> str:
+    """What to do if `error` is about a server's certificate, or "". redis-py keeps only OpenSSL's text."""
+    _, refused, reason = str(error).partition("CERTIFICATE_VERIFY_FAILED")
+    if "has expired" in reason or "not yet valid" in reason:
+        return "replace the certificate (a node's tls_cert_file), or correct this machine's clock"
+    if "is not valid for" in reason:
+        return "use a name that the certificate has; tls_names adds names to one that quoit makes"
+    return how_to_trust if refused else ""
 
 
 def unverified() -> ssl.SSLContext:

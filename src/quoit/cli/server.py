@@ -14,7 +14,7 @@ import typer
 
 import quoit
 from quoit.cli.clients import as_typed, call, connect_carefully, connect_url, is_verified
-from quoit.cli.credentials import known
+from quoit.cli.credentials import certificate_advice, known
 from quoit.cli.password import HOW_TO_GIVE, without_password
 from quoit.cli.shared import (
     AUTH,
@@ -133,7 +133,8 @@ class Server:
                      "the change may have been applied; check before you repeat it",
                      as_json=self.as_json)  # fmt: skip
             fail(CONNECT, "CANNOT_CONNECT", message,
-                 "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
+                 certificate_advice(error)
+                 or "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",
                  as_json=self.as_json)  # fmt: skip
 
     def _check_url(self) -> None:

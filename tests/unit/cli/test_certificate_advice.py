@@ -1,0 +1,50 @@
+"""A command that refuses a node's certificate says what helps."""
+
+import ssl
+from unittest.mock import Mock
+
+import pytest
+import redis
+import typer
+
+from quoit.cli import admin_client, backup, copy
+from quoit.cli.server import Server
+
+_REASONS = pytest.mark.parametrize(
+    ("reason", "advice"),
+    [
+        ("certificate has expired", "tls_cert_file"),
+        ("certificate is not yet valid", "clock"),
+        ("self-signed certificate in certificate chain", "--ca FILE"),
+        ("IP address mismatch, certificate is not valid for '127.0.0.2'", "tls_names"),
+    ],
+)
+
+
+def _text(reason):
+    return f"[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: {reason} (_ssl.c:1006)"
+
+
+@_REASONS
+@pytest.mark.parametrize(
+    ("failing", "error"),
+    [
+        (lambda: Server.failing(Mock(url="a node", as_json=False)), redis.ConnectionError),
+        (lambda: backup._errors("place", False), redis.ConnectionError),
+        (lambda: copy._errors(False), copy.Unreachable),
+    ],
+    ids=["kv", "backup", "copy"],
+)
+def test_the_advice_at_the_redis_port_fits_the_reason(capsys, failing, error, reason, advice):
+    with pytest.raises(typer.Exit), failing():
+        raise error(_text(reason))
+    assert advice in capsys.readouterr().err
+
+
+@_REASONS
+def test_the_advice_at_the_admin_port_fits_the_reason(reason, advice):
+    error = ssl.SSLCertVerificationError(1, _text(reason))
+    error.verify_message = reason
+    connection = Mock(connect=Mock(side_effect=error))
+    with pytest.raises(PermissionError, match=advice):
+        admin_client._exchange(connection, "a node", "/livez", None, {})
