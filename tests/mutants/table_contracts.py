@@ -68,9 +68,4 @@ CONTRACT_MUTANTS = [
         "if self.view.saw_expired:", "if False:",
         "test_batches.py::test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader",
     ),
-    _mutant(
-        11, "a contract writes a key that is lent", "shard.locks:Locks._will_lend",
-        ".lend.due is None", ".lend is not None",
-        "test_locked_keys.py::test_the_write_does_not_become_a_transaction",
-    ),
 ]  # fmt: skip

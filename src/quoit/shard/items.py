@@ -19,7 +19,6 @@ class Item(msgspec.Struct, eq=False):
     size    what it counts for in `Dispatcher.pending_bytes`, which is about the size of its arguments
     has_begun  whether a batch has a part of its changes (Unfinished), so that it cannot be refused any more
     parked_until_us  the deadline with which it last left `Pipeline.waiting`, or 0
-    awaited  (until when, keys) if its contracts have met locked keys (`Locks.wait_for`)
     """
 
     origin: Any
@@ -32,7 +31,6 @@ class Item(msgspec.Struct, eq=False):
     size: int = 0
     has_begun: bool = False
     parked_until_us: int = 0
-    awaited: tuple[int, list[tuple[int, bytes]]] | None = None
 
     def becomes(self, spec: Spec, args: Any) -> "Item":
         """The same command in another form."""
