@@ -332,6 +332,16 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_order_of_scripts.py::test_a_transaction_without_keys_stays_behind_a_command_that_waits_for_a_lock",
     ),
     Mutant(
+        id="xSP5b",
+        what="a transaction overtakes the commands behind a script that needs another shard",
+        module="quoit.shard.locks",
+        function="Locks.revoke",
+        old="self._end_grant(item.args.id)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_order_of_locks.py::test_a_transaction_does_not_overtake_the_commands_behind_such_scripts",
+    ),
+    Mutant(
         id="xSP6",
         what="a transaction may lock for so long that a repetition is committed well after UNKNOWN",
         module=_COORDINATOR,

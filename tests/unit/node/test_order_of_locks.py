@@ -1,0 +1,27 @@
+"""Requests for locks that share a batch with scripts which turn out to need other shards."""
+
+import pytest
+
+from quoit.node.services.participant import Prepare
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldLetters, key_in
+from tests.unit.node.test_spanning import settled
+
+
+@pytest.mark.parametrize("scripts", [1, 3])
+def test_a_transaction_does_not_overtake_the_commands_behind_such_scripts(scripts):
+    """Each script would cost them a whole transaction, until they ran long after their nodes had given up."""
+    cluster = Cluster(shards=2)
+    near, far = key_in(cluster, 0), key_in(cluster, 1)
+    first, writer, last, *others = [Client(cluster, cluster.leader(0)) for _ in range(3 + scripts)]
+    held = HeldLetters(cluster, Prepare)
+    first.transact(f"APPEND {near} a", f"INCR {far}")
+    for client in others:
+        client.ask("EVAL", "return redis.call('INCR', ARGV[1])", "1", near, far)
+    writer.ask("APPEND", near, "b")
+    last.transact(f"APPEND {near} c", f"INCR {far}")
+    held.release()
+    cluster.pass_ms(100)
+    assert writer.ask("GET", near) == b"$3\r\nabc\r\n"
+    assert writer.ask("GET", far) == b"$1\r\n%d\r\n" % (2 + scripts)
+    assert settled(cluster)
