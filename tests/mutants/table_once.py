@@ -640,4 +640,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_waiting.py::"
         + "test_an_element_goes_back_once_if_its_contract_needs_too_much_for_a_moment",
     ),
+    Mutant(
+        id="xDep2",
+        what="a deposed leader refuses for good an element that its successor has handed out",
+        module="quoit.shard.receipts",
+        function="Receipts.answer",
+        old="once.attempt not in holders.holds",
+        new="False",
+        checks="test",
+        test="tests/unit/shard/test_holders.py::"
+        + "test_a_leader_that_lacks_the_repetition_lets_its_push_come_again",
+    ),
 ]

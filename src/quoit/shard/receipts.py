@@ -186,6 +186,8 @@ class Receipts:
         if receipt is not None and _number(receipt) == once.number:
             holders, reply = Holders.split(receipt[_head.size :])
             if holders.holds:
+                if once.gives_back and once.attempt and once.attempt not in holders.holds:
+                    return _NOT_YET, -1  # A newer leader has given it the element.
                 if once.gives_back and once.is_kept and holders.was_last(once.attempt):
                     return _RELEASED, place
                 if once.gives_back:

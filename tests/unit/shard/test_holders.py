@@ -67,6 +67,10 @@ def test_a_leader_that_lacks_the_pop_lets_the_push_come_again():
     assert run(Receipts(MemoryEngine(), 0), push(FIRST)).startswith(b"-BUSY")
 
 
+def test_a_leader_that_lacks_the_repetition_lets_its_push_come_again(receipts):
+    assert run(receipts, push(SECOND)).startswith(b"-BUSY")
+
+
 def test_a_release_is_not_confirmed_if_a_push_has_given_the_element_back(receipts):
     release = Once(PLACE, 8, is_kept=True, is_again=True, gives_back=True, attempt=FIRST)
     assert run(receipts, push(FIRST)) is None
