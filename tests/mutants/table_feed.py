@@ -189,4 +189,14 @@ FEED_MUTANTS = [
         test="tests/real/test_copy.py::"
         "test_a_source_that_has_lost_keys_is_not_copied_without_a_warning",
     ),
+    Mutant(
+        id="xDep1",
+        what="a deposed leader says where the changes end",
+        module="quoit.node.services.history",
+        function="History.prove_lead",
+        old="replica.core.lease_valid(self.clock.now_us())",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_deposed_feed.py::test_a_deposed_leader_hides_no_change",
+    ),
 ]

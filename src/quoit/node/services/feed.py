@@ -459,12 +459,19 @@ class Feed(Service):
             if message.number in self.looks:
                 self.looks.pop(message.number)[1](message.reply)
             return
-        replica, reply = self.shards.serving.get(message.shard), _NO_ANSWER
+        done = partial(self._send_seen, peer, message.number)
+        self.history.prove_lead(message.shard, partial(self._show_head, message.shard), done)
+
+    def _show_head(self, shard: int, done: Done) -> None:
+        replica, reply = self.shards.serving.get(shard), _NO_ANSWER
         if replica is not None:
             state = replica.state
             head = Head(Position.of(replica.id, state), state.origin, state.seq)
             reply = resp.bulk(msgspec.msgpack.encode(head))
-        self.links.send(peer, self.number, Seen(message.number, reply))
+        done(reply)
+
+    def _send_seen(self, peer: int, number: int, reply: bytes) -> None:
+        self.links.send(peer, self.number, Seen(number, reply))
 
     # Time
 

@@ -28,11 +28,13 @@ from quoit.node.dispatcher import Dispatcher
 from quoit.node.links import Links
 from quoit.node.past import LogPart, Past, Start
 from quoit.node.service import Service, reader
-from quoit.node.services.participant import run_step
+from quoit.node.services.participant import Answered, run_step
 from quoit.node.services.retention import Retention
 from quoit.node.shards import Shards
+from quoit.shard.batch import VERSIONS
 from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.shard.intents import FORGET, mark, transactions_range
+from quoit.shard.items import Item
 from quoit.shard.replay import Position
 from quoit.shard.replica import Replica
 from quoit.wire import resp
@@ -213,7 +215,11 @@ class History(Service):
         """See the messages."""
         message = _read(payload)
         if isinstance(message, Ask):
-            self._answer(message.question, partial(self._send, peer, message.number))
+            question, done = message.question, partial(self._send, peer, message.number)
+            if question.kind == LOG and question.takes is None:
+                self.prove_lead(question.shard, partial(self._answer, question), done)
+            else:
+                self._answer(question, done)
         elif message.number in self.asked:
             self.asked.pop(message.number)[2](message.reply)
 
@@ -237,6 +243,20 @@ class History(Service):
         self.links.send(peer, self.number, Answer(number, reply))
 
     # Answers
+
+    def prove_lead(self, shard: int, answer: Callable[[Done], None], done: Done) -> None:
+        """Call `answer(done)` once it is proven that this node leads the shard, or else give `done` an error.
+        A leader that was replaced without noticing lacks the end of the log."""
+        replica = self.shards.serving.get(shard)
+        refuse = partial(done, _NO_LEADER % shard)
+        if replica is None:
+            refuse()
+        elif replica.core.lease_valid(self.clock.now_us()):
+            answer(done)
+        else:
+            # The reply to a read without keys is the proof.
+            origin = Answered(lambda reply: refuse() if reply[:1] == b"-" else answer(done), refuse)
+            self.commands.run_here(replica, Item(origin, 0, VERSIONS, [b"WATCH"], 0, 2), reads=True)
 
     def _answer(self, question: Question, done: Done) -> None:
         shard = question.shard

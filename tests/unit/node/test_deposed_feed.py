@@ -1,0 +1,40 @@
+"""A leader that was replaced without noticing must not say where the changes begin or end."""
+
+import pytest
+
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
+from tests.unit.node.test_feed import STREAM, Consumer, write
+
+
+@pytest.mark.parametrize("knows_the_id", [True, False])
+def test_a_deposed_leader_hides_no_change(knows_the_id):
+    cluster = Cluster(5, shards=2, replication_factor=5)
+    home = cluster.nodes[1].commands.router.shard(0, STREAM.encode())
+    shard = 1 - home
+    key, old, near = key_in(cluster, shard), cluster.leader(shard), cluster.leader(home)
+    if knows_the_id:
+        Client(cluster, old).ask("SET", key, "1")
+    frozen = cluster.nodes.pop(old)
+    cluster.settle()
+    new = cluster.leader(shard)
+    if not knows_the_id:
+        Client(cluster, new).ask("SET", key, "1")
+    consumer = Consumer(cluster, new)
+    consumer.read()
+    Client(cluster, new).ask("SET", key, "2")
+    cluster.nodes[old] = frozen
+    cluster.slow = {(other, old) for other in cluster.nodes if other != near}
+    consumer.node = old
+    consumer.send()
+    cluster.release()
+    assert consumer.take() == [{"key": key, "type": "string", "value": "2"}]
+    assert cluster.idle()
+
+
+def test_changes_are_read_without_a_lease():
+    cluster = Cluster(shards=2, lease_enabled=False)
+    written = write(cluster, "1")
+    for node in cluster.nodes:
+        assert Consumer(cluster, node).read_all() == written
+    assert cluster.idle()
