@@ -164,4 +164,9 @@ USER_MUTANTS = [
         new="return done(int(password != self.password))", checks="test",
         test="tests/users/test_users.py::test_guessing_the_password_of_the_settings_is_limited_too",
     ),
+    _mutant(
+        30, "a change of users is derived from an old copy", "gateways.resp.commands.acl:_change",
+        "users.catch_up(begin)", 'begin("")',
+        "tests/users/test_old_copies.py::test_a_new_user_gets_no_channels_from_an_outdated_default",
+    ),
 ]  # fmt: skip

@@ -323,6 +323,7 @@ def test_a_change_waits_for_a_change_of_users_that_is_tried_again(
     cluster.add("ops", "+@all ~* &*")
     admin, record = cluster.line(node), cluster.member(2).cluster
     with monkeypatch.context() as patch:
+        patch.setattr(cluster.member(2).users, "catch_up", lambda done: done(""))
         patch.setattr(record, "propose", lambda change, done: Proposal(record, done))
         cluster.line(2, "ops").send("ACL SETUSER late on nopass +@all")
         cluster.run(0.1)

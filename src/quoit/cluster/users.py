@@ -26,6 +26,7 @@ AclChange = ChangeUser | DeleteUsers | SetAllChannels
 
 _PATIENCE_US = 5_000_000
 _AGAIN_US = 50_000
+_NO_CHANGE = DeleteUsers(())
 _NO_LEVEL = "TRYAGAIN nodes may still run an older release; finish the upgrade first"
 
 
@@ -119,6 +120,10 @@ class Users(Service):
         self.changes.append(UserChange(change, done, self.cluster.state.version, until_us))
         self._next_us = 0
 
+    def catch_up(self, done: Callable[[str], None]) -> None:
+        """Bring this node's copy up to date, by a change without effect. `done` is called as by `change`."""
+        self.change(_NO_CHANGE, done)
+
     @property
     def in_a_hurry(self) -> bool:
         return bool(self.changes)
@@ -143,7 +148,9 @@ class Users(Service):
                 one.proposal = self.cluster.propose(one.change, partial(self._proposed, one))
 
     def _proposed(self, one: UserChange, outcome: str) -> None:
-        if not outcome:
+        if not outcome and one.change is _NO_CHANGE:
+            self._end(one, "")
+        elif not outcome:
             one.missing = [self.links.own, *self.links.connected]
             one.until_us = self.clock.now_us() + _PATIENCE_US
             self._next_us = 0

@@ -2,6 +2,7 @@
 
 import secrets
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from quoit.base import limits
@@ -71,6 +72,9 @@ _MAYBE = (
     "UNKNOWN maybe applied: the outcome of this change was not learned in time; look at ACL LIST"
 )
 
+_Plan = tuple[Callable[[], AclChange], bytes]
+"""A function that prepares a change on another thread or raises RuleError, and the reply after success."""
+
 
 def _text(word: bytes) -> str:
     return word.decode("latin-1")
@@ -121,12 +125,16 @@ def acl(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes |
 
 
 def _set_user(connection: "RespConnection", args: list[bytes], ticket: int) -> None:
-    logins = connection.gateway.access.logins
     name = _text(args[2])
     if any(byte in args[2] for byte in b" \t\r\n\v\f\0"):
         raise CommandError("ERR Usernames can't contain spaces or null characters")
     if not 0 < len(name) <= limits.USER_NAME_BYTES_MAX:
         raise CommandError(f"ERR the name of a user has 1 to {limits.USER_NAME_BYTES_MAX} bytes")
+    _change(connection, ticket, lambda: _plan_user(connection, name, args[3:]))
+
+
+def _plan_user(connection: "RespConnection", name: str, words: list[bytes]) -> _Plan:
+    logins = connection.gateway.access.logins
     all_channels = connection.host.member.users.all_channels
     new = changed(User(), ["&*"] * all_channels)
     known = logins.user(name) or new
@@ -138,36 +146,35 @@ def _set_user(connection: "RespConnection", args: list[bytes], ticket: int) -> N
             own_password = f">{_text(logins.password)}" if logins.password else "nopass"
             rules = hashed_modifiers(["on", own_password, "~*", "&*", "+@all"], ())
             user = first = changed(User(), rules)
-        given = modifiers_of(map(_text, args[3:]))
+        given = modifiers_of(map(_text, words))
         given = with_all_channels(given) if all_channels else given
         modifiers = hashed_modifiers(list(given), user.passwords)
         changed(user, modifiers)
         return ChangeUser(name, tuple(modifiers), first)
 
-    _change(connection, ticket, prepare, resp.OK)
+    return prepare, resp.OK
 
 
 def _delete_users(connection: "RespConnection", args: list[bytes], ticket: int) -> None:
     names = tuple(dict.fromkeys(map(_text, args[2:])))
     if DEFAULT in names:
         raise CommandError("ERR The 'default' user cannot be removed")
-    count = sum(name in connection.gateway.access.logins.stored for name in names)
-    _change(connection, ticket, lambda: DeleteUsers(names), resp.integer(count))
+
+    def plan() -> _Plan:
+        count = sum(name in connection.gateway.access.logins.stored for name in names)
+        return partial(DeleteUsers, names), resp.integer(count)
+
+    _change(connection, ticket, plan)
 
 
 def set_all_channels(connection: "RespConnection", ticket: int, *, on: bool) -> None:
     """Decide for all nodes whether new users begin with all channels, and answer later."""
-    _change(connection, ticket, lambda: SetAllChannels(on), resp.OK)
+    _change(connection, ticket, lambda: (partial(SetAllChannels, on), resp.OK))
 
 
-def _change(
-    connection: "RespConnection",
-    ticket: int,
-    prepare: Callable[[], AclChange],
-    success: bytes,
-) -> None:
-    """Make the change that `prepare` returns, and answer later. The client's next commands wait for that.
-    `prepare` runs on another thread, and may raise RuleError."""
+def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]) -> None:
+    """Make a change, and answer later. The client's next commands wait for that. `plan` reads this node's
+    copy of the record, so it is called when that has all earlier changes."""
     access = connection.gateway.access
     users, audit, by = access.users, access.logins.audit, connection.user
     address = connection.address("peername")
@@ -177,7 +184,14 @@ def _change(
     if ticket < 0:
         raise CommandError("ERR users cannot be changed inside a transaction")
 
-    def audited() -> AclChange | bytes:
+    def begin(outcome: str) -> None:
+        if outcome:
+            answer(_reply(outcome, b""))
+            return
+        prepare, success = plan()
+        access.logins.offload(partial(audited, prepare), partial(propose, success))
+
+    def audited(prepare: Callable[[], AclChange]) -> AclChange | bytes:
         try:
             change = prepare()
             if isinstance(change, ChangeUser):
@@ -195,7 +209,7 @@ def _change(
             return resp.error(str(error))
         return change
 
-    def propose(change: AclChange | bytes | None) -> None:
+    def propose(success: bytes, change: AclChange | bytes | None) -> None:
         if change is None:
             answer(resp.error(_FAILED))
         elif isinstance(change, bytes):
@@ -218,7 +232,8 @@ def _change(
     connection.completing = True
     connection.change_reply(ticket, go_on)
     access.changing.add(connection)
-    access.logins.offload(audited, propose)
+    users.catch_up(begin)
+    connection.kick()
 
 
 def _denial(name: str, user: User | None, change: AclChange) -> Denial | None:

@@ -1,0 +1,42 @@
+"""Users are changed through a node that has missed the latest change."""
+
+import pytest
+
+pytestmark = pytest.mark.slow
+
+
+def after_missing(cluster, missed, command):
+    """The reply to a command that reaches a node just before its partition ends."""
+    cluster.add("other", "")
+    late = cluster.line(3)
+    cluster.partition(3)
+    cluster.run(2)
+    assert cluster.line()(missed) == b"OK"
+    late.send(command)
+    cluster.run(0.05)
+    cluster.heal()
+    return late.take()
+
+
+def test_a_new_user_gets_no_channels_from_an_outdated_default(cluster):
+    cluster.line()("CONFIG SET acl-pubsub-default allchannels")
+    missed = "CONFIG SET acl-pubsub-default resetchannels"
+    assert after_missing(cluster, missed, "ACL SETUSER shop on") == b"OK"
+    assert b"&*" not in cluster.line()("ACL GETUSER shop")
+
+
+def test_a_deleted_user_is_counted(cluster):
+    assert after_missing(cluster, "ACL SETUSER shop on", "ACL DELUSER shop") == 1
+
+
+def test_a_password_is_removed(cluster):
+    assert after_missing(cluster, "ACL SETUSER shop on >a", "ACL SETUSER shop <a") == b"OK"
+    assert cluster.line()("AUTH shop a").startswith("WRONGPASS")
+
+
+@pytest.mark.parametrize("node", [1, 2, 3])
+def test_a_node_that_stays_cut_off_changes_nothing(cluster, node):
+    cluster.add("shop", "")
+    cluster.partition(node)
+    assert cluster.line(node)("ACL DELUSER shop").startswith(("CLUSTERDOWN", "UNKNOWN"))
+    assert not cluster.member(node).users.changes
