@@ -641,3 +641,14 @@ def test_a_server_starts_although_the_module_path_has_an_unset_variable(
     with monkeypatch.context() as patch:
         patch.setattr(sys, "path", [*sys.path, None])
         assert _client(directory).ping()
+
+
+def test_the_error_has_the_reason_of_a_server_of_an_older_release(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    python = tmp_path / "python"
+    python.write_text("#!/bin/sh\nprintf 'a newer release has sealed it'")
+    python.chmod(0o700)
+    monkeypatch.setattr("quoit.client.directory._interpreter", lambda: str(python))
+    with pytest.raises(DirectoryUnusable, match="a newer release has sealed it"):
+        _client(tmp_path / "store").ping()

@@ -78,15 +78,6 @@ def _unusable(directory: Path, reason: object) -> DirectoryUnusable:
     )
 
 
-def _read_reason(pipe: int) -> str:
-    """Why the server cannot run, or "" if it has closed the pipe without a reason. Raises BlockingIOError
-    while it starts."""
-    output = os.read(pipe, _REASON_BYTES_MAX)
-    if output and REASON_MARK not in output:
-        raise BlockingIOError
-    return output.partition(REASON_MARK)[2].decode(errors="replace")
-
-
 class _Start:
     """Starts a directory's server. Of several clients that try at the same time, only one does so. All
     methods may raise OSError.
@@ -95,6 +86,7 @@ class _Start:
     chosen   whether this client holds the lock
     process  the process that this client has started
     reason   the pipe on which the process writes why no server can run, or -1
+    printed  the last output on such a pipe that was not marked as a reason. Older releases mark none
     starts   the number of processes that this client has started
     owner    the user as whom root starts the first of them. If that fails, for example because this user
              cannot run root's Python, root runs the server itself
@@ -125,6 +117,7 @@ class _Start:
         self.chosen = False
         self.process: subprocess.Popen[bytes] | None = None
         self.reason = -1
+        self.printed = ""
         self.starts = 0
 
     def go_on(self) -> bool:
@@ -141,7 +134,7 @@ class _Start:
                 self._launch()
             return True
         with contextlib.suppress(BlockingIOError):
-            self._ended(_read_reason(self.reason))
+            self._ended(self._read_reason(self.reason))
         return True
 
     def leave(self) -> None:
@@ -166,7 +159,7 @@ class _Start:
         reason, until_s = _left[key]
         try:
             # If it has failed, the cause may be gone by now. The next server will tell.
-            _read_reason(reason)
+            self._read_reason(reason)
         except BlockingIOError:
             if time.monotonic() < until_s:
                 return True
@@ -174,12 +167,22 @@ class _Start:
         os.close(reason)
         return False
 
+    def _read_reason(self, pipe: int) -> str:
+        """Why the server cannot run, or "" if it has closed the pipe without a reason. Raises BlockingIOError
+        while it starts."""
+        output = os.read(pipe, _REASON_BYTES_MAX)
+        if output and REASON_MARK not in output:
+            self.printed = output.decode(errors="replace").strip()
+            raise BlockingIOError
+        return output.partition(REASON_MARK)[2].decode(errors="replace")
+
     def _launch(self) -> None:
         """Start the server's process. It shares nothing with this process but a pipe."""
         if self.starts == _STARTS_MAX:
+            said = f" (its last output: {self.printed})" if self.printed else ""
             raise _unusable(
                 self.directory,
-                f"its server stops at once; see {_LOG} in the directory, or run it in the foreground: "
+                f"its server stops at once{said}; see {_LOG} in the directory, or run it in the foreground: "
                 f"quoit serve --data-dir {self.directory}",
             )
         self.starts += 1
