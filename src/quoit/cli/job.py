@@ -199,7 +199,8 @@ def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlie
         elif time.monotonic() > deadline:
             why = "; ".join(_reasons(admin, as_json, others)) or "no job has begun"
             then = "the cluster goes on trying"
-            if jobs and jobs[-1]["reason"] == "cancelled by request":
+            is_cancelled = jobs and jobs[-1]["reason"] == "cancelled by request"
+            if is_cancelled and jobs[-1]["ended_ms"] >= record["since_ms"]:
                 then = f"job {jobs[-1]['id']} was cancelled; to go on, run: quoit ring apply"
             text = f"{record['name']} is still being decommissioned: {why}; {then}"
             fail(FAILED, "STILL_WAITING", text, "quoit node ls", as_json=as_json)

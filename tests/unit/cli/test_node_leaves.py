@@ -429,3 +429,16 @@ def test_a_cancelled_decommission_goes_on_only_when_it_is_requested_again(
         job_module.follow_about(served.admins[1], 3, False, [])
     assert "job 1 was cancelled; to go on" in capsys.readouterr().err
     assert quoit(served, "node", "decommission", "n3") == 0
+
+
+@pytest.mark.slow
+def test_a_decommission_that_waits_does_not_blame_a_job_that_was_cancelled_before_it(
+    served: Served, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(job_module, "_BEGIN_S", 1.0)
+    served.cluster.held = {4, 5}
+    assert quoit(served, "ring", "apply", "--no-wait") == 0
+    served.sleep(0.5)
+    assert quoit(served, "job", "cancel") == 0
+    assert quoit(served, "node", "decommission", "n3") == 1
+    assert "is under way; the cluster goes on trying" in capsys.readouterr().err
