@@ -590,3 +590,9 @@ def test_text_is_written_as_encoding_errors_says(
     with pytest.raises(UnicodeEncodeError):
         strict.set("copy", db.get("name"))
     assert strict.get("copy") == b"caf\xe9" * 2
+
+
+def test_a_simulated_node_never_tells_the_same_time_twice(quoit_cluster: SimulatedCluster) -> None:
+    db: Any = quoit_cluster.client()
+    times = [db.time() for _ in range(5)]
+    assert times == sorted(set(times))

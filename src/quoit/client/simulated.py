@@ -461,13 +461,16 @@ class _Gateway(RespGateway):
         super().__init__(RespSettings())
         self._machine = machine
         self._connections = 0
+        self._told_us = 0
 
     def connect(self, host: Any, *, trusted: bool = False) -> Connection:
         self._connections += 1
         return Connection(self, host, self._connections)
 
     def wall_us(self) -> int:
-        return self._machine.clock.wall_ms() * 1000
+        # The clock stands still between commands, but programs use TIME as a unique name.
+        self._told_us = max(self._machine.clock.wall_ms() * 1000, self._told_us + 1)
+        return self._told_us
 
     def status(self, teller: Teller) -> NodeStatus:
         """Return the status without the cache, whose age is measured in real time."""
