@@ -286,3 +286,23 @@ assert asyncio.run_coroutine_threadsafe(db.client_id(), loop).result() == before
 def test_the_end_of_a_child_leaves_its_parents_stream_open(url: str, is_used: bool) -> None:
     words = [sys.executable, "-c", _ENDING, url, str(is_used)]
     subprocess.run(words, check=True, timeout=PATIENCE_S)
+
+
+def test_an_asyncio_subscriber_subscribes_again_in_a_child(url: str) -> None:
+    async def main() -> None:
+        db: Any = quoit.connect_async(url)
+        async with db, db.pubsub() as subscriber:
+            await subscriber.subscribe("forked")
+            await subscriber.get_message(timeout=PATIENCE_S)
+            child = os.fork()
+            if not child:
+                try:
+                    message = asyncio.run(subscriber.get_message(timeout=PATIENCE_S))
+                    os._exit(message["type"] != "subscribe")
+                finally:
+                    os._exit(1)
+            assert os.waitpid(child, 0)[1] == 0
+            await db.publish("forked", "parent")
+            assert (await subscriber.get_message(timeout=PATIENCE_S))["data"] == b"parent"
+
+    asyncio.run(main())

@@ -100,6 +100,9 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             # that when this process ends.
             writer.close = lambda: None
             _INHERITED.append(writer)
+            # A subscriber reads without sending first, and the parser still has the parent's stream.
+            parser: Any = self._parser
+            parser.on_disconnect()
         elif writer is not None and not self._is_foreign():
             _abort(writer.transport)
         elif writer is not None:
