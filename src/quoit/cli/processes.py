@@ -96,12 +96,32 @@ class ProcessCluster:
         self._cluster.kill(self._running(node))
 
     def restart(self, node: int) -> None:
-        """Start a killed node again with its data, and wait until it can serve clients."""
+        """Start a killed node again with its data, and wait until it can serve clients. If other faults
+        leave it without a majority, only wait until it answers."""
         found = self._node(node)
         if self._cluster.running(found):
             raise RuntimeError(f"node {node} is running; call kill({node}) first")
         self._cluster.launch(found)
-        self._cluster.wait_ready([found["name"]], _PATIENCE_S)
+        if not self._lacks_majority(found):
+            self._cluster.wait_ready([found["name"]], _PATIENCE_S)
+
+    def _lacks_majority(self, node: dict[str, Any]) -> bool:
+        """Whether a starting node reaches too few replicas of a shard. False if it fails to start."""
+        cluster, side = self._cluster, self._cables.side
+        deadline = time.monotonic() + _PATIENCE_S
+        while (status := cluster.status(node)) is None:
+            if not cluster.running(node) or time.monotonic() > deadline:
+                return False
+            time.sleep(0.02)
+        missing = {
+            number
+            for number, other in self._nodes.items()
+            if side[number] != side[node["id"]]
+            or cluster.paused(other)
+            or not cluster.running(other)
+        }
+        voters = [set(shard["replicas"]) for shard in status["shards"]]
+        return any(0 < len(some) <= 2 * len(some & missing) for some in voters)
 
     def pause(self, node: int) -> None:
         """Freeze the node's process with SIGSTOP."""

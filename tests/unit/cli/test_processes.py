@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -35,3 +36,32 @@ def test_the_leader_of_a_key_is_found_after_a_split(
     monkeypatch.setattr(LocalCluster, "status", status)
     assert slot_of(b"b") < 8192 <= slot_of(b"a")
     assert (cluster.leader(b"b"), cluster.leader("a")) == (2, 5)
+
+
+@pytest.mark.parametrize(
+    ("running", "paused", "apart", "waits"),
+    [
+        ([], [], [], False),
+        ([2], [], [], True),
+        ([4, 5], [], [], False),
+        ([2], [2], [], False),
+        ([2, 3], [], [1], False),
+        ([2, 3], [], [3], True),
+    ],
+)
+def test_a_restart_waits_for_a_leader_only_if_there_can_be_one(
+    cluster: ProcessCluster, running: list[int], paused: list[int], apart: list[int], waits: bool
+) -> None:
+    alive, wait_ready = set(running), Mock()
+    if apart:
+        cluster.partition(apart)
+    with patch.multiple(
+        cluster._cluster,
+        launch=lambda node: alive.add(node["id"]),
+        running=lambda node: node["id"] in alive,
+        paused=lambda node: node["id"] in paused,
+        status=lambda node: {"shards": [{"replicas": [1, 2, 3]}]},
+        wait_ready=wait_ready,
+    ):
+        cluster.restart(1)
+    assert wait_ready.called == waits
