@@ -238,4 +238,15 @@ HISTORY_MUTANTS = [
         checks="test",
         test="tests/real/test_backup_places.py::test_an_unreadable_backup_keeps_what_it_may_need",
     ),
+    Mutant(
+        id="xSTATFAILS",
+        what="a file whose status cannot be read counts as missing",
+        module="quoit.runtime.paths",
+        function="status_of",
+        old="error.errno not in (",
+        new="error.errno not in (errno.EIO, ",
+        checks="test",
+        test="tests/unit/runtime/test_failed_lookups.py::"
+        "test_a_place_lists_all_its_objects_or_fails",
+    ),
 ]

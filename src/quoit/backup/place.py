@@ -7,10 +7,11 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from stat import S_ISDIR, S_ISREG
 from typing import Protocol
 
 from quoit.backup.errors import BackupError, NoRoom, Unreadable
-from quoit.runtime.paths import expanded
+from quoit.runtime.paths import exists, expanded, status_of
 
 __all__ = ["PARTIAL", "Place", "open_place", "sync"]
 
@@ -98,22 +99,23 @@ class Directory:
 
     def has(self, name: str) -> bool:
         with self._errors():
-            return (self.path / name).exists()
+            return exists(self.path / name)
 
     def ages(self, folder: str = "") -> dict[str, float]:
         found, now_s = {}, time.time()
         with self._errors():
-            if folder and not (self.path / folder).exists():
+            if folder and not exists(self.path / folder):
                 return {}
             for path in (self.path / folder).iterdir():
-                with suppress(FileNotFoundError):  # Another run has just removed it.
-                    if path.is_file():
-                        found[os.path.join(folder, path.name)] = now_s - path.stat().st_mtime
+                status = status_of(path)  # Another run may just have removed it.
+                if status and S_ISREG(status.st_mode):
+                    found[os.path.join(folder, path.name)] = now_s - status.st_mtime
         return found
 
     def folders(self) -> list[str]:
         with self._errors():
-            return [path.name for path in self.path.iterdir() if path.is_dir()]
+            found = {path.name: status_of(path) for path in self.path.iterdir()}
+        return [name for name, status in found.items() if status and S_ISDIR(status.st_mode)]
 
     def delete(self, name: str) -> None:
         with self._errors():

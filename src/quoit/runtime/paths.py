@@ -1,8 +1,14 @@
-"""Finds the directories and files that settings, flags and URLs name."""
+"""Finds the directories and files that settings, flags and URLs name.
 
+Newer versions of pathlib take any error of the disk for a missing file. Where that could cost data, use the
+functions here, which raise OSError instead.
+"""
+
+import errno
 import os
+from pathlib import Path
 
-__all__ = ["expanded"]
+__all__ = ["exists", "expanded", "status_of"]
 
 
 def expanded(path: str) -> str:
@@ -11,3 +17,18 @@ def expanded(path: str) -> str:
 
     Earlier releases created a directory called `~`, and what is stored there stays in use."""
     return path if os.path.exists(path) else os.path.expanduser(path)
+
+
+def status_of(path: Path) -> os.stat_result | None:
+    """The status of a file or a directory, or None if there is none."""
+    try:
+        return path.stat()
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            raise
+        return None
+
+
+def exists(path: Path) -> bool:
+    """Whether there is such a file or directory."""
+    return status_of(path) is not None
