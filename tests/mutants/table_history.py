@@ -249,4 +249,15 @@ HISTORY_MUTANTS = [
         test="tests/unit/runtime/test_failed_lookups.py::"
         "test_a_place_lists_all_its_objects_or_fails",
     ),
+    Mutant(
+        id="xNEWESTUNREADABLE",
+        what="one failed read lets a store that was set back into the place",
+        module="quoit.backup.create",
+        function="create",
+        old="if ages and not full:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/test_backup_faults.py::"
+        "test_an_unreadable_backup_does_not_open_the_place_to_another_past",
+    ),
 ]

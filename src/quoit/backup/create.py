@@ -15,7 +15,7 @@ import msgspec
 
 from quoit.backup.archive import OTHER_STORE, Archive, Backup, Piece, Stored, Tip
 from quoit.backup.coverage import Span, covered
-from quoit.backup.errors import Conflict, Damaged, Unavailable
+from quoit.backup.errors import Conflict, Damaged, Unavailable, Unreadable
 from quoit.backup.source import Gone, Source
 from quoit.base.checksum import crc32c
 from quoit.base.limits import SLOTS
@@ -52,6 +52,8 @@ def create(
     """Make a backup and return it. It continues the newest one, unless `full` is set, or the chain is broken,
     larger than a full backup or older than `chain_s`. Raises BackupError, and what Source raises."""
     ages = archive.ages()
+    if ages and not full:
+        _check_readable(archive, max(ages))
     last = _to_continue(archive, ages)
     heads = source.heads()
     if last is not None:
@@ -70,6 +72,17 @@ def create(
     backup = _Run(source, archive, None, progress, reuses=not full, after=last).complete(heads)
     _close_chain(source, archive, last, backup)
     return backup
+
+
+def _check_readable(archive: Archive, newest: int) -> None:
+    """Raise Unreadable if the disk cannot read the newest backup. It may be whole, and only it shows whether
+    the store was set back."""
+    try:
+        archive.backup(newest)
+    except Unreadable as error:
+        raise Unreadable(f"no backup was made: {error}; if that lasts, use --full") from error
+    except Damaged:
+        return
 
 
 def _close_chain(source: Source, archive: Archive, last: Backup | None, full: Backup) -> None:
