@@ -10,6 +10,7 @@ import tempfile
 from contextlib import closing
 from datetime import timedelta
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import redis
@@ -483,3 +484,19 @@ def test_an_unreadable_backup_keeps_what_it_may_need(tmp_path, backup, unreadabl
         let_pass(tmp_path, 3)
         backup("create", tmp_path, "--keep", "1h")
     assert not unreadable & files(tmp_path)
+
+
+@pytest.fixture
+def twice(backup, monkeypatch):
+    """Runs `quoit backup create --every` for two rounds, and returns its exit code."""
+    clock = Mock(monotonic=lambda: 0, sleep=Mock(side_effect=[None, KeyboardInterrupt]))
+    monkeypatch.setattr("quoit.cli.backup.time", clock)
+    return lambda *words: dispatch(["backup", "create", *map(str, words), "--every", "1s"])
+
+
+def test_a_refusal_just_after_the_first_backup_does_not_end_repeated_ones(
+    tmp_path, twice, monkeypatch, capsys
+):
+    monkeypatch.setitem(create.__globals__, "_close_chain", Mock(side_effect=[Refused("no"), None]))
+    assert twice(tmp_path, "--full") == 0
+    assert "incremental" in capsys.readouterr().out

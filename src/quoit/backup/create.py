@@ -15,8 +15,8 @@ import msgspec
 
 from quoit.backup.archive import OTHER_STORE, Archive, Backup, Piece, Stored, Tip
 from quoit.backup.coverage import Span, covered
-from quoit.backup.errors import Conflict, Damaged, Unavailable, Unreadable
-from quoit.backup.source import Gone, Source
+from quoit.backup.errors import BackupError, Conflict, Damaged, Unavailable, Unreadable
+from quoit.backup.source import NO_BACKUP, Gone, Source
 from quoit.base.checksum import crc32c
 from quoit.base.limits import SLOTS
 from quoit.data.effects import decode_effects
@@ -48,9 +48,12 @@ def create(
     full: bool = False,
     chain_s: float = math.inf,
     progress: Progress = lambda part, size: None,
+    has_full: Callable[[], None] = lambda: None,
 ) -> Backup:
     """Make a backup and return it. It continues the newest one, unless `full` is set, or the chain is broken,
-    larger than a full backup or older than `chain_s`. Raises BackupError, and what Source raises."""
+    larger than a full backup or older than `chain_s`. Raises BackupError, and what Source raises.
+
+    It calls `has_full` when a full backup is complete, because it can still fail after that."""
     ages = archive.ages()
     if ages and not full:
         _check_readable(archive, max(ages))
@@ -70,7 +73,14 @@ def create(
         if is_small and ages[last.full_moment] < chain_s:
             return _Run(source, archive, last, progress).complete(heads)
     backup = _Run(source, archive, None, progress, reuses=not full, after=last).complete(heads)
-    _close_chain(source, archive, last, backup)
+    has_full()
+    try:
+        _close_chain(source, archive, last, backup)
+    except BackupError as error:
+        raise type(error)(
+            "the full backup is complete, but the changes between the last backup and this one were not "
+            f"copied: {str(error).removeprefix(NO_BACKUP)}"
+        ) from error
     return backup
 
 

@@ -13,12 +13,12 @@ from quoit.backup.errors import BackupError, Unavailable
 from quoit.cluster.state import ClusterState, decode_cluster
 from quoit.node.services.history import BasePart, Head, LogPart
 
-__all__ = ["WAIT_S", "Gone", "Source"]
+__all__ = ["NO_BACKUP", "WAIT_S", "Gone", "Source"]
 
 WAIT_S = 60.0
 _PAUSE_S = 0.05
 _SILENT_S = 2.0
-_NO_BACKUP = "no backup was made: "
+NO_BACKUP = "no backup was made: "
 _NOT_QUOIT = (
     "the server is not quoit, or is a release without backups. Check the address; "
     "`quoit copy` can save the keys of a Redis"
@@ -66,7 +66,7 @@ class Source:
         except NoPermissionError:
             return False
         except BackupError as error:
-            reason = str(error).removeprefix(_NO_BACKUP)
+            reason = str(error).removeprefix(NO_BACKUP)
             if "unknown subcommand" in reason:
                 return False
             raise type(error)(
@@ -103,7 +103,7 @@ class Source:
     def pause(self, end_s: float, reason: str) -> None:
         """Wait before the next attempt, unless the monotonic clock has reached `end_s`."""
         if time.monotonic() >= end_s:
-            raise Unavailable(_NO_BACKUP + reason)
+            raise Unavailable(NO_BACKUP + reason)
         waited_s = time.monotonic() - (end_s - self.wait_s)
         if self._say and waited_s >= _SILENT_S and end_s != self._said_end:
             self._said_end = end_s
@@ -125,9 +125,9 @@ class Source:
                 if str(error).startswith("GONE"):
                     raise Gone(str(error)) from None
                 if str(error).startswith("unknown command"):
-                    raise BackupError(_NO_BACKUP + _NOT_QUOIT) from None
+                    raise BackupError(NO_BACKUP + _NOT_QUOIT) from None
                 if not (isinstance(error, TryAgainError) or str(error).startswith("TRYAGAIN")):
-                    raise BackupError(f"{_NO_BACKUP}{error}") from None
+                    raise BackupError(f"{NO_BACKUP}{error}") from None
                 self.pause(end_s, str(error))
             else:
                 self._has_answered = True

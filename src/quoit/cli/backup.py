@@ -110,8 +110,11 @@ def create(
     key = _key(key_file, key_command, json)
     is_first = True
 
-    def run() -> None:
+    def has_backup() -> None:
         nonlocal is_first
+        is_first = False
+
+    def run() -> None:
         with closing(_connect(url, json)) as client:
             source = Source(client, wait, None if json else partial(print, file=sys.stderr))
             try:
@@ -130,10 +133,12 @@ def create(
                         full=full and is_first,
                         chain_s=keep_s / 2,
                         progress=progress,
+                        has_full=has_backup,
                     )
             except NoRoom as error:
                 raise NoRoom(f"{error}; {_make_room(source, archive, keep_s)}") from error
-            is_first, removed, has_lost = False, 0, False
+            has_backup()
+            removed, has_lost = 0, False
             try:
                 # This comes after the backup, whose reads may be the first to find the damage.
                 has_lost = source.has_lost_keys()

@@ -5,12 +5,15 @@ import os
 from pathlib import Path
 
 import pytest
+import redis
 
 from quoit.backup.archive import Archive
-from quoit.backup.errors import BackupError
+from quoit.backup.create import create
+from quoit.backup.errors import BackupError, Unavailable
 from quoit.backup.place import open_place
+from quoit.backup.source import Source
 from tests.unit.node.harness import Cluster
-from tests.unit.node.test_history import back_up, write
+from tests.unit.node.test_history import Through, back_up, restorable, write
 
 
 def test_an_unreadable_backup_does_not_open_the_place_to_another_past(tmp_path, monkeypatch):
@@ -32,3 +35,20 @@ def test_an_unreadable_backup_does_not_open_the_place_to_another_past(tmp_path, 
     with pytest.raises(BackupError, match="--full"):
         back_up(older_copy, Archive(place))
     assert Archive(place).moments() == [made.moment]
+
+
+def test_a_failure_after_a_full_backup_says_that_it_is_complete(tmp_path):
+    cluster, archive = Cluster(1), Archive(open_place(str(tmp_path)))
+    write(cluster, "old")
+    back_up(cluster, archive)
+    write(cluster, "new")
+
+    def before(*words):
+        if len(archive.moments()) > 1:
+            raise redis.ConnectionError("down")
+
+    with pytest.raises(Unavailable, match=r"is complete.*down") as caught:
+        create(Source(Through(cluster, 1, before), 0), archive, full=True)
+    assert "no backup" not in str(caught.value)
+    back_up(cluster, archive)
+    assert len(restorable(archive)) == 1
