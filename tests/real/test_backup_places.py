@@ -500,3 +500,14 @@ def test_a_refusal_just_after_the_first_backup_does_not_end_repeated_ones(
     monkeypatch.setitem(create.__globals__, "_close_chain", Mock(side_effect=[Refused("no"), None]))
     assert twice(tmp_path, "--full") == 0
     assert "incremental" in capsys.readouterr().out
+
+
+def test_a_write_outlasts_the_renewal_of_a_token(s3, monkeypatch):
+    place = open_place("s3://backups")
+    assert place.create("first", b"1")
+    s3.faults.append((400, "ExpiredToken"))
+    assert place.create("second", b"2")
+    monkeypatch.setattr(bucket, "_PATIENCE_S", 0)
+    s3.faults.append((400, "ExpiredToken"))
+    with pytest.raises(Refused):
+        place.create("third", b"3")

@@ -28,10 +28,14 @@ _PATIENCE_S = 15.0
 """A request that has failed for so long is not repeated. So one without an answer ends within 75 seconds and
 one pause."""
 _PAUSE_S = 0.5
-_REFUSALS = ("ExpiredToken", "InvalidToken", "AccessDenied")
-"""S3 sends the first two with status 400, and the last one with status 200 if it concerns a deletion."""
+_BAD_TOKEN = ("ExpiredToken", "InvalidToken")
+"""S3 sends these with status 400."""
 
 T = TypeVar("T")
+
+
+class _BadToken(Refused):
+    """If the token has worked before, a new one may be on its way."""
 
 
 class Bucket:
@@ -102,8 +106,8 @@ class Bucket:
             try:
                 with self._errors():
                     result = request()
-            except Unreachable:
-                # If it has never answered, the endpoint is probably wrong.
+            except (Unreachable, _BadToken):
+                # If it has never answered, the settings are probably wrong.
                 if not self._has_answered or time.monotonic() >= end_s:
                     raise
                 time.sleep(_PAUSE_S)
@@ -139,8 +143,11 @@ def _explained(url: str, error: Exception) -> BackupError:
     code = re.search(r"<Code>(\w+)</Code>", text) or re.search(r"\(code: (\w+)\)", text)
     reason = code[1] if code else status[0] if status else text.partition("\n")[0]
     is_refused = isinstance(error, PermissionDeniedError | UnauthenticatedError)
-    if is_refused or reason in _REFUSALS or (status and status[1] in ("401", "403")):
-        return Refused(f"{url} refuses access ({reason}); check the credentials and their rights")
+    # S3 denies a deletion with status 200.
+    is_refused |= reason in ("AccessDenied", *_BAD_TOKEN)
+    if is_refused or (status and status[1] in ("401", "403")):
+        kind = _BadToken if reason in _BAD_TOKEN else Refused
+        return kind(f"{url} refuses access ({reason}); check the credentials and their rights")
     if isinstance(error, FileNotFoundError) or (status and status[1] == "404"):
         return Refused(f"the bucket of {url} does not exist ({reason}); create it first")
     if text.startswith("Generic URL error"):
