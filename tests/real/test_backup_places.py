@@ -511,3 +511,15 @@ def test_a_write_outlasts_the_renewal_of_a_token(s3, monkeypatch):
     s3.faults.append((400, "ExpiredToken"))
     with pytest.raises(Refused):
         place.create("third", b"3")
+
+
+def test_repeated_backups_outlast_an_error_of_the_disk_of_the_store(tmp_path, twice, monkeypatch):
+    errors, real = [OSError(errno.EIO, os.strerror(errno.EIO))], os.stat
+
+    def stat(path, **options):
+        if errors and str(path).endswith("/data/log"):
+            raise errors.pop()
+        return real(path, **options)
+
+    monkeypatch.setattr(os, "stat", stat)
+    assert twice(tmp_path) == 0 and len(list(tmp_path.glob("at-*"))) == 1

@@ -252,9 +252,14 @@ def _make_room(source: Source, archive: Archive, keep_s: float) -> str:
 def _connect(url: str, as_json: bool) -> redis.Redis | AnyNode:
     try:
         store = parse(url)
+        is_missing = store.kind == DIRECTORY and not (Path(store.name) / "log").is_dir()
+    except PermissionError:
+        raise
+    except OSError as error:
+        fail(shared.CONNECT, "CANNOT_CONNECT", f"cannot read the store: {error}", as_json=as_json)
     except ValueError as error:
         fail(shared.USAGE, "USAGE", str(error), as_json=as_json)
-    if store.kind == DIRECTORY and not (Path(store.name) / "log").is_dir():
+    if is_missing:
         # A client would create an empty store there, and its backups would look fine.
         fail(
             shared.NOT_FOUND, "NO_SUCH_STORE", f"there is no store in {store.name}", as_json=as_json
