@@ -13,7 +13,7 @@ from quoit.node.rollback_guard import Standing
 from quoit.node.runner import Runner
 from quoit.runtime.acceptor import Accepted, Acceptor
 from quoit.runtime.dialer import Dialer
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import RealDisk, survived
 from quoit.runtime.encryption import Encryption
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.notes import Notes
@@ -178,7 +178,7 @@ class PeerConnections:
         except DiskFault as error:
             # After a restart the peers report their addresses again. But a node that knows no peers takes
             # itself for the only one with its data (alone.py).
-            logger.warning("nodes_not_saved", reason=str(error))
+            logger.warning("nodes_not_saved", reason=survived(error))
             self._loop.call_later(_SAVE_AGAIN_S, self._runner.run, self.save_nodes)
 
     # Protocols
@@ -199,7 +199,7 @@ class PeerConnections:
         except DiskFull as error:
             if not self._seal_s:
                 # Say it once, because the log may be on the same disk.
-                logger.warning("not_sealed", reason=str(error))
+                logger.warning("not_sealed", reason=survived(error))
             self._seal_s = self._loop.time() + _SEAL_AGAIN_S
             return
         if levels.config.hold_level:

@@ -10,9 +10,11 @@ from collections.abc import Iterator
 
 from quoit.base.errors import DiskFault, DiskFull
 
-__all__ = ["RealDisk", "RealFile", "fault"]
+__all__ = ["RealDisk", "RealFile", "fault", "survived"]
 
 _NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+_STOPS = "; the node stops because it cannot know what is on the disk: check the disk, then start it again"
+_AGAIN = ", then start the node again"
 _UNKNOWN_BYTES = 1 << 62
 _FILES_MIN = 64
 """A disk on which so few files can still be created counts as full. The engine needs new ones for all that it
@@ -42,16 +44,18 @@ def _translated(what: str) -> Iterator[None]:
 def fault(what: str, error: OSError) -> DiskFault:
     """The error for people, after `error` while doing `what`."""
     if error.errno in _NO_ROOM:
-        return DiskFull(f"{what}: the disk is full; make room, then start the node again")
+        return DiskFull(f"{what}: the disk is full; make room{_AGAIN}")
     if error.errno == errno.EROFS:
         return DiskFault(
             f"{what}: the file system is read-only; the system makes it so after errors: check the "
-            "disk, mount it for writing, then start the node again"
+            f"disk, mount it for writing{_AGAIN}"
         )
-    return DiskFault(
-        f"{what}: {error.strerror}; the node stops because it cannot know what is on the "
-        "disk: check the disk, then start it again"
-    )
+    return DiskFault(f"{what}: {error.strerror}{_STOPS}")
+
+
+def survived(error: Exception | str) -> str:
+    """The text of an error after which the node goes on, so that nobody has to start it again."""
+    return str(error).replace(_STOPS, "").replace(_AGAIN, "")
 
 
 class RealFile:

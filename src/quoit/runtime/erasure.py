@@ -31,6 +31,7 @@ import structlog
 from quoit.base.errors import DiskFault, QuoitError
 from quoit.cluster.member import Member
 from quoit.node.runner import Runner
+from quoit.runtime.disk import survived
 from quoit.runtime.opening import DataDirectory
 from quoit.runtime.upkeep import Upkeep
 from quoit.shard.history_clock import HISTORY_LEVEL
@@ -147,7 +148,7 @@ class Erasure:
             await self._loop.run_in_executor(self._executor, self._write, begun_ms)
         except (QuoitError, OSError) as error:
             self._failed_ms = self._member.clock.wall_ms()
-            self.problem = self._directory.named(str(error))
+            self.problem = self._directory.named(survived(error))
             logger.warning("not_erased", reason=self.problem)
         else:
             self.begun_ms, self._failed_ms, self.problem = begun_ms, 0, ""

@@ -33,7 +33,7 @@ from quoit.data.effects import WHOLE
 from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_index_key
 from quoit.data.record import STRING, encode_record
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import RealDisk, survived
 from quoit.runtime.salvage import INDEX_RANGE, USER_RANGES, Gap, without
 from quoit.runtime.spares import SparedEngine
 from quoit.shard.state import decode_state
@@ -274,8 +274,8 @@ def find_losses(directory: Path) -> tuple[list[Loss], str]:
         try:
             note = _FILE.read(RealDisk(str(kept)))
         except (Corruption, DiskFault) as error:
-            logger.warning("loss_note_unreadable", reason=str(error))
-            note = str(error), list(USER_RANGES)
+            logger.warning("loss_note_unreadable", reason=survived(error))
+            note = survived(error), list(USER_RANGES)
         if note is None:
             continue  # Nothing was lost.
         reason, gaps = note

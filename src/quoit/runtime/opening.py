@@ -21,7 +21,7 @@ from quoit.base.version import VERSION
 from quoit.cluster.state import ClusterState
 from quoit.runtime.alone import open_log
 from quoit.runtime.directory import DirectoryLock
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import RealDisk, survived
 from quoit.runtime.former_peers import check_founders
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.nodes_file import (
@@ -96,7 +96,7 @@ class DataDirectory:
         if the directory belongs to another node, and DiskFault or Corruption if it cannot be used."""
         for file in (IDENTITY_FILE, NODES_FILE, RECORD_FILE):
             if reason := file.replaced(self.files):
-                logger.warning("copy_used", file=file.name, reason=reason)
+                logger.warning("copy_used", file=file.name, reason=survived(reason))
         view = read_view(self.files)
         node = completed(self._options.node, view)
         if view is None:
@@ -198,4 +198,4 @@ def _unless_full(*, is_new: bool) -> Iterator[None]:
     except DiskFull as error:
         if is_new:
             raise
-        logger.warning("not_saved", reason=str(error))
+        logger.warning("not_saved", reason=survived(error))

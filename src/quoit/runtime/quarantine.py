@@ -34,7 +34,7 @@ import msgspec
 import structlog
 
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import RealDisk, survived
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
 from quoit.runtime.salvage import (
     Gap,
@@ -287,7 +287,7 @@ class Quarantine:
             return _Note() if data is None else msgspec.json.decode(data, type=_Note)
         except (DiskFault, msgspec.MsgspecError, ValueError) as error:
             # This is no reason to set data aside. If they are damaged, the node finds out when it reads them.
-            logger.warning("damage_note_unreadable", reason=str(error))
+            logger.warning("damage_note_unreadable", reason=survived(error))
             return _Note()
 
     def _write(self, note: _Note) -> None:

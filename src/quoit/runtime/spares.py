@@ -32,7 +32,7 @@ import structlog
 from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
 from quoit.base.slots import META_SLOT
 from quoit.data.keys import shard_ranges
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import RealDisk, survived
 from quoit.shard.state import state_key
 from quoit.storage.engine import RocksEngine
 from quoit.storage.small_file import replace_file
@@ -121,7 +121,7 @@ class SparedEngine(RocksEngine):
         try:
             self._keep()
         except (OSError, DiskFault) as error:
-            failure = str(error)
+            failure = survived(error)
         if failure and not self._failure:
             logger.warning("no_spare_copies", reason=failure)
         self._failure = failure

@@ -385,3 +385,18 @@ def test_a_round_names_expired_data_that_cannot_be_deleted(tmp_path, later, monk
         assert "delete the hashes for which HLEN answers LOST" in driver.erasure.problem
 
     asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_round_that_cannot_be_recorded_does_not_say_that_the_node_stops(tmp_path, later):
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        (tmp_path / "n1" / "erased.json.new").mkdir()
+        later(30)
+        await until(lambda: driver.erasure.problem)
+        assert await Client(driver).ask("SET", "a", "1") == b"+OK\r\n"
+        await driver.stop()
+        return driver.erasure.problem
+
+    assert asyncio.run(main()) == "opening erased.json.new: Is a directory"
