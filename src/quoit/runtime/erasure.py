@@ -33,6 +33,7 @@ from quoit.cluster.member import Member
 from quoit.node.runner import Runner
 from quoit.runtime.disk import survived
 from quoit.runtime.opening import DataDirectory
+from quoit.runtime.paths import exists, matching
 from quoit.runtime.upkeep import Upkeep
 from quoit.shard.history_clock import HISTORY_LEVEL
 from quoit.storage.log_format import segment_number
@@ -268,7 +269,7 @@ class Erasure:
     async def _until_gone(self, files: list[Path], push: Callable[[], object]) -> bool:
         end_s = self._loop.time() + _PATIENCE_S
         pause_s = _POLL_S
-        while await asyncio.to_thread(lambda: any(map(Path.exists, files))):
+        while await asyncio.to_thread(lambda: any(map(exists, files))):
             push()
             if not await self._pause(end_s, pause_s):
                 return False
@@ -288,4 +289,4 @@ class Erasure:
         return [path for path in log.iterdir() if segment_number(path.name) is not None]
 
     def _tables(self) -> list[Path]:
-        return list((self._directory.lock.place / "data").glob("*.sst"))
+        return matching(self._directory.lock.place / "data", "*.sst")

@@ -34,6 +34,7 @@ from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_index_key
 from quoit.data.record import STRING, encode_record
 from quoit.runtime.disk import RealDisk, survived
+from quoit.runtime.paths import matching
 from quoit.runtime.salvage import INDEX_RANGE, USER_RANGES, Gap, without
 from quoit.runtime.spares import SparedEngine
 from quoit.shard.state import decode_state
@@ -242,7 +243,7 @@ def open_engine(
 
 
 def _numbers(directory: Path) -> list[int]:
-    names = [path.name[len(_KEPT) :] for path in directory.glob(f"{_KEPT}*")]
+    names = [path.name[len(_KEPT) :] for path in matching(directory, f"{_KEPT}*")]
     return sorted(int(name) for name in names if name.isdecimal() and int(name) <= _MOST)
 
 

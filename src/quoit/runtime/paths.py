@@ -8,7 +8,7 @@ import errno
 import os
 from pathlib import Path
 
-__all__ = ["exists", "expanded", "status_of"]
+__all__ = ["exists", "expanded", "matching", "status_of"]
 
 
 def expanded(path: str) -> str:
@@ -32,3 +32,11 @@ def status_of(path: Path) -> os.stat_result | None:
 def exists(path: Path) -> bool:
     """Whether there is such a file or directory."""
     return status_of(path) is not None
+
+
+def matching(directory: Path, pattern: str) -> list[Path]:
+    """What has such a name in the directory, sorted. Empty if there is no such directory."""
+    try:
+        return sorted(path for path in directory.iterdir() if path.match(pattern))
+    except (FileNotFoundError, NotADirectoryError):
+        return []

@@ -36,6 +36,7 @@ import structlog
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
 from quoit.runtime.disk import RealDisk, survived
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
+from quoit.runtime.paths import exists
 from quoit.runtime.salvage import (
     Gap,
     is_behind,
@@ -97,7 +98,7 @@ class _Note(msgspec.Struct):
 def lacks_salvaged_data(directory: Path) -> bool:
     """Whether a salvage has ended between its two renames. Until `Quarantine.repair` has completed it, nobody
     may open the engine, because that would create an empty one in the place of the copy."""
-    return (directory / _FRESH).exists() and not (directory / _DATA).exists()
+    return exists(directory / _FRESH) and not exists(directory / _DATA)
 
 
 class Quarantine:
@@ -168,7 +169,7 @@ class Quarantine:
         if self._note.waits and self._has_lost_peers(read_log()):
             note = self._note
             # An earlier rebuild may still be under way.
-            rebuilding = note.reason if (self._path / _ASIDE).exists() else ""
+            rebuilding = note.reason if exists(self._path / _ASIDE) else ""
             self._write(_Note(note.found_ms, rebuilding, salvages=note.reason))
         if self._note.salvages:
             recovery = read_log()
@@ -198,7 +199,7 @@ class Quarantine:
         data, fresh = self._path / _DATA, self._path / _FRESH
         reason = note.salvages
         # After a crash behind the first rename, `data` is missing or already the new engine.
-        if data.exists() and not (note.copied and kept_at(self._path, note.copied).exists()):
+        if exists(data) and not (note.copied and exists(kept_at(self._path, note.copied))):
             number, kept = next_kept(self._path)
             logger.warning(
                 "engine_salvage", reason=reason,
@@ -245,7 +246,7 @@ class Quarantine:
             logger.warning("engine_salvaged", kept=kept.name, lost=len(lost), from_log=from_log)
         # After a crash between the two renames, only this one is left to do. If somebody has removed `data`
         # after an earlier crash, the copy is incomplete.
-        if note.copied and fresh.exists():
+        if note.copied and exists(fresh):
             self._rename(fresh, data)
         self._write(_Note(note.found_ms, note.reason, note.waits))
 
@@ -260,11 +261,11 @@ class Quarantine:
         note = self._note
         aside, data = self._path / _ASIDE, self._path / _DATA
         try:
-            if data.exists() and aside.exists():
+            if exists(data) and exists(aside):
                 # The engine was damaged again while it was being rebuilt. Keep the first files, which had
                 # all data.
                 shutil.rmtree(data)
-            elif data.exists():
+            elif exists(data):
                 data.rename(aside)
         except OSError as error:
             raise DiskFault(f"the damaged data could not be set aside: {error}") from error

@@ -33,6 +33,7 @@ from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
 from quoit.base.slots import META_SLOT
 from quoit.data.keys import shard_ranges
 from quoit.runtime.disk import RealDisk, survived
+from quoit.runtime.paths import exists, matching
 from quoit.shard.state import state_key
 from quoit.storage.engine import RocksEngine
 from quoit.storage.small_file import replace_file
@@ -279,14 +280,14 @@ def mend(data: Path) -> list[str]:
             continue
         if (
             path.name.startswith(_MANIFEST)
-            and not original.exists()
-            and any(data.glob(f"{_MANIFEST}*"))
+            and not exists(original)
+            and matching(data, f"{_MANIFEST}*")
         ):
             continue  # RocksDB has begun a new one since.
         start, copy = found
         if _is_same(original, start, copy) or _is_of_another(original, copy):
             continue
-        if not original.exists():
+        if not exists(original):
             # Perhaps RocksDB has deleted it, so the file must not take the room of a table.
             with open(original, "xb") as file:
                 file.seek(start)
@@ -307,7 +308,7 @@ def mend(data: Path) -> list[str]:
 
 def _name_manifest(data: Path) -> bool:
     """Write CURRENT again if it does not name a manifest. Returns whether that was necessary."""
-    manifests = sorted(path.name for path in data.glob(f"{_MANIFEST}*"))
+    manifests = [path.name for path in matching(data, f"{_MANIFEST}*")]
     with contextlib.suppress(OSError):
         if (data / _CURRENT).read_bytes() in [f"{name}\n".encode() for name in manifests]:
             return False
@@ -339,7 +340,7 @@ def _is_same(original: Path, start: int, copy: bytes) -> bool:
 def _is_of_another(original: Path, copy: bytes) -> bool:
     """Whether this is the copy of an earlier table with the same name. After a power cut, RocksDB may use the
     number of a table again that was not durable yet, although its copy was."""
-    if not original.exists():
+    if not exists(original):
         return False
     sessions = {session_of(original), _session(copy)}
     return None not in sessions and len(sessions) == 2
@@ -363,7 +364,7 @@ def _session(end: bytes) -> bytes | None:
 def read_around(path: Path) -> bytearray:
     """The content of a file, with zeros where the disk cannot read it. Empty if there is no such file."""
     content = bytearray()
-    if not path.exists():
+    if not exists(path):
         return content
     with open(path, "rb", buffering=0) as file:
         size = os.fstat(file.fileno()).st_size

@@ -9,6 +9,10 @@ import pytest
 
 from quoit.backup.errors import BackupError
 from quoit.backup.place import open_place
+from quoit.runtime.lost import find_losses, note_loss
+from quoit.runtime.quarantine import Quarantine
+from quoit.runtime.spares import read_around
+from quoit.storage.api import Recovery
 
 
 @contextmanager
@@ -50,3 +54,25 @@ def test_a_place_lists_all_its_objects_or_fails(tmp_path):
     ):
         with failing(tmp_path / name), pytest.raises(BackupError):
             look()
+
+
+def test_a_table_is_not_taken_for_empty(tmp_path):
+    """A salvage would write that back."""
+    (tmp_path / "table").write_bytes(b"data")
+    with failing(tmp_path / "table"), pytest.raises(OSError):
+        read_around(tmp_path / "table")
+
+
+def test_a_salvage_does_not_forget_its_copy(tmp_path):
+    (tmp_path / "damage.json").write_text('{"salvages":"a bad block","copied":1}')
+    (tmp_path / "data.new").mkdir()
+    with failing(tmp_path / "data.new"), pytest.raises(OSError):
+        Quarantine(str(tmp_path), alone=True).repair(lambda: Recovery({}), 1)
+    Quarantine(str(tmp_path), alone=True).repair(lambda: Recovery({}), 1)
+    assert (tmp_path / "data").exists()
+
+
+def test_lost_keys_are_not_forgotten(tmp_path):
+    note_loss(tmp_path / "data.damaged-1", "a bad block", [(b"m\0", b"m\1")])
+    with failing(tmp_path), pytest.raises(OSError):
+        find_losses(tmp_path)
