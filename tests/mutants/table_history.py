@@ -260,4 +260,15 @@ HISTORY_MUTANTS = [
         test="tests/unit/node/test_backup_faults.py::"
         "test_an_unreadable_backup_does_not_open_the_place_to_another_past",
     ),
+    Mutant(
+        id="xZEROSONLY",
+        what="a salvage destroys a table that could not be read for a moment",
+        module="quoit.runtime.spares",
+        function="mend",
+        old=".hardlink_to(path)",
+        new="",
+        checks="test",
+        test="tests/unit/runtime/test_salvage.py::"
+        "test_an_unreadable_sector_costs_no_more_than_a_changed_one",
+    ),
 ]

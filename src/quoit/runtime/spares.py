@@ -271,6 +271,10 @@ def mend(data: Path) -> list[str]:
     for path in sorted(path for path in data.iterdir() if _is_vital(path.name)):
         # A disk may try for seconds to read a bad sector, and salvage.py reads around it again and again.
         if not _is_readable(path):
+            # The fault may pass, and then only the original has these bytes. The link can exist already,
+            # and some file systems have none.
+            with contextlib.suppress(OSError):
+                (data / f"unreadable-{path.name}.orig").hardlink_to(path)
             replace_whole(path, bytes(read_around(path)))
             mended.append(path.name)
     for path in sorted((data / _DIRECTORY).glob("*")):

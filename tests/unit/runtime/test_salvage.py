@@ -203,6 +203,8 @@ def test_an_unreadable_sector_costs_no_more_than_a_changed_one(
     monkeypatch.setattr(os, "pread", failing)
     assert mend(tmp_path / "data") == [table.name]
     assert table.read_bytes() == content[:bad] + bytes(BLOCK) + content[bad + BLOCK :]
+    assert mend(tmp_path / "data") == []
+    assert table.with_name(f"unreadable-{table.name}.orig").read_bytes() == content
 
 
 def test_an_unreadable_table_does_not_keep_others_from_being_copied(
