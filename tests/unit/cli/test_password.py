@@ -201,7 +201,8 @@ def test_a_missing_right_has_its_exit_code(
 ) -> None:
     def answer(admin: str, path: str, *_: Any, **__: Any) -> tuple[int, bytes]:
         if "leader" in words and path == "/v1/status":
-            return 200, b'{"shards": [{"id": 0}], "peers": [{"id": 1, "name": "n1"}]}'
+            shard = b'{"id": 0, "replicas": [1], "learners": []}'
+            return 200, b'{"shards": [%b], "peers": [{"id": 1, "name": "n1"}]}' % shard
         return 403, b'{"error": {"code": "FORBIDDEN", "message": "this needs a rule"}}'
 
     monkeypatch.setattr("quoit.cli.admin_client._request", answer)
