@@ -16,8 +16,8 @@ PROOF_MUTANTS = [
         function="Replica._answer_proven",
         old="if self.core.lease_valid(now_us):",
         new="if read.seen or self.core.lease_valid(now_us):",
-        checks="test",
-        test=_TESTS + "test_a_batch_in_flight_proves_nothing_about_later_commands",
+        checks="LIN",
+        scenario="deposed-in-its-sleep",
     ),
     Mutant(
         id="xPr2",
@@ -47,9 +47,8 @@ PROOF_MUTANTS = [
         function="Forwarder.leader_changed",
         old="item.origin.owner in waiting or ",
         new="",
-        checks="test",
-        test="tests/unit/node/test_order_of_repetitions.py::"
-        "test_a_write_is_not_repeated_after_a_later_read_of_its_pipeline",
+        checks="LIN",
+        scenario="replies-of-the-old-leader",
     ),
     Mutant(
         id="xPr5",

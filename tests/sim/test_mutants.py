@@ -11,9 +11,9 @@ from quoit.sim.failure import CORRECTNESS, Failure
 from tests.mutants.hunt import MUTANTS, find, hunt
 from tests.mutants.patch import Mutant, applied
 
-QUICK = {"xR1": 5, "xR2": 1, "xR8": 5, "xS3": 8, "xR12a": 1, "xG3d": 1}
+QUICK = {"xR1": 5, "xR2": 1, "xR8": 5, "xS3": 8, "xR12a": 1, "xG3d": 1, "xPr1": 2, "xPr4": 1}
 """Mutant -> the seed that caught it when this was written."""
-LONG = ("xR1", "xR8", "xR12a")
+LONG = ("xR1", "xR8", "xR12a", "xPr1", "xPr4")
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.id)

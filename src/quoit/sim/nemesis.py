@@ -74,6 +74,8 @@ KINDS: dict[str, Callable[[Context, random.Random], None]] = {
     "remove": life.remove,
     "cancel": life.cancel,
     "set_factor": life.set_factor,
+    "doze": network.doze,
+    "late_replies": network.late_replies,
 }
 """Fault kind -> the function that begins such a fault. `FAULTS` in options.py describes the kinds."""
 

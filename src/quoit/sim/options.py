@@ -80,6 +80,8 @@ FAULTS: dict[str, str] = {
     "remove": "a dead node is removed by hand",
     "cancel": "the running job is cancelled",
     "set_factor": "each shard gets another number of replicas",
+    "doze": "a leader stands still with writes in flight, and goes on before it hears of its successor",
+    "late_replies": "a node hears of the next leader before it gets the last replies of the old one",
 }
 """Fault kind -> description. nemesis.py has the functions. The options of a seed depend on this
 table's order. Add new kinds to _OWN_STREAM, too, so that old seeds keep their options."""
@@ -97,7 +99,7 @@ _OWN_STREAM = (
 )  # fmt: skip
 """Kinds that were added later. Each has its own random stream, so that the other options of old seeds stay
 the same."""
-BY_SCENARIO = ("ring",)
+BY_SCENARIO = ("ring", "doze", "late_replies")
 """Kinds that happen only in scenarios."""
 LIFE = ("join", "absence", "die", "decommission", "remove", "cancel", "set_factor")
 """Kinds that happen only in runs about the whole life of a cluster (`_with_life`)."""
@@ -141,6 +143,8 @@ class Options(msgspec.Struct, kw_only=True):
     clients: int = 8
     pipeliners: int = 0
     """The number of additional clients that send several commands at once (pipelines.py)."""
+    contenders: int = 0
+    """The number of additional clients whose pipelines mostly change nothing (pipelines.py)."""
     repeaters: int = 0
     """The number of additional clients that count their commands, and send them again (repeaters.py)."""
     cachers: int = 0

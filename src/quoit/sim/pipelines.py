@@ -41,6 +41,8 @@ _KINDS = {
     "t": ((GET, SET, DEL, GETEX, PEXPIRE, PERSIST, PTTL), (40, 25, 3, 6, 10, 4, 12)),
 }
 """Kind of key -> the operations on such keys, and the weight of each."""
+_RELEASE_SHARE = 0.15
+"""The share of the contenders' pipelines that free the lock."""
 _LIVES_MS = (1, 20, 100, 300, 300, 1_000, 3_000)
 """The times to live that clients choose from."""
 _FIRST_NUMBER = 100
@@ -49,9 +51,9 @@ _FIRST_NUMBER = 100
 
 def pipeliners(workload: Workload) -> list[Client]:
     """Make the clients with pipelines; the run's options say how many."""
-    return [
-        Pipeliner(workload, _FIRST_NUMBER + number) for number in range(workload.options.pipeliners)
-    ]
+    options = workload.options
+    kinds = [Pipeliner] * options.pipeliners + [Contender] * options.contenders
+    return [kind(workload, number) for number, kind in enumerate(kinds, _FIRST_NUMBER)]
 
 
 class Request(msgspec.Struct):
@@ -174,6 +176,31 @@ class Pipeliner(Client):
         self.session = None
         for ticket, request in list(self.sent.items()):
             self._end(ticket, UNKNOWN, [None] * len(request.operations))
+
+
+class Contender(Pipeliner):
+    """A client that asks for a lock which is usually taken, each time through a random node.
+
+    Whole batches of such writes change nothing, so they get neither an entry nor receipts. That hardly
+    happens while other clients write to the shard. Each reply names the lock's holder, and so shows when the
+    command ran."""
+
+    def act(self) -> None:
+        """Send the next pipeline."""
+        workload, rng = self.workload, self.rng
+        self.node = 0
+        if workload.stopped or not self._connect():
+            return
+        self._send()
+        workload.pipelines += 1
+        slot = workload.slots[0]
+        kinds = rng.choices((SETNX, GET), (2, 1), k=rng.randrange(1, 6))
+        if rng.random() < _RELEASE_SHARE:
+            kinds.insert(rng.randrange(len(kinds)), DEL)
+        for ticket, kind in enumerate(kinds, self.ticket):
+            workload.use(slot)
+            operation = self._operation(slot, kind, joint=False)
+            self.sent[ticket] = Request([slot], [operation], slot.db, transaction=False)
 
 
 class Extender(Pipeliner):

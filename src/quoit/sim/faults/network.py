@@ -3,11 +3,12 @@
 import random
 
 from quoit.sim.faults.context import Context
+from quoit.sim.machine import Machine
 from quoit.sim.network import Link
 
 __all__ = [
-    "bridge", "chase", "duplicate", "hold", "jitter", "leftover", "loss", "oneway", "pair", "reorder",
-    "reset", "slow_link", "small_frames", "split", "straggler", "swizzle",
+    "bridge", "chase", "doze", "duplicate", "hold", "jitter", "late_replies", "leftover", "loss", "oneway",
+    "pair", "reorder", "reset", "slow_link", "small_frames", "split", "straggler", "swizzle",
 ]  # fmt: skip
 
 
@@ -107,6 +108,52 @@ def _chase(context: Context, rng: random.Random, times: int, cut: list[tuple[int
     if links:
         delay = rng.randrange(400_000, 1_200_000)
         context.world.after(delay, _chase, context, rng, times - 1, links)
+
+
+def doze(context: Context, rng: random.Random) -> None:
+    """A leader stands still with writes in flight, and goes on before it hears of its successor.
+
+    After a mere pause, it would learn of the election in the same turn in which it gets its clients'
+    commands. So it is deaf from a moment before the pause until a moment after it."""
+    machine = _data_leader(context, rng)
+    if machine is None:
+        return
+    timeout_us = context.options.election_timeout_us
+    before_us, after_us = rng.randrange(timeout_us // 2), rng.randrange(timeout_us // 2)
+    pause_us = rng.randrange(2 * timeout_us, 3 * timeout_us)
+    links = [(node, machine.id) for node in context.nodes() if node != machine.id]
+    _cut(context, "doze", links, before_us + pause_us + after_us)
+
+    def pause() -> None:
+        if not context.stopped and not machine.paused:
+            machine.pause("doze")
+            context.end_after(pause_us, machine.resume)
+
+    context.world.after(before_us, pause)
+
+
+def late_replies(context: Context, rng: random.Random) -> None:
+    """A leader hands over while its frames to one node are held up. That node hears of the next leader before
+    it gets the last replies of the old one."""
+    machine = _data_leader(context, rng)
+    if machine is None or len(context.nodes()) < 2:
+        return
+    other = rng.choice([node for node in context.nodes() if node != machine.id])
+    timeout_us = context.options.election_timeout_us
+    _cut(context, "late_replies", [(machine.id, other)], rng.randrange(timeout_us, 2 * timeout_us))
+    context.end_after(rng.randrange(timeout_us), lambda: machine.post(machine.hand_over))
+
+
+def _data_leader(context: Context, rng: random.Random) -> Machine | None:
+    """A random machine that is not paused and leads a shard with clients' data, if there is one."""
+    shards = context.world.shards()
+    leaders = [
+        machine
+        for machine in context.world.machines.values()
+        if machine.node is not None and not machine.paused
+        if any(shard in machine.node.serving for shard in shards)
+    ]
+    return rng.choice(leaders) if leaders else None
 
 
 def _between(left: list[int], right: list[int]) -> list[tuple[int, int]]:
