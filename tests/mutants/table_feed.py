@@ -199,4 +199,15 @@ FEED_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_deposed_feed.py::test_a_deposed_leader_hides_no_change",
     ),
+    Mutant(
+        id="xRiv1",
+        what="a deposed leader tells its successor where the changes end",
+        module="quoit.node.services.history",
+        function="History.received",
+        old=" or has_rival",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_deposed_feed.py::"
+        "test_a_deposed_leader_hides_no_change_that_its_successor_no_longer_has",
+    ),
 ]

@@ -5,6 +5,7 @@ import pytest
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_feed import STREAM, Consumer, write
+from tests.unit.node.test_history import lose_history
 
 
 @pytest.mark.parametrize("knows_the_id", [True, False])
@@ -37,4 +38,25 @@ def test_changes_are_read_without_a_lease():
     written = write(cluster, "1")
     for node in cluster.nodes:
         assert Consumer(cluster, node).read_all() == written
+    assert cluster.idle()
+
+
+def test_a_deposed_leader_hides_no_change_that_its_successor_no_longer_has():
+    cluster = Cluster(log_tail_entries=0, flush_log_bytes=500)
+    old = 3  # A search asks the node with the highest number first.
+    cluster.nodes[cluster.leader()].replicas[0].core.transfer(old, cluster.clock.us)
+    cluster.pass_ms(50)
+    written = write(cluster, "1", count=1)
+    consumer = Consumer(cluster)
+    consumer.read()
+    frozen = cluster.nodes.pop(old)
+    for node in cluster.nodes.values():
+        node.on_peer(old, False)
+    cluster.settle()
+    written += write(cluster, "2" * 40)
+    lose_history(cluster, cluster.leader())
+    for node in cluster.nodes.values():
+        node.on_peer(old, True)
+    cluster.nodes[old] = frozen
+    assert consumer.read_all() == written
     assert cluster.idle()

@@ -216,7 +216,9 @@ class History(Service):
         message = _read(payload)
         if isinstance(message, Ask):
             question, done = message.question, partial(self._send, peer, message.number)
-            if question.kind == LOG and question.takes is None:
+            # If another leader searches for entries of a shard that this node serves, one of them is deposed.
+            has_rival = question.takes not in (None, -1) and question.shard in self.shards.serving
+            if question.kind == LOG and (question.takes is None or has_rival):
                 self.prove_lead(question.shard, partial(self._answer, question), done)
             else:
                 self._answer(question, done)
