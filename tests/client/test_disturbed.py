@@ -17,6 +17,7 @@ from typing import Any
 
 import pytest
 import redis
+from redis._parsers import _AsyncRESP3Parser
 
 import quoit
 from tests.client.disturbed import (
@@ -288,9 +289,19 @@ def test_the_end_of_a_child_leaves_its_parents_stream_open(url: str, is_used: bo
     subprocess.run(words, check=True, timeout=PATIENCE_S)
 
 
-def test_an_asyncio_subscriber_subscribes_again_in_a_child(url: str) -> None:
+class _OlderParser(_AsyncRESP3Parser):
+    """Like that of redis-py 8.1, which goes on reading after `on_disconnect`."""
+
+    def on_disconnect(self) -> None:
+        pass
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+def test_an_asyncio_subscriber_subscribes_again_in_a_child(url: str, is_older: bool) -> None:
     async def main() -> None:
         db: Any = quoit.connect_async(url)
+        if is_older:
+            db.connection_pool.connection_kwargs.update(protocol=3, parser_class=_OlderParser)
         async with db, db.pubsub() as subscriber:
             await subscriber.subscribe("forked")
             await subscriber.get_message(timeout=PATIENCE_S)

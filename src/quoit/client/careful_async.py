@@ -103,6 +103,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             # A subscriber reads without sending first, and the parser still has the parent's stream.
             parser: Any = self._parser
             parser.on_disconnect()
+            # Up to redis-py 8.1, the Python parser for RESP3 checks only whether it has a stream.
+            parser._stream = None
         elif writer is not None and not self._is_foreign():
             _abort(writer.transport)
         elif writer is not None:
