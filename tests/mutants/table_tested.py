@@ -248,6 +248,16 @@ TESTED_MUTANTS = [
         test="tests/unit/runtime/test_transport.py::test_another_thread_is_silent_while_the_transport_has_half_a_frame",
     ),
     Mutant(
+        id="xZlate",
+        what="a silent peer is taken for one without TLS",
+        module="quoit.runtime.dialer",
+        function="Dialer._check_ready",
+        old="protocol.late = True",
+        new="pass",
+        checks="test",
+        test="tests/unit/runtime/test_transport.py::test_a_silent_peer_is_dialed_with_tls_again_if_the_timer_ends_early",
+    ),
+    Mutant(
         id="xZ21",
         what="a full disk stays full after half of it was deleted",
         module="quoit.storage.engine",

@@ -68,6 +68,7 @@ class _Outgoing(asyncio.Protocol):
     copy  a copy of the socket, for another thread
     full  whether the transport keeps data because the socket takes no more. Without uvloop it says so as soon
           as it keeps a single byte
+    late  whether this node has stopped waiting for the handshake
     """
 
     def __init__(self, dialer: "Dialer") -> None:
@@ -81,6 +82,7 @@ class _Outgoing(asyncio.Protocol):
         self.secret = b""
         self.copy: socket.socket | None = None
         self.full = False
+        self.late = False
         config = dialer.events.options.node
         self.hello = handshake.Hello(
             handshake.PROTOCOL, config.cluster_id, config.node_id, dialer.address.id,
@@ -266,7 +268,7 @@ class Dialer:
             finally:
                 timer.cancel()
             if protocol.tls is not None:
-                self._plain_next = not protocol.tls.answered and loop.time() < timer.when()
+                self._plain_next = not protocol.tls.answered and not protocol.late
                 if protocol.tls.failure:
                     self.events.peer_rejected(
                         self.address.name,
@@ -318,6 +320,7 @@ class Dialer:
 
     def _check_ready(self, transport: asyncio.Transport, protocol: _Outgoing) -> None:
         if self.current is not protocol:
+            protocol.late = True
             transport.abort()
 
     @property
