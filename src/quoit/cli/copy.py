@@ -193,7 +193,8 @@ def _errors(as_json: bool) -> Iterator[None]:
             hint += f"; this command ignores {unread[0]}, which does not say whose password it is"
         fail(shared.AUTH, "UNAUTHENTICATED", str(error), hint, as_json=as_json)
     except Unreachable as error:
-        hint = certificate_advice(error, "--ca FILE names the authority to trust") or _AGAIN
+        hint = "--ca FILE names the authority to trust" if "CERTIFICATE" in str(error) else _AGAIN
+        hint = certificate_advice(error, hint) or hint
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except (QuoitError, sqlite3.Error) as error:
         fail(shared.FAILED, "FAILED", str(error), _AGAIN, as_json=as_json)

@@ -48,3 +48,9 @@ def test_the_advice_at_the_admin_port_fits_the_reason(reason, advice):
     connection = Mock(connect=Mock(side_effect=error))
     with pytest.raises(PermissionError, match=advice):
         admin_client._exchange(connection, "a node", "/livez", None, {})
+
+
+def test_a_copy_asks_for_an_authority_if_its_file_has_no_certificate(capsys):
+    with pytest.raises(typer.Exit), copy._errors(False):
+        raise copy.Unreachable("[X509: NO_CERTIFICATE_OR_CRL_FOUND] no certificate or crl found")
+    assert "--ca FILE" in capsys.readouterr().err
