@@ -40,3 +40,10 @@ def test_a_node_that_stays_cut_off_changes_nothing(cluster, node):
     cluster.partition(node)
     assert cluster.line(node)("ACL DELUSER shop").startswith(("CLUSTERDOWN", "UNKNOWN"))
     assert not cluster.member(node).users.changes
+
+
+def test_a_change_that_was_never_proposed_has_no_unknown_outcome(cluster):
+    cluster.add("shop", "")
+    node = next(one for one in cluster.served if not cluster.member(one).cluster.leads)
+    cluster.partition(node)
+    assert cluster.line(node)("ACL DELUSER shop").startswith("CLUSTERDOWN")

@@ -71,6 +71,7 @@ _FAILED = "ERR this node could not prepare the change, and its log says why; not
 _MAYBE = (
     "UNKNOWN maybe applied: the outcome of this change was not learned in time; look at ACL LIST"
 )
+_NO_RECORD = "CLUSTERDOWN this node could not get the cluster's record; nothing was changed"
 
 _Plan = tuple[Callable[[], AclChange], bytes]
 """A function that prepares a change on another thread or raises RuleError, and the reply after success."""
@@ -186,7 +187,7 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
 
     def begin(outcome: str) -> None:
         if outcome:
-            answer(_reply(outcome, b""))
+            answer(_reply(_NO_RECORD if outcome == UNKNOWN else outcome, b""))
             return
         prepare, success = plan()
         access.logins.offload(partial(audited, prepare), partial(propose, success))
