@@ -159,6 +159,8 @@ class Users(Service):
             one.proposal = None
             if self.clock.now_us() >= one.until_us:
                 self._end(one, outcome)
+        elif one.change is _NO_CHANGE and one.proposal is not None and one.proposal.refused:
+            self._end(one, _NO_LEVEL)  # Only a leader that knows no users refuses it.
         else:
             self._end(one, outcome)
 
