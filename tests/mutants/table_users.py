@@ -169,4 +169,9 @@ USER_MUTANTS = [
         "users.catch_up(begin)", 'begin("")',
         "tests/users/test_old_copies.py::test_a_new_user_gets_no_channels_from_an_outdated_default",
     ),
+    _mutant(
+        31, "a retired password changes users at a new node", "gateways.resp.commands.acl:_change",
+        "if is_provisional and", "if False and",
+        "tests/users/test_old_copies.py::test_a_client_that_the_first_record_locks_out_changes_no_user",
+    ),
 ]  # fmt: skip

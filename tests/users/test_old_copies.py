@@ -2,6 +2,8 @@
 
 import pytest
 
+from quoit.cluster.state import ClusterState
+
 pytestmark = pytest.mark.slow
 
 
@@ -47,3 +49,22 @@ def test_a_change_that_was_never_proposed_has_no_unknown_outcome(cluster):
     node = next(one for one in cluster.served if not cluster.member(one).cluster.leads)
     cluster.partition(node)
     assert cluster.line(node)("ACL DELUSER shop").startswith("CLUSTERDOWN")
+
+
+@pytest.mark.parametrize("away_s", [0, 3])
+def test_a_client_that_the_first_record_locks_out_changes_no_user(cluster, monkeypatch, away_s):
+    cluster.add("other", "")
+    node = next(one for one in cluster.served if not cluster.member(one).cluster.leads)
+    record = cluster.member(node).cluster
+    with monkeypatch.context() as patch:
+        # The node is like one that has just joined.
+        patch.setattr(record, "_replace", lambda state, **how: None)
+        assert cluster.line(node % 3 + 1)("ACL SETUSER default >new") == b"OK"
+        record.state = ClusterState()
+        early = cluster.line(node)
+        early.connection.gateway.access._has_record = False
+        early.send("ACL SETUSER late on nopass +@all")
+        cluster.run(0.001 + away_s)
+    cluster.run(3)
+    assert early.pipe.closed
+    assert list(record.state.users) == ["other", "default"]

@@ -184,10 +184,15 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
         raise CommandError("ERR a store in memory has no users; use a directory or a cluster")
     if ticket < 0:
         raise CommandError("ERR users cannot be changed inside a transaction")
+    # Without a record, the node has let the client in by its settings. The record may overrule them.
+    is_provisional = not (is_owner or users.has_record)
 
     def begin(outcome: str) -> None:
         if outcome:
             answer(_reply(_NO_RECORD if outcome == UNKNOWN else outcome, b""))
+            return
+        if is_provisional and (connection.session.given_up or not users.has_record):
+            answer(resp.error(_NO_RECORD))
             return
         prepare, success = plan()
         access.logins.offload(partial(audited, prepare), partial(propose, success))
