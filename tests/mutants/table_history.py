@@ -120,6 +120,17 @@ HISTORY_MUTANTS = [
         "test_a_round_does_not_count_while_a_follower_has_not_heard_of_a_deletion",
     ),
     Mutant(
+        id="xHM10b",
+        what="a round of erasure counts on a leader that was replaced without noticing",
+        module="quoit.runtime.erasure",
+        function="Erasure._has_reached",
+        old="for one in replicas)",
+        new="for one in replicas if not one.core.is_leader)",
+        checks="PAST",
+        test="tests/unit/runtime/test_erasure.py::"
+        "test_a_round_waits_until_a_replaced_leader_has_caught_up",
+    ),
+    Mutant(
         id="xHM11",
         what="a backup continues the base of an interrupted run with the log of another past",
         module="quoit.backup.create",

@@ -212,8 +212,9 @@ class Erasure:
         return not self._drop_replies()
 
     def _has_reached(self, goals: dict[int, float]) -> bool:
-        """Whether the followers here have applied as much as their leaders had in this round. A follower's
-        own log does not show what it has missed.
+        """Whether the replicas here have applied as much as their leaders had in this round. A follower's
+        own log does not show what it has missed. A leader asks itself, because it may have been replaced
+        without noticing, and the answer proves that it leads.
 
         `goals` has the leader's index for each shard, or infinity while the question is under way. This asks
         for those that are missing."""
@@ -227,12 +228,12 @@ class Erasure:
             else:
                 goals[shard] = index
 
-        followers = [one for one in member.shards.replicas.values() if not one.core.is_leader]
-        for replica in followers:
+        replicas = list(member.shards.replicas.values())
+        for replica in replicas:
             if replica.id not in goals:
                 goals[replica.id] = math.inf
                 self._runner.run(member.feed.ask_index, replica.id, partial(answered, replica.id))
-        return all(one.state.applied_index >= goals.get(one.id, math.inf) for one in followers)
+        return all(one.state.applied_index >= goals.get(one.id, math.inf) for one in replicas)
 
     def _has_expired_keys(self) -> bool:
         """Whether keys have expired long ago, for example while no process served the directory."""

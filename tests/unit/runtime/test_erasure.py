@@ -7,11 +7,13 @@ import re
 import secrets
 import time
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 
 import quoit
 from quoit.base.errors import BadRequest
+from quoit.client.simulated import SimulatedCluster
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.node.services import snapshots
 from quoit.node.services.expiry import Expiry
@@ -400,3 +402,26 @@ def test_a_round_that_cannot_be_recorded_does_not_say_that_the_node_stops(tmp_pa
         return driver.erasure.problem
 
     assert asyncio.run(main()) == "opening erased.json.new: Is a directory"
+
+
+@pytest.mark.slow
+def test_a_round_waits_until_a_replaced_leader_has_caught_up():
+    cluster = SimulatedCluster()
+    old, goals = cluster.leader("a"), {}
+    served = cluster.served[old]
+    parts = SimpleNamespace(_member=served.member, _runner=SimpleNamespace(run=served.machine.post))
+    cluster.pause(old)
+    cluster.run(3)
+    assert cluster.leader("a") != old
+    cluster.partition(old)
+    assert all(one.core.is_leader for one in served.member.shards.replicas.values())
+    assert not erasure.Erasure._has_reached(parts, goals)
+    cluster.resume(old)
+    for _ in range(5):
+        assert not erasure.Erasure._has_reached(parts, goals)
+        cluster.run(0.01)
+    cluster.heal()
+    for _ in range(10):
+        erasure.Erasure._has_reached(parts, goals)
+        cluster.run(1)
+    assert erasure.Erasure._has_reached(parts, goals)
