@@ -659,7 +659,7 @@ DISK_MUTANTS = [
         what="RocksDB begins an empty manifest if CURRENT is missing, so all tables are lost",
         module="quoit.runtime.manifest",
         function="check_manifest",
-        old='any(directory.glob("*.sst"))',
+        old='matching(directory, "*.sst")',
         new="False",
         checks="test",
         test="tests/unit/runtime/test_salvage.py::"
@@ -982,5 +982,26 @@ DISK_MUTANTS = [
         checks="test",
         test="tests/unit/runtime/test_lost_expiry.py::"
         + "test_the_time_of_a_lost_field_leaves_the_index_but_that_of_its_key_stays",
+    ),
+    Mutant(
+        id="xNOPASSWORDFILE",
+        what="after an error of the disk, a node starts without its stored password",
+        module="quoit.cli.securing",
+        function="protect",
+        old="is_file(home / name)",
+        new="os.path.isfile(home / name)",
+        checks="test",
+        test="tests/unit/runtime/test_each_failed_lookup.py::"
+        "test_a_node_keeps_its_secret_and_its_password",
+    ),
+    Mutant(
+        id="xWORKERSKIPPED",
+        what="after an error of the disk, a rescue leaves out a worker",
+        module="quoit.runtime.paths",
+        function="may_exist",
+        old="return True",
+        new="return False",
+        checks="test",
+        test="tests/unit/runtime/test_each_failed_lookup.py::test_a_rescue_reads_all_workers",
     ),
 ]

@@ -19,6 +19,7 @@ from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
+from quoit.runtime.paths import matching, may_exist
 from quoit.runtime.record_file import read_record
 from quoit.runtime.sealed_directory import is_encrypted, is_sealed
 from quoit.storage.engine import RocksEngine
@@ -91,7 +92,7 @@ def rescue(
 def _nodes_in(path: Path) -> list[Path]:
     """The directories of the nodes that were started with this data directory."""
     inner = path / "sealed" if is_sealed(path) else path
-    workers = sorted(one for one in inner.glob("worker-*") if is_sealed(one) or view_file(one))
+    workers = [one for one in matching(inner, "worker-*") if is_sealed(one) or view_file(one)]
     if is_sealed(path) and not (workers or view_file(inner)):
         raise NoStore(f"{path} is encrypted; start and stop its node once, which opens it")
     return [node for worker in workers for node in _nodes_in(worker)] or [inner]
@@ -124,7 +125,8 @@ def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
     for node in remains.damaged:
         yield f"the log of {node.name} is damaged or incomplete"
     for replica in (claim.replica for claim in remains.claims):
-        if any(Path(replica.node.name).glob("data.damaged-*/lost.json")):
+        kept = matching(Path(replica.node.name), "data.damaged-*")
+        if any(may_exist(one / "lost.json") for one in kept):
             yield f"{replica.node.name} has lost keys to earlier damage"
     if not has_record:
         yield "no directory has record.json, with the users and the settings"

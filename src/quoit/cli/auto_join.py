@@ -37,6 +37,7 @@ from quoit.node.config import PeerAddress
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.former_peers import has_served
+from quoit.runtime.paths import matching
 from quoit.storage.peer_marks import read_peer_marks
 from quoit.wire.handshake import STRONG_SECRET_BYTES, secrets_in
 
@@ -84,7 +85,7 @@ def placed(values: dict[str, Any]) -> dict[str, Any]:
     own = {name: getattr(entry or ServeConfig(), name) for name in (*PORTS, "zone")} | values
     view = known_cluster(directory)
     if view is None:
-        if entry is not None and not any(directory.glob(f"{_ASIDE}*")):
+        if entry is not None and not matching(directory, f"{_ASIDE}*"):
             if config.observer:
                 raise BadRequest(
                     f"{config.host} is in peers, so this node votes; leave out observer, or use a host that "
@@ -114,14 +115,15 @@ def replaces_lost_disk(config: ServeConfig) -> bool:
     if marks is None or not marks.refused:
         return False
     # A node that has never met the lost disk may have sent entries, or the record, before the refusal came.
-    if not any(directory.glob(_RECORD)):
+    if not matching(directory, _RECORD):
         return True
     return _EMPTIED in marks.refused and not has_served(directory)
 
 
 def _check_identity(directory: Path) -> None:
     """Raise BadRequest if the directory has data, but would look like an emptied one after this start."""
-    if not [*directory.glob(_IDENTITY), *directory.glob(_RECORD)] and has_served(directory):
+    files = matching(directory, _IDENTITY) + matching(directory, _RECORD)
+    if not files and has_served(directory):
         raise BadRequest(
             f"{directory} has the data of a node, but no node.json; nothing was changed; bring that file "
             "back, or, if most other nodes work, empty the directory to join under a new number; if all "
@@ -196,7 +198,7 @@ def _set_aside(directory: Path) -> None:
         aside.mkdir()
         for pattern in _OF_A_NODE:
             _sync(aside, directory)
-            for path in list(directory.glob(pattern)):
+            for path in matching(directory, pattern):
                 path.rename(aside / path.name)
         _sync(aside, directory)
     except OSError as error:

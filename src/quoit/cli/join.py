@@ -28,6 +28,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
 from quoit.runtime.former_peers import has_served
 from quoit.runtime.nodes_file import ClusterView, write_view
+from quoit.runtime.paths import exists
 from quoit.runtime.record_file import RECORD_FILE, read_record, write_record
 from quoit.storage.peer_marks import read_peer_marks, write_peer_marks
 from quoit.storage.small_file import read_file, replace_file
@@ -85,7 +86,7 @@ def _was_always_alone(data_dir: str, view: ClusterView) -> bool:
 def check_new(directory: Path, number: int = 0) -> None:
     """Raise BadRequest if this directory without nodes.json belongs to a node, and so cannot take a new
     number. One that has no data yet may ask again for the `number` that it had."""
-    if (not number and (directory / "node.json").exists()) or has_served(directory):
+    if (not number and exists(directory / "node.json")) or has_served(directory):
         raise BadRequest(
             f"{directory} has the data of a node, but no nodes.json; nothing was changed; copy "
             "nodes.json.copy, or nodes.json of another node, to that name, or empty the directory to join "

@@ -12,7 +12,7 @@ import typer
 
 from quoit.base.errors import BadRequest, Corruption, DataLost, QuoitError
 from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, fail, new_app, print_json, run_app
-from quoit.runtime.paths import expanded
+from quoit.runtime.paths import exists, expanded, may_exist
 
 if TYPE_CHECKING:
     from quoit.shard.bridging import Bridged
@@ -150,7 +150,7 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
         try:
             log, recovery = open_log(
                 RealDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine, str(directory),
-                has_run=(directory / RECORD_FILE.name).exists(),
+                has_run=may_exist(directory / RECORD_FILE.name),
                 accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
             )  # fmt: skip
             log.close()
@@ -217,7 +217,7 @@ def _keep(directory: Path) -> Path:
     kept.mkdir()
     try:
         for name in _PARTS:
-            if (directory / name).exists():
+            if exists(directory / name):
                 shutil.copytree(
                     directory / name, kept / name,
                     ignore=shutil.ignore_patterns(SPARE), copy_function=_link,

@@ -35,6 +35,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.encryption import write_ca
 from quoit.runtime.nodes_file import view_file
 from quoit.runtime.options import NodeOptions, TlsOptions
+from quoit.runtime.paths import is_file
 from quoit.runtime.record_file import read_record
 from quoit.storage.small_file import replace_file
 from quoit.wire.handshake import STRONG_SECRET_BYTES
@@ -124,7 +125,7 @@ def protect(values: dict[str, Any], flags: dict[str, Any]) -> Protection:
         first /= f"worker-{first_known(first, config.workers)[0] + 1}"
     view = known_cluster(first)
     missing = [name for name in _NAMES if not getattr(config, name)]
-    provided = {name: _stored(home / name) for name in missing if (home / name).is_file()}
+    provided = {name: _stored(home / name) for name in missing if is_file(home / name)}
     new: dict[str, str] = {}
     ignored = False
     if view is None and config.join and "." in config.join_token and not worker:

@@ -32,7 +32,7 @@ from quoit.cli.shared import (
 from quoit.cli.sqlite_file import MAGIC, Unsuitable, steady
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.sql.transfer import ANY_VERSION, PIECE_BYTES, download, upload
-from quoit.runtime.paths import expanded
+from quoit.runtime.paths import exists, expanded, is_file
 
 __all__ = ["main"]
 
@@ -179,12 +179,12 @@ def _cannot_write(file: Path, error: OSError, json: bool) -> NoReturn:
 
 
 def _check_target(file: Path, replace: bool, json: bool) -> None:
-    if file.exists() and not file.is_file():
+    if exists(file) and not is_file(file):
         fail(USAGE, "USAGE", f"{file} is not a plain file", as_json=json)
-    if file.exists() and not replace:
+    if exists(file) and not replace:
         fail(CONFLICT, "CONFLICT", f"{file} exists already", _REPLACE, as_json=json)
     for journal in (Path(f"{file}-wal"), Path(f"{file}-journal")):
-        if journal.exists() and journal.stat().st_size:
+        if exists(journal) and journal.stat().st_size:
             message = f"{journal} exists, and SQLite would apply it to the new file"
             fail(CONFLICT, "CONFLICT", message, "choose another name", as_json=json)
 
@@ -201,7 +201,7 @@ def _publish(complete: Path, file: Path, replace: bool, json: bool) -> None:
         except OSError:
             # Unless the file has just appeared, the file system has no hard links.
             _check_target(file, replace, json)
-    if file.exists():
+    if exists(file):
         shutil.copymode(file, complete)
     complete.replace(file)
 

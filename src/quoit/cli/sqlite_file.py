@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import IO
 
 from quoit.client.sql.transfer import PAGE_BYTES
+from quoit.runtime.paths import exists
 
 __all__ = ["MAGIC", "Unsuitable", "steady"]
 
@@ -88,7 +89,7 @@ def _copy_with_journals(path: Path, copy: Path) -> Path:
 
     def states() -> dict[str, tuple[int, int]]:
         files = {end: Path(f"{path}{end}") for end in ("", "-wal", "-journal")}
-        found = {end: file.stat() for end, file in files.items() if file.exists()}
+        found = {end: file.stat() for end, file in files.items() if exists(file)}
         return {end: (one.st_size, one.st_mtime_ns) for end, one in found.items()}
 
     before = states()

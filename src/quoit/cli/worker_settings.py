@@ -17,7 +17,7 @@ from quoit.cli.config import STRIDE, ServeConfig, node_options, parse_peer, peer
 from quoit.cli.listening import PORTS, bind_ports, close_all, first_known, open_ports
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
-from quoit.runtime.paths import expanded
+from quoit.runtime.paths import exists, expanded, may_exist
 from quoit.storage.small_file import replace_file
 
 __all__ = [
@@ -231,13 +231,13 @@ def check_directory(config: ServeConfig) -> bool:
     if not config.data_dir and config.workers == 1:
         raise BadRequest("data_dir is empty; name a directory, or leave the setting out")
     place = Path(config.data_dir)
-    if config.workers > 1 and (place / "node.json").exists():
+    if config.workers > 1 and exists(place / "node.json"):
         raise BadRequest(
             f"{place} holds the data of a single node; start it without --workers, or give the workers "
             "another --data-dir"
         )
     found = _stored(place)
-    begun = any((place / name / "node.json").exists() for name in _directories(found))
+    begun = any(may_exist(place / name / "node.json") for name in _directories(found))
     if found is None or not begun:
         return False
     wanted = _Machine(config.node_id, config.workers)
@@ -268,7 +268,7 @@ def _can_shrink(place: Path, found: _Machine, wanted: _Machine) -> bool:
 
 def _is_a_node(directory: Path) -> bool:
     """Whether the worker with this directory has run, or has got its number from the cluster."""
-    return any((directory / name).exists() for name in ("node.json", "nodes.json"))
+    return any(exists(directory / name) for name in ("node.json", "nodes.json"))
 
 
 def _directories(machine: _Machine | None) -> list[str]:

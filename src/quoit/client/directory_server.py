@@ -27,6 +27,7 @@ from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.nodes_file import config_of, read_view
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
+from quoit.runtime.paths import exists
 from quoit.runtime.process import run_process, start_again, started
 from quoit.runtime.sealed_directory import is_sealed
 from quoit.wire.handshake import PROTOCOL
@@ -116,7 +117,7 @@ def _options(directory: Path) -> NodeOptions:
                 f"quoit serve --data-dir {directory}"
             )
         config = config_of(view, view.nodes[0])
-    elif (directory / "workers.json").exists():
+    elif exists(directory / "workers.json"):
         raise BadRequest("it belongs to `quoit serve --workers`; connect to the workers' ports")
     return NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0)
 

@@ -9,6 +9,8 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+from quoit.runtime.paths import matching
+
 __all__ = ["keep_foreign_data"]
 
 _LIKE_AN_ENGINE = ("data/[0-9]*.log", "data/*.sst")
@@ -26,4 +28,4 @@ def keep_foreign_data(directory: Path, warn: Callable[[str], object]) -> None:
 
 
 def _has(directory: Path, patterns: tuple[str, ...]) -> bool:
-    return any(any(directory.glob(pattern)) for pattern in patterns)
+    return any(matching(directory / one.parent, one.name) for one in map(Path, patterns))

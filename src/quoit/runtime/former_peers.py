@@ -23,6 +23,7 @@ from quoit.node.shards import first_places
 from quoit.quorum.agreement import CONFIG, EFFECTS
 from quoit.quorum.members import decode_members
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.paths import matching
 from quoit.runtime.record_file import RECORD_FILE, read_record
 from quoit.runtime.salvage import read_log, voters_of
 from quoit.runtime.spares import read_own
@@ -36,7 +37,7 @@ __all__ = ["check_founders", "has_log", "has_served"]
 
 def has_log(place: Path) -> bool:
     """Whether the data directory has a segment of a log."""
-    return any(segment_number(path.name) is not None for path in place.glob("log/*.log"))
+    return any(segment_number(path.name) is not None for path in matching(place / "log", "*.log"))
 
 
 def has_served(place: Path) -> bool:

@@ -23,6 +23,7 @@ from pathlib import Path
 
 from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
+from quoit.runtime.paths import matching
 from quoit.runtime.spares import has_all_tables, read_copy
 
 __all__ = ["check_manifest", "cut_torn_tail", "without_tables"]
@@ -42,7 +43,7 @@ _head = struct.Struct("<IHB")
 def check_manifest(directory: Path) -> None:
     """Raise EngineDamaged if RocksDB would hang when it opens `directory`, or would miss records in silence.
     Ignores a torn tail, a missing manifest and all other damage."""
-    if not os.path.exists(directory / "CURRENT") and any(directory.glob("*.sst")):
+    if not os.path.exists(directory / "CURRENT") and matching(directory, "*.sst"):
         raise EngineDamaged(f"the data in {directory} cannot be opened: CURRENT is missing")
     path, data = _read(directory)
     at = _valid_end(data)

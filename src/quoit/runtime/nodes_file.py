@@ -15,6 +15,7 @@ from quoit.base.seams import Disk
 from quoit.cluster.state import REMOVED, ClusterState
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.paths import exists, may_exist
 from quoit.runtime.record_file import RECORD_FILE
 from quoit.storage.identity import IDENTITY_FILE
 from quoit.storage.kept_file import KeptFile
@@ -149,9 +150,9 @@ def view_file(directory: str | Path) -> Path | None:
     """The file that has the directory's view, or None if `read_view` would find none. Does not create the
     directory."""
     file, copy = Path(directory, NODES_FILE.name), Path(directory, f"{NODES_FILE.name}.copy")
-    if file.exists():
+    if may_exist(file):
         return file
-    return copy if copy.exists() and _copy_that_counts(RealDisk(str(directory))) else None
+    return copy if exists(copy) and _copy_that_counts(RealDisk(str(directory))) else None
 
 
 def _copy_that_counts(disk: Disk) -> bytes | None:

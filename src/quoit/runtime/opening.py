@@ -33,6 +33,7 @@ from quoit.runtime.nodes_file import (
     write_view,
 )
 from quoit.runtime.options import NodeOptions
+from quoit.runtime.paths import matching
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.record_file import RECORD_FILE, read_record
 from quoit.runtime.salvage import read_log
@@ -111,7 +112,7 @@ class DataDirectory:
             node.drift_ppm,
         )
         # The peers would take a directory with a new number for an emptied one, and refuse the node for good.
-        if any(self.lock.place.glob("log/*.log")) and restore(self.files, identity):
+        if matching(self.lock.place / "log", "*.log") and restore(self.files, identity):
             logger.warning("copy_used", file=IDENTITY_FILE.name, reason="the file is missing")
         fresh = random.SystemRandom().randrange(1, 1 << 48)
         number = claim(self.files, identity, fresh)

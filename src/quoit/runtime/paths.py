@@ -7,8 +7,9 @@ functions here, which raise OSError instead.
 import errno
 import os
 from pathlib import Path
+from stat import S_ISREG
 
-__all__ = ["exists", "expanded", "matching", "status_of"]
+__all__ = ["exists", "expanded", "is_file", "matching", "may_exist", "status_of"]
 
 
 def expanded(path: str) -> str:
@@ -32,6 +33,23 @@ def status_of(path: Path) -> os.stat_result | None:
 def exists(path: Path) -> bool:
     """Whether there is such a file or directory."""
     return status_of(path) is not None
+
+
+def may_exist(path: Path) -> bool:
+    """Like `exists`, but True after an error of the disk. This is for a file whose damage must not stop the
+    caller. Raises PermissionError."""
+    try:
+        return exists(path)
+    except PermissionError:
+        raise
+    except OSError:
+        return True
+
+
+def is_file(path: Path) -> bool:
+    """Whether there is such a regular file."""
+    status = status_of(path)
+    return status is not None and S_ISREG(status.st_mode)
 
 
 def matching(directory: Path, pattern: str) -> list[Path]:

@@ -26,6 +26,7 @@ from pathlib import Path
 
 from quoit.base.errors import BadRequest, DiskFault
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.paths import is_file
 from quoit.storage.small_file import replace_file
 
 __all__ = ["is_encrypted", "is_sealed", "master_key", "rotate", "unseal", "wrapped", "wrapping_key"]
@@ -109,7 +110,7 @@ def unseal(directory: Path, master: bytes | None) -> Path:
             )
         return directory
     has_data = any((directory / name).exists() for name in _SIGNS_OF_DATA)
-    if not is_sealed(directory) and (has_data or (directory / _WORKERS_GUARD).is_file()):
+    if not is_sealed(directory) and (has_data or is_file(directory / _WORKERS_GUARD)):
         raise BadRequest(
             f"{directory} has data that are not encrypted, and only an empty directory can be encrypted; "
             "start the node without a key, or replace it by one with an empty --data-dir"

@@ -277,7 +277,7 @@ def mend(data: Path) -> list[str]:
                 (data / f"unreadable-{path.name}.orig").hardlink_to(path)
             replace_whole(path, bytes(read_around(path)))
             mended.append(path.name)
-    for path in sorted((data / _DIRECTORY).glob("*")):
+    for path in matching(data / _DIRECTORY, "*"):
         found = _read_spare(path) if _is_vital(path.name) else None
         original = data / path.name
         if found is None:

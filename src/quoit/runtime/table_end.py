@@ -26,6 +26,7 @@ from pathlib import Path
 
 from quoit.base.errors import EngineDamaged
 from quoit.base.xxh3 import xxh3
+from quoit.runtime.paths import matching
 from quoit.runtime.spares import has_copy, read_around, replace_whole, session_of
 from quoit.storage.engine import RocksEngine
 
@@ -164,9 +165,11 @@ def find_sessions(data: Path) -> list[bytes]:
     """The sessions of RocksDB of which its messages and tables tell. Call this before the engine is opened,
     because that begins another one."""
     found: dict[bytes, None] = {}
-    for path in sorted(data.glob("LOG*"), key=lambda one: one.stat().st_mtime_ns, reverse=True):
+    for path in sorted(
+        matching(data, "LOG*"), key=lambda one: one.stat().st_mtime_ns, reverse=True
+    ):
         found |= dict.fromkeys(_SESSION.findall(read_around(path)))
-    for path in sorted(data.glob("*.sst"), reverse=True):
+    for path in reversed(matching(data, "*.sst")):
         session = session_of(path)
         if session is not None:
             found[session] = None
