@@ -1,5 +1,6 @@
 """Whichever look at a directory fails, a command reports an error or decides as it would have without it."""
 
+import asyncio
 import errno
 import itertools
 import os
@@ -20,12 +21,14 @@ from quoit.cli.join import check_new
 from quoit.cli.worker_settings import check_directory
 from quoit.client import directory_server
 from quoit.runtime import sealed_directory
+from quoit.runtime.driver import Driver
 from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.former_peers import has_log
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.nodes_file import view_file
 from quoit.runtime.spares import mend
 from quoit.storage.log_format import segment_name
+from tests.unit.runtime.test_driver import options
 from tests.unit.runtime.test_failed_lookups import failing
 
 WORKERS = {"workers.json": '{"node_id":1,"workers":2}', "worker-1/node.json": ""}
@@ -38,13 +41,13 @@ def results(tmp_path, monkeypatch):
     left = length = 0
 
     def spoiled(real):
-        def call(name, **options):
+        def call(name, **more):
             nonlocal left
             if length and str(name).startswith(str(tmp_path)):
                 left -= 1
                 if -length <= left < 0:
                     raise OSError(errno.EIO, os.strerror(errno.EIO))
-            return real(name, **options)
+            return real(name, **more)
 
         return call
 
@@ -195,3 +198,15 @@ def test_an_import_does_not_overlook_a_journal(tmp_path):
 def test_the_copy_can_still_replace_a_view_whose_status_cannot_be_read(tmp_path):
     with failing(tmp_path / "nodes.json"):
         assert view_file(tmp_path)
+
+
+def test_a_failed_start_names_the_path_that_people_know(tmp_path, monkeypatch):
+    def denied(directory, pattern):
+        raise PermissionError(errno.EACCES, "Permission denied", str(directory))
+
+    monkeypatch.setattr("quoit.runtime.opening.matching", denied)
+    driver = Driver(options(tmp_path))
+    with pytest.raises(PermissionError) as caught:
+        asyncio.run(driver.start())
+    driver.directory.lock.release()
+    assert str(tmp_path / "n1" / "log") in str(caught.value)
