@@ -134,7 +134,9 @@ def stored(tmp_path):
 @pytest.mark.parametrize("step", range(4))
 def test_a_crash_at_any_step_of_a_salvage_changes_nothing(tmp_path, monkeypatch, step, from_log):
     store(tmp_path)
-    monkeypatch.setattr(quarantine, "log_has_all", lambda _log, _shards, own: from_log and own)
+    monkeypatch.setattr(
+        quarantine, "log_has_all", lambda _log, _shards, own: from_log and bool(own)
+    )
     steps = iter(range(100))
 
     def crashing(operation):
