@@ -37,12 +37,12 @@ def exists(path: Path) -> bool:
 
 def may_exist(path: Path) -> bool:
     """Like `exists`, but True after an error of the disk. This is for a file whose damage must not stop the
-    caller. Raises PermissionError."""
+    caller. Raises OSError if the path is forbidden or too long."""
     try:
         return exists(path)
-    except PermissionError:
-        raise
-    except OSError:
+    except OSError as error:
+        if error.errno in (errno.EACCES, errno.EPERM, errno.ENAMETOOLONG):
+            raise
         return True
 
 
