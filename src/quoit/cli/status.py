@@ -51,6 +51,8 @@ def status(
         fail(CONNECT, "CANNOT_CONNECT", f"no node answers at {without_password(admin)}: {error}",
              HOW_TO_REACH, as_json=json)  # fmt: skip
     good, text = sentence(found)
+    if (tls := found.get("tls")) and tls["certificate_file"] and 0 < tls["expires_s"] < time.time():
+        good, text = False, f"{text} The certificate of this node has expired."
     if json:
         facts = {"healthy": good, "sentence": text, "idle_nodes": idle_nodes(found)}
         print_json("Status", {**found, **facts})

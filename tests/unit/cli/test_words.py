@@ -314,3 +314,12 @@ def test_status_shows_paths_as_they_are(capsys: pytest.CaptureFixture[str]) -> N
     lost = "some keys (the damaged files are in /data[/old]/data.damaged-1)"
     _show({"peers": [], "shards": [], "consensus": "raft"}, lost, [])
     assert "/data[/old]/" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("expires_s", "code"), [(1, 6), (2**40, 0)])
+def test_a_node_with_an_expired_certificate_fails_the_check(expires_s, code, monkeypatch, capsys):
+    tls = {"certificate_file": "shop.pem", "expires_s": expires_s}
+    found = {**_status([1], [1, 2, 3]), "tls": tls}
+    monkeypatch.setattr("quoit.cli.status.fetch_status", lambda admin: found)
+    assert dispatch(["status", "--check", "--json"]) == code
+    assert ("has expired" in capsys.readouterr().out) == bool(code)
