@@ -1,6 +1,8 @@
 """The part of the pytest plugin that starts real nodes."""
 
 import contextlib
+import subprocess
+import sys
 import time
 
 import pytest
@@ -9,6 +11,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 import quoit
+from quoit.cli.cluster import LocalCluster
 from quoit.cli.processes import ProcessCluster
 from quoit.runtime.pulse import FROZEN_US
 from tests.client.fake import shorten_time_out
@@ -116,3 +119,23 @@ def test_the_next_test_needs_no_password(quoit_server: ProcessCluster, rules: st
     quoit_server.reset()
     with quoit_server.client() as db:
         assert db.incr("a") == 1
+
+
+KILLED = """
+import os, pathlib, sys
+from quoit.cli.processes import ProcessCluster
+cluster = ProcessCluster(pathlib.Path(sys.argv[1]), 2)
+cluster.pause(2)
+os.kill(os.getpid(), 9)
+"""
+
+
+@pytest.mark.slow
+def test_the_nodes_end_if_the_process_of_the_tests_is_killed(tmp_path) -> None:
+    ended = subprocess.run([sys.executable, "-c", KILLED, tmp_path], check=False)
+    left = LocalCluster(tmp_path)
+    try:
+        assert ended.returncode == -9 and len(left.nodes) == 2
+        until(lambda: not any(map(left.running, left.nodes)), "the nodes end")
+    finally:
+        left.stop_all()

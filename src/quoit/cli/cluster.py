@@ -443,8 +443,10 @@ class LocalCluster:
                 os.kill(node["pid"], signal.SIGTERM)
         self._wait_gone(running, timeout_s)
         for node in running:
-            if self.running(node):
-                self.kill(node)
+            # The node may end at any moment now.
+            with contextlib.suppress(BadRequest, ProcessLookupError):
+                if self.running(node):
+                    self.kill(node)
 
     def _wait_gone(self, nodes: list[dict[str, Any]], timeout_s: float) -> None:
         _until(lambda: not any(self.running(node) for node in nodes), timeout_s)

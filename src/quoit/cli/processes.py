@@ -1,6 +1,8 @@
 """A cluster of real processes for tests, with the same methods as quoit.client.simulated."""
 
 import signal
+import subprocess
+import sys
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -11,6 +13,7 @@ import quoit
 from quoit.base.slots import slot_of
 from quoit.cli.cables import Cables
 from quoit.cli.cluster import LocalCluster
+from quoit.cli.interpreter import python
 from quoit.client.breaking import check_node, split
 
 if TYPE_CHECKING:
@@ -23,6 +26,14 @@ _PATIENCE_S = 60.0
 """How long to wait for nodes and leaders. An idle machine needs about two seconds."""
 _ALL_RIGHTS = "on nopass sanitize-payload ~* &* +@all"
 """The rules of the user `default` in a new cluster."""
+_CLEANER = """
+import pathlib, sys
+sys.stdin.read()
+sys.path[:] = sys.argv[2:]
+from quoit.cli.cluster import LocalCluster
+LocalCluster(pathlib.Path(sys.argv[1])).stop_all(timeout_s=0)
+"""
+"""A program that ends the nodes when its input closes, which happens if the tests' process is killed."""
 
 
 class ProcessCluster:
@@ -36,6 +47,13 @@ class ProcessCluster:
         self._nodes = {node["id"]: node for node in self._cluster.nodes}
         ports = {number: _port(node["peer"]) for number, node in self._nodes.items()}
         self._cables = self._cluster.cables = Cables(ports)
+        self._cleaner = subprocess.Popen(
+            [*python(), "-c", _CLEANER, self._cluster.directory, *map(str, sys.path)],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
         try:
             self._cluster.start(_PATIENCE_S)
         except BaseException:
@@ -120,7 +138,10 @@ class ProcessCluster:
             or cluster.paused(other)
             or not cluster.running(other)
         }
-        voters = [set(shard["replicas"]) for shard in status["shards"]]
+        # Only leaders tell a starting node where the shards are of which it has no replica.
+        others = self._nodes.keys() - missing - {node["id"]}
+        views = [status, *(cluster.status(self._nodes[number]) for number in others)]
+        voters = [set(shard["replicas"]) for view in views if view for shard in view["shards"]]
         return any(0 < len(some) <= 2 * len(some & missing) for some in voters)
 
     def pause(self, node: int) -> None:
@@ -174,6 +195,8 @@ class ProcessCluster:
             if self._cluster.running(node):
                 self._cluster.kill(node)
         self._cables.close()
+        with self._cleaner:
+            self._cleaner.kill()
 
     def _node(self, node: int) -> dict[str, Any]:
         check_node(node, self._nodes)

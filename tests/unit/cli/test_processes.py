@@ -65,3 +65,19 @@ def test_a_restart_waits_for_a_leader_only_if_there_can_be_one(
     ):
         cluster.restart(1)
     assert wait_ready.called == waits
+
+
+def test_a_restart_does_not_wait_for_a_shard_that_only_other_nodes_know(
+    cluster: ProcessCluster,
+) -> None:
+    alive, wait_ready = {1, 5}, Mock()
+    with patch.multiple(
+        cluster._cluster,
+        launch=lambda node: alive.add(node["id"]),
+        running=lambda node: node["id"] in alive,
+        paused=lambda node: False,
+        status=lambda node: {"shards": [{"replicas": [] if node["id"] == 2 else [1, 3, 4]}]},
+        wait_ready=wait_ready,
+    ):
+        cluster.restart(2)
+    assert not wait_ready.called
