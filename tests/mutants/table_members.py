@@ -271,4 +271,26 @@ MEMBER_MUTANTS = [
         test="tests/unit/cli/test_shard.py::"
         "test_a_move_keeps_its_source_if_another_voter_has_left_meanwhile",
     ),
+    Mutant(
+        id="xMe9P",
+        what="a node that dies during its paused decommission is never rebuilt",
+        module="quoit.cluster.decide",
+        function="_stays_cancelled",
+        old="0 <= dead_us < seen.idle_us",
+        new="False",
+        checks="test",
+        test="tests/unit/cluster/test_interruptions.py::"
+        "test_a_node_that_dies_during_its_paused_decommission_is_rebuilt",
+    ),
+    Mutant(
+        id="xMe9D",
+        what="a cancelled job keeps a node that dies later from being rebuilt",
+        module="quoit.cluster.decide",
+        function="_stays_cancelled",
+        old="(is_leaving or is_lost)",
+        new="is_leaving",
+        checks="test",
+        test="tests/unit/cluster/test_interruptions.py::"
+        "test_a_node_that_dies_after_its_decommission_was_taken_back_is_rebuilt",
+    ),
 ]

@@ -332,13 +332,9 @@ def _leaving(state: ClusterState, seen: Observed) -> bool:
 def _is_stranded(state: ClusterState, seen: Observed) -> bool:
     """Whether a shard has a replica on a node that should have none, although others could hold it, or has
     too few replicas. The last plan may have been made while the shard had no leader, and an operator or a
-    late request may have removed a replica since. A job that was cancelled by hand stays ended until the next
-    request to decommission a node."""
-    last = state.jobs[-1] if state.jobs else None
-    if last is not None and last.state == "cancelled" and not last.reason.startswith(_SUPERSEDED):
-        since = [node.since_ms for node in state.nodes if node.state == DECOMMISSIONING]
-        if max(since, default=0) <= last.ended_ms:
-            return False
+    late request may have removed a replica since."""
+    if _stays_cancelled(state, seen):
+        return False
     allowed = {node.id for node in holders(state)}
     leaving = {node.id for node in state.nodes if node.state == DECOMMISSIONING}
     factor = state.settings.replication_factor
@@ -353,6 +349,25 @@ def _is_stranded(state: ClusterState, seen: Observed) -> bool:
         if len(voters & allowed) < fewest:
             return True
     return False
+
+
+def _stays_cancelled(state: ClusterState, seen: Observed) -> bool:
+    """Whether the newest job was cancelled by hand, and since then no decommission was requested and no node
+    with replicas has died or was removed."""
+    last = state.jobs[-1] if state.jobs else None
+    if last is None or last.state != "cancelled" or last.reason.startswith(_SUPERSEDED):
+        return False
+    voters = {node for shard in state.shards for node in members_now(state, shard, seen).voters}
+    for node in state.nodes:
+        is_leaving = node.state == DECOMMISSIONING
+        is_lost = node.state in (DEAD, REMOVED) and node.id in voters
+        if (is_leaving or is_lost) and node.since_ms > last.ended_ms:
+            return False
+        # A node that leaves is never declared dead, because it would be live again if it returned.
+        dead_us = seen.away_us.get(node.id, 0) - state.settings.dead_after_s * 1_000_000
+        if is_leaving and node.id in voters and 0 <= dead_us < seen.idle_us:
+            return False
+    return True
 
 
 # A job

@@ -41,6 +41,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     moves        shard -> its latest operation, if that is a move which is not done and has not failed
     backing_off  shard -> why no operation is requested yet: the last one failed
     quiet_us     how long no members have changed and no operation has run
+    idle_us      how long this node has seen no job running
     same_slots_us  how long no split or merge has begun or ended
     calm_us      shard -> how long it and the one below have been small and idle enough to merge
     copied       (shard, node) -> bytes sent for the running job to create the node's replica, and the
@@ -63,6 +64,7 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     moves: dict[int, OperationRequest] = {}
     backing_off: dict[int, str] = {}
     quiet_us: int = 0
+    idle_us: int = 0
     same_slots_us: int = 0
     calm_us: dict[int, int] = {}
     copied: dict[tuple[int, int], tuple[int, int]] = {}

@@ -62,6 +62,7 @@ class Rebalancer(Service):
     reports       collects this node's report
     report_cause  what made the last report urgent; if it changes, the next one is sent at once
     lost          node -> since when it has been unreachable, while this node could reach half of them
+    job_us        when this node last saw a job running
 
     The other fields are reset whenever this node begins or ceases to lead the meta shard:
 
@@ -111,6 +112,7 @@ class Rebalancer(Service):
         self.report_us = 0
         self.report_cause: tuple[int, ...] = ()
         self.lost: dict[int, int] = {}
+        self.job_us = 0
         self.epoch = 0
         self._reset(0)
 
@@ -144,6 +146,8 @@ class Rebalancer(Service):
         if leads != self.leading:
             self.leading = leads
             self._reset(now_us)
+        if self.cluster.state.running():
+            self.job_us = now_us
         leader = self.commands.leader_of(META_SHARD)
         cause = (leader, leads, self.membership.changes, self.counters["elections_won"])
         due = now_us >= self.report_us
@@ -295,6 +299,7 @@ class Rebalancer(Service):
                 if now_us < backoff.until_us
             },
             quiet_us=0 if asked else now_us - self.changed_us,
+            idle_us=now_us - self.job_us,
             same_slots_us=now_us - self.slots[1],
             calm_us={pair.giver: now_us - since for pair, since in self.calm.items()},
             copied=self._copied(state),
