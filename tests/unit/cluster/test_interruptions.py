@@ -4,7 +4,7 @@ import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cluster.planning import cancel_job
-from tests.unit.cluster.site import Site
+from tests.unit.cluster.site import Refused, Site
 
 pytestmark = pytest.mark.slow
 
@@ -78,3 +78,14 @@ def test_a_cancelled_rebuild_goes_on_when_the_dead_node_is_removed():
     assert len(site.state.jobs) == 1 and has_replicas(site, 3)
     site.insist("remove", "n3")
     site.until(lambda: not has_replicas(site, 3), 20)
+
+
+def test_nobody_is_told_to_wait_until_a_decommissioned_node_is_declared_dead():
+    site = with_spare_node()
+    site.insist("decommission", "n3")
+    cancel(site)
+    site.cluster.stop(3)
+    site.wait(3)
+    site.settings(replication_factor=4)
+    with pytest.raises(Refused, match=r"add a node first.*decommission n3$"):
+        site.command("remove", "n3")

@@ -5,6 +5,7 @@ from quoit.base.slots import META_SHARD
 from quoit.cluster.member import Member
 from quoit.cluster.state import (
     DEAD,
+    DECOMMISSIONING,
     JOINING,
     LIVE,
     ClusterState,
@@ -145,7 +146,7 @@ def _instead_of_remove(member: Member, state: ClusterState, record: NodeRecord) 
         return use
     if no_quorum := _no_quorum(member):
         return no_quorum
-    if record.id not in _there(member):
+    if record.id not in _there(member) and record.state != DECOMMISSIONING:
         use += ". Or remove it when the cluster has declared it dead (see the setting dead_after_s)"
     return f"{too_few}. Then {use}"
 
