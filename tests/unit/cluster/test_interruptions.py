@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
+from quoit.cluster.membership import Request
 from quoit.cluster.planning import cancel_job
 from tests.unit.cluster.site import Refused, Site
 
@@ -89,3 +90,48 @@ def test_nobody_is_told_to_wait_until_a_decommissioned_node_is_declared_dead():
     site.settings(replication_factor=4)
     with pytest.raises(Refused, match=r"add a node first.*decommission n3$"):
         site.command("remove", "n3")
+
+
+def move_leader(site, shard, to):
+    """Ask once, as the console does, to move the leader's replica. Returns the members that should result."""
+    source, before = site.cluster.leader(shard), set(site.members_of(shard))
+    request = Request(kind="move", shard=shard, node=to, source=source)
+    site.cluster.members[source].membership.begin(request)
+    return before - {source} | {to}
+
+
+@pytest.mark.parametrize("voters", [1, 2, 3])
+def test_the_move_of_a_leader_is_finished_although_nobody_asks_again(voters):
+    site = with_spare_node(shards=1)
+    for node in sorted({1, 2, 3} - {site.cluster.leader(0)})[voters - 1 :]:
+        site.operate("remove-replica", 0, node)
+    wanted = move_leader(site, 0, 4)
+    site.until(lambda: set(site.members_of(0)) == wanted, 20)
+
+
+def half_moved():
+    """Shard 0 had two voters, and the move of its leader's replica lacks only the last step."""
+    site = with_spare_node(shards=1)
+    other, third = sorted({1, 2, 3} - {site.cluster.leader(0)})
+    site.operate("remove-replica", 0, third)
+    move_leader(site, 0, 4)
+    site.wait(2)
+    assert len(site.members_of(0)) == 3
+    return site, other
+
+
+def test_a_move_is_not_finished_if_another_voter_has_left_unnoticed():
+    site, other = half_moved()
+    core = site.cluster.nodes[site.cluster.leader(0)].replicas[0].core
+    core.change(core.members.without(other), site.cluster.clock.us)
+    site.wait(10)
+    assert len(site.members_of(0)) == 2
+
+
+def test_a_replica_that_rebalancing_has_kept_is_not_removed_for_an_earlier_move():
+    site, _ = half_moved()
+    site.settings(rebalance=True)
+    site.wait(2)
+    site.settings(rebalance=False)
+    site.wait(10)
+    assert len(site.members_of(0)) == 3
