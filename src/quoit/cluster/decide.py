@@ -120,6 +120,7 @@ def decide(state: ClusterState, seen: Observed) -> Decision:
         if seen.quiet_us >= _QUIET_US:
             # The remaining steps may wait for long, for instance for a node with a full disk.
             _remove_empty(state, seen, out)
+            _finish_move(state, seen, out, but=[step.shard for step in job.steps])
     _relieve_hot_leader(state, seen, out)
     return out
 
@@ -236,12 +237,16 @@ def _decide_without_job(state: ClusterState, seen: Observed, out: Decision) -> N
         out.propose(state, change)
 
 
-def _finish_move(state: ClusterState, seen: Observed, out: Decision) -> bool:
-    """Finish a move whose old and new replicas both vote. False if there is none that can go on now.
+def _finish_move(
+    state: ClusterState, seen: Observed, out: Decision, but: Iterable[int] = ()
+) -> bool:
+    """Finish a move whose old and new replicas both vote, except in the shards `but`. False if there is none
+    that can go on now.
 
     A leader that moves its own replica leaves the last step to its successor. If the job or the command has
     ended meanwhile, nobody asks for that step, and one zone may keep half of the voters."""
-    skipped = {META_SHARD, *seen.silent, *seen.under_way()}
+    skipped = {META_SHARD, *but, *seen.silent, *seen.under_way()}
+    skipped.update(request.shard for request in out.requests)
     for shard, move in seen.moves.items():
         report, node = seen.shards[shard], state.node(move.node)
         if shard in skipped or node is None or not node.is_holder:

@@ -135,3 +135,20 @@ def test_a_replica_that_rebalancing_has_kept_is_not_removed_for_an_earlier_move(
     site.settings(rebalance=False)
     site.wait(10)
     assert len(site.members_of(0)) == 3
+
+
+def test_the_move_of_a_leader_is_finished_while_a_job_waits_for_another_shard():
+    site = with_spare_node(size=6)
+    site.settings(dead_after_s=600)
+    site.join(5)
+    site.join(6)
+    site.command("set", "n6", weight=0.01)
+    site.wait(1)
+    site.operate("move", 0, 4, source=3)
+    site.cluster.held = {5}
+    site.insist("decommission", "n3")
+    site.until(lambda: site.state.running())
+    assert [(step.shard, step.add) for step in site.state.running().steps] == [(1, 5)]
+    wanted = move_leader(site, 0, 6)
+    site.until(lambda: set(site.members_of(0)) == wanted, 20)
+    assert site.state.running().id == 1
