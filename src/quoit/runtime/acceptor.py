@@ -9,6 +9,7 @@ import msgspec
 
 from quoit.base import limits
 from quoit.base.errors import PeerFault
+from quoit.cluster.fields import NODE_ID_MAX
 from quoit.runtime.descriptors import others_possible
 from quoit.runtime.transport import HANDSHAKE_S, PeerEvents, check_certificate, tune
 from quoit.wire import handshake
@@ -32,15 +33,17 @@ def _is_from_here(transport: asyncio.BaseTransport) -> bool:
 class Accepted:
     """The connections that a node has accepted from its peers.
 
-    live   the open connections
-    count  the number of connections so far, from which each one gets its number
-    fence  knows which connections were replaced by newer ones
+    live        the open connections
+    count       the number of connections so far, from which each one gets its number
+    fence       knows which connections were replaced by newer ones
+    first_line  the peers of older releases with which to try only the first line of the secret
     """
 
     def __init__(self) -> None:
         self.live: set[Acceptor] = set()
         self.count = 0
         self.fence = Fence()
+        self.first_line: set[int] = set()
 
 
 class Acceptor(asyncio.Protocol):
@@ -146,7 +149,8 @@ class Acceptor(asyncio.Protocol):
                 raise PeerFault("a nonce has 16 bytes")
             self.hello = message
             self.nonce = os.urandom(16)
-            self.secret = handshake.secret_for(self.events.options.secret, message)
+            first_line = message.sender in self.accepted.first_line
+            self.secret = handshake.secret_for(self.events.options.secret, message, first_line)
             own = self.events.standing
             refusal = self.events.peer_refusal(message.sender, message.standing, message.synced)
             proof = handshake.proof_of(
@@ -215,3 +219,12 @@ class Acceptor(asyncio.Protocol):
             self.timer.cancel()
         self.transport = None
         self.accepted.live.discard(self)
+        if self.hello is not None and not self.peer:
+            self._try_other_secret(self.hello.sender)
+
+    def _try_other_secret(self, sender: int) -> None:
+        """After a failed handshake, change between all lines of the secret and its first one."""
+        if len(handshake.secrets_in(self.secret)) > 1 and 0 < sender <= NODE_ID_MAX:
+            self.accepted.first_line.add(sender)
+        else:
+            self.accepted.first_line.discard(sender)
