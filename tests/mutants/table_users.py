@@ -174,4 +174,14 @@ USER_MUTANTS = [
         "if is_provisional and", "if False and",
         "tests/users/test_old_copies.py::test_a_client_that_the_first_record_locks_out_changes_no_user",
     ),
+    _mutant(
+        32, "a repeated change revives a user", "gateways.resp.commands.acl:_refuse_repetition",
+        "once.is_again", "False",
+        "tests/users/test_repeated_changes.py::test_a_repeated_change_does_not_undo_a_later_one",
+    ),
+    _mutant(
+        33, "a new password is sent again like a read", "client.kinds:effective_name",
+        "in _USER_SETTINGS", "in ()",
+        "tests/users/test_repeated_changes.py::test_a_repeated_change_does_not_undo_a_later_one",
+    ),
 ]  # fmt: skip

@@ -42,7 +42,7 @@ import redis.retry
 from quoit.client.careful_async import AsyncCareful
 from quoit.client.duplex import while_reading
 from quoit.client.interrupts import raise_own
-from quoit.client.kinds import READS, Sent, kind_of, state_words
+from quoit.client.kinds import READS, Sent, effective_name, kind_of, state_words
 from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN, AsyncRetry, Retry, async_retry, attach, sync_retry, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
@@ -202,7 +202,7 @@ class Careful(Rule, ConnectionBase):
             return
         try:
             if not (words := state_words(name)):
-                self._next = kind_of(name)
+                self._next = kind_of(effective_name(args))
                 super().send_command(*args, **kwargs)
                 if name == "PING" and not self._logs_in and has_subscriber(self):
                     self._listen()

@@ -12,7 +12,7 @@ import redis.asyncio.retry
 
 from quoit.client.duplex import send_in_parts
 from quoit.client.interrupts import raise_own
-from quoit.client.kinds import Sent, kind_of, state_words
+from quoit.client.kinds import Sent, effective_name, kind_of, state_words
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
 from quoit.client.versions import AsyncConnectionBase, converted, subscriber_of
@@ -226,7 +226,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             return
         try:
             if not (words := state_words(name)):
-                self._next = kind_of(name)
+                self._next = kind_of(effective_name(args))
                 await super().send_command(*args, **kwargs)
                 if name == "PING" and not self._logs_in and has_subscriber(self):
                     self._listen()

@@ -2,6 +2,7 @@
 
 import enum
 import functools
+from collections.abc import Iterable
 from typing import Any
 
 __all__ = [
@@ -12,6 +13,7 @@ __all__ = [
     "SCRIPTS",
     "Sent",
     "depth_of",
+    "effective_name",
     "is_transaction",
     "kind_of",
     "kind_of_pipeline",
@@ -44,6 +46,7 @@ _STATE_NAMES = ("WATCH", "UNWATCH", "MULTI", "EXEC", "DISCARD", "SELECT", "RESET
 """Commands that begin or end something that lasts as long as the connection."""
 ENDINGS = frozenset(("EXEC", "DISCARD", "RESET"))
 """Commands that end a MULTI."""
+_USER_SETTINGS = (["SET", "REQUIREPASS"], ["SET", "ACL-PUBSUB-DEFAULT"])
 
 
 class Sent(enum.Enum):
@@ -81,6 +84,15 @@ def kind_of(name: Any) -> Sent:
     if name in _STATE_NAMES and name != "EXEC":
         return Sent.STATE
     return Sent.READS if name in READS else Sent.ATOMIC
+
+
+def effective_name(words: Iterable[Any]) -> Any:
+    """The name that decides the kind of a command. This is its first word, or ACL for a CONFIG SET that
+    changes users, which must not be sent again like a read."""
+    name = next(iter(words))
+    if name_of(name) == "CONFIG" and " ".join(map(_upper, words)).split()[1:3] in _USER_SETTINGS:
+        return "ACL"
+    return name
 
 
 def _upper(name: Any) -> str:

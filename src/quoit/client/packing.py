@@ -6,6 +6,8 @@ from typing import Any
 import hiredis
 import redis
 
+from quoit.client.kinds import effective_name
+
 __all__ = ["PackedPipeline", "Packer", "as_pipeline"]
 
 _PACKED_AS_THEY_ARE = frozenset((str, bytes))
@@ -22,7 +24,7 @@ class PackedPipeline(list[bytes]):
     If their task is cancelled, the thread goes on while the connection serves other commands.
 
     commands    the words of each command
-    names       the first word of each
+    names       the `effective_name` of each
     is_counted  whether the chunks are known to be exactly these commands
     original    the chunks as they were packed. A library may have changed the list since
     """
@@ -32,7 +34,7 @@ class PackedPipeline(list[bytes]):
     def __init__(self, chunks: list[bytes], commands: list[Any]) -> None:
         super().__init__(chunks)
         self.original, self.commands = chunks, commands
-        self.names = [next(iter(command)) for command in commands]
+        self.names = [effective_name(command) for command in commands]
 
 
 def as_pipeline(packed: Any) -> PackedPipeline:

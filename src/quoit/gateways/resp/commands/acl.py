@@ -29,6 +29,7 @@ from quoit.data.users import (
 )
 from quoit.gateways.passwords import hashed_modifiers
 from quoit.gateways.resp.own import own, plain, wrong_arity
+from quoit.node.numbering import Numbering
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -71,6 +72,8 @@ _FAILED = "ERR this node could not prepare the change, and its log says why; not
 _MAYBE = (
     "UNKNOWN maybe applied: the outcome of this change was not learned in time; look at ACL LIST"
 )
+_NOT_AGAIN = "UNKNOWN this change may have been applied, so it was not repeated; look at ACL LIST"
+"""Clients would send the command once more after "UNKNOWN maybe applied"."""
 _NO_RECORD = "CLUSTERDOWN this node could not get the cluster's record; nothing was changed"
 
 _Plan = tuple[Callable[[], AclChange], bytes]
@@ -184,6 +187,7 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
         raise CommandError("ERR a store in memory has no users; use a directory or a cluster")
     if ticket < 0:
         raise CommandError("ERR users cannot be changed inside a transaction")
+    _refuse_repetition(connection.session.numbering, ticket)
     # Without a record, the node has let the client in by its settings. The record may overrule them.
     is_provisional = not (is_owner or users.has_record)
 
@@ -240,6 +244,14 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
     access.changing.add(connection)
     users.catch_up(begin)
     connection.kick()
+
+
+def _refuse_repetition(numbering: Numbering | None, ticket: int) -> None:
+    """Raise CommandError if the client has sent this change before. It has no receipt, and a second run could
+    undo what others have done since, such as the deletion of the user."""
+    if numbering is not None and (once := numbering.once(ticket, write=True)) and once.is_again:
+        numbering.stop_after(ticket)
+        raise CommandError(_NOT_AGAIN)
 
 
 def _denial(name: str, user: User | None, change: AclChange) -> Denial | None:
