@@ -184,4 +184,9 @@ USER_MUTANTS = [
         "in _USER_SETTINGS", "in ()",
         "tests/users/test_repeated_changes.py::test_a_repeated_change_does_not_undo_a_later_one",
     ),
+    _mutant(
+        34, "a retired password writes after a hang-up", "gateways.resp.access:Access._users_changed",
+        "if names & overruled:", "if False:",
+        "tests/users/test_old_copies.py::test_the_first_record_locks_out_a_client_that_has_left",
+    ),
 ]  # fmt: skip

@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.cluster.state import ClusterState
+from quoit.data.users import changed
 
 pytestmark = pytest.mark.slow
 
@@ -68,3 +69,31 @@ def test_a_client_that_the_first_record_locks_out_changes_no_user(cluster, monke
     cluster.run(3)
     assert early.pipe.closed
     assert list(record.state.users) == ["other", "default"]
+
+
+@pytest.mark.parametrize("command", ["ACL SETUSER late on nopass +@all", "SET late 1"])
+@pytest.mark.parametrize("hangs_up", [False, True])
+def test_the_first_record_locks_out_a_client_that_has_left(cluster, command, hangs_up):
+    cluster.add("other", "")
+    followers = [one for one in cluster.served if not cluster.member(one).cluster.leads]
+    node = next(one for one in followers if one != cluster.leader("late"))
+    record, admin = cluster.member(node).cluster, cluster.line(node % 3 + 1)
+    cluster.partition(node)
+    assert admin("ACL SETUSER default >new") == b"OK"
+    # The node is like one that has just joined.
+    record.state = ClusterState()
+    early = cluster.line(node)
+    early.connection.gateway.access._has_record = False
+    logins = early.connection.gateway.access.logins
+    logins.first = changed(logins.first, ["resetpass"])  # So RESET logs the client out.
+    early.send(command)
+    cluster.run(0.01)
+    if hangs_up:
+        cluster.hang_up(node, early.connection)
+    else:
+        early.send("RESET")
+    cluster.run(0.01)
+    cluster.heal()
+    cluster.run(6)
+    assert admin("ACL USERS") == [b"default", b"other"]
+    assert admin("GET late") is None

@@ -252,13 +252,18 @@ class Access:
         had_record, self._has_record = self._has_record, self.users.has_record
         before = self.logins.replace(self.users.all)
         replaced = _maybe_replaced(before, self.logins.stored) if skipped else set()
+        # The first record also ends the commands of clients that have hung up or logged out.
+        overruled = set() if had_record else {DEFAULT} & self.logins.stored.keys()
+        ended = replaced | overruled
         for session, names in self._gone.items():
-            if any(self._has_changed(name, before, replaced) for name in names):
+            if names & overruled:
+                session.given_up = True
+            if any(self._has_changed(name, before, ended) for name in names):
                 self._awaited.setdefault(session, self.users.clock.wall_ms() + _DRAIN_MS)
         for client in list(self._clients.values()):
             if client.user in replaced and client in self.changing:
                 client.finish()  # It still gets the reply to its own change.
-            elif client.user in replaced or self._has_left_something(client, before, replaced):
+            elif client.user in replaced or self._has_left_something(client, before, ended):
                 self._drop(client)
                 continue
             if client.guest and self.logins.is_open:

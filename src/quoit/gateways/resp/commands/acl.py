@@ -195,7 +195,7 @@ def _change(connection: "RespConnection", ticket: int, plan: Callable[[], _Plan]
         if outcome:
             answer(_reply(_NO_RECORD if outcome == UNKNOWN else outcome, b""))
             return
-        if is_provisional and (connection.session.given_up or not users.has_record):
+        if is_provisional and (DEFAULT in users.all or not users.has_record):
             answer(resp.error(_NO_RECORD))
             return
         prepare, success = plan()
