@@ -189,4 +189,9 @@ USER_MUTANTS = [
         "if names & overruled:", "if False:",
         "tests/users/test_old_copies.py::test_the_first_record_locks_out_a_client_that_has_left",
     ),
+    _mutant(
+        35, "a retired password gets a certificate", "gateways.admin.guard:Guard._refusal_of_user",
+        "in _CREDENTIALS", "in ()",
+        "tests/users/test_starting_admin_port.py::test_a_retired_password_gets_no_credentials",
+    ),
 ]  # fmt: skip

@@ -62,3 +62,15 @@ def test_a_node_that_hears_nothing_refuses_before_a_command_gives_up(port):
     assert not port.pauses
     assert status(port.guard, "GET", "/v1/status", Authorization=SHOP) == 401
     assert sum(port.pauses) == pytest.approx(1)
+
+
+@pytest.mark.parametrize("path", ["/v1/certificates", "/v1/tokens"])
+def test_a_retired_password_gets_no_credentials(cluster, port, path):
+    admin = cluster.line()
+    assert admin("AUTH first") == admin("ACL SETUSER default resetpass >second") == b"OK"
+    assert status(port.guard, "POST", path, Authorization="Bearer first") == 503
+    # Only after this answer does the `quoit` command show the key of the secret's owner.
+    assert status(port.guard, "POST", path) == 401
+    port.heals = True
+    assert status(port.guard, "POST", path, Authorization="Bearer first") == 401
+    assert status(port.guard, "POST", path, Authorization="Bearer second") == 200

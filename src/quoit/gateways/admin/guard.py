@@ -38,6 +38,12 @@ _READS = ("GET", "HEAD")
 _DATA = ("/v1/keys", "/v1/queues")
 _WRONG = "the user or the password is wrong, or the user is switched off"
 _OPERATIONS = ("/v1/jobs/", "/v1/nodes/", "/v1/ring/", "/v1/shards/")
+_CREDENTIALS = ("/v1/certificates", "/v1/tokens")
+"""What these paths hand out stays valid when the node learns that the caller's password was removed."""
+_NO_USERS = (
+    "this node has not got the cluster's users since its start; nothing was changed; try again, or ask "
+    "another node"
+)
 
 
 def needed_right(method: str, path: str) -> str:
@@ -78,6 +84,13 @@ class Guard:
         if self._trust.is_owner(request):
             request[USER] = DEFAULT  # As on the socket in the data directory.
             return None
+        return await self._refusal_of_user(request)
+
+    async def _refusal_of_user(self, request: web.Request) -> web.Response | None:
+        is_too_early = False
+        if request.path in _CREDENTIALS:
+            await await_users(self._logins)
+            is_too_early = self._logins.expects_news()
         try:
             name = await self._caller(request)
         except Wrong as wrong:
@@ -88,6 +101,8 @@ class Guard:
         if name is not None and request.path != SESSION and not self.may(name, right):
             self._note(request, Denial("command", right.encode()), name)
             return error(403, "FORBIDDEN", f"this needs a user with the rule +{right}")
+        if name is not None and is_too_early:
+            return error(503, "NOT_YET", _NO_USERS)
         if name is not None:
             request[USER] = name
         return None

@@ -114,7 +114,8 @@ class Trust:
             Route("POST", "/v1/certificates", self.certificate,
                   "Create a certificate with which a program logs in as a user",
                   body=CertificateWanted, answer=Certificate, status=201,
-                  errors={403: "the request came without TLS or without a log-in", **no_tls}),
+                  errors={403: "the request came without TLS or without a log-in", **no_tls,
+                          503: "the node has not got the users since its start"}),
         ]  # fmt: skip
 
     def needs_no_password(self, request: web.Request) -> bool:
