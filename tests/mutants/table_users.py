@@ -194,4 +194,9 @@ USER_MUTANTS = [
         "in _CREDENTIALS", "in ()",
         "tests/users/test_starting_admin_port.py::test_a_retired_password_gets_no_credentials",
     ),
+    _mutant(
+        36, "a joining node ignores plain off", "cli.securing:Protection.options",
+        "self.secured or tls_only", "self.secured",
+        "tests/unit/cli/test_joining_with_tls.py::test_a_joining_node_obeys_plain_off",
+    ),
 ]  # fmt: skip

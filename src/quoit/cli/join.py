@@ -34,7 +34,15 @@ from quoit.storage.peer_marks import read_peer_marks, write_peer_marks
 from quoit.storage.small_file import read_file, replace_file
 from quoit.wire.handshake import join_proof, secrets_in
 
-__all__ = ["check_new", "find_others", "is_shut_out", "joined", "say_if_spare", "spare_text"]
+__all__ = [
+    "check_new",
+    "find_others",
+    "is_shut_out",
+    "joined",
+    "must_refuse_plain",
+    "say_if_spare",
+    "spare_text",
+]
 
 _PATIENCE_S = 15.0
 _RETRY_S = 0.3
@@ -76,6 +84,19 @@ def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
     if config.cluster_id not in (ServeConfig().cluster_id, view.cluster_id):
         raise BadRequest(f"the cluster is {view.cluster_id!r}, not {config.cluster_id!r}")
     return _with_timing(_with_cluster_settings(config, view), view, own)
+
+
+def must_refuse_plain(config: ServeConfig) -> bool:
+    """Whether this node has no record yet, and the node at `join` says that the setting `plain` is off.
+    False if that node does not answer: refusing could then cut this one off from peers without TLS."""
+    if not config.join or _record_in(config.data_dir).nodes:
+        return False
+    try:
+        status = fetch_status(config.join)
+    except (OSError, ValueError):
+        return False
+    # Older releases report no TLS, and a node without a record reports only its own settings.
+    return bool(status.get("record_version")) and (status.get("tls") or {}).get("plain") is False
 
 
 def _was_always_alone(data_dir: str, view: ClusterView) -> bool:

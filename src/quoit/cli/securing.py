@@ -79,13 +79,14 @@ class Protection(msgspec.Struct, kw_only=True):
             return file.is_file() and _stored(file) == password
         return False
 
-    def options(self, config: ServeConfig) -> NodeOptions:
-        """The options for the runtime, with those for TLS."""
+    def options(self, config: ServeConfig, *, tls_only: bool = False) -> NodeOptions:
+        """The options for the runtime, with those for TLS. With `tls_only`, even a node that is not secured
+        refuses plain connections until it has the cluster's record."""
         options = node_options(config)
         options.tls, options.why_no_tls = self.tls(config)
-        if self.secured and options.tls is not None and options.tls.authority:
+        if (self.secured or tls_only) and options.tls is not None and options.tls.authority:
             options.node = msgspec.structs.replace(options.node, plain=False)
-            options.secured = True
+            options.secured = self.secured
         return options
 
     def tls(self, config: ServeConfig) -> tuple[TlsOptions | None, str]:

@@ -13,7 +13,7 @@ import typer
 from quoit.base.errors import QuoitError
 from quoit.cli.auto_join import placed
 from quoit.cli.config import SECRET_CHARACTERS_MIN, ServeConfig, is_exposed, merged, settled
-from quoit.cli.join import joined
+from quoit.cli.join import joined, must_refuse_plain
 from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, known_cluster, open_ports
 from quoit.cli.securing import protect
@@ -84,9 +84,11 @@ def serve(
             settings, sockets = open_ports(settings, values)
             keep_foreign_data(Path(settings.data_dir), _warn)
             protection.save()
+            # Ask first, because the node that lets this one join may fail right afterwards.
+            tls_only = protection.tls(settings)[0] is not None and must_refuse_plain(settings)
             settings = joined(settings, values)
             _warn_without_secret(settings)
-            options = protection.options(settings)
+            options = protection.options(settings, tls_only=tls_only)
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except (QuoitError, OSError) as error:
         print(f"quoit: {error}", file=sys.stderr)
