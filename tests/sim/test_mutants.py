@@ -4,10 +4,12 @@
 
 import inspect
 
+import msgspec
 import pytest
 
 from quoit.raft import election
 from quoit.sim.failure import CORRECTNESS, Failure
+from quoit.sim.options import draw
 from tests.mutants.hunt import MUTANTS, find, hunt
 from tests.mutants.patch import Mutant, applied
 
@@ -37,6 +39,15 @@ def test_a_patch_changes_what_runs_and_only_inside() -> None:
 def test_mutant_is_caught(name: str) -> None:
     hunted = hunt(find(name), 10, first=QUICK[name])
     assert hunted.caught_by, hunted.line()
+
+
+@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["xPr1", "xPr4"])
+def test_random_seeds_catch_mutants_of_writes_without_effect(name: str) -> None:
+    mutant = msgspec.structs.replace(find(name), scenario="", nodes=0)
+    seeds = [seed for seed in range(1, 501) if draw(seed).contenders]
+    assert any(hunt(mutant, 1, first=seed).caught_by == "LIN" for seed in seeds)
 
 
 def test_a_seed_that_fails_anyway_catches_no_mutant(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ from quoit.sim.command import main
 from quoit.sim.options import BY_SCENARIO, FAULTS, Options, draw
 from quoit.sim.run import run
 
-SEEDS = (1, 8, 126, 148, 288, 383, 475)
+SEEDS = (1, 8, 44, 126, 148, 288, 383, 475)
 """Few and short runs with every kind of fault."""
 REPEATED_SEED = 148
 """`test_same_seed_same_run` checks that this one passes."""

@@ -99,8 +99,12 @@ _OWN_STREAM = (
 )  # fmt: skip
 """Kinds that were added later. Each has its own random stream, so that the other options of old seeds stay
 the same."""
-BY_SCENARIO = ("ring", "doze", "late_replies")
+BY_SCENARIO = ("ring",)
 """Kinds that happen only in scenarios."""
+_CONTENTION = ("doze", "late_replies")
+"""Kinds that happen only in runs in which most writes change nothing (`_with_contenders`)."""
+_CONTENTION_SHARE = 0.12
+"""The share of the seeds with such runs."""
 LIFE = ("join", "absence", "die", "decommission", "remove", "cancel", "set_factor")
 """Kinds that happen only in runs about the whole life of a cluster (`_with_life`)."""
 _LIFE_SHARE = 0.2
@@ -278,14 +282,14 @@ def draw(
     rng = stream(seed, "options")
     size = rng.choices((3, 4, 5, 6, 1), (47, 17, 17, 16, 3))[0]
     size = nodes or size
+    common = [kind for kind in FAULTS if kind not in (*BY_SCENARIO, *LIFE, *_CONTENTION)]
     kinds = [
         kind
-        for kind in FAULTS
-        if kind not in (*BY_SCENARIO, *LIFE)
-        and (stream(seed, kind) if kind in _OWN_STREAM else rng).random() < 0.35
+        for kind in common
+        if (stream(seed, kind) if kind in _OWN_STREAM else rng).random() < 0.35
     ]
     if not kinds:
-        kinds = [rng.choice([kind for kind in FAULTS if kind not in (*BY_SCENARIO, *LIFE)])]
+        kinds = [rng.choice(common)]
     # Without one of these kinds, leaders seldom change. A run without such a change tests little.
     if rng.random() < 0.7 and not any(kind in kinds for kind in ("kill", "power_cut", "split")):
         kinds.append(rng.choice(("kill", "power_cut", "split")))
@@ -379,8 +383,48 @@ def draw(
     )
     lives = not nodes and quorum == "majority" and stream(seed, "life").random() < _LIFE_SHARE
     options = _with_life(options) if lives else options
+    if not (nodes or lives) and size > 1 and stream(seed, "contended").random() < _CONTENTION_SHARE:
+        options = _with_contenders(options)
     is_far = not nodes and stream(seed, "observer").random() < _OBSERVER_SHARE
     return _with_observer(options) if is_far else options
+
+
+def _with_contenders(options: Options) -> Options:
+    """Let clients ask for a lock that is usually taken, while leaders are replaced behind their backs.
+
+    All other clients stay away, because a single change gives a whole batch an entry and receipts. Other
+    faults are few, because a sleeping leader gets a successor only while the rest of the cluster works."""
+    rng = stream(options.seed, "contention options")
+    others = rng.sample(options.faults, min(len(options.faults), 4))
+    return msgspec.structs.replace(
+        options,
+        contenders=rng.choice((6, 8)),
+        think_us=max(options.think_us, 60_000),
+        clients=0,
+        pipeliners=0,
+        repeaters=0,
+        cachers=0,
+        old_readers=0,
+        committers=0,
+        waiters=0,
+        subscribers=0,
+        readers=0,
+        collectors=0,
+        transactors=0,
+        commanders=0,
+        bulk=False,
+        shards=min(options.shards, rng.choice((1, 1, 2))),
+        operations_per_key_max=400,
+        election_timeout_us=min(options.election_timeout_us, rng.choice((150_000, 300_000))),
+        safety_us=15_000_000,
+        fault_gap_us=500_000,
+        mixed_settings=False,  # With longer time-outs, the leader would wake up before the election.
+        inflight_batches_max=4,
+        pipelined_commands_min=1,
+        fault_length_us=min(options.fault_length_us, 1_000_000),
+        faults=[*others, *_CONTENTION],
+        weights=[*(1 for _ in others), *rng.choice(((12, 1), (12, 1), (3, 12)))],
+    )
 
 
 def _with_observer(options: Options) -> Options:
