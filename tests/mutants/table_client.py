@@ -745,4 +745,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_nodes.py::"
         "test_a_listener_follows_another_connection_only_if_its_node_may_be_stalled",
     ),
+    Mutant(
+        id="xCmonfork",
+        what="a forked child takes the lines of its parent's monitor",
+        module="quoit.client.rule",
+        function="Rule._is_inherited_monitor",
+        old="self._is_inherited()",
+        new="False",
+        checks="test",
+        test="tests/client/test_listeners.py::test_a_forked_monitor_gets_lines_of_its_own",
+    ),
 ]

@@ -269,6 +269,11 @@ class Careful(Rule, ConnectionBase):
 
     def read_response(self, *args: Any, **kwargs: Any) -> Any:
         """Return the next reply. Raises OutcomeUnknown if a write gets none."""
+        if self._unread < 0 and self._is_inherited_monitor():
+            self._start_anew()
+            self.connect()
+            self.send_command("MONITOR")
+            self.read_response()
         if self._answered:
             self._answered = False
             self._unread -= 1

@@ -288,6 +288,11 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 if limit.expired():
                     return None
                 raise
+        if self._unread < 0 and self._is_inherited_monitor():
+            self._start_anew()
+            await self.connect()
+            await self.send_command("MONITOR")
+            await self.read_response()
         if self._answered:
             self._answered = False
             self._unread -= 1

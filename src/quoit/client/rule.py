@@ -391,6 +391,10 @@ class Rule(_Connection):
         because uWSGI forks without calling the functions of os.register_at_fork."""
         return self._born not in (os.getpid(), 0)
 
+    def _is_inherited_monitor(self) -> bool:
+        """Whether a read would take a line from the parent's monitor, which uses no retry policy."""
+        return name_of(self._name) == "MONITOR" and self.is_connected and self._is_inherited()
+
     def _forget_command(self) -> None:
         """Forget what was sent on a connection that is being closed."""
         self._unread = 0

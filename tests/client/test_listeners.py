@@ -1,0 +1,52 @@
+"""Subscribers and monitors read without sending first, so they miss the checks that precede a command."""
+
+import asyncio
+import os
+import uuid
+from collections.abc import Callable
+from contextlib import closing
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+from quoit.client.deadline import Deadline, TooLate
+from tests.client.fake import FakeNode
+from tests.real.nodes import PATIENCE_S
+
+SUBSCRIBED = b"*3\r\n+subscribe\r\n+news\r\n:1\r\n"
+
+
+def _holds_in_a_child(check: Callable[[], bool]) -> bool:
+    child = os.fork()
+    if not child:
+        try:
+            os._exit(not check())
+        finally:
+            os._exit(1)
+    return os.waitpid(child, 0)[1] == 0
+
+
+def _monitored() -> FakeNode:
+    return FakeNode(*(b'+OK\r\n+1.0 [0 lua] "%b"\r\n' % name for name in (b"parent", b"child")))
+
+
+def test_a_forked_monitor_gets_lines_of_its_own() -> None:
+    with closing(_monitored()) as node:
+        db: Any = quoit.connect(f"redis://{node.address}")
+        with db, db.monitor() as monitor:
+            assert _holds_in_a_child(lambda: monitor.next_command()["command"] == "child")
+            assert monitor.next_command()["command"] == "parent"
+
+
+def test_a_forked_asyncio_monitor_gets_lines_of_its_own() -> None:
+    async def main(db: Any) -> None:
+        async with db, db.monitor() as monitor:
+            assert _holds_in_a_child(
+                lambda: asyncio.run(monitor.next_command())["command"] == "child"
+            )
+            assert (await monitor.next_command())["command"] == "parent"
+
+    with closing(_monitored()) as node:
+        asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))
