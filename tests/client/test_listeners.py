@@ -50,3 +50,20 @@ def test_a_forked_asyncio_monitor_gets_lines_of_its_own() -> None:
 
     with closing(_monitored()) as node:
         asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))
+
+
+@pytest.mark.parametrize("has_message", [False, True])
+def test_a_forked_subscriber_in_memory_is_refused(has_message: bool) -> None:
+    def is_refused() -> bool:
+        with pytest.raises(redis.ConnectionError, match="forked"):
+            subscriber.get_message(timeout=0.001)
+        return True
+
+    db: Any = quoit.connect(f"memory:{uuid.uuid4()}")
+    with db, db.pubsub() as subscriber:
+        subscriber.subscribe("news")
+        subscriber.get_message()
+        if has_message:
+            db.publish("news", "once")
+        assert _holds_in_a_child(is_refused)
+        assert bool(subscriber.get_message()) == has_message

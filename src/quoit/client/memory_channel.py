@@ -97,6 +97,9 @@ class Channel:
 
     def next_reply(self, reader: Any, decode: bool) -> Any:
         """The next reply. It has arrived already, because the store answers every command at once."""
+        if self.served.subscriptions is not None or self.served.gateway.monitors.clients:
+            # A forked child has a copy of its parent's unread messages.
+            self.store.check_process()
         replies = self.pipe.replies
         if count := len(replies):
             # Other threads may append messages. A signal handler may raise after each call, so no call may

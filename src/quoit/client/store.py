@@ -334,6 +334,7 @@ class Store:
         one that waits has to. Likewise, a subscriber lets keys expire if that causes notifications or
         messages for a cache, and a consumer because its stream may be among them. Returns the seconds until
         the next call."""
+        self.check_process()
         if connection.subscriptions and self.member.notices.chosen.flags:
             uninterrupted(lambda: self.feed(connection, b""))
             return _EXPIRY_S
@@ -407,6 +408,10 @@ class Store:
                 "nothing was changed: a finalizer or signal handler has interrupted a command, and cannot "
                 "use the store in memory before that command is complete"
             )
+        self.check_process()
+
+    def check_process(self) -> None:
+        """Raise ConnectionError in a forked child."""
         # uWSGI forks without calling the functions of os.register_at_fork.
         if self.process != os.getpid():
             raise redis.ConnectionError(
