@@ -67,3 +67,15 @@ def test_a_forked_subscriber_in_memory_is_refused(has_message: bool) -> None:
             db.publish("news", "once")
         assert _holds_in_a_child(is_refused)
         assert bool(subscriber.get_message()) == has_message
+
+
+def test_a_subscriber_without_channels_does_not_doubt_an_earlier_write() -> None:
+    async def main(db: Any) -> None:
+        async with db, db.pubsub() as subscriber:
+            await db.set("k", 1)
+            await subscriber.connect()  # As `run` does.
+            subscriber.connection._reader.feed_eof()
+            assert await subscriber.get_message() is None
+
+    with closing(FakeNode()) as node:
+        asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))

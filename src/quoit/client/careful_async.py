@@ -298,6 +298,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._unread -= 1
             return self.encoder.decode(b"OK")
         writer = self._writer
+        wants_message = self._unread <= 0 and kwargs.get("push_request")
         try:
             if self._unread < 0:
                 self._wait_as_monitor()
@@ -322,14 +323,16 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             await self.disconnect(nowait=True)
             raise other from None
         except BROKEN as error:
-            self._failed()
+            # If no reply is missing, the last command is neither undone nor in doubt.
+            if not wants_message:
+                self._failed()
             raise_own(error)
             # The node is not to blame if another task has closed a subscriber.
             parser: Any = self._parser
             is_open = self._writer is writer and parser._connected
             if is_open or kwargs.get("disconnect_on_error", True):
                 self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
-            raise self._unanswered(error) from None
+            raise (error if wants_message else self._unanswered(error)) from None
         finally:
             if self._usual_s and not (self._unread > 0 and self.is_connected):
                 self._wait_as_usual()
