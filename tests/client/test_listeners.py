@@ -79,3 +79,17 @@ def test_a_subscriber_without_channels_does_not_doubt_an_earlier_write() -> None
 
     with closing(FakeNode()) as node:
         asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))
+
+
+def test_a_subscriber_subscribes_again_in_another_event_loop() -> None:
+    with (
+        closing(FakeNode(SUBSCRIBED, SUBSCRIBED)) as node,
+        asyncio.Runner() as first,
+        asyncio.Runner() as second,
+    ):
+        subscriber: Any = quoit.connect_async(f"redis://{node.address}").pubsub()
+        first.run(subscriber.subscribe("news"))
+        for runner in (first, second):
+            assert runner.run(subscriber.get_message(timeout=PATIENCE_S))["type"] == "subscribe"
+        assert not any(subscriber.connection.hosts.failures.values())
+        second.run(subscriber.aclose())

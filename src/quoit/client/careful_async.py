@@ -31,6 +31,10 @@ def _has_passed(end_s: float | None) -> bool:
     return end_s is not None and _now_s() >= end_s
 
 
+def _is_of_another_loop(reader: Any) -> bool:
+    return reader is not None and reader._loop is not asyncio._get_running_loop()
+
+
 def _abort(transport: Any) -> bool:
     """Close a transport at once. Returns whether some of its data will certainly never be sent."""
     try:
@@ -88,9 +92,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         """Whether the connection belongs to the parent process or to another event loop. Each asyncio.run has
         a loop of its own. A command would still be sent, but its reply could not be read."""
         reader: Any = getattr(self, "_reader", None)  # redis-py sets it last.
-        return self._is_inherited() or (
-            reader is not None and reader._loop is not asyncio._get_running_loop()
-        )
+        return self._is_inherited() or _is_of_another_loop(reader)
 
     def _start_anew(self) -> None:
         reader: Any = self._reader
@@ -299,6 +301,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             return self.encoder.decode(b"OK")
         writer = self._writer
         wants_message = self._unread <= 0 and kwargs.get("push_request")
+        # A listener reads what is left in the parser's stream, even if that was closed.
+        stream = self._parser._stream if wants_message or self._unread < 0 else None
         try:
             if self._unread < 0:
                 self._wait_as_monitor()
@@ -333,6 +337,11 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if is_open or kwargs.get("disconnect_on_error", True):
                 self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
             raise (error if wants_message else self._unanswered(error)) from None
+        except RuntimeError as error:
+            raise_own(error)
+            if self.is_connected or not _is_of_another_loop(stream):
+                raise
+            raise redis.ConnectionError("the connection belonged to another event loop") from None
         finally:
             if self._usual_s and not (self._unread > 0 and self.is_connected):
                 self._wait_as_usual()
