@@ -93,3 +93,25 @@ def test_a_subscriber_subscribes_again_in_another_event_loop() -> None:
             assert runner.run(subscriber.get_message(timeout=PATIENCE_S))["type"] == "subscribe"
         assert not any(subscriber.connection.hosts.failures.values())
         second.run(subscriber.aclose())
+
+
+def test_a_monitor_that_the_program_has_disconnected_blames_no_node() -> None:
+    with closing(FakeNode()) as node:
+        db: Any = quoit.connect(f"redis://{node.address}")
+        with db, db.monitor() as monitor:
+            db.connection_pool.disconnect()
+            with pytest.raises(redis.ConnectionError):
+                monitor.next_command()
+            assert not any(monitor.connection.hosts.failures.values())
+
+
+def test_an_asyncio_monitor_that_the_program_has_disconnected_blames_no_node() -> None:
+    async def main(db: Any) -> None:
+        async with db, db.monitor() as monitor:
+            await db.connection_pool.disconnect()
+            with pytest.raises(redis.ConnectionError):
+                await monitor.next_command()
+            assert not any(monitor.connection.hosts.failures.values())
+
+    with closing(FakeNode()) as node:
+        asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))

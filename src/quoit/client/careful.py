@@ -322,7 +322,8 @@ class Careful(Rule, ConnectionBase):
             self._failed()
             raise_own(error)
             is_lost = not isinstance(error, redis.AuthenticationError)
-            self.avoid(is_lost=is_lost, is_stall=self._is_stall(error))
+            if sock is not None:
+                self.avoid(is_lost=is_lost, is_stall=self._is_stall(error))
             raise self._unanswered(error) from None
         except AttributeError as error:
             raise_own(error)

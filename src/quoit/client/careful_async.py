@@ -334,7 +334,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             # The node is not to blame if another task has closed a subscriber.
             parser: Any = self._parser
             is_open = self._writer is writer and parser._connected
-            if is_open or kwargs.get("disconnect_on_error", True):
+            if writer is not None and (is_open or kwargs.get("disconnect_on_error", True)):
                 self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
             raise (error if wants_message else self._unanswered(error)) from None
         except RuntimeError as error:
