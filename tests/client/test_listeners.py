@@ -115,3 +115,48 @@ def test_an_asyncio_monitor_that_the_program_has_disconnected_blames_no_node() -
 
     with closing(FakeNode()) as node:
         asyncio.run(main(quoit.connect_async(f"redis://{node.address}")))
+
+
+@pytest.mark.parametrize("has_channel", [False, True])
+def test_the_wait_of_a_listener_does_not_count_for_a_task_that_subscribes(
+    has_channel: bool,
+) -> None:
+    async def main(db: Any) -> None:
+        async with db, db.pubsub() as subscriber:
+            await subscriber.connect()
+            if has_channel:
+                await subscriber.subscribe("news")
+                await subscriber.get_message(timeout=PATIENCE_S)
+            listener = asyncio.create_task(subscriber.get_message(timeout=PATIENCE_S))
+            await asyncio.sleep(0)
+            connection = subscriber.connection
+            connection.socket_connect_timeout = PATIENCE_S
+            connection._deadline._began_s -= 1000
+            connection._deadline._sent_s -= 1000
+            await connection.disconnect(nowait=True)
+            await subscriber.subscribe("news")
+            assert (await listener)["type"] == "subscribe"
+
+    with closing(FakeNode(*[SUBSCRIBED] * 9)) as node:
+        asyncio.run(main(quoit.connect_async(f"redis://{node.address}?wait=600")))
+
+
+def test_a_second_task_of_a_subscriber_gets_a_connection_error_when_its_time_is_over(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def refuse(deadline: Deadline) -> None:
+        raise TooLate(redis.ConnectionError("too late"))
+
+    async def main(db: Any) -> None:
+        async with db, db.pubsub() as subscriber:
+            await subscriber.connect()
+            listener = asyncio.create_task(subscriber.get_message(timeout=PATIENCE_S))
+            await asyncio.sleep(0)
+            monkeypatch.setattr(Deadline, "check_login", refuse)
+            await subscriber.connection.disconnect(nowait=True)
+            for call in (subscriber.subscribe("news"), listener):
+                with pytest.raises(redis.ConnectionError):
+                    await call
+
+    with closing(FakeNode()) as node:
+        asyncio.run(main(quoit.connect_async(f"redis://{node.address}?wait=600")))

@@ -306,6 +306,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         try:
             if self._unread < 0:
                 self._wait_as_monitor()
+            if wants_message and self._deadline is not None and has_subscriber(self):
+                self._deadline.listen()
             end_s = None if timeout is None else _now_s() + timeout - _TIMER_SLACK_S
             reply = await super().read_response(disable_decoding, timeout=timeout, **kwargs)
             if reply is None and self._unread > 0 and _has_passed(end_s):

@@ -84,17 +84,24 @@ class Deadline:
         """A command was sent that may block for so long."""
         self._blocks_s, self._sent_s = seconds, time.monotonic()
 
+    def listen(self) -> None:
+        """A subscriber waits for a message, even if it has no channels yet."""
+        if not self.listens:
+            self.listens = True
+            self._blocks_s = math.inf
+
+    def is_running(self) -> bool:
+        """Whether a command has begun and not ended."""
+        return self._began_s < math.inf
+
     def left_s(self) -> float:
         """The time that the command has left."""
-        return max(0.0, self._until(1.0)) if self._began_s < math.inf else self.wait_s
+        return max(0.0, self._until(1.0)) if self.is_running() else self.wait_s
 
     def failed(self, error: Exception) -> bool:
         """An attempt has failed. Returns whether there is time for another one."""
         self._error = error
-        waited_s = time.monotonic() - self._sent_s
-        if waited_s > self.reply_s:
-            # The time for which the program wanted to wait does not count.
-            self._began_s += min(waited_s, self._blocks_s)
+        self._excuse_wait()
         self._blocks_s = 0.0
         return self._until(_LAST_ATTEMPT) > 0
 
@@ -104,8 +111,19 @@ class Deadline:
 
     def check_login(self) -> None:
         """Raise TooLate if no login may begin any more."""
+        if self.listens:
+            # Another task of the subscriber may connect before the listener has noticed the failure.
+            self._excuse_wait()
+            self.listens = False
         if self._until(_LAST_LOGIN) < 0:
             raise TooLate(self._error or redis.ConnectionError(_NOBODY))
+
+    def _excuse_wait(self) -> None:
+        """The time for which the program wanted to wait does not count."""
+        waited_s = time.monotonic() - self._sent_s
+        if waited_s > self.reply_s:
+            self._began_s += min(waited_s, self._blocks_s)
+            self._blocks_s = 0.0
 
     def _until(self, part: float) -> float:
         return self._began_s + self.wait_s * part - time.monotonic()

@@ -1,5 +1,6 @@
 """When a command is sent again, and when the program gets an error instead."""
 
+import asyncio
 import math
 import time
 from collections.abc import Awaitable, Callable
@@ -107,8 +108,12 @@ class Retry(RetryBase):
 
 
 class AsyncRetry(AsyncRetryBase):
-    """Like Retry, for asyncio."""
+    """Like Retry, for asyncio.
 
+    _task  the id of the task that has begun the deadline. The tasks of a subscriber share one connection
+    """
+
+    _task = 0
     patience_s = math.inf
     numbers: Numbers | None = None
     deadline: Deadline | None = None
@@ -128,6 +133,10 @@ class AsyncRetry(AsyncRetryBase):
         if numbers.busy:
             try:
                 return await super().call_with_retry(do, fail, should_retry, with_failure_count)
+            except TooLate as late:
+                if self._task == id(asyncio.current_task()):
+                    raise
+                raise late.error from None
             finally:
                 numbers.sends = 0
 
@@ -144,6 +153,7 @@ class AsyncRetry(AsyncRetryBase):
         try:
             if deadline is not None:
                 deadline.begin()
+                self._task = id(asyncio.current_task())
             return await super().call_with_retry(do, failed, should_retry, with_failure_count)
         except BROKEN as error:
             if numbers.doubt is None or isinstance(error, OutcomeUnknown):
@@ -232,7 +242,8 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
             numbers.waited_s = 0.0
         if _is_final(policy, error):
             return False
-        if deadline is not None:
+        # Another task of a subscriber may have ended the deadline.
+        if deadline is not None and deadline.is_running():
             if not deadline.failed(error):
                 return False
         elif failures > 1 and time.monotonic() > until_s:

@@ -441,7 +441,6 @@ class Rule(_Connection):
         if self._bound:
             raise _lost_transaction()
         if self._deadline is not None:
-            self._deadline.listens = False
             self._deadline.check_login()
 
     def _keep_doubt(self, error: BaseException) -> None:
