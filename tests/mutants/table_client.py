@@ -755,4 +755,14 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_listeners.py::test_a_forked_monitor_gets_lines_of_its_own",
     ),
+    Mutant(
+        id="xCfrozen",
+        what="a subscriber leaves a node that still sends messages, and misses some",
+        module="quoit.client.frozen",
+        function="Check._run",
+        old="one.messages != heard[one]",
+        new="False",
+        checks="test",
+        test="tests/client/test_frozen.py::test_a_subscriber_leaves_only_a_silent_node",
+    ),
 ]

@@ -13,6 +13,7 @@ numbers.py           numbers the commands, so that nodes recognize them
 packing.py           packs commands, even while signals arrive
 duplex.py            reads replies while a long pipeline is being sent
 nodes.py             connections to a cluster
+frozen.py            moves asyncio subscribers away from a frozen node
 max_age.py           lets reads return old data, but none that are older than what the client has seen
 store.py             a store in the memory of this process; memory.py and memory_async.py connect to it
 signals.py           lets the program's signal handlers wait while such a store works

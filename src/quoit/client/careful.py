@@ -253,10 +253,6 @@ class Careful(Rule, ConnectionBase):
                 self._wait_as_usual()
         self._sent = sending
 
-    def _is_stall(self, error: Exception) -> bool:
-        """Whether `error` means that the node has not answered in time. It owes a monitor no answer."""
-        return isinstance(error, redis.TimeoutError) and not (self._unread < 0 and self._monitors)
-
     def _is_fault_of_node(self, error: Exception, sock: object, options: dict[str, Any]) -> bool:
         """Whether the node is to blame that no message could be read from `sock` with these `options`. The
         pool then avoids it."""

@@ -11,6 +11,7 @@ import redis
 import redis.asyncio.retry
 
 from quoit.client.duplex import send_in_parts
+from quoit.client.frozen import Check
 from quoit.client.interrupts import raise_own
 from quoit.client.kinds import Sent, effective_name, kind_of, state_words
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
@@ -71,8 +72,12 @@ class AsyncCareful(Rule, AsyncConnectionBase):
 
     _opening  who is opening the connection. One task of a subscriber listens while others subscribe, and
               each of them connects if it finds the connection closed
+    messages  how many messages its subscribers have read
+    check     what finds out whether its subscriber's node is frozen, if that is suspected
     """
 
+    messages = 0
+    check: Check | None = None
     _opening: _Opening | None = None
     _retry: AsyncRetry
 
@@ -94,7 +99,14 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         reader: Any = getattr(self, "_reader", None)  # redis-py sets it last.
         return self._is_inherited() or _is_of_another_loop(reader)
 
+    def abort(self) -> None:
+        """Break the connection, so that its reader connects again."""
+        if self._writer is not None:
+            _abort(self._writer.transport)
+
     def _start_anew(self) -> None:
+        if self.check is not None:
+            self.check.remove(self)
         reader: Any = self._reader
         writer: Any = self._writer
         if writer is not None and self._is_inherited():
@@ -128,6 +140,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         super()._close()
 
     async def disconnect(self, *args: Any, **options: Any) -> None:
+        if self.check is not None:
+            self.check.remove(self)
         if self._is_foreign():
             self._start_anew()
         writer: Any = self._writer
@@ -270,7 +284,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if not isinstance(error, BROKEN):
                 raise
             raise_own(error)
-            self.avoid()
+            self.avoid(is_stall=self._is_stall(error))
             raise self._unsent(sending, error, complete=complete) from None
         finally:
             self._is_sending = False
@@ -314,6 +328,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 # redis-py also returns None when the time is over, so the reply may still come.
                 return None
             self._unread -= 1
+            if wants_message and reply is not None:
+                self.messages += 1
             if self._age_ms:
                 self.note_answer()
             return reply
@@ -337,7 +353,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             parser: Any = self._parser
             is_open = self._writer is writer and parser._connected
             if writer is not None and (is_open or kwargs.get("disconnect_on_error", True)):
-                self.avoid(is_lost=not isinstance(error, redis.AuthenticationError))
+                is_lost = not isinstance(error, redis.AuthenticationError)
+                self.avoid(is_lost=is_lost, is_stall=self._is_stall(error))
             raise (error if wants_message else self._unanswered(error)) from None
         except RuntimeError as error:
             raise_own(error)

@@ -19,6 +19,7 @@ from redis.asyncio.connection import Connection as AsyncConnection
 from redis.asyncio.connection import SSLConnection as AsyncSSLConnection
 from redis.connection import Connection, SSLConnection
 
+from quoit.client import frozen
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.interrupts import raise_own
 from quoit.client.max_age import Answers, milliseconds
@@ -43,8 +44,7 @@ class Hosts:
     """The addresses of the nodes, the preferred one first.
 
     failures  the number of failed connections to each address
-    stalls    how many of these failures suggest that the node is frozen or cut off. Only synchronous
-              connections tell them apart
+    stalls    how many of these failures suggest that the node is frozen or cut off
     answers   when each node answered last, if the pool accepts old data
     _moved_s  when the preferred address changed last
     _lost     the addresses whose failure was logged, and to which no connection was made since
@@ -258,6 +258,15 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
         host, port = next(iter(hosts))
         super().__init__(**{**options, "host": host, "port": port})
 
+    def avoid(self, *, is_lost: bool = True, is_stall: bool = True) -> None:
+        super().avoid(is_lost=is_lost, is_stall=is_stall)
+        if is_lost and is_stall:
+            frozen.suspect((self.host, self.port))
+
+    def _listen(self) -> None:
+        super()._listen()
+        frozen.register(self)
+
     async def connect(self) -> None:
         # A subscriber stays, because it may have unread messages, and another task may be reading them.
         if self.is_connected and self._unread >= 0 and (self._is_suspect() or self._must_move()):
@@ -283,7 +292,7 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
                     raise
                 except BROKEN as error:
                     errors.append(error)
-                    self.avoid()
+                    self.avoid(is_stall=self._is_stall(error))
             raise _all_failed(errors)
         finally:
             self.socket_timeout = patience

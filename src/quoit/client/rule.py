@@ -208,6 +208,10 @@ class Rule(_Connection):
         whether the connection broke, and `is_stall` whether the node may be frozen or cut off, which its
         subscribers would not notice."""
 
+    def _is_stall(self, error: Exception) -> bool:
+        """Whether `error` means that the node has not answered in time. It owes a monitor no answer."""
+        return isinstance(error, redis.TimeoutError) and not (self._unread < 0 and self._monitors)
+
     def limit_silence(self, blocks_s: float) -> None:
         """Notice a dead machine while a command blocks for so long. 0 undoes this."""
 
