@@ -316,7 +316,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         writer = self._writer
         wants_message = self._unread <= 0 and kwargs.get("push_request")
         # A listener reads what is left in the parser's stream, even if that was closed.
-        stream = self._parser._stream if wants_message or self._unread < 0 else None
+        parser: Any = self._parser
+        stream = parser._stream if wants_message or self._unread < 0 else None
         try:
             if self._unread < 0:
                 self._wait_as_monitor()
@@ -350,7 +351,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 self._failed()
             raise_own(error)
             # The node is not to blame if another task has closed a subscriber.
-            parser: Any = self._parser
+            parser = self._parser
             is_open = self._writer is writer and parser._connected
             if writer is not None and (is_open or kwargs.get("disconnect_on_error", True)):
                 is_lost = not isinstance(error, redis.AuthenticationError)
