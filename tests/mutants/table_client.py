@@ -239,7 +239,7 @@ CLIENT_MUTANTS = [
         id="xA2",
         what="a forked process writes to its copy of a store in memory",
         module=_STORE,
-        function="Store._check",
+        function="Store.check_process",
         old="if self.process != os.getpid():",
         new="if False:",
         checks="test",
