@@ -216,9 +216,7 @@ class History(Service):
         message = _read(payload)
         if isinstance(message, Ask):
             question, done = message.question, partial(self._send, peer, message.number)
-            # If another leader searches for entries of a shard that this node serves, one of them is deposed.
-            has_rival = question.takes not in (None, -1) and question.shard in self.shards.serving
-            if question.kind == LOG and (question.takes is None or has_rival):
+            if self._needs_proof(question):
                 self.prove_lead(question.shard, partial(self._answer, question), done)
             else:
                 self._answer(question, done)
@@ -245,6 +243,14 @@ class History(Service):
         self.links.send(peer, self.number, Answer(number, reply))
 
     # Answers
+
+    def _needs_proof(self, question: Question) -> bool:
+        """Whether the answer would be wrong if this node had been replaced as the leader. A mark is its own
+        proof, and a shard that has given its slots away no longer changes."""
+        replica = self.shards.serving.get(question.shard)
+        if replica is None or replica.state.given is not None:
+            return False
+        return question.kind != PASS and question.cursor is None
 
     def prove_lead(self, shard: int, answer: Callable[[Done], None], done: Done) -> None:
         """Call `answer(done)` once it is proven that this node leads the shard, or else give `done` an error.
