@@ -285,3 +285,14 @@ def test_a_damaged_entry_of_the_live_log_is_a_gap_and_stops_no_node():
     disk.flip_at(name, disk.open(name).pread(0, 1 << 16).index(b"%020d" % 3))
     fill(cluster, 3)
     assert ask(cluster, LOG, 0) == GONE
+
+
+def test_the_history_stays_if_the_time_of_the_last_question_cannot_be_read():
+    cluster = small(1)
+    written = fill(cluster)
+    file = cluster.disks[1].open("history.wanted")
+    file.pwrite(0, bytes(8))
+    file.sync()
+    restart(cluster)
+    assert old_files(cluster)
+    assert moments(entries(cluster))[-len(written) :] == written
