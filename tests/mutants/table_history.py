@@ -282,4 +282,15 @@ HISTORY_MUTANTS = [
         test="tests/unit/runtime/test_salvage.py::"
         "test_an_unreadable_sector_costs_no_more_than_a_changed_one",
     ),
+    Mutant(
+        id="xLst1",
+        what="a backup that is not found for a moment loses what it needs",
+        module="quoit.backup.prune",
+        function="_readable",
+        old="moment in listed or not listed",
+        new="False",
+        checks="test",
+        test="tests/real/test_backup_places.py::"
+        "test_a_backup_that_is_listed_but_not_found_keeps_what_it_needs",
+    ),
 ]

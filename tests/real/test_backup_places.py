@@ -7,7 +7,7 @@ import socket
 import subprocess
 import sys
 import tempfile
-from contextlib import closing
+from contextlib import closing, suppress
 from datetime import timedelta
 from pathlib import Path
 from unittest.mock import Mock
@@ -523,3 +523,34 @@ def test_repeated_backups_outlast_an_error_of_the_disk_of_the_store(tmp_path, tw
 
     monkeypatch.setattr(os, "stat", stat)
     assert twice(tmp_path) == 0 and len(list(tmp_path.glob("at-*"))) == 1
+
+
+@pytest.mark.parametrize("back", [1, 2, 3, 4])
+def test_a_backup_that_is_listed_but_not_found_keeps_what_it_needs(backup, s3, monkeypatch, back):
+    """A proxy may answer 404 while the server behind it restarts."""
+    url = "s3://backups/shop"
+    for options in (["--full"], ["--full"], [], ["--full"]):
+        for name, (data, written) in s3.objects.items():
+            s3.objects[name] = (data, written - timedelta(hours=2))
+        backup("create", url, *options)
+    place, kept = open_place(url), backup("ls", url)["backups"][2:]
+    hidden, read = f"at-{kept[-back]['moment']}", s3.RequestHandlerClass.do_GET
+
+    def read_or_miss(request):
+        return request.refuse(404, "NotFound") if request.path.endswith(hidden) else read(request)
+
+    with monkeypatch.context() as patch, suppress(Damaged):
+        patch.setattr(s3.RequestHandlerClass, "do_GET", read_or_miss)
+        prune(Archive(place), HOUR_S)
+    found = backup("verify", url)
+    assert not found["problems"] and found["backups"][-len(kept) :] == kept
+
+
+def test_a_place_that_becomes_empty_during_a_removal_is_left_alone(tmp_path, backup, monkeypatch):
+    """That happens if its disk is unmounted."""
+    for _ in range(3):
+        let_pass(tmp_path, 3)
+        backup("create", tmp_path, "--full")
+    archive = Archive(open_place(str(tmp_path)))
+    monkeypatch.setattr(archive, "ages", Mock(side_effect=[archive.ages(), {}]))
+    assert prune(archive, HOUR_S) == 0

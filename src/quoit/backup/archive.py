@@ -24,7 +24,7 @@ import msgspec
 import zstandard
 
 from quoit.backup.coverage import Moments, Span
-from quoit.backup.errors import BackupError, Conflict, Damaged, Refused, WrongKey
+from quoit.backup.errors import BackupError, Conflict, Damaged, Missing, Refused, WrongKey
 from quoit.backup.place import PARTIAL, Place
 from quoit.backup.sealing import is_sealed, seal, unseal
 from quoit.cluster.state import Settings
@@ -175,7 +175,7 @@ class Archive:
     def _read(self, name: str) -> bytes:
         data = self.place.read(name)
         if data is None:
-            raise Damaged(f"{name} is missing")
+            raise Missing(f"{name} is missing")
         return data
 
     def object_ages(self) -> dict[str, float]:

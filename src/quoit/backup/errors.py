@@ -7,6 +7,7 @@ __all__ = [
     "Conflict",
     "Damaged",
     "Incomplete",
+    "Missing",
     "NoRoom",
     "NoStore",
     "NoSuchMoment",
@@ -28,6 +29,10 @@ class Conflict(BackupError):
 
 class Damaged(BackupError):
     """An object is missing, or is not what was written."""
+
+
+class Missing(Damaged):
+    """The place says that it has no such object. A proxy may say that while its server is down."""
 
 
 class Unreadable(Damaged):

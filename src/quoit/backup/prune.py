@@ -9,7 +9,7 @@ from contextlib import suppress
 import msgspec
 
 from quoit.backup.archive import Archive, Backup
-from quoit.backup.errors import BackupError, Damaged, Unreadable
+from quoit.backup.errors import BackupError, Damaged, Missing, Unreadable
 
 __all__ = ["KEEP_MIN_S", "prune"]
 
@@ -34,6 +34,8 @@ def prune(archive: Archive, keep_s: float) -> int:
 
     # That took time, in which other runs may have added backups. Later ones have only young objects.
     objects, ages = archive.object_ages(), archive.ages()
+    if not ages:
+        return 0
     limit_s = ages[max(ages)] + keep_s
     kept = _wanted(ages, keep_s)
     needed: set[str] = set()
@@ -64,11 +66,21 @@ def _wanted(ages: dict[int, float], keep_s: float) -> set[int]:
 def _readable(archive: Archive, moments: Iterable[int]) -> Iterator[Backup]:
     """These backups without the damaged ones, which restore nothing and so need nothing. Raises
     Unreadable, because such a backup may be whole."""
+    listed = None
     for moment in moments:
+        if listed is not None and moment not in listed:
+            continue
         try:
             yield archive.backup(moment)
         except Unreadable as error:
             raise Unreadable(f"no old backup was removed, because {error}") from error
+        except Missing as error:
+            # Another run may have removed it, but no run removes all backups.
+            listed = archive.ages()
+            if moment in listed or not listed:
+                raise Unreadable(
+                    f"no old backup was removed, because {error} although the place has listed it"
+                ) from error
         except Damaged:
             continue
 
