@@ -554,3 +554,14 @@ def test_a_place_that_becomes_empty_during_a_removal_is_left_alone(tmp_path, bac
     archive = Archive(open_place(str(tmp_path)))
     monkeypatch.setattr(archive, "ages", Mock(side_effect=[archive.ages(), {}]))
     assert prune(archive, HOUR_S) == 0
+
+
+def test_repeated_backups_outlast_a_full_disk_under_their_messages(tmp_path, twice, monkeypatch):
+    error = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+    full = Mock(write=Mock(side_effect=error), isatty=lambda: False)
+    with monkeypatch.context() as patch:
+        patch.setattr("quoit.cli.progress._LINE_S", 0)
+        patch.setattr(sys, "stdout", full)
+        patch.setattr(sys, "stderr", full)
+        code = twice(tmp_path)
+    assert code == 0 and len(list(tmp_path.glob("at-*"))) == 2

@@ -9,7 +9,6 @@ import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -45,7 +44,7 @@ from quoit.cli.cluster_client import size
 from quoit.cli.credentials import certificate_advice
 from quoit.cli.new_store import building, interrupted_by, print_next
 from quoit.cli.password import HOW_TO_GIVE
-from quoit.cli.progress import showing
+from quoit.cli.progress import say, showing
 from quoit.cli.shared import fail, new_app, print_json, run_app, warn_if_address
 from quoit.client.place import DIRECTORY, NODES, parse
 from quoit.runtime.paths import expanded
@@ -116,7 +115,7 @@ def create(
 
     def run() -> None:
         with closing(_connect(url, json)) as client:
-            source = Source(client, wait, None if json else partial(print, file=sys.stderr))
+            source = Source(client, wait, None if json else say)
             try:
                 source.record()  # A wrong address should not leave an empty directory behind.
             except TypeError as error:
@@ -161,6 +160,12 @@ def create(
                 hopeless = (shared.USAGE, shared.CONFLICT, *((shared.AUTH,) if is_first else ()))
                 if error.exit_code in hopeless:
                     raise
+                pause_s = min(every_s, _AGAIN_S)
+            except BrokenPipeError:
+                raise
+            except OSError as error:
+                # The output may go to a file on a full disk.
+                say(f"quoit: {error}")
                 pause_s = min(every_s, _AGAIN_S)
             time.sleep(max(0.0, began_s + pause_s - time.monotonic()))
 

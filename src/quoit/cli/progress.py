@@ -3,13 +3,19 @@
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from quoit.cli.cluster_client import size
 
-__all__ = ["showing"]
+__all__ = ["say", "showing"]
 
 _LINE_S = 10.0
+
+
+def say(line: str) -> None:
+    """Write a line to standard error if that is possible. A full disk there must not end the work."""
+    with suppress(OSError):
+        print(line, file=sys.stderr, flush=True)
 
 
 @contextmanager
@@ -32,6 +38,6 @@ def showing(what: str, *, quiet: bool = False) -> Iterator[Callable[[float, int]
         nonlocal next_s
         if not quiet and time.monotonic() >= next_s:
             next_s = time.monotonic() + _LINE_S
-            print(f"{what}: {part:.0%}, {size(done)}", file=sys.stderr, flush=True)
+            say(f"{what}: {part:.0%}, {size(done)}")
 
     yield write_line
