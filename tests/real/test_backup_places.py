@@ -565,3 +565,15 @@ def test_repeated_backups_outlast_a_full_disk_under_their_messages(tmp_path, twi
         patch.setattr(sys, "stderr", full)
         code = twice(tmp_path)
     assert code == 0 and len(list(tmp_path.glob("at-*"))) == 2
+
+
+def test_a_restore_whose_last_sync_fails_says_that_the_store_is_there(
+    tmp_path, backup, capsys, monkeypatch
+):
+    backup("create", tmp_path / "place")
+    error = OSError(errno.EIO, os.strerror(errno.EIO))
+    monkeypatch.setattr("quoit.backup.new_store.sync", Mock(side_effect=error))
+    assert "is complete" in backup("restore", tmp_path / "place", tmp_path / "new")["message"]
+    assert dispatch(["rescue", str(tmp_path / "new"), "--into", str(tmp_path / "rescued")]) == 1
+    said = capsys.readouterr().err
+    assert "is complete" in said and "nothing was built" not in said

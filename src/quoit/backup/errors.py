@@ -11,6 +11,7 @@ __all__ = [
     "NoRoom",
     "NoStore",
     "NoSuchMoment",
+    "NotDurable",
     "Refused",
     "Unavailable",
     "Unreachable",
@@ -41,6 +42,10 @@ class Unreadable(Damaged):
 
 class NoRoom(BackupError):
     """The disk of a directory is full, or the quota is used up."""
+
+
+class NotDurable(BackupError):
+    """The new store is in its directory, but a power cut could undo that."""
 
 
 class Incomplete(BackupError):

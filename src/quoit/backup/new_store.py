@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from quoit.backup.errors import BackupError, Conflict, NoRoom
+from quoit.backup.errors import BackupError, Conflict, NoRoom, NotDurable
 from quoit.backup.place import sync
 from quoit.base.limits import SLOTS
 from quoit.base.slots import META_DB
@@ -82,9 +82,15 @@ def build_store(
             engine.flush()
         asyncio.run(_run_node(building))  # This lets the log begin after that entry.
         building.rename(directory)
-        sync(directory.parent)
     finally:
         shutil.rmtree(building, ignore_errors=True)
+    try:
+        sync(directory.parent)
+    except OSError as error:
+        raise NotDurable(
+            f"the store in {directory} is complete, but may not outlast a power cut ({error}); "
+            "check the disk, and run `sync` before you use it"
+        ) from error
     return sum(keys_of_databases(state.counts).values())
 
 

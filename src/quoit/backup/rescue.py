@@ -60,7 +60,7 @@ def rescue(
     progress: Progress = lambda part, size: None,
 ) -> Rescued:
     """Build the store in a directory that is empty or missing. Raises QuoitError or OSError, and then the
-    directory is as it was."""
+    directory is as it was, except after NotDurable."""
     paths = list({path.resolve(): path for one in sources for path in _nodes_in(one)}.values())
     views = [_view(path) for path in paths]
     for path, view in zip(paths, views, strict=True):

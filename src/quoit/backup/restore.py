@@ -39,7 +39,7 @@ def restore(
     progress: Progress = lambda part, size: None,
 ) -> Restored:
     """Restore a moment, or the newest one, into a directory that is empty or missing. Raises BackupError, and
-    then the directory is as it was."""
+    then the directory is as it was, except after NotDurable."""
     moments = archive.moments()
     if not moments:
         raise NoSuchMoment("this place has no backups")

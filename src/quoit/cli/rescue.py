@@ -7,7 +7,7 @@ from typing import Annotated
 import msgspec
 import typer
 
-from quoit.backup.errors import Conflict, Incomplete, NoStore
+from quoit.backup.errors import Conflict, Incomplete, NoStore, NotDurable
 from quoit.backup.rescue import Rescued
 from quoit.backup.rescue import rescue as rescue_store
 from quoit.base.errors import Corruption, QuoitError
@@ -56,6 +56,8 @@ def rescue(
     except Corruption as error:
         hint = "leave the damaged directory out, or restore a backup"
         fail(shared.FAILED, "DAMAGED", f"nothing was built: {error}", hint, as_json=json)
+    except NotDurable as error:
+        fail(shared.FAILED, "FAILED", str(error), as_json=json)
     except (QuoitError, OSError) as error:
         fail(shared.FAILED, "FAILED", f"nothing was built: {error}", as_json=json)
     if json:
