@@ -35,6 +35,7 @@ from tests.real import s3_server
 from tests.real.nodes import until
 from tests.real.test_command import Serving
 from tests.real.test_command import quoit as command
+from tests.unit.runtime.test_failed_lookups import failing
 
 pytestmark = pytest.mark.slow
 
@@ -577,3 +578,9 @@ def test_a_restore_whose_last_sync_fails_says_that_the_store_is_there(
     assert dispatch(["rescue", str(tmp_path / "new"), "--into", str(tmp_path / "rescued")]) == 1
     said = capsys.readouterr().err
     assert "is complete" in said and "nothing was built" not in said
+
+
+def test_an_error_of_the_disk_is_not_called_a_missing_store_or_place(tmp_path, store, backup):
+    for path in (tmp_path, Path(store[0].removeprefix("file:"), "log")):
+        with failing(path):
+            assert os.strerror(errno.EIO) in backup("create", tmp_path)["message"]

@@ -11,7 +11,7 @@ from stat import S_ISDIR, S_ISREG
 from typing import Protocol
 
 from quoit.backup.errors import BackupError, NoRoom, Unreadable
-from quoit.runtime.paths import exists, expanded, status_of
+from quoit.runtime.paths import exists, expanded, is_dir, status_of
 
 __all__ = ["PARTIAL", "Place", "open_place", "sync"]
 
@@ -62,16 +62,16 @@ class Directory:
     def __init__(self, path: Path, *, create: bool) -> None:
         self.path = path
         with self._errors():
-            if create and not path.exists():
+            if create and not exists(path):
                 path.mkdir(0o700, parents=True, exist_ok=True)
                 sync(path.parent)
-            if not path.is_dir():
+            if not is_dir(path):
                 raise BackupError(f"{path} is not a directory; name one that has backups")
 
     def create(self, name: str, data: bytes) -> bool:
         path, is_new = self.path / name, True
         with self._errors():
-            if path.parent != self.path:
+            if path.parent != self.path and not is_dir(path.parent):
                 path.parent.mkdir(0o700, exist_ok=True)
             # The bytes are durable before they have the name, so a power cut leaves no torn object.
             with tempfile.NamedTemporaryFile(dir=path.parent, prefix=path.name + PARTIAL) as file:

@@ -47,7 +47,7 @@ from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.progress import say, showing
 from quoit.cli.shared import fail, new_app, print_json, run_app, warn_if_address
 from quoit.client.place import DIRECTORY, NODES, parse
-from quoit.runtime.paths import expanded
+from quoit.runtime.paths import expanded, is_dir
 from quoit.runtime.sealed_directory import master_key
 
 __all__ = ["main"]
@@ -257,7 +257,7 @@ def _make_room(source: Source, archive: Archive, keep_s: float) -> str:
 def _connect(url: str, as_json: bool) -> redis.Redis | AnyNode:
     try:
         store = parse(url)
-        is_missing = store.kind == DIRECTORY and not (Path(store.name) / "log").is_dir()
+        is_missing = store.kind == DIRECTORY and not is_dir(Path(store.name, "log"))
     except PermissionError:
         raise
     except OSError as error:

@@ -7,9 +7,9 @@ functions here, which raise OSError instead.
 import errno
 import os
 from pathlib import Path
-from stat import S_ISREG
+from stat import S_ISDIR, S_ISREG
 
-__all__ = ["exists", "expanded", "is_file", "matching", "may_exist", "status_of"]
+__all__ = ["exists", "expanded", "is_dir", "is_file", "matching", "may_exist", "status_of"]
 
 
 def expanded(path: str) -> str:
@@ -50,6 +50,12 @@ def is_file(path: Path) -> bool:
     """Whether there is such a regular file."""
     status = status_of(path)
     return status is not None and S_ISREG(status.st_mode)
+
+
+def is_dir(path: Path) -> bool:
+    """Whether there is such a directory."""
+    status = status_of(path)
+    return status is not None and S_ISDIR(status.st_mode)
 
 
 def matching(directory: Path, pattern: str) -> list[Path]:
