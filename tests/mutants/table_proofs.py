@@ -61,4 +61,15 @@ PROOF_MUTANTS = [
         test="tests/unit/node/test_order_of_repetitions.py::"
         "test_a_pipeline_does_not_go_on_at_a_returning_leader_before_its_write_is_repeated",
     ),
+    Mutant(
+        id="xPr5b",
+        what="an overdue command is repeated although a later one of its pipeline may still be answered",
+        module="quoit.node.forwarding",
+        function="Forwarder._defer_repetitions",
+        old="may_repeat and is_followed",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_order_of_repetitions.py::"
+        "test_an_overdue_command_does_not_run_after_a_later_one",
+    ),
 ]

@@ -502,7 +502,31 @@ class Forwarder:
                 overdue.append(request)
         if overdue:
             # A request may have reached several deadlines.
-            self._time_out(sorted(set(overdue)))
+            self._time_out(self._defer_repetitions(set(overdue), now_us))
+
+    def _defer_repetitions(self, overdue: set[int], now_us: int) -> list[int]:
+        """Go on waiting for the overdue commands whose repetitions would run after a later command of their
+        pipeline that may still be answered. They could not leave before that one has ended anyway. Returns
+        the other requests, in order."""
+        newest = {
+            (sent.shard, sent.item.origin.owner): request
+            for request, sent in self.sent.items()
+            if request not in overdue
+        }
+        others = []
+        for request in sorted(overdue & self.sent.keys()):
+            sent = self.sent[request]
+            item, owner = sent.item, sent.item.origin.owner
+            may_repeat = item.once is not None or not item.spec.write
+            is_followed = request < newest.get((sent.shard, owner), 0)
+            if may_repeat and is_followed and sent.deadline_us <= now_us < sent.until_us:
+                owner.hold()
+                # This wait does not use up the time for the repetition (compare Pipeline.delay_us).
+                sent.until_us += now_us - sent.deadline_us
+                sent.deadline_us = now_us
+            else:
+                others.append(request)
+        return others
 
     def _time_out(self, requests: list[int]) -> None:
         for request in [one for one in self._retry_reads(requests) if not self._retry_write(one)]:

@@ -63,3 +63,52 @@ def test_a_pipeline_does_not_go_on_at_a_returning_leader_before_its_write_is_rep
     cluster.pass_ms(100)
     assert (client.replies[write], client.replies[read]) == (b":0\r\n", b"$5\r\nother\r\n")
     assert cluster.idle()
+
+
+def overdue_command_before(first, second):
+    """A follower's client has sent two commands, two seconds apart, and another client has then freed the
+    lock. The first reply is overdue. Replies are held back until `cluster.edit` is the returned function."""
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    client.ask("SET", "lock", "other")
+    link, held = (cluster.leader(), client.number), []
+
+    def hold(source, target, frame):
+        held.extend(frame.replies)
+        frame.replies = []
+        return frame
+
+    def release(source, target, frame):
+        if (source, target) == link:
+            frame.replies = [*held, *frame.replies]
+            held.clear()
+        return frame
+
+    cluster.edit = hold
+    client.ask(*first.split())
+    cluster.pass_ms(2000)
+    client.ask(*second.split())
+    Client(cluster, cluster.leader()).ask("DEL", "lock")
+    cluster.pass_ms(2100)
+    return cluster, client, release
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", ["GET lock", "SET lock mine NX GET"])
+@pytest.mark.parametrize("second", ["GET lock", "SET lock ours NX GET"])
+def test_an_overdue_command_does_not_run_after_a_later_one(first, second):
+    cluster, client, release = overdue_command_before(first, second)
+    cluster.edit = release
+    cluster.pass_ms(300)
+    assert [client.replies[2], client.replies[3]] == [b"$5\r\nother\r\n"] * 2
+    assert cluster.idle()
+
+
+@pytest.mark.slow
+def test_both_are_repeated_if_their_replies_are_lost_although_the_client_goes_on():
+    cluster, client, _ = overdue_command_before("SETNX lock mine", "GET lock")
+    cluster.edit = lambda source, target, frame: frame
+    client.ask("GET", "lock")
+    cluster.pass_ms(2100)
+    assert [client.replies[ticket] for ticket in (2, 3, 4)] == [b":1\r\n", *[b"$4\r\nmine\r\n"] * 2]
+    assert cluster.idle()
