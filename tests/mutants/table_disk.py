@@ -1004,4 +1004,15 @@ DISK_MUTANTS = [
         checks="test",
         test="tests/unit/runtime/test_each_failed_lookup.py::test_a_rescue_reads_all_workers",
     ),
+    Mutant(
+        id="xEIO1",
+        what="a salvage drops keys in silence while the disk cannot read them",
+        module="quoit.runtime.salvage",
+        function="_MendedEngine.scan",
+        old="not is_io_error(error)",
+        new="True",
+        checks="test",
+        test="tests/unit/runtime/test_passing_read_errors.py::"
+        "test_a_salvage_leaves_out_no_key_that_can_be_read_later",
+    ),
 ]

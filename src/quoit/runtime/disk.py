@@ -6,12 +6,15 @@ import errno
 import os
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from typing import TypeVar
 
-from quoit.base.errors import DiskFault, DiskFull
+from quoit.base.errors import DiskFault, DiskFull, QuoitError
 
-__all__ = ["RealDisk", "RealFile", "fault", "survived"]
+__all__ = ["RealDisk", "RealFile", "fault", "is_io_error", "patiently", "survived"]
 
+_T = TypeVar("_T")
+_READ_PAUSES_S = (0.05, 0.25, 0.7)
 _NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _STOPS = "; the node stops because it cannot know what is on the disk: check the disk, then start it again"
 _AGAIN = ", then start the node again"
@@ -56,6 +59,24 @@ def fault(what: str, error: OSError) -> DiskFault:
 def survived(error: Exception | str) -> str:
     """The text of an error after which the node goes on, so that nobody has to start it again."""
     return str(error).replace(_STOPS, "").replace(_AGAIN, "")
+
+
+def is_io_error(error: Exception) -> bool:
+    """Whether the disk has reported EIO. RocksDB says that only in the text of its errors."""
+    return os.strerror(errno.EIO) in str(error)
+
+
+def patiently(read: Callable[[], _T]) -> _T:
+    """The result of `read`, which is repeated for a second while the disk reports EIO. Blocks. Use this where
+    a fault that passes would otherwise cost data."""
+    for pause_s in _READ_PAUSES_S:
+        try:
+            return read()
+        except (OSError, QuoitError) as error:
+            if not is_io_error(error):
+                raise
+        time.sleep(pause_s)
+    return read()
 
 
 class RealFile:

@@ -18,8 +18,11 @@ The damaged files stay where they are, because they know which reads need a bad 
 import contextlib
 import shutil
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import chain, islice
 from pathlib import Path
+from typing import TypeVar
 
 import structlog
 
@@ -30,7 +33,7 @@ from quoit.data.effects import index_keys
 from quoit.data.keys import MAIN, PREFIXES, shard_ranges
 from quoit.quorum.agreement import CONFIG
 from quoit.quorum.members import decode_members
-from quoit.runtime.disk import fault
+from quoit.runtime.disk import fault, is_io_error, patiently
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
 from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
@@ -58,6 +61,7 @@ __all__ = [
 Gap = tuple[bytes, bytes]
 """(low, high): no key with low <= key < high could be copied by a scan."""
 
+_T = TypeVar("_T")
 _END = b"\xff"
 """Greater than all engine keys, whose first bytes are letters or punctuation."""
 _EDGE_BYTES = 64
@@ -76,6 +80,54 @@ USER_RANGES: list[Gap] = [(prefix, bytes([prefix[0] + 1])) for prefix in PREFIXE
 logger = structlog.get_logger("quoit")
 
 
+class _MendedEngine(RocksEngine):
+    """Reads files in which `mend` has replaced all that the disk could not read.
+
+    A new error of the disk may pass. It must not make a gap, because lost.py would then find no damage, and
+    the keys would be missing in silence. So reads are repeated, and then raise DiskFault. If the error stays,
+    `mend` handles it at the next start."""
+
+    def __init__(self, path: Path) -> None:
+        _insist(partial(super().__init__, str(path), read_only=True))
+
+    def get(self, key: bytes) -> bytes | None:
+        """See Engine."""
+        return _insist(partial(super().get, key))
+
+    def scan(
+        self, low: bytes, high: bytes, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """See Engine."""
+        scan = partial(super().scan, reverse=reverse)
+
+        def begin() -> Iterator[tuple[bytes, bytes]]:
+            pairs = scan(low, high)
+            return chain(list(islice(pairs, 1)), pairs)
+
+        while True:
+            try:
+                for key, value in _insist(begin):
+                    yield key, value
+                    low, high = (low, key) if reverse else (key + b"\0", high)
+                return
+            except EngineDamaged as error:
+                if not is_io_error(error):
+                    raise
+
+
+def _insist(read: Callable[[], _T]) -> _T:
+    """Like `patiently`, but an error of the disk that stays raises DiskFault."""
+    try:
+        return patiently(read)
+    except EngineDamaged as error:
+        if not is_io_error(error):
+            raise
+        raise DiskFault(
+            f"{error}; the node stops, so that its salvage leaves nothing out: check the disk, then "
+            "start it again"
+        ) from error
+
+
 def open_damaged(data: Path) -> RocksEngine:
     """Open a damaged engine to read what is left. Raises EngineDamaged if not even that is possible."""
     try:
@@ -89,7 +141,7 @@ def open_damaged(data: Path) -> RocksEngine:
         raise EngineDamaged(f"the data in {data} cannot be repaired: {error}") from error
     if mended:
         logger.warning("engine_files_repaired", files=mended)
-    return RocksEngine(str(data), read_only=True)
+    return _MendedEngine(data)
 
 
 def salvage(
@@ -244,7 +296,7 @@ def _opened_without(
     manifest, content = without_tables(data, names, levels)
     (older / manifest).write_bytes(content)
     (older / "CURRENT").write_text(f"{manifest}\n")
-    engine = RocksEngine(str(older), read_only=True)
+    engine = _MendedEngine(older)
     try:
         yield engine
     finally:

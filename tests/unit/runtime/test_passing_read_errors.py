@@ -1,0 +1,80 @@
+"""A disk fails to read intact files for a while."""
+
+import errno
+import os
+import time
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from quoit.base.errors import DiskFault, EngineDamaged
+from quoit.runtime.lost import open_engine
+from quoit.runtime.quarantine import Quarantine
+from quoit.runtime.spares import SparedEngine
+from quoit.storage import engine as rocks
+from quoit.storage.api import Recovery
+
+RECORDS = {b"m%03d" % number: b"value %d" % number for number in range(20)}
+
+
+class Outage:
+    """Reads fail until the node has waited for `left_s` seconds."""
+
+    left_s = 0.5
+
+    def sleep(self, seconds):
+        self.left_s -= seconds
+
+    def check(self):
+        if self.left_s > 0:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+
+@pytest.fixture
+def outage(monkeypatch):
+    made = Outage()
+    monkeypatch.setattr(time, "sleep", made.sleep)
+    return made
+
+
+@pytest.fixture
+def data(tmp_path):
+    """An intact engine, which the next start salvages."""
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        engine.write([([], dict(RECORDS))])
+        engine.flush()
+    assert Quarantine(str(tmp_path), alone=True).found(EngineDamaged("block 7"), 1)
+    return tmp_path / "data"
+
+
+def repair(data: Path):
+    Quarantine(str(data.parent), alone=True).repair(lambda: Recovery({}), 1)
+
+
+def assert_whole(data):
+    engine, _, lost = open_engine(str(data), 0, 1_000_000)
+    with closing(engine):
+        assert {key: engine.read(key) for key in RECORDS} == RECORDS
+    assert not lost
+
+
+@pytest.mark.parametrize("is_long", [False, True])
+def test_a_salvage_leaves_out_no_key_that_can_be_read_later(data, outage, monkeypatch, is_long):
+    pairs = rocks._pairs
+
+    def failing(*args):
+        for key, value in pairs(*args):
+            if key == b"m007" and outage.left_s > 0:
+                raise EngineDamaged(f"While pread: {os.strerror(errno.EIO)}")
+            yield key, value
+
+    monkeypatch.setattr(rocks, "_pairs", failing)
+    if is_long:
+        outage.left_s = 60
+        with pytest.raises(DiskFault, match="start it again"):
+            repair(data)
+        outage.left_s = 0
+    repair(data)
+    outage.left_s = 0
+    assert_whole(data)
