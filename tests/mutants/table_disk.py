@@ -1015,4 +1015,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_passing_read_errors.py::"
         "test_a_salvage_leaves_out_no_key_that_can_be_read_later",
     ),
+    Mutant(
+        id="xEIO2",
+        what="a salvage puts zeros where the disk fails for a moment",
+        module="quoit.runtime.spares",
+        function="read_around",
+        old="patiently(read)",
+        new="read()",
+        checks="test",
+        test="tests/unit/runtime/test_passing_read_errors.py::"
+        "test_a_salvage_waits_before_it_puts_zeros_into_a_table",
+    ),
 ]

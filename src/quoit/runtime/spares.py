@@ -24,6 +24,7 @@ import struct
 import time
 import zlib
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -32,7 +33,7 @@ import structlog
 from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
 from quoit.base.slots import META_SLOT
 from quoit.data.keys import shard_ranges
-from quoit.runtime.disk import RealDisk, survived
+from quoit.runtime.disk import RealDisk, patiently, survived
 from quoit.runtime.paths import exists, matching
 from quoit.shard.state import state_key
 from quoit.storage.engine import RocksEngine
@@ -271,10 +272,6 @@ def mend(data: Path) -> list[str]:
     for path in sorted(path for path in data.iterdir() if _is_vital(path.name)):
         # A disk may try for seconds to read a bad sector, and salvage.py reads around it again and again.
         if not _is_readable(path):
-            # The fault may pass, and then only the original has these bytes. The link can exist already,
-            # and some file systems have none.
-            with contextlib.suppress(OSError):
-                (data / f"unreadable-{path.name}.orig").hardlink_to(path)
             replace_whole(path, bytes(read_around(path)))
             mended.append(path.name)
     for path in matching(data / _DIRECTORY, "*"):
@@ -366,8 +363,12 @@ def _session(end: bytes) -> bytes | None:
 
 
 def read_around(path: Path) -> bytearray:
-    """The content of a file, with zeros where the disk cannot read it. Empty if there is no such file."""
+    """The content of a file, with zeros where the disk cannot read it. Empty if there is no such file.
+
+    The caller may replace the file with this, and the fault may pass. So if zeros stand for a part of a table
+    or a manifest, the original gets the second name `unreadable-NAME.orig`."""
     content = bytearray()
+    has_zeros = False
     if not exists(path):
         return content
     with open(path, "rb", buffering=0) as file:
@@ -379,10 +380,17 @@ def read_around(path: Path) -> bytearray:
             except OSError:
                 for at in range(len(content), len(content) + wanted, _BLOCK_BYTES):
                     part = min(_BLOCK_BYTES, size - at)
+                    read = partial(os.pread, file.fileno(), part, at)
                     try:
-                        content += os.pread(file.fileno(), part, at).ljust(part, b"\0")
+                        # Wait in vain only once, because a file can have thousands of bad blocks.
+                        content += (read() if has_zeros else patiently(read)).ljust(part, b"\0")
                     except OSError:
                         content += bytes(part)
+                        has_zeros = True
+    if has_zeros and _is_vital(path.name):
+        # The link can exist already, and some file systems have none.
+        with contextlib.suppress(OSError):
+            path.with_name(f"unreadable-{path.name}.orig").hardlink_to(path)
     return content
 
 

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from quoit.base.errors import DiskFault, EngineDamaged
+from quoit.runtime import spares
 from quoit.runtime.lost import open_engine
 from quoit.runtime.quarantine import Quarantine
-from quoit.runtime.spares import SparedEngine
+from quoit.runtime.spares import SparedEngine, mend
 from quoit.storage import engine as rocks
 from quoit.storage.api import Recovery
 
@@ -78,3 +79,30 @@ def test_a_salvage_leaves_out_no_key_that_can_be_read_later(data, outage, monkey
     repair(data)
     outage.left_s = 0
     assert_whole(data)
+
+
+def fail_preads(path, outage, monkeypatch):
+    inode, pread = path.stat().st_ino, os.pread
+
+    def failing(file, *args):
+        if os.fstat(file).st_ino == inode:
+            outage.check()
+        return pread(file, *args)
+
+    monkeypatch.setattr(os, "pread", failing)
+
+
+def test_a_salvage_waits_before_it_puts_zeros_into_a_table(data, outage, monkeypatch):
+    fail_preads(max(data.glob("*.sst")), outage, monkeypatch)
+    repair(data)
+    assert_whole(data)
+
+
+def test_the_original_stays_if_the_disk_fails_after_the_first_look(data, outage, monkeypatch):
+    table = max(data.glob("*.sst"))
+    content, outage.left_s = table.read_bytes(), 60
+    monkeypatch.setattr(spares, "_is_readable", lambda path: True)
+    monkeypatch.setattr(spares, "_is_same", lambda path, *copy: path != table)
+    fail_preads(table, outage, monkeypatch)
+    mend(data)
+    assert (data / f"unreadable-{table.name}.orig").read_bytes() == content
