@@ -1026,4 +1026,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_passing_read_errors.py::"
         "test_a_salvage_waits_before_it_puts_zeros_into_a_table",
     ),
+    Mutant(
+        id="xEIO3",
+        what="a manifest passes its check because the disk cannot read it",
+        module="quoit.runtime.manifest",
+        function="_read",
+        old="is_io_error(error)",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_passing_read_errors.py::"
+        "test_a_failed_read_does_not_hide_that_the_manifest_is_cut",
+    ),
 ]

@@ -23,6 +23,7 @@ from pathlib import Path
 
 from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
+from quoit.runtime.disk import is_io_error, patiently
 from quoit.runtime.paths import matching
 from quoit.runtime.spares import has_all_tables, read_copy
 
@@ -45,7 +46,13 @@ def check_manifest(directory: Path) -> None:
     Ignores a torn tail, a missing manifest and all other damage."""
     if not os.path.exists(directory / "CURRENT") and matching(directory, "*.sst"):
         raise EngineDamaged(f"the data in {directory} cannot be opened: CURRENT is missing")
-    path, data = _read(directory)
+    try:
+        path, data = _read(directory)
+    except OSError as error:
+        # If the fault passes, RocksDB would read a manifest that nobody has checked.
+        raise EngineDamaged(
+            f"the data in {directory} cannot be opened: reading the manifest: {error.strerror}"
+        ) from error
     at = _valid_end(data)
     head, rest = data[at : at + _head.size], data[at + _head.size :]
     hangs = len(head) == _head.size and head[-1] in _RECYCLED
@@ -132,11 +139,14 @@ def _varint(number: int) -> bytes:
 
 
 def _read(directory: Path) -> tuple[Path, bytes]:
-    """The path and the content of the manifest. The content is empty if it cannot be read."""
+    """The path and the content of the manifest. Raises OSError if the disk cannot read it. The content is
+    empty after any other error."""
     try:
-        path = directory / (directory / "CURRENT").read_text().strip()
-        return path, path.read_bytes()
-    except (OSError, ValueError):
+        path = directory / patiently((directory / "CURRENT").read_text).strip()
+        return path, patiently(path.read_bytes)
+    except (OSError, ValueError) as error:
+        if is_io_error(error):
+            raise
         return directory, b""
 
 

@@ -230,7 +230,7 @@ def forget_options(data: Path) -> None:
 def _read_spare(path: Path) -> tuple[int, bytes] | None:
     """(offset in the original, bytes) of a copy, or None if it is damaged or missing."""
     try:
-        data = path.read_bytes()
+        data = patiently(path.read_bytes)
     except OSError:
         return None
     if len(data) < _head.size or zlib.crc32(data[4:]) != _head.unpack_from(data)[0]:
@@ -245,9 +245,11 @@ def has_copy(data: Path, name: str) -> bool:
 
 def has_all_tables(data: Path) -> bool:
     """Whether each table of which there is a copy exists and is complete."""
-    tables = (data / copy.name for copy in (data / _DIRECTORY).glob(f"*{_TABLE}"))
+    tables = [data / copy.name for copy in (data / _DIRECTORY).glob(f"*{_TABLE}")]
     try:
-        return all(_start_of_end(table, table.stat().st_size) is not None for table in tables)
+        return patiently(
+            lambda: all(_start_of_end(one, one.stat().st_size) is not None for one in tables)
+        )
     except OSError:
         return False
 

@@ -11,6 +11,7 @@ import pytest
 from quoit.base.errors import DiskFault, EngineDamaged
 from quoit.runtime import spares
 from quoit.runtime.lost import open_engine
+from quoit.runtime.manifest import check_manifest
 from quoit.runtime.quarantine import Quarantine
 from quoit.runtime.spares import SparedEngine, mend
 from quoit.storage import engine as rocks
@@ -106,3 +107,29 @@ def test_the_original_stays_if_the_disk_fails_after_the_first_look(data, outage,
     fail_preads(table, outage, monkeypatch)
     mend(data)
     assert (data / f"unreadable-{table.name}.orig").read_bytes() == content
+
+
+@pytest.mark.parametrize(
+    ("unreadable", "seconds"),
+    [
+        ("CURRENT", 0.5),
+        ("data/MANIFEST-*", 0.5),
+        ("data/MANIFEST-*", 60),
+        ("spare/MANIFEST-*", 0.5),
+    ],
+)
+def test_a_failed_read_does_not_hide_that_the_manifest_is_cut(
+    data, outage, monkeypatch, unreadable, seconds
+):
+    manifest, opened = max(data.glob("MANIFEST-*")), Path.open
+    os.truncate(manifest, manifest.stat().st_size - 60)
+    outage.left_s = seconds
+
+    def failing(path, *args, **named):
+        if path.match(unreadable):
+            outage.check()
+        return opened(path, *args, **named)
+
+    monkeypatch.setattr(Path, "open", failing)
+    with pytest.raises(EngineDamaged):
+        check_manifest(data)
