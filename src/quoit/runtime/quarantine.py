@@ -34,7 +34,7 @@ import msgspec
 import structlog
 
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
-from quoit.runtime.disk import RealDisk, survived
+from quoit.runtime.disk import RealDisk, patiently, survived
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
 from quoit.runtime.paths import exists
 from quoit.runtime.salvage import (
@@ -284,7 +284,7 @@ class Quarantine:
 
     def _read(self) -> _Note:
         try:
-            data = read_file(self._disk, _NAME)
+            data = patiently(lambda: read_file(self._disk, _NAME))
             return _Note() if data is None else msgspec.json.decode(data, type=_Note)
         except (DiskFault, msgspec.MsgspecError, ValueError) as error:
             # This is no reason to set data aside. If they are damaged, the node finds out when it reads them.

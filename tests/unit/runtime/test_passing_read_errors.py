@@ -133,3 +133,18 @@ def test_a_failed_read_does_not_hide_that_the_manifest_is_cut(
     monkeypatch.setattr(Path, "open", failing)
     with pytest.raises(EngineDamaged):
         check_manifest(data)
+
+
+def test_a_failed_read_of_the_note_does_not_leave_a_salvage_unfinished(data, outage, monkeypatch):
+    rename = Quarantine._rename
+
+    def crashing(*args):
+        rename(*args)
+        raise DiskFault("crash")
+
+    with monkeypatch.context() as patch, pytest.raises(DiskFault, match="crash"):
+        patch.setattr(Quarantine, "_rename", crashing)
+        repair(data)
+    fail_preads(data.parent / "damage.json", outage, monkeypatch)
+    repair(data)
+    assert_whole(data)
