@@ -71,7 +71,7 @@ class Erasure:
     """Runs the rounds of one node.
 
     begun_ms  when the last complete round began, or when the directory was first used with this release
-    problem   why the last round has failed, as text for people, or ""
+    problem   why the last round has failed or what it has left, as text for people, or ""
     _share    the part of `erase_after_days` between two rounds. It is random, so that the nodes of a cluster
               do not all write their tables at once
     _failed_ms  when the last round has failed, or 0
@@ -146,13 +146,16 @@ class Erasure:
     async def _try(self, begun_ms: int) -> None:
         try:
             await self._erase()
+            left = await asyncio.to_thread(self._left_behind)
             await self._loop.run_in_executor(self._executor, self._write, begun_ms)
         except (QuoitError, OSError) as error:
             self._failed_ms = self._member.clock.wall_ms()
             self.problem = self._directory.named(survived(error))
             logger.warning("not_erased", reason=self.problem)
         else:
-            self.begun_ms, self._failed_ms, self.problem = begun_ms, 0, ""
+            self.begun_ms, self._failed_ms, self.problem = begun_ms, 0, left
+            if left:
+                logger.warning("not_erased", reason=left)
             logger.info("erased", seconds=(self._member.clock.wall_ms() - begun_ms) / 1000)
 
     async def _erase(self) -> None:
@@ -284,6 +287,18 @@ class Erasure:
         self._kick()
         await asyncio.sleep(pause_s)
         return self._loop.time() < end_s
+
+    def _left_behind(self) -> str:
+        """A text about the files of an abandoned salvage, or "". They may be the only intact copy of some
+        data, so people have to delete them."""
+        data = self._directory.lock.place / "data"
+        found = matching(data, "unreadable-*.orig") + matching(data, "*.sst.new")
+        engines = (data.with_name("data.new"), data / "older", data / "beside")
+        found += [engine for engine in engines if matching(engine, "*.sst")]
+        if not found:
+            return ""
+        names = self._directory.named(", ".join(map(str, found)))
+        return f"an interrupted salvage has left old data in {names}; delete them unless keys are missing"
 
     def _segments(self) -> list[Path]:
         log = self._directory.lock.place / "log"

@@ -425,3 +425,24 @@ def test_a_round_waits_until_a_replaced_leader_has_caught_up():
         erasure.Erasure._has_reached(parts, goals)
         cluster.run(1)
     assert erasure.Erasure._has_reached(parts, goals)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["data/unreadable-000012.sst.orig", "data.new/000012.sst"])
+def test_a_round_names_what_a_salvage_has_left_behind(tmp_path, name):
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        left, now_ms = tmp_path / "n1" / name, driver.clock.wall_ms() + 1
+        left.parent.mkdir(exist_ok=True)
+        left.touch()
+        await driver.erasure._try(now_ms)
+        problem = driver.erasure.problem
+        assert driver.erasure.begun_ms == now_ms
+        left.unlink()
+        await driver.erasure._try(now_ms)
+        await driver.stop()
+        assert str(left).removesuffix("/000012.sst") in problem
+        assert not driver.erasure.problem
+
+    asyncio.run(main())
