@@ -1037,4 +1037,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_passing_read_errors.py::"
         "test_a_failed_read_does_not_hide_that_the_manifest_is_cut",
     ),
+    Mutant(
+        id="xEIO4",
+        what="one failed read makes a node forget that it was refused",
+        module="quoit.runtime.opening",
+        function="DataDirectory.open",
+        old="read_peer_marks(patient)",
+        new="read_peer_marks(self.files)",
+        checks="test",
+        test="tests/unit/runtime/test_passing_read_errors.py::"
+        "test_a_failed_read_costs_a_node_neither_its_identity_nor_its_refusal",
+    ),
 ]

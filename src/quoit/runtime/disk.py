@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from quoit.base.errors import DiskFault, DiskFull, QuoitError
 
-__all__ = ["RealDisk", "RealFile", "fault", "is_io_error", "patiently", "survived"]
+__all__ = ["PatientDisk", "RealDisk", "RealFile", "fault", "is_io_error", "patiently", "survived"]
 
 _T = TypeVar("_T")
 _READ_PAUSES_S = (0.05, 0.25, 0.7)
@@ -220,6 +220,22 @@ class RealDisk:
                 return _free_bytes(os.statvfs(self._path))
         except FileNotFoundError:
             raise DiskFault(f"{self._path} was deleted while the node used it") from None
+
+
+class _PatientFile(RealFile):
+    __slots__ = ()
+
+    def pread(self, offset: int, size: int) -> bytes:
+        return patiently(lambda: RealFile.pread(self, offset, size))
+
+
+class PatientDisk(RealDisk):
+    """A directory whose files are read `patiently`. This is for files that a start does without if it cannot
+    read them."""
+
+    def open(self, name: str, *, create: bool = False) -> RealFile:
+        """See RealDisk."""
+        return _PatientFile(super().open(name, create=create).descriptor, name)
 
 
 def _close_later(descriptor: int) -> None:

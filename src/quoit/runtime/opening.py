@@ -21,7 +21,7 @@ from quoit.base.version import VERSION
 from quoit.cluster.state import ClusterState
 from quoit.runtime.alone import open_log
 from quoit.runtime.directory import DirectoryLock
-from quoit.runtime.disk import RealDisk, survived
+from quoit.runtime.disk import PatientDisk, RealDisk, survived
 from quoit.runtime.former_peers import check_founders
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.nodes_file import (
@@ -111,8 +111,9 @@ class DataDirectory:
             node.lease_us,
             node.drift_ppm,
         )
+        patient = PatientDisk(str(self.lock.place))
         # The peers would take a directory with a new number for an emptied one, and refuse the node for good.
-        if matching(self.lock.place / "log", "*.log") and restore(self.files, identity):
+        if matching(self.lock.place / "log", "*.log") and restore(patient, identity):
             logger.warning("copy_used", file=IDENTITY_FILE.name, reason="the file is missing")
         fresh = random.SystemRandom().randrange(1, 1 << 48)
         number = claim(self.files, identity, fresh)
@@ -124,7 +125,7 @@ class DataDirectory:
             sealed=sealed_at(self.files),
             upgraded_us=self._upgraded_us(is_new=is_new),
         )
-        marks = read_peer_marks(self.files) or PeerMarks()
+        marks = read_peer_marks(patient) or PeerMarks()
         if marks.refused:
             raise BadRequest(f"the cluster refused this node: {marks.refused}")
         record = read_record(self.files)

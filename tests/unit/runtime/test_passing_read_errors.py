@@ -8,14 +8,19 @@ from pathlib import Path
 
 import pytest
 
-from quoit.base.errors import DiskFault, EngineDamaged
+from quoit.base.errors import BadRequest, DiskFault, EngineDamaged
 from quoit.runtime import spares
+from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.lost import open_engine
 from quoit.runtime.manifest import check_manifest
+from quoit.runtime.opening import DataDirectory
 from quoit.runtime.quarantine import Quarantine
+from quoit.runtime.seams import RealClock
 from quoit.runtime.spares import SparedEngine, mend
 from quoit.storage import engine as rocks
 from quoit.storage.api import Recovery
+from quoit.storage.peer_marks import PeerMarks, write_peer_marks
+from tests.unit.runtime.test_driver import options
 
 RECORDS = {b"m%03d" % number: b"value %d" % number for number in range(20)}
 
@@ -148,3 +153,21 @@ def test_a_failed_read_of_the_note_does_not_leave_a_salvage_unfinished(data, out
     fail_preads(data.parent / "damage.json", outage, monkeypatch)
     repair(data)
     assert_whole(data)
+
+
+@pytest.mark.parametrize("name", ["peers.json", "node.json.copy"])
+def test_a_failed_read_costs_a_node_neither_its_identity_nor_its_refusal(
+    tmp_path, outage, monkeypatch, name
+):
+    place = tmp_path / "n1"
+    directory = DataDirectory(options(tmp_path), DirectoryLock(place), RealClock())
+    directory.open()
+    directory.log.close()
+    write_peer_marks(directory.files, PeerMarks(refused="it is an old copy"))
+    identity = (place / "node.json").read_bytes()
+    (place / "node.json").unlink()
+    fail_preads(place / name, outage, monkeypatch)
+    with pytest.raises(BadRequest, match="an old copy"):
+        directory.open()
+    directory.lock.release()
+    assert (place / "node.json").read_bytes() == identity
