@@ -1008,9 +1008,9 @@ DISK_MUTANTS = [
         id="xEIO1",
         what="a salvage drops keys in silence while the disk cannot read them",
         module="quoit.runtime.salvage",
-        function="_MendedEngine.scan",
-        old="not is_io_error(error)",
-        new="True",
+        function="open_damaged",
+        old="_MendedEngine(data)",
+        new="RocksEngine(str(data), read_only=True)",
         checks="test",
         test="tests/unit/runtime/test_passing_read_errors.py::"
         "test_a_salvage_leaves_out_no_key_that_can_be_read_later",
