@@ -343,11 +343,32 @@ WAITING_MUTANTS = [
         what="a client that hangs up during a long first attempt takes the element along",
         module="quoit.node.services.waiting",
         function="Waiting.end_input",
-        old="self._note_gone(session)",
+        old="self.note_gone(session)",
         new="pass",
         checks="test",
         test=_TEST_GONE
         + "test_an_element_goes_back_if_its_client_hangs_up_during_a_long_first_attempt",
+    ),
+    Mutant(
+        id="xW44q",
+        what="a message overtakes the writes of a client that has reset its connection",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._goes_on_alone",
+        old="self._ordered or ",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_reset.py::test_a_message_waits_for_the_writes_before_it",
+    ),
+    Mutant(
+        id="xW44r",
+        what="the backlog of a client that has gone runs after an outage",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._settle",
+        old="self.is_reset and",
+        new="False and",
+        checks="test",
+        test="tests/unit/gateways/test_reset.py::"
+        "test_commands_that_would_have_to_wait_for_the_node_never_run",
     ),
     *MESSAGE_MUTANTS,
 ]

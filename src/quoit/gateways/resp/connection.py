@@ -31,13 +31,13 @@ from quoit.gateways.resp.caching import Caching
 from quoit.gateways.resp.client import Client
 from quoit.gateways.resp.gate import answer_own, refuse, run_checked
 from quoit.gateways.resp.intake import PIPELINE_BYTES, PIPELINE_COMMANDS
+from quoit.gateways.resp.nowhere import Nowhere
 from quoit.gateways.resp.outlet import CLOSED, DRAINING, LINGERING, OPEN, REFUSING, Outlet, Sizes
 from quoit.gateways.resp.own import full_name, may_be_long, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
 from quoit.gateways.resp.subscriptions import Subscriptions
 from quoit.gateways.resp.traffic import SAMPLE_NS, is_timed
 from quoit.gateways.resp.transaction import Transaction
-from quoit.node.numbering import Counted
 from quoit.node.session import Session
 from quoit.wire import resp
 from quoit.wire.requests import ARGUMENT_BYTES, RequestParser
@@ -84,8 +84,6 @@ class RespConnection(Outlet):
     completing  whether later commands wait for one of the gateway, such as an AUTH or a SELECT in a MULTI
     publishing  (ticket, transaction) while the node runs an EXEC with a PUBLISH; otherwise None
     _eof      whether the client will send nothing more
-    _linger_bytes  how many bytes may still arrive and be ignored, so that the client gets its last replies; 0
-                   if the connection does not wait for that
     _special  whether commands have to go through `run_checked` (gate.py)
     _later    functions to call when the present commands have their slots
     _running  whether commands are running, so that not all of them have their slots
@@ -104,7 +102,7 @@ class RespConnection(Outlet):
 
     __slots__ = (
         "_backlog", "_backlog_bytes", "_counted", "_crowded", "_eof", "_gave_way", "_is_paused", "_kept",
-        "_large_waits", "_later", "_linger_bytes", "_ordered", "_parser", "_postponed", "_reading_paused",
+        "_large_waits", "_later", "_ordered", "_parser", "_postponed", "_reading_paused",
         "_running", "_special", "_wants_turn", "caching", "client", "completing", "former", "guest", "host",
         "multi", "no_evict", "publishing", "rights", "skip", "subscriptions", "trusted", "user",
     )  # fmt: skip
@@ -141,7 +139,6 @@ class RespConnection(Outlet):
         self._ordered: deque[tuple[int, Callable[[], bytes]]] = deque()
         self._kept = Sizes()
         self._special = self.guest
-        self._linger_bytes = 0
         self._eof = False
         self._crowded = self._is_paused = self._gave_way = False
         self._large_waits: list[tuple[int, int]] = []
@@ -171,6 +168,8 @@ class RespConnection(Outlet):
             gateway.drop_gone([self])
 
     def connection_lost(self, error: Exception | None) -> None:
+        if self._goes_on_alone():
+            return
         self._phase = CLOSED
         self.gateway.access.note_gone(self)
         # Large requests and replies must be free at once. The garbage collector hardly ever runs, so there
@@ -201,13 +200,27 @@ class RespConnection(Outlet):
         if not stays_open:
             self.host.commands.close_session(self.session)
 
+    def _goes_on_alone(self) -> bool:
+        """Go on without the client if work is left (nowhere.py). Returns whether the connection does."""
+        soon, waiting = self.gateway.intake.soon, self.host.member.waiting
+        has_work = self._ordered or self.publishing or (self._backlog and self._gave_way)
+        is_over = self._phase >= LINGERING or self._sends_again or waiting.has_waited(self.session)
+        if soon is None or is_over or not has_work:
+            return False
+        self._transport, self._congested, self._eof = Nowhere(self, soon), False, True
+        if not self._gave_way:
+            self.finish()
+        waiting.note_gone(self.session)
+        self.stop_blocking()
+        self.resume_writing()
+        return True
+
     def _leave_to_transaction(self) -> bool:
         """Let a transaction whose writes are under way still publish its messages. Returns whether there is
         one. It then closes the session itself."""
         session, publishing, self.publishing = self.session, self.publishing, None
-        sends_again = session.given_up or isinstance(session.numbering, Counted)
         # An earlier command may be a blocking one, which must learn at once that the client has gone.
-        if publishing is None or self._waiting > 1 or sends_again:
+        if publishing is None or self._waiting > 1 or self._sends_again:
             return False
         session.sink, session.blocked = publishing[1], False
         return True
@@ -366,13 +379,6 @@ class RespConnection(Outlet):
             if self._phase >= DRAINING or self.completing:
                 break
             commands = self._parser.feed(b"")
-
-    def _discard(self, size: int) -> None:
-        """Ignore bytes that arrive after the last reply. Reading them ensures that the client gets that
-        reply."""
-        self._linger_bytes -= size
-        if self._linger_bytes < 0 and self._phase == LINGERING:
-            self.abort()
 
     def resume_writing(self) -> None:
         """The transport's buffer has drained."""
@@ -551,15 +557,6 @@ class RespConnection(Outlet):
         self.host.crash(error)
         self.abort()
 
-    def give_up(self, error: Exception) -> None:
-        """End this connection after a bug that concerns only it, because its replies may be out of order."""
-        import structlog  # This is slow to import, and stores in memory seldom need it.
-
-        structlog.get_logger("quoit").error(
-            "connection_failed", client=self.session.id, exc_info=error
-        )
-        self.abort()
-
     def _muted(self, reply: bytes | None, ticket: int, command: str = "") -> bytes | None:
         """The reply, or b"" if CLIENT REPLY suppresses it. As in Redis, the confirmations of subscriptions
         count as messages."""
@@ -636,6 +633,8 @@ class RespConnection(Outlet):
                 self._held += len(reply)
         self._send()
         if self._phase >= DRAINING or self._eof:
+            if self.is_reset and not self._gave_way:
+                self.finish()  # The backlog could run much later, and overwrite newer values.
             if not self._slots and (self._phase >= DRAINING or not self._backlog):
                 self._end()
         elif self._backlog or self._must_wait():
@@ -946,10 +945,6 @@ class RespConnection(Outlet):
             self._later.append(start)
         else:
             start()
-
-    def finish(self) -> None:
-        """Run no more commands, and close the connection when all replies are sent."""
-        self._enter(DRAINING)
 
     @property
     def busy(self) -> bool:

@@ -367,7 +367,7 @@ class RespGateway:
         """Run no more commands of those among these clients that have hung up."""
         gone = _hung_up([client.descriptor() for client in clients])
         for client in clients:
-            if client.descriptor() in gone:
+            if client.descriptor() in gone or client.is_reset:
                 client.session.given_up = True
                 client.leave()
 

@@ -10,7 +10,7 @@ Phases: A connection only goes forward through these phases, and may skip some.
     REFUSING   get an error    written once complete    when the node stops, on the directory's socket
     DRAINING   are ignored     written once complete    with QUIT, a protocol error or the node's stop
     LINGERING  are ignored     written ones may arrive  when all are written, or with CLIENT KILL
-    CLOSED     are ignored     dropped                  when the connection is lost or aborted
+    CLOSED     are ignored     dropped                  when the connection is aborted or lost (but see nowhere.py)
 """
 
 from collections.abc import Callable
@@ -18,8 +18,10 @@ from time import CLOCK_BOOTTIME, clock_gettime_ns
 from typing import TYPE_CHECKING, Any
 
 from quoit.gateways.resp.gathering import Gathering
+from quoit.gateways.resp.nowhere import Nowhere
 from quoit.gateways.resp.own import address
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
+from quoit.node.numbering import Counted
 from quoit.node.session import Session
 
 if TYPE_CHECKING:
@@ -85,12 +87,15 @@ class Outlet:
     _blocking  the ticket of the latest blocking command that takes something, such as BLPOP
     _congested  whether the transport is above its high-water mark. Then `_transport` is a Gathering
     _unread   the reply bytes that the gateway counts for this client while it is congested
+    _linger_bytes  how many bytes may still arrive and be ignored, so that the client gets its last replies; 0
+                   if the connection does not wait for that
     _timed    when the request that is being timed arrived, and the ticket after its last command; or None
     """
 
     __slots__ = (
-        "_after", "_base", "_blocking", "_congested", "_following", "_held", "_phase", "_pushed", "_slots",
-        "_timed", "_transport", "_unread", "_waiting", "gateway", "hears_prefixes", "session",
+        "_after", "_base", "_blocking", "_congested", "_following", "_held", "_linger_bytes", "_phase",
+        "_pushed", "_slots", "_timed", "_transport", "_unread", "_waiting", "gateway", "hears_prefixes",
+        "session",
     )  # fmt: skip
 
     def __init__(self, gateway: "RespGateway", session: Session) -> None:
@@ -108,6 +113,7 @@ class Outlet:
         self._following = Sizes()
         self._blocking = -1
         self._unread = 0
+        self._linger_bytes = 0
         self._timed: tuple[int, int] | None = None
         self._congested = False
 
@@ -269,9 +275,39 @@ class Outlet:
 
     # The transport
 
+    @property
+    def is_reset(self) -> bool:
+        """Whether the connection goes on although its client has gone (nowhere.py)."""
+        return isinstance(self._transport, Nowhere)
+
+    @property
+    def _sends_again(self) -> bool:
+        """Whether the client may send its unanswered commands again if the connection ends."""
+        return self.session.given_up or isinstance(self.session.numbering, Counted)
+
     def _enter(self, phase: int) -> None:
         """Begin this phase, unless the connection has reached it already."""
         self._phase = max(self._phase, phase)
+
+    def give_up(self, error: Exception) -> None:
+        """End this connection after a bug that concerns only it, because its replies may be out of order."""
+        import structlog  # This is slow to import, and stores in memory seldom need it.
+
+        structlog.get_logger("quoit").error(
+            "connection_failed", client=self.session.id, exc_info=error
+        )
+        self.abort()
+
+    def finish(self) -> None:
+        """Run no more commands, and close the connection when all replies are sent."""
+        self._enter(DRAINING)
+
+    def _discard(self, size: int) -> None:
+        """Ignore bytes that arrive after the last reply. Reading them ensures that the client gets that
+        reply."""
+        self._linger_bytes -= size
+        if self._linger_bytes < 0 and self._phase == LINGERING:
+            self.abort()
 
     def close(self) -> None:
         """Disconnect without waiting for replies. What was already written is still sent."""

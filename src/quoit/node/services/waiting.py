@@ -458,7 +458,7 @@ class Waiting(Service):
         can_return = wait.spec.name in RETURNABLE
         # A script may send its commands, end its input, and read the replies. Clients that count never do.
         if session.ended and (wait.has_waited or wait.item.once is not None):
-            self._note_gone(session)
+            self.note_gone(session)
         if can_return and took and (session.closed or session in self._gone):
             self._give_back(wait, reply)
             reply = wait.null
@@ -477,7 +477,7 @@ class Waiting(Service):
             if line.kind != _ALL and is_due:
                 self._wake(line)
 
-    def _note_gone(self, session: Session) -> None:
+    def note_gone(self, session: Session) -> None:
         """What the session's blocking commands take goes back, also for the later ones of its pipeline."""
         if not session.closed:
             self._gone[session] = None
@@ -501,7 +501,7 @@ class Waiting(Service):
         """The client sends nothing more, so its wait ends. If it has waited, it has probably timed out, and
         an element that its attempt takes goes back."""
         if self.has_waited(session):
-            self._note_gone(session)
+            self.note_gone(session)
         session.ended = True
         self.end(session)
 
@@ -516,7 +516,7 @@ class Waiting(Service):
         session.ended = True
         if session in self.of:
             session.given_up = True
-        self._note_gone(session)
+        self.note_gone(session)
 
     def end(self, session: Session, reply: bytes = b"", *, is_due: bool = False) -> None:
         """End the session's wait, if there is one, with this reply or null. `is_due`: its time is over."""
