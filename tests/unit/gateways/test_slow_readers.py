@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import tracemalloc
+from random import Random
 
 import pytest
 import uvloop
@@ -84,3 +85,53 @@ def test_a_slow_client_gets_all_its_messages_in_order(run, end):
         assert got == expected
 
     run(main())
+
+
+@pytest.mark.parametrize("run", [uvloop.run, asyncio.run])
+@pytest.mark.parametrize("end", ["none", "quit", "half close"])
+def test_large_and_small_messages_keep_their_order(run, end):
+    async def main():
+        connection, other, expected, publish = await congested()
+        for size in (600_000, 20_000, 256 * 1024 + 1):
+            data = Random(size).randbytes(size)
+            connection.push(data)
+            expected += data
+            await publish(2)
+        if end == "quit":
+            other.send(b"QUIT\r\n")
+            expected += b"+OK\r\n"
+        elif end == "half close":
+            other.shutdown(socket.SHUT_WR)
+        got = bytearray()
+        async with asyncio.timeout(60):
+            while len(got) < len(expected):
+                part = await asyncio.get_running_loop().sock_recv(other, 65536)
+                assert part
+                got += part
+        assert got == expected and not connection.busy
+        connection.abort()
+        other.close()
+
+    run(main())
+
+
+@pytest.mark.parametrize("end", ["abort", "read"])
+def test_a_large_reply_takes_no_memory_once_it_does_not_count(end):
+    async def main():
+        connection, other, _, _ = await congested()
+        tracemalloc.start()
+        try:
+            connection.push(bytes(2_000_000))
+            assert connection.measure() > 2_000_000
+            if end == "abort":
+                connection.abort()
+            while connection.measure() > 400_000:
+                await asyncio.get_running_loop().sock_recv(other, 65536)
+            used = tracemalloc.get_traced_memory()[0]
+        finally:
+            tracemalloc.stop()
+        connection.abort()
+        other.close()
+        assert used < 1_000_000
+
+    uvloop.run(main())

@@ -383,6 +383,8 @@ class RespConnection(Outlet):
     def resume_writing(self) -> None:
         """The transport's buffer has drained."""
         was_congested = self._congested
+        if was_congested and self._transport.feed():
+            return
         self._congested = self.session.blocked = False
         self._set_unread(0)
         if was_congested:

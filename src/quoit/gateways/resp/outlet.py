@@ -10,14 +10,14 @@ Phases: A connection only goes forward through these phases, and may skip some.
     REFUSING   get an error    written once complete    when the node stops, on the directory's socket
     DRAINING   are ignored     written once complete    with QUIT, a protocol error or the node's stop
     LINGERING  are ignored     written ones may arrive  when all are written, or with CLIENT KILL
-    CLOSED     are ignored     dropped                  when the connection is aborted or lost (but see nowhere.py)
+    CLOSED     are ignored     dropped                  when it is aborted or lost (but see nowhere.py)
 """
 
 from collections.abc import Callable
 from time import CLOCK_BOOTTIME, clock_gettime_ns
 from typing import TYPE_CHECKING, Any
 
-from quoit.gateways.resp.gathering import Gathering
+from quoit.gateways.resp.gathering import PIECE_BYTES, Gathering
 from quoit.gateways.resp.nowhere import Nowhere
 from quoit.gateways.resp.own import address
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
@@ -190,11 +190,24 @@ class Outlet:
         if data:
             self._held -= len(data)
             self.gateway.output_bytes += len(data)
-            self._transport.write(data)
+            if len(data) > PIECE_BYTES and self.descriptor() >= 0:
+                self._write_pieces(data)
+            else:
+                self._transport.write(data)
             if self._congested:
                 self._weigh()
             if self._unread + self._held > self.gateway.settings.output_bytes_max:
                 self._cut_off()
+
+    def _write_pieces(self, data: bytes) -> None:
+        """Give the transport only as much as the socket takes now (gathering.py)."""
+        for at in range(0, len(data), PIECE_BYTES):
+            if self._phase == CLOSED:
+                return
+            if self._congested:
+                self._transport.keep(data, at)
+                return
+            self._transport.write(data[at : at + PIECE_BYTES])
 
     def _end_timing(self, began_ns: int, end: int) -> None:
         if self._base >= end:
@@ -213,7 +226,10 @@ class Outlet:
             count -= 1
         if not count:
             self.gateway.output_bytes += len(data)
-            self._transport.write(data)
+            if len(data) > PIECE_BYTES and self.descriptor() >= 0:
+                self._write_pieces(data)
+            else:
+                self._transport.write(data)
             if self._congested:
                 self._weigh()
                 if self._unread > self._messages_max():
@@ -250,6 +266,7 @@ class Outlet:
         if not self._congested:
             self._congested = True
             self._transport = Gathering(self._transport)
+        self._transport.is_full = True
         self._weigh()
 
     def _weigh(self) -> None:
