@@ -92,3 +92,10 @@ def test_the_backlog_can_still_be_stopped(host: Loop, reason: str) -> None:
 def test_blocking_commands_neither_wait_nor_keep_an_element(host: Loop) -> None:
     host.finish(host.reset_after(*LONG, "RPUSH jobs work", "BLPOP jobs 0", "BLPOP none 0"))
     assert host.client().run("LLEN", "jobs") == b":1\r\n"
+
+
+def test_the_client_keeps_its_address(host: Loop) -> None:
+    monitor = host.client()
+    monitor.run("MONITOR")
+    host.finish(host.reset_after(*LONG, "DEL a"))
+    assert b'[0 127.0.0.1:50000] "DEL" "a"' in monitor.taken()

@@ -18,16 +18,18 @@ __all__ = ["Nowhere"]
 class Nowhere:
     """Takes the place of a lost transport, and drops what is written.
 
+    addresses  "peername" and "sockname" -> host:port, for CLIENT KILL and the audit log
     _client  the connection, until it closes this
     _soon    calls a function in the next pass of the event loop
     _room    how many more reply bytes the client could have left unread. No command begins after these
     """
 
-    __slots__ = ("_client", "_room", "_soon")
+    __slots__ = ("_client", "_room", "_soon", "addresses")
 
     def __init__(
         self, client: "RespConnection", soon: Callable[[Callable[[], None]], object]
     ) -> None:
+        self.addresses = {which: client.address(which) for which in ("peername", "sockname")}
         self._client: RespConnection | None = client
         self._soon = soon
         self._room = client.gateway.settings.unread_bytes_max
@@ -48,4 +50,4 @@ class Nowhere:
         return 0
 
     def get_extra_info(self, name: str) -> None:
-        """There is no socket and no address."""
+        """There is no socket."""

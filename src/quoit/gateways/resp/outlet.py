@@ -333,6 +333,8 @@ class Outlet:
 
     def address(self, which: str) -> str:
         """The address `peername` or `sockname` as host:port."""
+        if isinstance(self._transport, Nowhere):
+            return self._transport.addresses[which]
         return address(self._transport, which)
 
     def socket(self) -> Any:
