@@ -370,5 +370,16 @@ WAITING_MUTANTS = [
         test="tests/unit/gateways/test_reset.py::"
         "test_commands_that_would_have_to_wait_for_the_node_never_run",
     ),
+    Mutant(
+        id="xW44s",
+        what="a backlog that has waited long runs if its client goes while it gives way",
+        module="quoit.gateways.resp.connection",
+        function="RespConnection._goes_on_alone",
+        old="self._is_stale or ",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_reset.py::"
+        "test_commands_that_have_waited_for_the_node_before_they_gave_way_never_run",
+    ),
     *MESSAGE_MUTANTS,
 ]

@@ -99,3 +99,19 @@ def test_the_client_keeps_its_address(host: Loop) -> None:
     monitor.run("MONITOR")
     host.finish(host.reset_after(*LONG, "DEL a"))
     assert b'[0 127.0.0.1:50000] "DEL" "a"' in monitor.taken()
+
+
+def test_commands_that_have_waited_for_the_node_before_they_gave_way_never_run(host: Loop) -> None:
+    host.cluster.held.add(1)
+    client = host.client()
+    lines = [*["INCR a"] * 30, "PUBLISH news done", *LONG, "SET late 1"]
+    client.send(b"".join(encode(*line.split()) for line in lines))
+    host.turn()
+    assert not host.gateway.calls["INFO"]
+    host.cluster.held.clear()
+    while not host.gateway.calls["INFO"]:
+        Host.turn(host)
+    client.transport.abort()
+    client.lost()
+    host.finish(client)
+    assert host.client().run("EXISTS", "late") == b":0\r\n"

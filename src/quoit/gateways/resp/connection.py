@@ -92,6 +92,7 @@ class RespConnection(Outlet):
     _kept     the arguments of the gateway's commands that wait. The node's limits do not see them
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE, or for the client's messages
     _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
+    _is_stale  whether the backlog has also waited for something else, such as a leader or a pause
     _large_waits  (ticket, bytes) of the large commands that may block, oldest first. Only the first one
                   without a reply can have begun; the node's limits cover the others
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
@@ -101,8 +102,8 @@ class RespConnection(Outlet):
     """
 
     __slots__ = (
-        "_backlog", "_backlog_bytes", "_counted", "_crowded", "_eof", "_gave_way", "_is_paused", "_kept",
-        "_large_waits", "_later", "_ordered", "_parser", "_postponed", "_reading_paused",
+        "_backlog", "_backlog_bytes", "_counted", "_crowded", "_eof", "_gave_way", "_is_paused", "_is_stale",
+        "_kept", "_large_waits", "_later", "_ordered", "_parser", "_postponed", "_reading_paused",
         "_running", "_special", "_wants_turn", "caching", "client", "completing", "former", "guest", "host",
         "multi", "no_evict", "publishing", "rights", "skip", "subscriptions", "trusted", "user",
     )  # fmt: skip
@@ -140,7 +141,7 @@ class RespConnection(Outlet):
         self._kept = Sizes()
         self._special = self.guest
         self._eof = False
-        self._crowded = self._is_paused = self._gave_way = False
+        self._crowded = self._is_paused = self._gave_way = self._is_stale = False
         self._large_waits: list[tuple[int, int]] = []
         self._counted = 0
         self._postponed = b""
@@ -208,7 +209,7 @@ class RespConnection(Outlet):
         if soon is None or is_over or not has_work:
             return False
         self._transport, self._congested, self._eof = Nowhere(self, soon), False, True
-        if not self._gave_way:
+        if self._is_stale or not self._gave_way:
             self.finish()
         waiting.note_gone(self.session)
         self.stop_blocking()
@@ -634,6 +635,7 @@ class RespConnection(Outlet):
                 self._slots.append(reply)
                 self._held += len(reply)
         self._send()
+        self._is_stale = bool(self._backlog) and (self._is_stale or not self._gave_way)
         if self._phase >= DRAINING or self._eof:
             if self.is_reset and not self._gave_way:
                 self.finish()  # The backlog could run much later, and overwrite newer values.
