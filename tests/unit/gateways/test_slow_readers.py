@@ -135,3 +135,22 @@ def test_a_large_reply_takes_no_memory_once_it_does_not_count(end):
         assert used < 1_000_000
 
     uvloop.run(main())
+
+
+@pytest.mark.parametrize(("limit", "in_pieces"), [(0, False), (2**30, False), (2**23, True)])
+def test_a_large_reply_is_copied_into_pieces_only_if_memory_may_get_scarce(limit, in_pieces):
+    async def main():
+        place = Place()
+        place.gateway.room.limit = limit
+        own, other = socket.socketpair()
+        own.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        transport, connection = await asyncio.get_running_loop().connect_accepted_socket(
+            lambda: place.gateway.connect(place.host), own
+        )
+        connection.push(bytes(2_000_000))
+        size = transport.get_write_buffer_size()
+        connection.abort()
+        other.close()
+        assert (size < 1_000_000) == in_pieces
+
+    uvloop.run(main())

@@ -13,7 +13,7 @@ from typing import Any
 __all__ = ["PIECE_BYTES", "Gathering"]
 
 PIECE_BYTES = 256 * 1024
-"""Larger replies go to a socket's transport in pieces of this size."""
+"""Larger replies may go to a socket's transport in pieces of this size."""
 _WRITE_BYTES = 16 * 1024
 
 

@@ -190,7 +190,7 @@ class Outlet:
         if data:
             self._held -= len(data)
             self.gateway.output_bytes += len(data)
-            if len(data) > PIECE_BYTES and self.descriptor() >= 0:
+            if len(data) > PIECE_BYTES and self._needs_pieces(len(data)):
                 self._write_pieces(data)
             else:
                 self._transport.write(data)
@@ -198,6 +198,12 @@ class Outlet:
                 self._weigh()
             if self._unread + self._held > self.gateway.settings.output_bytes_max:
                 self._cut_off()
+
+    def _needs_pieces(self, size: int) -> bool:
+        """Whether a large reply is worth another copy: its client is behind, or memory may get scarce."""
+        room = self.gateway.room
+        is_tight = 0 < room.limit < 8 * (room.total + size)
+        return (self._congested or is_tight) and self.descriptor() >= 0
 
     def _write_pieces(self, data: bytes) -> None:
         """Give the transport only as much as the socket takes now (gathering.py)."""
@@ -226,7 +232,7 @@ class Outlet:
             count -= 1
         if not count:
             self.gateway.output_bytes += len(data)
-            if len(data) > PIECE_BYTES and self.descriptor() >= 0:
+            if len(data) > PIECE_BYTES and self._needs_pieces(len(data)):
                 self._write_pieces(data)
             else:
                 self._transport.write(data)
