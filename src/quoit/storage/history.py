@@ -65,9 +65,6 @@ class OldSegments:
                 self._add(run)
             for shard, index in segment.merges:
                 self.note_merge(shard, index)
-        if self.segments and not self.wanted_ms:
-            # The time cannot be read, but the history was still wanted when its last segment was kept.
-            self.wanted_ms = self._noted_ms = self.segments[-1].since_ms
 
     # From the log
 

@@ -296,3 +296,21 @@ def test_the_history_stays_if_the_time_of_the_last_question_cannot_be_read():
     restart(cluster)
     assert old_files(cluster)
     assert moments(entries(cluster))[-len(written) :] == written
+
+
+def test_an_unreadable_time_of_the_last_question_costs_no_history_long_after_erasure():
+    def erase_rarely():
+        retention = cluster.members[1].retention
+        retention.settings = lambda: (1 << 30, 30)
+        retention.erased_ms = lambda: cluster.clock.wall_ms() - 10 * DAY_MS
+        cluster.pass_ms(100)
+
+    cluster = small(1)
+    erase_rarely()
+    fill(cluster)
+    kept = set(old_files(cluster))
+    cluster.disks[1].open("history.wanted").pwrite(0, bytes(8))
+    cluster.stop(1)
+    cluster.start(1)
+    erase_rarely()
+    assert kept and kept <= set(old_files(cluster))

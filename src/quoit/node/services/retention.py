@@ -53,6 +53,9 @@ class Retention(Service):
         self.disk = disk
         self.settings = settings
         self.erased_ms = clock.wall_ms
+        if not disk.log.volatile and disk.log.old.segments and not disk.log.old.wanted_ms:
+            # The time of the last question cannot be read, but the segments show that there was one.
+            disk.log.old.want(clock.wall_ms())
 
     def want(self) -> None:
         """Somebody asks this node for the history."""
