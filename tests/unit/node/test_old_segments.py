@@ -5,9 +5,12 @@ import pytest
 
 from quoit.backup.archive import Archive
 from quoit.backup.place import open_place
+from quoit.cluster.changes import SetSettings
+from quoit.cluster.state import SECURITY_LEVEL
 from quoit.data.effects import decode_effects
 from quoit.node.services.history import LOG, PASS, SEEK, LogPart, Question, Start
 from quoit.quorum.agreement import EFFECTS
+from quoit.wire.handshake import PROTOCOL
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_history import back_up, end, lose_history, state, values, write
 from tests.unit.node.test_later_writes import Store
@@ -18,8 +21,8 @@ GONE = "gone"
 _ANSWERS = {LOG: LogPart, SEEK: Start, PASS: msgspec.Raw}
 
 
-def small(size=3, *, wanted=True):
-    cluster = Cluster(size, segment_bytes=4096, flush_log_bytes=2_000, log_tail_entries=2)
+def small(size=3, *, wanted=True, **more):
+    cluster = Cluster(size, segment_bytes=4096, flush_log_bytes=2_000, log_tail_entries=2, **more)
     cluster.pass_ms(100)
     if wanted:
         ask(cluster, PASS)
@@ -313,4 +316,18 @@ def test_an_unreadable_time_of_the_last_question_costs_no_history_long_after_era
     cluster.stop(1)
     cluster.start(1)
     erase_rarely()
+    assert kept and kept <= set(old_files(cluster))
+
+
+def test_a_start_without_the_copy_of_the_record_keeps_a_long_history():
+    cluster = small(1, meta_shard=True, sealed=PROTOCOL)
+    record = cluster.members[1].cluster
+    assert record.state.level >= SECURITY_LEVEL
+    settings = msgspec.structs.replace(record.state.settings, erase_after_days=30)
+    record.propose(SetSettings(settings), lambda outcome: None)
+    cluster.members[1].retention.erased_ms = lambda: cluster.clock.wall_ms() - 10 * DAY_MS
+    cluster.pass_ms(100)
+    fill(cluster)
+    kept = set(old_files(cluster))
+    restart(cluster)
     assert kept and kept <= set(old_files(cluster))
