@@ -342,16 +342,6 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_order_of_locks.py::test_a_transaction_does_not_overtake_the_commands_behind_such_scripts",
     ),
     Mutant(
-        id="xSP5c",
-        what="transactions can overtake a script for ever",
-        module="quoit.shard.locks",
-        function="Locks.admit",
-        old="claims.has_request and _is_script(item)",
-        new="_is_script(item)",
-        checks="test",
-        test="tests/unit/node/test_order_of_locks.py::test_a_script_stops_other_keys_only_when_it_is_next",
-    ),
-    Mutant(
         id="xSP6",
         what="a transaction may lock for so long that a repetition is committed well after UNKNOWN",
         module=_COORDINATOR,

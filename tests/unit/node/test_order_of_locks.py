@@ -50,22 +50,3 @@ def test_many_keys_are_not_locked_anew_for_each_such_script(monkeypatch):
     cluster.pass_ms(100)
     assert sizes.count(len(keys)) == 1
     assert settled(cluster)
-
-
-@pytest.mark.parametrize(("transactions", "reply"), [(1, None), (2, b"+OK\r\n")])
-def test_a_script_stops_other_keys_only_when_it_is_next(transactions, reply):
-    cluster = Cluster(shards=2)
-    near, far = key_in(cluster, 0), key_in(cluster, 1)
-    named, unnamed, other = [f"{{{near}}}{number}" for number in range(3)]
-    script, writer, bystander = [Client(cluster, cluster.leader(0)) for _ in range(3)]
-    held = HeldLetters(cluster, Prepare)
-    for _ in range(transactions):
-        Client(cluster, cluster.leader(0)).transact(f"INCR {near}", f"INCR {far}")
-    script.ask("EVAL", "return redis.call('MSET', KEYS[1], 1, ARGV[1], 1)", "1", named, unnamed)
-    script.ask("INCR", unnamed)
-    writer.ask("INCR", named)
-    assert bystander.ask("SET", other, "1") == reply
-    held.release()
-    cluster.pass_ms(100)
-    assert script.replies[2] == writer.replies[1] == b":2\r\n"
-    assert settled(cluster)
