@@ -1,5 +1,6 @@
 """The part of the pytest plugin that starts real nodes."""
 
+import asyncio
 import contextlib
 import subprocess
 import sys
@@ -139,3 +140,19 @@ def test_the_nodes_end_if_the_process_of_the_tests_is_killed(tmp_path) -> None:
         until(lambda: not any(map(left.running, left.nodes)), "the nodes end")
     finally:
         left.stop_all()
+
+
+@pytest.mark.parametrize("pipelined", [False, True])
+@pytest.mark.parametrize("kind", ["client", "async_client"])
+def test_a_user_is_changed_although_the_idle_connection_was_closed(quoit_server, kind, pipelined):
+    with contextlib.closing(asyncio.new_event_loop()) as loop, quoit_server.client() as other:
+        wait = loop.run_until_complete if kind == "async_client" else lambda result: result
+        db = getattr(quoit_server, kind)(single_connection_client=not pipelined)
+        assert other.client_kill_filter(_id=wait(db.client_id())) == 1
+        other.set("time", "for the node to close the socket")
+        if pipelined:
+            wait(db.pipeline(transaction=False).incr("n").acl_setuser("shop").execute())
+        else:
+            wait(db.acl_setuser("shop"))
+        assert "shop" in other.acl_users()
+        wait(db.aclose() if kind == "async_client" else db.close())

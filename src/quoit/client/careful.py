@@ -42,7 +42,7 @@ import redis.retry
 from quoit.client.careful_async import AsyncCareful
 from quoit.client.duplex import while_reading
 from quoit.client.interrupts import raise_own
-from quoit.client.kinds import READS, Sent, effective_name, kind_of, state_words
+from quoit.client.kinds import READS, Sent, effective_name, kind_of, name_of, state_words
 from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN, AsyncRetry, Retry, async_retry, attach, sync_retry, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
@@ -202,7 +202,10 @@ class Careful(Rule, ConnectionBase):
             return
         try:
             if not (words := state_words(name)):
-                self._next = kind_of(effective_name(args))
+                effective = effective_name(args)
+                if name_of(effective) == "ACL" and self._would_lose_change([effective]):
+                    self.disconnect()
+                self._next = kind_of(effective)
                 super().send_command(*args, **kwargs)
                 if name == "PING" and not self._logs_in and has_subscriber(self):
                     self._listen()
@@ -219,6 +222,8 @@ class Careful(Rule, ConnectionBase):
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         command, sending, replies, blocks_s = self._describe(command)
+        if sending is Sent.PIPELINE and self._would_lose_change(command.names):
+            self.disconnect()
         if self._must_connect():
             # The caller tries again after a failure, so connecting must not retry by itself.
             self.connect_check_health(check_health=False, retry_socket_connect=False)

@@ -13,7 +13,7 @@ import redis.asyncio.retry
 from quoit.client.duplex import send_in_parts
 from quoit.client.frozen import Check
 from quoit.client.interrupts import raise_own
-from quoit.client.kinds import Sent, effective_name, kind_of, state_words
+from quoit.client.kinds import Sent, effective_name, kind_of, name_of, state_words
 from quoit.client.retries import BROKEN, AsyncRetry, attach, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
 from quoit.client.versions import AsyncConnectionBase, converted, subscriber_of
@@ -242,7 +242,10 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             return
         try:
             if not (words := state_words(name)):
-                self._next = kind_of(effective_name(args))
+                effective = effective_name(args)
+                if name_of(effective) == "ACL" and self._would_lose_change([effective]):
+                    await self.disconnect(nowait=True)
+                self._next = kind_of(effective)
                 await super().send_command(*args, **kwargs)
                 if name == "PING" and not self._logs_in and has_subscriber(self):
                     self._listen()
@@ -257,6 +260,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
 
     async def send_packed_command(self, command: Any, check_health: bool = True) -> None:
         command, sending, replies, blocks_s = self._describe(command)
+        if sending is Sent.PIPELINE and self._would_lose_change(command.names):
+            await self.disconnect(nowait=True)
         if self._opening is not None:
             await self._await_opening()
         if self._must_connect():

@@ -5,7 +5,10 @@ Nothing here sends or receives, so synchronous and asyncio connections share it.
 
 import math
 import os
+import select
 import sys
+from asyncio import StreamWriter
+from collections.abc import Iterable
 from types import NoneType
 from typing import TYPE_CHECKING, Any
 
@@ -194,6 +197,23 @@ class Rule(_Connection):
         if self._logs_in:
             raise redis.ConnectionError(CLOSED)
         return True
+
+    def _would_lose_change(self, names: Iterable[Any]) -> bool:
+        """Whether commands with these names may change users, and the node has closed this idle connection.
+        Such a change is not sent again, so it needs a new connection first."""
+        if "ACL" not in map(name_of, names) or self._unread or not hasattr(select, "POLLRDHUP"):
+            return False
+        sock: Any = getattr(self, "_sock", None)
+        if isinstance(writer := getattr(self, "_writer", None), StreamWriter):
+            if writer.is_closing():
+                return True
+            sock = writer.get_extra_info("socket")
+        # A simulated cluster has no real sockets.
+        if not hasattr(sock, "family") or sock.fileno() < 0:
+            return False
+        poll = select.poll()
+        poll.register(sock.fileno(), select.POLLRDHUP)
+        return bool(poll.poll(0))
 
     def _may_check_health(self, sending: Sent) -> bool:
         """Whether redis-py may send a PING before the next command. It would get the number of a write that
