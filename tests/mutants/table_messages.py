@@ -377,6 +377,17 @@ MESSAGE_MUTANTS = [
         "test_a_client_hears_of_a_change_before_the_message_that_announces_it",
     ),
     Mutant(
+        id="xWlateanswer",
+        what="a peer's answer for an earlier cache counts for the next one",
+        module=_TRACKING,
+        function="Tracking.received",
+        old="if message.answers:",
+        new="if message.answers and peer not in self._aware:",
+        checks="test",
+        test="tests/unit/node/test_tracking.py::"
+        "test_a_late_answer_for_an_earlier_client_does_not_hide_a_change",
+    ),
+    Mutant(
         id="xWownmset",
         what="a cache hears of a write to several shards only after the reply",
         module="quoit.node.services.coordinator",

@@ -322,3 +322,21 @@ def test_a_client_hears_of_its_write_to_several_shards_no_later_than_the_reply(n
     cache.client.send("MSET", *[word for key in keys for word in (key, "1")])
     cluster.run()
     assert sorted(key for part in named for key in part) == sorted(keys)
+
+
+def test_a_late_answer_for_an_earlier_client_does_not_hide_a_change(cluster):
+    leader, number = cluster.leader(), cluster.follower()
+    cluster.slow = {(leader, number)}
+    earlier = Cache(cluster, number)
+    earlier.tracking.end(earlier)
+    cluster.run()
+    cluster.slow.add((number, leader))
+    cache = Cache(cluster, number, [])
+    cluster.release((leader, number))
+    cluster.run()
+    cache.news()
+    # The leader has heard that the earlier client is gone, but not yet of the new one.
+    assert Client(cluster, leader).ask("SET", "a", "1") == b"+OK\r\n"
+    cluster.release()
+    cluster.run()
+    assert cache.news() == [None]

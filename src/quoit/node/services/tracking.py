@@ -317,7 +317,8 @@ class Tracking(Service):
         self._collect()
         if message.asks:
             self.links.send(peer, self.number, Track(bool(self.caches), answers=True))
-        if message.answers and peer not in self._aware:
+        if message.answers:
+            # Each answer counts, because the first one may concern clients that have gone since.
             self._aware[peer] = None
             if self.caches and peer not in self.links.observers:
                 self._forget(None)  # It may have changed something just before.
