@@ -26,6 +26,7 @@ async def _suspicious(answer: bytes = SILENCE) -> AsyncIterator[Any]:
         async with db, db.pubsub() as subscriber, db.client() as other:
             await subscriber.subscribe("news")
             await subscriber.get_message(timeout=PATIENCE_S)
+            assert await subscriber.get_message() is None
             await other.connection.send_command("GET", "k")
             while b"GET" not in first.names:
                 await asyncio.sleep(0.001)
@@ -44,6 +45,7 @@ async def _suspicious(answer: bytes = SILENCE) -> AsyncIterator[Any]:
         ([None, True, True], "", False),
         ([None, True, None, True], "read", False),
         ([None, True, None, True], "unread", False),
+        ([None, True, None, None, True, None, True], "in the parser", False),
     ],
 )
 def test_a_subscriber_leaves_only_a_silent_node(
@@ -53,10 +55,15 @@ def test_a_subscriber_leaves_only_a_silent_node(
         rest = iter(results)
 
         async def probe(*args: Any) -> bool | None:
-            if message:
+            if message == "in the parser":
+                if subscriber.connection.messages == 1:
+                    subscriber.connection._reader.feed_data(2 * SUBSCRIBED)
+                    await subscriber.get_message(timeout=PATIENCE_S)
+            elif message:
                 subscriber.connection._reader.feed_data(SUBSCRIBED)
             if message == "read":
                 await subscriber.get_message(timeout=PATIENCE_S)
+                assert await subscriber.get_message() is None
             return next(rest)
 
         monkeypatch.setattr(frozen.Check, "_probe", probe)

@@ -756,6 +756,16 @@ CLIENT_MUTANTS = [
         test="tests/client/test_listeners.py::test_a_forked_monitor_gets_lines_of_its_own",
     ),
     Mutant(
+        id="xCbacklog",
+        what="a slow subscriber leaves a frozen node, and loses its unread messages",
+        module="quoit.client.frozen",
+        function="Check._run",
+        old="one.has_backlog",
+        new="False",
+        checks="test",
+        test="tests/client/test_frozen.py::test_a_subscriber_leaves_only_a_silent_node",
+    ),
+    Mutant(
         id="xCfrozen",
         what="a subscriber leaves a node that still sends messages, and misses some",
         module="quoit.client.frozen",

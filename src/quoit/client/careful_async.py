@@ -73,10 +73,12 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     _opening  who is opening the connection. One task of a subscriber listens while others subscribe, and
               each of them connects if it finds the connection closed
     messages  how many messages its subscribers have read
+    has_backlog  whether the latest read has returned a message, so that the parser may have further ones
     check     what finds out whether its subscriber's node is frozen, if that is suspected
     """
 
     messages = 0
+    has_backlog = False
     check: Check | None = None
     _opening: _Opening | None = None
     _retry: AsyncRetry
@@ -329,6 +331,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if wants_message and self._deadline is not None and has_subscriber(self):
                 self._deadline.listen()
             end_s = None if timeout is None else _now_s() + timeout - _TIMER_SLACK_S
+            self.has_backlog = False
             reply = await super().read_response(disable_decoding, timeout=timeout, **kwargs)
             if reply is None and self._unread > 0 and _has_passed(end_s):
                 # redis-py also returns None when the time is over, so the reply may still come.
@@ -336,6 +339,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._unread -= 1
             if wants_message and reply is not None:
                 self.messages += 1
+                self.has_backlog = True
             if self._age_ms:
                 self.note_answer()
             return reply

@@ -78,8 +78,10 @@ class Check:
             if await self._probe(self._host) is not None:
                 return
             for one in list(self.listeners):
-                # Behind a full buffer, the system may have further messages.
-                if one.is_connected and (one.messages != heard[one] or one._reader._buffer):
+                # A health check on a broken connection would discard the unread messages.
+                if one.is_connected and (
+                    one.messages != heard[one] or one.has_backlog or one._reader._buffer
+                ):
                     continue
                 self.remove(one)
                 one.abort()
