@@ -157,3 +157,14 @@ def test_a_time_without_end_is_one_that_sockets_and_nodes_accept(
     *_, option, wait_ms = node.greetings[-1]
     assert option == b"WAIT"
     assert int(wait_ms) < 1 << 32
+
+
+def test_the_wait_of_a_listener_without_channels_is_excused_only_once(clock: Clock) -> None:
+    limit = Deadline(WAIT_S)
+    limit.begin()
+    for _ in range(2):
+        limit.listen()
+        clock.idle_s += 10 * WAIT_S
+        assert limit.failed(redis.ConnectionError())
+        limit.check_login()
+        assert limit.left_s() == WAIT_S

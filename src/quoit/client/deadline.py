@@ -88,7 +88,7 @@ class Deadline:
         """A subscriber waits for a message, even if it has no channels yet."""
         if not self.listens:
             self.listens = True
-            self._blocks_s = math.inf
+            self.blocks(math.inf)
 
     def is_running(self) -> bool:
         """Whether a command has begun and not ended."""
