@@ -168,3 +168,20 @@ def test_the_wait_of_a_listener_without_channels_is_excused_only_once(clock: Clo
         assert limit.failed(redis.ConnectionError())
         limit.check_login()
         assert limit.left_s() == WAIT_S
+
+
+def test_the_limit_holds_on_a_connection_that_a_subscriber_has_used(
+    connect: Callable[..., Any], clock: Clock
+) -> None:
+    node = FakeNode(b">3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
+    db = connect(clock.url(node, *_hanging(2)))
+    subscriber = db.pubsub()
+    subscriber.subscribe("news")
+    subscriber.get_message(timeout=None)
+    getattr(subscriber, "aclose", subscriber.close)()
+    node.unlucky, clock.login_s = 1000, 90
+    node.greetings.clear()
+    clock.idle_s = WAIT_S
+    with pytest.raises(redis.ConnectionError):
+        db.incr("n")
+    assert clock.logins() == 5

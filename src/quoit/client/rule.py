@@ -465,6 +465,9 @@ class Rule(_Connection):
         if self._bound:
             raise _lost_transaction()
         if self._deadline is not None:
+            if self._deadline.listens and not has_subscriber(self):
+                # The connection was back in the pool, and its new user waits for no message.
+                self._deadline.blocks(0.0)
             self._deadline.check_login()
 
     def _keep_doubt(self, error: BaseException) -> None:
