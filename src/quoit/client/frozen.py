@@ -36,7 +36,7 @@ def suspect(host: tuple[str, int]) -> None:
             continue
         if one.is_connected and not one._is_foreign() and has_subscriber(one):
             if one.hosts not in checks:
-                tls = one._connection_arguments().get("ssl")
+                tls = one.tls_for_probes()
                 checks[one.hosts] = Check(
                     host, [other for other in one.hosts if other != host], tls
                 )

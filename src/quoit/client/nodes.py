@@ -263,6 +263,10 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
         if is_lost and is_stall:
             frozen.suspect((self.host, self.port))
 
+    def tls_for_probes(self) -> Any:
+        """The TLS context that a new connection would use, or None."""
+        return self._connection_arguments().get("ssl")
+
     def _listen(self) -> None:
         super()._listen()
         frozen.register(self)
@@ -316,6 +320,11 @@ class AsyncTlsNodeConnection(AsyncNodeConnection, AsyncSSLConnection):
         with suppress(OSError):
             self._follow_files()
         await super()._connect()
+
+    def tls_for_probes(self) -> Any:
+        with suppress(OSError):
+            self._follow_files()
+        return super().tls_for_probes()
 
     def _follow_files(self) -> None:
         """Read the certificates again if their files have changed. redis-py's asyncio connections read them

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 import quoit
 from quoit.base.errors import BadRequest
 from quoit.cli.status import sentence
+from quoit.client import frozen
 from quoit.cluster.changes import SetSettings
 from quoit.gateways.admin.server import all_routes
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
@@ -635,3 +636,27 @@ async def test_an_asyncio_client_reads_changed_certificates_when_it_connects_aga
         await connect_once()
         ca.unlink()
         await connect_once()
+
+
+@pytest.mark.slow
+@in_loop
+async def test_the_check_for_a_frozen_node_uses_changed_certificates(tmp_path):
+    secret, ca = tmp_path / "secret", tmp_path / "ca"
+    made = secured(tmp_path, secret=SECRET + b"\n" + OTHER, secret_file=str(secret))
+    old, new = (Authority(one, made.node.cluster_id) for one in (SECRET, OTHER))
+    ca.write_text(old.certificate)
+    async with running(made) as (driver,):
+        host = ("127.0.0.1", driver.port)
+        db = quoit.connect_async(
+            f"rediss://127.0.0.1:{driver.port}?ssl_ca_certs={ca}",
+            socket_connect_timeout=PATIENCE_S,
+        )
+        async with db, db.pubsub() as subscriber:
+            await subscriber.subscribe("news")
+            ca.write_text(old.certificate + new.certificate)
+            secret.write_bytes(OTHER)
+            await until(lambda: made.secret == OTHER)
+            # A connection with a single address does not register.
+            frozen._listeners[id(subscriber.connection)] = subscriber.connection
+            frozen.suspect(host)
+            assert await frozen._answers(host, subscriber.connection.check._tls)
