@@ -811,3 +811,11 @@ def test_a_cache_does_not_take_the_lines_of_a_monitor(url: str) -> None:
         db.echo("second")
         lines = (line["command"] for line in monitor.listen())
         assert next(line for line in lines if line.startswith("ECHO")) == "ECHO first"
+
+
+@pytest.mark.parametrize("key", [b"key", b"\xff", 7, 1.5])
+def test_a_cache_hears_of_keys_that_are_not_given_as_text(key: Any, tmp_path: Path) -> None:
+    db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
+    for value in (b"old", b"new"):
+        db.set(key, value)
+        assert db.get(key) == value

@@ -161,7 +161,8 @@ class Caching(CacheProxyConnection):
         for part in [None] if keys is None else [[key] for key in keys]:
             try:
                 super()._on_invalidation_callback([kind, part])
-            except KeyError:
-                # An exception of the program has left a key in the cache's index without its entry.
+            except (KeyError, UnicodeDecodeError):
+                # An exception of the program has left a key in the cache's index without its entry, or an
+                # older release has tried to decode a binary key.
                 super()._on_invalidation_callback([kind, None])
         return NEWS

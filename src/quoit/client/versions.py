@@ -13,7 +13,7 @@ import select
 import socket
 import threading
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -172,15 +172,27 @@ def growing_pause(base: float, cap: float) -> Any:
 _CACHE_KNOWS_WORDS = hasattr(getattr(redis.connection, "CacheKey", None), "redis_args")
 """The cache of redis-py 6 keeps a reply under the name and the keys of its command. So it answers HGET
 with the value of another field."""
+_CACHE_NEEDS_TEXT = redis.VERSION < (8, 2)
+"""Whether the cache misses the changes of keys that were given as numbers. Releases such as 7.1 also miss
+those of keys that were given as bytes."""
 NEWS = object()
 """What a parser returns after it has given the cache a message. None could be a reply."""
 
 
 def cache_options(words: tuple[Any, ...], options: dict[str, Any]) -> dict[str, Any]:
-    """The options of a command, with which the cache keeps its reply under all of its `words`."""
-    if _CACHE_KNOWS_WORDS or options.get("keys") is None:
+    """The options of a command, with which the cache keeps its reply under all of its `words`, and finds
+    it when a key changes."""
+    if not _CACHE_NEEDS_TEXT or options.get("keys") is None:
         return options
-    return {**options, "keys": [*options["keys"], words]}
+    keys = [_as_text(key) for key in options["keys"]]
+    return {**options, "keys": keys if _CACHE_KNOWS_WORDS else [*keys, words]}
+
+
+def _as_text(key: Any) -> Any:
+    if isinstance(key, (bytes, memoryview)):
+        with suppress(UnicodeDecodeError):
+            return str(key, "utf-8")
+    return repr(key) if isinstance(key, (int, float)) else key
 
 
 def _words_of(key: Any) -> tuple[Any, ...]:
