@@ -97,7 +97,10 @@ def effective_name(words: Iterable[Any]) -> Any:
 
 def _upper(name: Any) -> str:
     """The name of a command as text, in capitals."""
-    return (name.decode(errors="replace") if isinstance(name, bytes) else str(name)).upper()
+    if isinstance(name, (bytes, bytearray, memoryview)):
+        name = bytes(name).decode(errors="replace")
+    # For a member of an enum, `str` would not return the text that is sent.
+    return (name if isinstance(name, str) else str(name)).upper()
 
 
 def is_transaction(names: list[Any]) -> bool:
