@@ -293,15 +293,4 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_interruptions.py::"
         "test_a_node_that_dies_after_its_decommission_was_taken_back_is_rebuilt",
     ),
-    Mutant(
-        id="xMe9H",
-        what="the cluster finishes a move although another voter has left meanwhile",
-        module="quoit.cluster.decide",
-        function="_finish_move",
-        old="seen.halfway.get(shard) == frozenset(voters)",
-        new="shard in seen.halfway",
-        checks="test",
-        test="tests/unit/cluster/test_interruptions.py::"
-        "test_a_move_is_not_finished_if_another_voter_has_left_unnoticed",
-    ),
 ]

@@ -253,7 +253,6 @@ def _finish_move(
             continue
         voters = report.members.voters
         has_extra = node.id in voters and len(voters) > state.settings.replication_factor
-        has_extra |= seen.halfway.get(shard) == frozenset(voters)
         if has_extra and seen.connected.issuperset(set(voters) - {move.source}):
             out.requests.append(msgspec.structs.replace(move, index=report.index))
             return True

@@ -49,14 +49,12 @@ Step = tuple[str, int]
 
 class Request(msgspec.Struct, frozen=True, kw_only=True):
     """A requested operation. `node` is added, removed or made leader; for a move, `source` loses its
-    replica to `node`. `is_checked` says that the sender knows the present members: if `node` already votes,
-    this move has added it."""
+    replica to `node`."""
 
     kind: str
     shard: int
     node: int
     source: int = 0
-    is_checked: bool = False
 
 
 class Plan(msgspec.Struct):
@@ -255,7 +253,7 @@ class Membership(Service):
             against.append("a replica cannot move to the node that it is on")
         elif kind == "move" and request.source not in members.everyone:
             against.append(f"node {request.source} is not a member")
-        elif kind == "move" and node in members.voters and few and not request.is_checked:
+        elif kind == "move" and node in members.voters and few:
             against.append(
                 f"node {node} is already a member; for fewer replicas, use remove-replica of "
                 f"node {request.source}"

@@ -39,8 +39,6 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     hot_us       node -> how long it has been overloaded
     asked        shard -> the operation that was just requested, until its leader reports it
     moves        shard -> its latest operation, if that is a move which is not done and has not failed
-    halfway      shard -> its voters before the last step of that move. It is missing once `rebalance` is on
-                 or a job runs, because a shard with too few replicas should then keep both
     backing_off  shard -> why no operation is requested yet: the last one failed
     quiet_us     how long no members have changed and no operation has run
     idle_us      how long this node has seen no job running
@@ -64,7 +62,6 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     hot_us: dict[int, int] = {}
     asked: dict[int, OperationRequest] = {}
     moves: dict[int, OperationRequest] = {}
-    halfway: dict[int, frozenset[int]] = {}
     backing_off: dict[int, str] = {}
     quiet_us: int = 0
     idle_us: int = 0

@@ -73,7 +73,6 @@ class Rebalancer(Service):
     asked      shard -> the requested operation and when it was requested, until the shard's leader
                reports a change, or another node leads
     moves      see `Observed`
-    halfway    see `Observed`
     backoffs   shard -> why no operation is requested now
     cooled     shard -> when its preferred leader was changed
     slots      the splits and merges that were under way at the last look, and since when
@@ -124,7 +123,6 @@ class Rebalancer(Service):
         self.hot: dict[int, int] = {}
         self.asked: dict[int, tuple[OperationRequest, int]] = {}
         self.moves: dict[int, OperationRequest] = {}
-        self.halfway: dict[int, frozenset[int]] = {}
         self.backoffs: dict[int, Backoff] = {}
         self.cooled: dict[int, int] = {}
         self.slots: tuple[object, int] = ((), now_us)
@@ -209,11 +207,7 @@ class Rebalancer(Service):
         ):
             self.membership.attempt(
                 Request(
-                    kind=request.kind,
-                    shard=request.shard,
-                    node=request.node,
-                    source=request.source,
-                    is_checked=True,
+                    kind=request.kind, shard=request.shard, node=request.node, source=request.source
                 )
             )
 
@@ -264,11 +258,6 @@ class Rebalancer(Service):
         move = report.operation or earlier
         if move is not None and move.kind == "move" and move.source in report.members.voters:
             self.moves[shard] = move
-        state = self.cluster.state
-        if shard not in self.moves or state.settings.rebalance or state.running():
-            self.halfway.pop(shard, None)
-        elif report.operation is not None:
-            self.halfway[shard] = frozenset((*report.members.voters, report.operation.node))
 
     def observed(self, now_us: int) -> Observed:
         """The cluster as this node sees it. It is `complete` only on the leader of the meta shard."""
@@ -276,7 +265,6 @@ class Rebalancer(Service):
         for shard in [shard for shard in self.shards if state.has_ended(shard)]:
             del self.shards[shard]
             self.moves.pop(shard, None)
-            self.halfway.pop(shard, None)
             self.asked.pop(shard, None)
         if (changing := (state.splits, state.merges)) != self.slots[0]:
             self.slots = (changing, now_us)
@@ -305,7 +293,6 @@ class Rebalancer(Service):
             hot_us={node: now_us - since for node, since in self.hot.items() if node in connected},
             asked=asked,
             moves=dict(self.moves),
-            halfway=dict(self.halfway),
             backing_off={
                 shard: backoff.reason
                 for shard, backoff in self.backoffs.items()

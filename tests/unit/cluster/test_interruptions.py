@@ -4,7 +4,7 @@ import pytest
 
 from quoit.base.slots import META_SHARD
 from quoit.cluster.membership import Request
-from quoit.cluster.planning import cancel_job
+from quoit.cluster.planning import begin_plan, cancel_job
 from tests.unit.cluster.site import Refused, Site
 
 pytestmark = pytest.mark.slow
@@ -100,11 +100,8 @@ def move_leader(site, shard, to):
     return before - {source} | {to}
 
 
-@pytest.mark.parametrize("voters", [1, 2, 3])
-def test_the_move_of_a_leader_is_finished_although_nobody_asks_again(voters):
+def test_the_move_of_a_leader_is_finished_although_nobody_asks_again():
     site = with_spare_node(shards=1)
-    for node in sorted({1, 2, 3} - {site.cluster.leader(0)})[voters - 1 :]:
-        site.operate("remove-replica", 0, node)
     wanted = move_leader(site, 0, 4)
     site.until(lambda: set(site.members_of(0)) == wanted, 20)
 
@@ -133,6 +130,16 @@ def test_a_replica_that_rebalancing_has_kept_is_not_removed_for_an_earlier_move(
     site.settings(rebalance=True)
     site.wait(2)
     site.settings(rebalance=False)
+    site.wait(10)
+    assert len(site.members_of(0)) == 3
+    assert not site.state.jobs, "the replica was removed and copied again"
+
+
+def test_a_replica_that_ring_apply_has_kept_is_not_removed_for_an_earlier_move():
+    site, _ = half_moved()
+    leader = site.cluster.members[site.cluster.leader(META_SHARD)]
+    seen = leader.rebalancer.observed(site.cluster.clock.us)
+    leader.cluster.propose(begin_plan(site.state, seen), lambda outcome: None)
     site.wait(10)
     assert len(site.members_of(0)) == 3
 
