@@ -721,6 +721,17 @@ DISK_MUTANTS = [
         "test_half_a_copy_does_not_replace_data_that_somebody_has_moved_away",
     ),
     Mutant(
+        id="xEn1",
+        what="the half copy of an interrupted salvage becomes the engine if the note is unreadable",
+        module=_QUARANTINE,
+        function="Quarantine._is_between_renames",
+        old="is_complete(fresh, marks_of(number))",
+        new="True",
+        checks="test",
+        test="tests/unit/runtime/test_salvage_without_note.py::"
+        "test_a_doubtful_copy_stays_where_it_is",
+    ),
+    Mutant(
         id="xE31",
         what="a second salvage leaves out tables that the first one has written",
         module=_SALVAGE,

@@ -36,10 +36,11 @@ import structlog
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
 from quoit.runtime.disk import RealDisk, patiently, survived
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
-from quoit.runtime.paths import exists
+from quoit.runtime.paths import exists, matching
 from quoit.runtime.salvage import (
     Gap,
     is_behind,
+    is_complete,
     leave_out_newest,
     log_has_all,
     newest_own,
@@ -116,7 +117,9 @@ class Quarantine:
         self._node = node
         self._alone = alone
         self._knows_ends = knows_ends
-        self._note = self._read()
+        note = self._read()
+        self._has_lost_note = note is None
+        self._note = note or _Note()
         self.advice = self.given_up = ""
 
     @property
@@ -166,6 +169,8 @@ class Quarantine:
         """Replace a damaged engine if necessary. Call this before the engine is opened. `read_log`
         returns what the log has of a cluster that began with this number of shards. Raises DiskFault, and
         Corruption if nothing can be read."""
+        if self._has_lost_note and self._is_between_renames():
+            self._rename(self._path / _FRESH, self._path / _DATA)
         if self._note.waits and self._has_lost_peers(read_log()):
             note = self._note
             # An earlier rebuild may still be under way.
@@ -180,6 +185,14 @@ class Quarantine:
                 self._salvage(recovery, shards)
         if self._note.waits:
             self._set_aside()
+
+    def _is_between_renames(self) -> bool:
+        """Whether the directories show that a salvage has only its second rename left to do."""
+        if not lacks_salvaged_data(self._path):
+            return False
+        fresh, number = self._path / _FRESH, next_kept(self._path)[0] - 1
+        # The copy is empty if the log has everything.
+        return not matching(fresh, "*") or is_complete(fresh, marks_of(number))
 
     def _has_peers(self, recovery: Recovery) -> bool:
         """Whether all shards have got other voters since the last flush. Then these have all data."""
@@ -282,14 +295,15 @@ class Quarantine:
         self._write(_Note(self._note.found_ms))
         logger.warning("engine_rebuilt")
 
-    def _read(self) -> _Note:
+    def _read(self) -> _Note | None:
+        """The note, which is empty if there is no file. None if the file cannot be read."""
         try:
             data = patiently(lambda: read_file(self._disk, _NAME))
             return _Note() if data is None else msgspec.json.decode(data, type=_Note)
         except (DiskFault, msgspec.MsgspecError, ValueError) as error:
             # This is no reason to set data aside. If they are damaged, the node finds out when it reads them.
             logger.warning("damage_note_unreadable", reason=survived(error))
-            return _Note()
+            return None
 
     def _write(self, note: _Note) -> None:
         replace_file(self._disk, _NAME, msgspec.json.encode(note) + b"\n")

@@ -49,6 +49,7 @@ __all__ = [
     "USER_RANGES",
     "Gap",
     "is_behind",
+    "is_complete",
     "leave_out_newest",
     "log_has_all",
     "newest_own",
@@ -192,6 +193,16 @@ def salvage(
         source.close()
         target.close()
     return gaps, rebuilt
+
+
+def is_complete(fresh: Path, marks: bytes) -> bool:
+    """Whether the salvage with these `marks` has filled the engine in `fresh` to the end. False if that
+    cannot be read."""
+    try:
+        with contextlib.closing(_MendedEngine(fresh)) as copy:
+            return copy.get(_UNFINISHED) is None and any(copy.scan(marks, marks + b"\xff"))
+    except (EngineDamaged, DiskFault):
+        return False
 
 
 def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
