@@ -33,7 +33,7 @@ import structlog
 from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
 from quoit.base.slots import META_SLOT
 from quoit.data.keys import shard_ranges
-from quoit.runtime.disk import RealDisk, patiently, survived
+from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
 from quoit.runtime.paths import exists, matching
 from quoit.shard.state import state_key
 from quoit.storage.engine import RocksEngine
@@ -62,6 +62,7 @@ _PARTIAL = "new"
 _TABLE = ".sst"
 _MANIFEST = "MANIFEST-"
 _CURRENT = "CURRENT"
+_IDENTITY = "IDENTITY"
 _MAGIC = 0x88E241B785F4CFF7.to_bytes(8, "little")
 """The last bytes of a complete table."""
 _PROPERTIES_BYTES = 16 * 1024
@@ -306,7 +307,21 @@ def mend(data: Path) -> list[str]:
         mended.append(path.name)
     if _name_manifest(data):
         mended.append(_CURRENT)
+    if _set_identity_aside(data):
+        mended.append(_IDENTITY)
     return mended
+
+
+def _set_identity_aside(data: Path) -> bool:
+    """Rename IDENTITY if the disk cannot read it, and return whether that was necessary. RocksDB opens an
+    engine without this file, but not with an unreadable one."""
+    try:
+        patiently((data / _IDENTITY).read_bytes)
+    except OSError as error:
+        if is_io_error(error):
+            (data / _IDENTITY).rename(data / f"unreadable-{_IDENTITY}.orig")
+            return True
+    return False
 
 
 def _name_manifest(data: Path) -> bool:

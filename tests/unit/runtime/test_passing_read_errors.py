@@ -171,3 +171,22 @@ def test_a_failed_read_costs_a_node_neither_its_identity_nor_its_refusal(
         directory.open()
     directory.lock.release()
     assert (place / "node.json").read_bytes() == identity
+
+
+@pytest.mark.parametrize(("seconds", "name"), [(0.5, "IDENTITY"), (60, "unreadable-IDENTITY.orig")])
+def test_a_salvage_does_without_an_identity_that_stays_unreadable(
+    data, outage, monkeypatch, seconds, name
+):
+    identity, read = (data / "IDENTITY").read_text(), Path.read_bytes
+
+    def failing(path):
+        if path == data / "IDENTITY" and path.exists():
+            outage.check()
+        return read(path)
+
+    outage.left_s = seconds
+    monkeypatch.setattr(Path, "read_bytes", failing)
+    repair(data)
+    assert_whole(data)
+    kept = data.with_name("data.damaged-1").glob("*IDENTITY*")
+    assert {path.name: path.read_text() for path in kept} == {name: identity}
