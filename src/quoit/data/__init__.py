@@ -85,6 +85,10 @@ Where it deviates from Redis 7.2, on purpose:
     whose products are that large has other results. `struct` extends the sign of integers of more than 8
     bytes, aligns only to powers of 2, and unpacks at most 7,000 values. `struct.size` refuses unknown
     options.
+  - `cmsgpack` unpacks unsigned integers from 2^63 on as positive numbers; Redis makes them negative.
+    `cjson.decode` refuses hexadecimal numbers with a fraction or an exponent, such as `0x1.8`.
+  - In a Lua function with four or more parameters that uses `...`, a parameter named `arg` keeps its value.
+    In Redis it is nil.
   - Where Redis cuts a count, a position or a bound to 32 bits, as in `math.random`, `string.rep`, `unpack`
     and `table.remove`, quoit takes the whole number or refuses it. Infinity and NaN may differ there, too.
   - Lua functions accept some invalid arguments that Redis refuses, as in `math.random(nil)` or `xpcall(f)`.
