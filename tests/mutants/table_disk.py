@@ -732,6 +732,17 @@ DISK_MUTANTS = [
         "test_a_doubtful_copy_stays_where_it_is",
     ),
     Mutant(
+        id="xEi1",
+        what="a table with a damaged end is lost if the file IDENTITY is damaged, too",
+        module="quoit.runtime.table_end",
+        function="_identity",
+        old="identity_of(data) or ",
+        new="",
+        checks="test",
+        test="tests/unit/runtime/test_table_end.py::"
+        "test_a_table_gets_back_its_end_although_the_file_identity_is_damaged",
+    ),
+    Mutant(
         id="xE31",
         what="a second salvage leaves out tables that the first one has written",
         module=_SALVAGE,

@@ -27,7 +27,7 @@ from quoit.runtime.disk import is_io_error, patiently
 from quoit.runtime.paths import matching
 from quoit.runtime.spares import has_all_tables, read_copy
 
-__all__ = ["check_manifest", "cut_torn_tail", "without_tables"]
+__all__ = ["check_manifest", "cut_torn_tail", "identity_of", "without_tables"]
 
 _BLOCK_BYTES = 32 * 1024
 _FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
@@ -37,6 +37,8 @@ _SECTOR_BYTES = 512
 _SHORT_BYTES = 32
 """A record that adds a table has a longer payload than this."""
 _DELETED_FILE = 6
+_DB_ID = b"\x81\x40\x24"
+"""The tag and the length in front of the engine's identity (db/version_edit.cc)."""
 _MASK_DELTA = 0xA282EAD8
 _head = struct.Struct("<IHB")
 
@@ -95,6 +97,16 @@ def _is_torn(data: bytes, start: int) -> bool:
         return False
     heads = (_head.unpack_from(data, at) for at in records)
     return all(kind in (_MIDDLE, _LAST) or size <= _SHORT_BYTES for _, size, kind in heads)
+
+
+def identity_of(directory: Path) -> bytes:
+    """The engine's identity according to the manifest's first record. Empty if that has none. RocksDB
+    prefers it to the file IDENTITY. Raises OSError."""
+    _, data = _read(directory)
+    if not (_has_record(data, 0) and data.startswith(_DB_ID, _head.size)):
+        return b""
+    start = _head.size + len(_DB_ID)
+    return data[start : start + _DB_ID[-1]]
 
 
 def without_tables(

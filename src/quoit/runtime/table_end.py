@@ -26,6 +26,7 @@ from pathlib import Path
 
 from quoit.base.errors import EngineDamaged
 from quoit.base.xxh3 import xxh3
+from quoit.runtime.manifest import identity_of
 from quoit.runtime.paths import matching
 from quoit.runtime.spares import has_copy, read_around, replace_whole, session_of
 from quoit.storage.engine import RocksEngine
@@ -122,8 +123,9 @@ def renew_ends(data: Path, sessions: list[bytes]) -> list[str]:
         index = _read_index(table, last, number)
         if not index:
             continue
+        identity = _identity(data)
         for session in sessions:
-            renewed = _with_new_end(table, index, number, _identity(data), session, int(path.stem))
+            renewed = _with_new_end(table, index, number, identity, session, int(path.stem))
             if renewed is None:
                 break
             replace_whole(path, renewed)
@@ -177,7 +179,7 @@ def find_sessions(data: Path) -> list[bytes]:
 
 
 def _identity(data: Path) -> bytes:
-    return bytes(read_around(data / "IDENTITY")).strip()
+    return identity_of(data) or bytes(read_around(data / "IDENTITY")).strip()
 
 
 Index = list[tuple[bytes, int, int]]

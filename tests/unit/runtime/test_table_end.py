@@ -1,6 +1,7 @@
 """The index of a table is written again from its records."""
 
 import random
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
@@ -80,6 +81,23 @@ def test_a_table_gets_back_its_end_although_a_newer_one_has_its_first_and_last_k
         table, model = two_tables(engine, tmp_path)
         spoil_end(table)
     assert renew_ends(tmp_path, [b"1" * 20, *find_sessions(tmp_path)]) == [table.name]
+    assert read_all(tmp_path) == model
+
+
+@pytest.mark.parametrize("is_reopened", [False, True])
+@pytest.mark.parametrize(
+    "damage", [Path.unlink, lambda path: path.write_bytes(b"x" * 36)], ids=["missing", "changed"]
+)
+def test_a_table_gets_back_its_end_although_the_file_identity_is_damaged(
+    tmp_path: Path, damage: Callable[[Path], object], is_reopened: bool
+) -> None:
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        table, model = two_tables(engine, tmp_path)
+    if is_reopened:
+        RocksEngine(str(tmp_path)).close()
+    spoil_end(table)
+    damage(tmp_path / "IDENTITY")
+    assert renew_ends(tmp_path, find_sessions(tmp_path)) == [table.name]
     assert read_all(tmp_path) == model
 
 
