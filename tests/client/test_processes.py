@@ -156,3 +156,11 @@ def test_a_user_is_changed_although_the_idle_connection_was_closed(quoit_server,
             wait(db.acl_setuser("shop"))
         assert "shop" in other.acl_users()
         wait(db.aclose() if kind == "async_client" else db.close())
+
+
+def test_a_user_is_changed_without_poll(quoit_server, monkeypatch) -> None:
+    """Eventlet removes select.poll, and leaves its constants."""
+    with quoit_server.client(single_connection_client=True) as db, monkeypatch.context() as patch:
+        patch.delattr("select.poll")
+        db.acl_setuser("shop")
+        assert "shop" in db.acl_users()

@@ -208,8 +208,8 @@ class Rule(_Connection):
             if writer.is_closing():
                 return True
             sock = writer.get_extra_info("socket")
-        # A simulated cluster has no real sockets.
-        if not hasattr(sock, "family") or sock.fileno() < 0:
+        # Eventlet removes poll(), and a simulated cluster has no real sockets.
+        if not hasattr(select, "poll") or not hasattr(sock, "family") or sock.fileno() < 0:
             return False
         poll = select.poll()
         poll.register(sock.fileno(), select.POLLRDHUP)
