@@ -382,7 +382,7 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
             name, slots, keys = "record", "-", "-"
         shards.add_row(
             name, slots, names.get(shard["leader"], "none"),
-            " ".join(names.get(node, "?") for node in shard["replicas"]),
+            " ".join(names.get(node, "(removed)") for node in shard["replicas"]),
             " ".join(names.get(node, "?") for node in shard["learners"]) or "-",
             term, applied, keys,
         )  # fmt: skip

@@ -323,3 +323,10 @@ def test_a_node_with_an_expired_certificate_fails_the_check(expires_s, code, mon
     monkeypatch.setattr("quoit.cli.status.fetch_status", lambda admin: found)
     assert dispatch(["status", "--check", "--json"]) == code
     assert ("has expired" in capsys.readouterr().out) == bool(code)
+
+
+def test_status_says_that_a_voter_was_removed(capsys):
+    shard = {"id": 0, "slot_low": 0, "slot_high": 9, "role": "none", "leader": 0}
+    shards = [{**shard, "replicas": [3], "learners": []}]
+    _show({"peers": [], "shards": shards, "consensus": "raft"}, "", [])
+    assert "(removed)" in capsys.readouterr().out

@@ -492,3 +492,9 @@ def test_a_new_leader_of_the_record_learns_of_a_hanging_disk_before_it_plans():
 def test_a_refused_removal_does_not_count_the_record_as_a_shard(shards, kept):
     with pytest.raises(Refused, match=f"n3 keeps the cluster's record and {kept};"):
         Site(shards=shards).command("remove", "n3")
+
+
+def test_a_refusal_counts_a_single_remaining_node_in_the_singular():
+    site = Site(2, (1, 2))
+    with pytest.raises(Refused, match="without n2 there is 1 node for"):
+        site.command("decommission", "n2")

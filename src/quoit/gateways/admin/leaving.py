@@ -79,8 +79,9 @@ def _too_few(member: Member, state: ClusterState, record: NodeRecord) -> str:
     if not others:
         return f"no other node can take the replicas of {record.name}; add a node first"
     if len(others) < factor:
+        left = "is 1 node" if len(others) == 1 else f"are {len(others)} nodes"
         return (
-            f"without {record.name} there are {len(others)} nodes for {factor} replicas of each shard; "
+            f"without {record.name} there {left} for {factor} replicas of each shard; "
             f"add a node first, or lower the number: quoit settings replication_factor {len(others)}"
         )
     if len(others) - len(away) < factor:
