@@ -12,7 +12,6 @@ from quoit.shard.batch import Runner
 from tests.contracts.shop import DISCARDED, OUT, STOCK, library
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
-from tests.unit.node.test_libraries import step
 from tests.unit.node.test_spanning import OK, settled
 from tests.unit.node.test_splitting import merge, split
 
@@ -180,7 +179,7 @@ def test_a_deletion_in_several_shards_shows_the_old_values_to_a_new_contract(del
     one.ask("MSET", keys[0], "value", keys[1], "value")
     one.send("FUNCTION", "LOAD", library("*", "if old ~= 'value' then return {err='REFUSED'} end"))
     for _ in range(delay):
-        step(cluster)
+        cluster.step()
     ticket = two.send("DEL", *keys)
     cluster.pass_ms(100)
     assert two.replies[ticket] == b":2\r\n"

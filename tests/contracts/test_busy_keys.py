@@ -3,7 +3,7 @@
 import pytest
 
 from tests.contracts.shop import library
-from tests.contracts.test_batches import load, step
+from tests.contracts.test_batches import load
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_spanning import OK
@@ -11,7 +11,7 @@ from tests.unit.node.test_spanning import OK
 
 def pass_step(cluster, milliseconds):
     """Every message and log write that is under way takes this long."""
-    step(cluster)
+    cluster.step()
     cluster.clock.us += milliseconds * 1000
     for node in cluster.nodes.values():
         node.tick()

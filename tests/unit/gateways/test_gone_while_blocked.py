@@ -296,13 +296,7 @@ def test_a_killed_client_gets_the_element_or_leaves_it(steps: int, before: bytes
     other.run("RPUSH", "jobs", "work")
     worker.send(before + encode("BLPOP", "jobs", 0))
     for _ in range(steps):
-        for number in cluster.nodes:
-            cluster.turn(number)
-        frames, cluster.frames = cluster.frames, []
-        for frame in frames:
-            cluster.deliver(*frame)
-        for number in list(cluster.writes):
-            cluster.persist(number)
+        cluster.step()
     other.run("CLIENT", "KILL", "ID", worker.connection.session.id)
     worker.lost()
     assert (worker.taken() + other.run("LRANGE", "jobs", 0, -1)).count(b"work") == 1

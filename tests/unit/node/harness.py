@@ -254,6 +254,16 @@ class Cluster:
                 self.flush(number)
         raise AssertionError("the nodes never come to rest")
 
+    def step(self):
+        """One turn of each node, with what it sends and writes."""
+        for number in list(self.nodes):
+            self.turn(number)
+        frames, self.frames = self.frames, []
+        for frame in frames:
+            self.deliver(*frame)
+        for number in list(self.writes):
+            self.persist(number)
+
     def deliver(self, source, target, payload):
         if target not in self.nodes or (source, target) in self.cut:
             return

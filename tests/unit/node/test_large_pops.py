@@ -8,17 +8,6 @@ from tests.unit.node.held_letters import another_leaders_shard, key_in
 JOB = "x" * 500_000
 
 
-def step(cluster):
-    """One turn of each node, one delivery and one log write."""
-    for number in cluster.nodes:
-        cluster.turn(number)
-    frames, cluster.frames = cluster.frames, []
-    for frame in frames:
-        cluster.deliver(*frame)
-    for number in list(cluster.writes):
-        cluster.persist(number)
-
-
 @pytest.mark.parametrize(
     ("command", "steps"), [("LPOP A", 2), ("BLPOP A 0", 2), ("BLPOP A B 0", 9)]
 )
@@ -31,7 +20,7 @@ def test_a_job_survives_a_hand_over(command, steps):
         worker = Client(cluster, own)
         ticket = worker.send(*(keys.get(word, word) for word in command.split()))
         for _ in range(delay):
-            step(cluster)
+            cluster.step()
         cluster.slow.add((leader, own))
         replica = cluster.nodes[leader].replicas[0]
         replica.core.transfer(next_leader, cluster.clock.us)

@@ -4,7 +4,6 @@ import pytest
 
 from quoit.base import limits
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_libraries import step
 
 MEMBERS = 3000
 GONE = 1200
@@ -92,7 +91,7 @@ def remove_a_part(cluster, client):
     runner = cluster.nodes[cluster.leader()].replicas[0].runner
     ticket = client.send("ZREMRANGEBYSCORE", "z", "-inf", f"({GONE}")
     while not runner.unfinished:
-        step(cluster)
+        cluster.step()
     return ticket
 
 

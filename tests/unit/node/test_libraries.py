@@ -20,24 +20,13 @@ def versions(client):
     return {client.ask("FCALL", "version", "1", key) for key in KEYS}
 
 
-def step(cluster):
-    """One turn of each node, with what it sends and writes."""
-    for number in list(cluster.nodes):
-        cluster.turn(number)
-    frames, cluster.frames = cluster.frames, []
-    for frame in frames:
-        cluster.deliver(*frame)
-    for number in list(cluster.writes):
-        cluster.persist(number)
-
-
 @pytest.mark.parametrize("delay", range(0, 12, 2))
 def test_of_two_versions_that_are_loaded_at_once_all_shards_keep_the_same(delay):
     cluster = Cluster(shards=4)
     one, two = (Client(cluster, number) for number in (1, 2))
     first = one.send("FUNCTION", "LOAD", "REPLACE", library("a"))
     for _ in range(delay):
-        step(cluster)
+        cluster.step()
     second = two.send("FUNCTION", "LOAD", "REPLACE", library("b"))
     cluster.pass_ms(100)
     assert one.replies[first] == two.replies[second] == b"$4\r\nshop\r\n"
@@ -68,7 +57,7 @@ def test_a_change_is_whole_although_its_coordinator_dies(turns):
     dying = cluster.leader()
     Client(cluster, dying).send("FUNCTION", "LOAD", "REPLACE", library("b"))
     for _ in range(turns):
-        step(cluster)
+        cluster.step()
     cluster.power_off(dying)
     cluster.pass_ms(3_000)
     assert versions(client) in ({b"$1\r\na\r\n"}, {b"$1\r\nb\r\n"})

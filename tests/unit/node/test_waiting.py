@@ -15,7 +15,6 @@ from tests.contracts.shop import library
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
 from tests.unit.node.test_full_disk import fill
-from tests.unit.node.test_large_pops import step
 from tests.unit.node.test_receipts import count, lose_replies
 from tests.unit.node.test_splitting import HALF, split
 
@@ -1346,7 +1345,7 @@ def test_a_wait_is_woken_although_it_has_asked_a_leader_that_did_not_serve_yet(s
     client = Client(cluster, cluster.followers(1)[-1])
     client.send("BLPOP", near, far, "0")
     for _ in range(steps):
-        step(cluster)
+        cluster.step()
     cluster.nodes[cluster.leader(1)].replicas[1].core.transfer(client.number, cluster.clock.us)
     cluster.pass_ms(300)
     Client(cluster, cluster.leader(1)).ask("RPUSH", far, "job")
