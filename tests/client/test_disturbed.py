@@ -297,10 +297,12 @@ class _OlderParser(_AsyncRESP3Parser):
 
 
 @pytest.mark.parametrize("is_older", [False, True])
-def test_an_asyncio_subscriber_subscribes_again_in_a_child(url: str, is_older: bool) -> None:
+def test_an_asyncio_subscriber_subscribes_again_in_a_child(url, is_older, monkeypatch) -> None:
     async def main() -> None:
         db: Any = quoit.connect_async(url)
         if is_older:
+            # Otherwise redis-py 5.0 expects hiredis, and lets its Python parser drop all messages.
+            monkeypatch.setattr("redis.asyncio.connection.HIREDIS_AVAILABLE", False)
             db.connection_pool.connection_kwargs.update(protocol=3, parser_class=_OlderParser)
         async with db, db.pubsub() as subscriber:
             await subscriber.subscribe("forked")
