@@ -16,7 +16,7 @@ from quoit.cluster.state import ClusterState
 from quoit.node.shards import first_places
 from quoit.runtime.descriptors import raise_limit
 from quoit.runtime.directory import DirectoryLock
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import PatientDisk, RealDisk
 from quoit.runtime.manifest import check_manifest
 from quoit.runtime.nodes_file import ClusterView, config_of, read_view, view_file
 from quoit.runtime.paths import matching, may_exist
@@ -114,7 +114,7 @@ def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
     check_manifest(path / "data")
     engine = opened.enter_context(closing(RocksEngine(str(path / "data"), read_only=True)))
     first = first_places(config_of(view, view.nodes[0]))
-    return Survivor(str(path), engine, RealDisk(str(path / "log")), first)
+    return Survivor(str(path), engine, PatientDisk(str(path / "log")), first)
 
 
 def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:

@@ -110,7 +110,7 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
     """Repair the directory, and return what happened as text for people."""
     from quoit.runtime.alone import open_log
     from quoit.runtime.directory import take_over
-    from quoit.runtime.disk import RealDisk
+    from quoit.runtime.disk import PatientDisk, RealDisk
     from quoit.runtime.manifest import check_manifest
     from quoit.runtime.nodes_file import config_of, read_view
     from quoit.runtime.quarantine import lacks_salvaged_data
@@ -149,7 +149,7 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
         engine = RocksEngine(str(data), disk.free_bytes)
         try:
             log, recovery = open_log(
-                RealDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine, str(directory),
+                PatientDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine, str(directory),
                 has_run=may_exist(directory / RECORD_FILE.name),
                 accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
             )  # fmt: skip

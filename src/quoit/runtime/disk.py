@@ -7,6 +7,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import TypeVar
 
 from quoit.base.errors import DiskFault, DiskFull, QuoitError
@@ -223,19 +224,54 @@ class RealDisk:
 
 
 class _PatientFile(RealFile):
-    __slots__ = ()
+    __slots__ = ("_disk",)
+
+    def __init__(self, fd: int, name: str, disk: "PatientDisk") -> None:
+        super().__init__(fd, name)
+        self._disk = disk
 
     def pread(self, offset: int, size: int) -> bytes:
-        return patiently(lambda: RealFile.pread(self, offset, size))
+        return self._disk.attempt(self._name, partial(super().pread, offset, size))
+
+    def size(self) -> int:
+        return self._disk.attempt(self._name, super().size)
 
 
 class PatientDisk(RealDisk):
-    """A directory whose files are read `patiently`. This is for files that a start does without if it cannot
-    read them."""
+    """A directory whose files are listed, opened and read `patiently`. This is for files that a start does
+    without, or takes for damaged, if it cannot read them.
+
+    _waits   whether failed operations are still repeated
+    _failed  the files for which that was in vain. They get no more time, because they may have many bad blocks
+    """
+
+    def __init__(self, path: str) -> None:
+        super().__init__(path)
+        self._waits = True
+        self._failed: set[str] = set()
+
+    def stop_waiting(self) -> None:
+        """Behave like a RealDisk from now on, because the event loop must not wait."""
+        self._waits = False
+
+    def attempt(self, name: str, read: Callable[[], _T]) -> _T:
+        """The result of `read`, which uses the file with this name."""
+        if not self._waits or name in self._failed:
+            return read()
+        try:
+            return patiently(read)
+        except DiskFault:
+            self._failed.add(name)
+            raise
 
     def open(self, name: str, *, create: bool = False) -> RealFile:
         """See RealDisk."""
-        return _PatientFile(super().open(name, create=create).descriptor, name)
+        file = self.attempt(name, partial(super().open, name, create=create))
+        return _PatientFile(file.descriptor, name, self)
+
+    def list(self) -> list[str]:
+        """See RealDisk."""
+        return self.attempt(".", super().list)
 
 
 def _close_later(descriptor: int) -> None:

@@ -144,7 +144,7 @@ class DataDirectory:
         return Found(self._recover(has_run=has_run), marks.marks, record)
 
     def _recover(self, *, has_run: bool) -> Recovery:
-        disk = RealDisk(str(self.lock.place / "log"))
+        disk = PatientDisk(str(self.lock.place / "log"))
         # The engine has a lock of its own. If somebody has removed that of the directory, it stops a second
         # process before that can open the log, which would void what the first one writes.
         give_room(disk)
@@ -153,6 +153,7 @@ class DataDirectory:
         self.log, recovery = open_log(
             disk, self._options.node, self.engine, self._options.data_dir, has_run=has_run
         )
+        disk.stop_waiting()
         for note in recovery.notes:
             logger.warning("recovered", note=note)
         recovery.mended = "; ".join(filter(None, (self.quarantine.given_up, recovery.mended)))
