@@ -24,7 +24,7 @@ from pathlib import Path
 from quoit.base.checksum import crc32c
 from quoit.base.errors import EngineDamaged
 from quoit.runtime.disk import is_io_error, patiently
-from quoit.runtime.paths import matching
+from quoit.runtime.paths import exists, matching
 from quoit.runtime.spares import has_all_tables, read_copy
 
 __all__ = ["check_manifest", "cut_torn_tail", "identity_of", "without_tables"]
@@ -46,7 +46,7 @@ _head = struct.Struct("<IHB")
 def check_manifest(directory: Path) -> None:
     """Raise EngineDamaged if RocksDB would hang when it opens `directory`, or would miss records in silence.
     Ignores a torn tail, a missing manifest and all other damage."""
-    if not os.path.exists(directory / "CURRENT") and matching(directory, "*.sst"):
+    if not _has_current(directory) and matching(directory, "*.sst"):
         raise EngineDamaged(f"the data in {directory} cannot be opened: CURRENT is missing")
     try:
         path, data = _read(directory)
@@ -62,6 +62,13 @@ def check_manifest(directory: Path) -> None:
         raise EngineDamaged(
             f"the data in {directory} cannot be opened: {path.name} is damaged at byte {at}"
         )
+
+
+def _has_current(directory: Path) -> bool:
+    try:
+        return patiently(lambda: exists(directory / "CURRENT"))
+    except OSError:
+        return False
 
 
 def _hides_records(path: Path, data: bytes, at: int) -> bool:
