@@ -328,7 +328,7 @@ def _name_manifest(data: Path) -> bool:
     """Write CURRENT again if it does not name a manifest. Returns whether that was necessary."""
     manifests = [path.name for path in matching(data, f"{_MANIFEST}*")]
     with contextlib.suppress(OSError):
-        if (data / _CURRENT).read_bytes() in [f"{name}\n".encode() for name in manifests]:
+        if patiently((data / _CURRENT).read_bytes) in [f"{name}\n".encode() for name in manifests]:
             return False
     if manifests:
         replace_whole(data / _CURRENT, f"{manifests[-1]}\n".encode())
@@ -366,10 +366,14 @@ def _is_of_another(original: Path, copy: bytes) -> bool:
 
 def session_of(table: Path) -> bytes | None:
     """The life of the engine in which a table was written, or None if that cannot be read."""
-    try:
+
+    def read() -> bytes:
         with open(table, "rb") as file:
             file.seek(max(0, table.stat().st_size - _PROPERTIES_BYTES))
-            return _session(file.read())
+            return file.read()
+
+    try:
+        return _session(patiently(read))
     except OSError:
         return None
 
