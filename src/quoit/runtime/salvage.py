@@ -208,7 +208,7 @@ def is_complete(fresh: Path, marks: bytes) -> bool:
 def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
     """A directory in `data` with the same engine as it was before some of the last flushes. It has no damage,
     and the log goes on from there. None if there is no such state, or if the newest table still has changes
-    that the log lacks. Raises EngineDamaged if nothing can be read."""
+    that the log lacks. Raises EngineDamaged if nothing can be read, and DiskFault."""
     source = open_damaged(data)
     new = _dispensable(source)
     tables = {name: (first, last) for name, first, last in source.tables()}
@@ -238,6 +238,8 @@ def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
                     pass
             return older
     except (EngineDamaged, OSError) as error:
+        if isinstance(error, OSError) and is_io_error(error):
+            raise fault(f"filling {older}", error) from error
         logger.warning("older_data_damaged", reason=str(error))
     shutil.rmtree(older, ignore_errors=True)
     return None
