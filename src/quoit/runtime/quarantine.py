@@ -102,6 +102,17 @@ def lacks_salvaged_data(directory: Path) -> bool:
     return exists(directory / _FRESH) and not exists(directory / _DATA)
 
 
+def _discard(fresh: Path) -> None:
+    """Delete the copy of an earlier salvage. Raises DiskFault if files stay, because they would become a part
+    of the new data."""
+    shutil.rmtree(fresh, ignore_errors=True)
+    if matching(fresh, "*"):
+        raise DiskFault(
+            f"{fresh} is left from an earlier salvage and could not be deleted: check the disk, delete or "
+            "rename that directory, then start the node again"
+        )
+
+
 class Quarantine:
     """The damage in one node's data directory.
 
@@ -221,7 +232,7 @@ class Quarantine:
             if note.copied:
                 # The process ended before the first rename. Its complete copy is about to be deleted.
                 self._write(msgspec.structs.replace(note, copied=0))
-            shutil.rmtree(fresh, ignore_errors=True)
+            _discard(fresh)
             lost: list[Gap] = []
             rebuilt = False
             own = newest_own(data)
