@@ -34,7 +34,7 @@ import msgspec
 import structlog
 
 from quoit.base.errors import Corruption, DiskFault, Diverged, EngineDamaged
-from quoit.runtime.disk import RealDisk, patiently, survived
+from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
 from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
 from quoit.runtime.paths import exists, matching
 from quoit.runtime.salvage import (
@@ -63,6 +63,7 @@ _HOPELESS = (
     ". Nothing in it can be read, and no other node has these data. Nothing was removed, so a backup of the "
     "damaged files, or a repaired disk, can still bring them back"
 )
+_MAY_PASS = "; nothing was removed: check the disk, then start the node again"
 _GIVEN_UP = (
     "the newest data file could not be read, and the log was older than the data, so the writes behind the "
     "end of the log were given up"
@@ -262,6 +263,8 @@ class Quarantine:
                 note = _Note(note.found_ms, peers, note.waits, reason, number)
                 self._write(note)
             except EngineDamaged as error:
+                if is_io_error(error):
+                    raise DiskFault(f"{error}{_MAY_PASS}") from error
                 raise Corruption(f"{error}{_HOPELESS}") from error
             except DiskFault:
                 shutil.rmtree(fresh, ignore_errors=True)  # Others need the room.
