@@ -456,14 +456,16 @@ def _fill_gaps(data: Path, source: RocksEngine, target: Engine, gaps: list[Gap])
         if any(first < high and low <= last for low, high in gaps)
     ]
     beside, levels = data / "beside", source.levels()
+    second = _MendedEngine(data)
     try:
         for name in tables:
             readable = _keys_of(data, beside, name, levels)
             in_gaps = (key for key in readable if _is_in(key, gaps))
-            for pairs in _batches(_each(source, in_gaps)):
+            for pairs in _batches(_each((source, second), in_gaps)):
                 target.write([([], pairs)])
     finally:
         shutil.rmtree(beside, ignore_errors=True)
+        second.close()
 
 
 def _keys_of(data: Path, place: Path, name: str, levels: dict[str, int]) -> Iterator[bytes]:
@@ -488,14 +490,20 @@ def _is_in(key: bytes, gaps: list[Gap]) -> bool:
     return at > 0 and key < gaps[at - 1][1]
 
 
-def _each(source: Engine, keys: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
+def _each(sources: tuple[Engine, ...], keys: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
+    """The pairs that one of these engines can read. All have opened the same files.
+
+    If RocksDB fails to read the filter of a table, it silently does without it. Keys of older tables then seem
+    to be in the bad block. lost.py would later find that they are not, and take them for deleted."""
     for key in keys:
-        try:
-            value = source.get(key)
-        except EngineDamaged:
-            continue
-        if value is not None:
-            yield key, value
+        for source in sources:
+            try:
+                value = source.get(key)
+            except EngineDamaged:
+                continue
+            if value is not None:
+                yield key, value
+            break
 
 
 def _restore_own(data: Path, target: Engine, gaps: list[Gap]) -> None:
