@@ -1070,4 +1070,70 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_passing_read_errors.py::"
         "test_a_failed_read_costs_a_node_neither_its_identity_nor_its_refusal",
     ),
+    Mutant(
+        id="xOp1",
+        what="a salvage loses keys because the log cannot be read for a moment",
+        module="quoit.runtime.opening",
+        function="DataDirectory._recover",
+        old="give_room(disk)",
+        new="give_room(disk); disk.stop_waiting()",
+        checks="test",
+        test="tests/unit/runtime/test_each_failed_operation.py::"
+        "test_no_failed_operation_passes_for_damage_or_absence[whole_log-read_log]",
+    ),
+    Mutant(
+        id="xOp2",
+        what="the remains of an earlier salvage become the data",
+        module="quoit.runtime.quarantine",
+        function="_discard",
+        old='matching(fresh, "*")',
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_each_failed_operation.py::"
+        "test_no_failed_operation_passes_for_damage_or_absence[whole_log-_discard]",
+    ),
+    Mutant(
+        id="xOp3",
+        what="one failed write makes a salvage lose keys that the log has",
+        module="quoit.runtime.salvage",
+        function="leave_out_newest",
+        old="is_io_error(error)",
+        new="False",
+        checks="test",
+        test="tests/unit/runtime/test_each_failed_operation.py::"
+        "test_no_failed_operation_passes_for_damage_or_absence[dispensable_table-_opened_without]",
+    ),
+    Mutant(
+        id="xOp4",
+        what="one failed read lets CURRENT name an unfinished manifest",
+        module="quoit.runtime.spares",
+        function="_name_manifest",
+        old="patiently((data / _CURRENT).read_bytes)",
+        new="(data / _CURRENT).read_bytes()",
+        checks="test",
+        test="tests/unit/runtime/test_each_failed_operation.py::"
+        "test_no_failed_operation_passes_for_damage_or_absence[power_cut-_name_manifest]",
+    ),
+    Mutant(
+        id="xOp5",
+        what="one failed read lets the copy of another table overwrite records",
+        module="quoit.runtime.spares",
+        function="session_of",
+        old="patiently(read)",
+        new="read()",
+        checks="test",
+        test="tests/unit/runtime/test_each_failed_operation.py::"
+        "test_no_failed_operation_passes_for_damage_or_absence[power_cut-_is_of_another]",
+    ),
+    Mutant(
+        id="xOp6",
+        what="a salvage drops keys in silence after one failed read of a filter",
+        module="quoit.runtime.salvage",
+        function="_fill_gaps",
+        old="(source, second)",
+        new="(source,)",
+        checks="test",
+        test="tests/unit/runtime/test_each_failed_operation.py::"
+        "test_a_salvage_drops_no_key_if_rocksdb_does_without_a_filter",
+    ),
 ]

@@ -242,7 +242,7 @@ class PatientDisk(RealDisk):
     without, or takes for damaged, if it cannot read them.
 
     _waits   whether failed operations are still repeated
-    _failed  the files for which that was in vain. They get no more time, because they may have many bad blocks
+    _failed  the files for which that was in vain. They get no more time, because many blocks may be bad
     """
 
     def __init__(self, path: str) -> None:

@@ -493,8 +493,8 @@ def _is_in(key: bytes, gaps: list[Gap]) -> bool:
 def _each(sources: tuple[Engine, ...], keys: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
     """The pairs that one of these engines can read. All have opened the same files.
 
-    If RocksDB fails to read the filter of a table, it silently does without it. Keys of older tables then seem
-    to be in the bad block. lost.py would later find that they are not, and take them for deleted."""
+    If RocksDB fails to read the filter of a table, it silently does without it. Keys of older tables then
+    seem to be in the bad block. lost.py would later find that they are not, and take them for deleted."""
     for key in keys:
         for source in sources:
             try:
