@@ -293,4 +293,26 @@ HISTORY_MUTANTS = [
         test="tests/real/test_backup_places.py::"
         "test_a_backup_that_is_listed_but_not_found_keeps_what_it_needs",
     ),
+    Mutant(
+        id="xBkU1",
+        what="a node that misses the record's leader gives a backup old users",
+        module="quoit.cluster.record",
+        function="ClusterRecord.ask_peers",
+        old="if self.state.nodes and",
+        new="if False and",
+        checks="test",
+        test="tests/unit/node/test_backup_users.py::"
+        "test_a_node_that_misses_the_leader_gets_the_users_from_its_peers",
+    ),
+    Mutant(
+        id="xBkU2",
+        what="a backup takes the users of the last node that answers",
+        module="quoit.backup.source",
+        function="Source.record",
+        old="record.version >= self._record.version",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_backup_users.py::"
+        "test_a_change_of_nodes_brings_no_older_users",
+    ),
 ]

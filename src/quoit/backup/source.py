@@ -53,10 +53,14 @@ class Source:
         self.client = client
         self.wait_s = wait_s
         self._has_answered = False
+        self._record = ClusterState()
 
     def record(self) -> ClusterState:
-        """The cluster's record."""
-        return decode_cluster(self._ask("RECORD"))
+        """The newest copy of the cluster's record so far. The node that answers now may be cut off."""
+        record = decode_cluster(self._ask("RECORD"))
+        if record.version >= self._record.version:
+            self._record = record
+        return self._record
 
     def has_lost_keys(self) -> bool:
         """Whether damage has cost the node that answers some keys (runtime/lost.py), which a base leaves out.

@@ -245,6 +245,15 @@ class ClusterRecord(Service):
         if META_SHARD not in self.shards.replicas and leader in self.links.connected:
             self.links.send(leader, self.number, VersionMessage(self.state.version))
 
+    def ask_peers(self) -> None:
+        """If this node does not hear the record's leader, ask all peers for their copies. Each peer sends its
+        copy before it answers a later question."""
+        has_leader = self.leads or self.commands.leader_of(META_SHARD) in self.links.connected
+        if self.state.nodes and not (has_leader and self.is_current(self.clock.now_us())):
+            for peer in self.links.connected:
+                # A peer would take its own version for an announcement of the leader.
+                self.links.send(peer, self.number, VersionMessage(0))
+
     # The copy
 
     def refresh(self) -> None:

@@ -57,6 +57,9 @@ def history(connection: "RespConnection", args: list[bytes], ticket: int) -> byt
     if name == b"LOST":
         return resp.integer(1 if member.lost else 0)
     if name == b"SHARDS":
+        # A backup asks this before it reads the shards, and RECORD afterwards.
+        member.users.cluster.ask_peers()
+        connection.kick()
         return resp.array(
             [resp.integer(one) for one in commands.router.all_shards if one != UNHEARD]
         )

@@ -1,0 +1,85 @@
+"""A backup must not have old users, because a restore would let them in again."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from quoit.backup.archive import Archive
+from quoit.backup.create import create
+from quoit.backup.place import open_place
+from quoit.backup.source import Source
+from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import ChangeUser, DeleteUsers
+from quoit.data.users import User
+from quoit.gateways.resp.commands.history import history
+from quoit.shard.history_clock import HISTORY_LEVEL
+from quoit.wire.handshake import PROTOCOL
+from tests.unit.node.harness import Cluster
+from tests.unit.node.test_history import Through
+
+pytestmark = pytest.mark.slow
+
+
+class Gateway(Through):
+    """Also runs the gateway's code for RECORD and SHARDS."""
+
+    def execute_command(self, command, name, *numbers):
+        reply = super().execute_command(command, name, *numbers)
+        if name in ("RECORD", "SHARDS"):
+            member = self.cluster.members[self.node]
+            host = SimpleNamespace(member=member, commands=member.commands)
+            connection = SimpleNamespace(host=host, kick=lambda: None)
+            raw = history(connection, [b"HISTORY", name.encode()], 0)
+            if name == "RECORD":
+                return raw.partition(b"\r\n")[2][:-2]
+        return reply
+
+
+def change(cluster, what):
+    outcomes = []
+    cluster.members[1].users.change(what, outcomes.append)
+    while not outcomes:
+        cluster.pass_ms(50, 50)
+    assert outcomes == [""]
+
+
+@pytest.fixture
+def cluster():
+    """Node 1 leads the record, which has the user `fired`, and node 2 leads the data."""
+    cluster = Cluster(meta_shard=True, sealed=PROTOCOL)
+    while cluster.members[1].cluster.state.level < HISTORY_LEVEL:
+        cluster.pass_s(1)
+    for shard, node in ((META_SHARD, 1), (0, 2)):
+        if (old := cluster.leader(shard)) != node:
+            cluster.nodes[old].replicas[shard].core.transfer(node, cluster.clock.us)
+            cluster.pass_ms(100)
+    change(cluster, ChangeUser("fired", ("on",), User()))
+    cluster.pass_s(1)
+    return cluster
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_node_that_misses_the_leader_gets_the_users_from_its_peers(cluster, tmp_path, is_silent):
+    if is_silent:
+        cluster.cut |= {(1, 3), (3, 1)}
+    else:
+        cluster.disconnect(1, 3)
+    change(cluster, DeleteUsers(("fired",)))
+    assert "fired" in cluster.members[3].users.all
+    assert not create(Source(Gateway(cluster, 3)), Archive(open_place(str(tmp_path)))).users
+
+
+def test_a_change_of_nodes_brings_no_older_users(cluster, tmp_path):
+    cluster.disconnect(1, 3)
+    cluster.disconnect(2, 3)
+    change(cluster, DeleteUsers(("fired",)))
+    client = Gateway(cluster, 2)
+    source = Source(client)
+    source.record()
+
+    def before(name, *numbers):
+        if name == "RECORD":
+            client.node = 3
+
+    client.before = before
+    assert not create(source, Archive(open_place(str(tmp_path)))).users
