@@ -631,6 +631,16 @@ CLIENT_MUTANTS = [
         "test_a_long_transaction_in_memory_is_not_repeated_if_its_client_is_closed",
     ),
     Mutant(
+        id="xLostWatch1",
+        what="the pool hands out a connection whose retry policy is still at work",
+        module="quoit.client.quick",
+        function="QuickPool._successor",
+        old="spent not in self._in_use_connections",
+        new="True",
+        checks="test",
+        test="tests/client/test_lost_watch.py::test_the_next_thread_repeats_its_write_recognizably",
+    ),
+    Mutant(
         id="xBCCLIENT3",
         what="a retry policy with a rule turns OutcomeUnknown into WatchError",
         module="quoit.client.retries",

@@ -161,6 +161,11 @@ class Careful(Rule, ConnectionBase):
             self.forget_cached()
         return super().should_reconnect()
 
+    @property
+    def is_failing(self) -> bool:
+        """Whether a command has lost the connection, and its retry policy has not ended yet."""
+        return self.numbers.busy and not self.is_connected and self._unread >= 0
+
     def can_read(self, timeout: float = 0) -> bool:
         """Whether something has come. While this connection waits for a reply, the answer is False: with
         redis-py's cache, other threads ask as well, and would take the reply."""

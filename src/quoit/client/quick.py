@@ -126,7 +126,7 @@ class QuickPool(PoolBase):
             self._created_connections -= 1
             made = self.make_connection()
             # The program may have sent SELECT.
-            getattr(made, "_conn", made).db = spent.db
+            getattr(made, "_conn", made).db = getattr(spent, "_conn", spent).db
             self._in_use_connections.add(made)
             return made
 
@@ -140,4 +140,8 @@ class QuickPool(PoolBase):
                     self._in_use_connections.remove(connection)
                     self._available_connections.append(connection)
                     return
+        if getattr(getattr(connection, "_conn", connection), "is_failing", False):
+            # A pipeline that loses its WATCH releases the connection from inside the retry policy. When that
+            # ends, it would forget that the write of the next thread is in doubt.
+            connection = self._successor(connection)
         super().release(connection)

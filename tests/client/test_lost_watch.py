@@ -1,0 +1,43 @@
+"""A pipeline that loses its WATCH releases its connection before its command has ended."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+from tests.client.fake import HANG_UP, FakeNode
+from tests.real.nodes import PATIENCE_S
+
+
+def test_the_next_thread_repeats_its_write_recognizably(monkeypatch: pytest.MonkeyPatch) -> None:
+    released, resume = threading.Event(), threading.Event()
+
+    def release_and_pause(connection: Any) -> None:
+        del pool.release
+        pool.release(connection)
+        released.set()
+        resume.wait(PATIENCE_S)
+
+    def finish_watcher(pause_s: float) -> None:
+        assert not resume.is_set(), "the watcher tries again without its WATCH"
+        resume.set()
+        assert isinstance(watcher.exception(), redis.WatchError)
+
+    node = FakeNode(b"+OK\r\n", HANG_UP, HANG_UP, b":1\r\n")
+    node.once = b":1\r\n"
+    db: Any = quoit.connect(
+        f"redis://{node.address}", max_connections=1, socket_connect_timeout=PATIENCE_S
+    )
+    with closing(node), db, ThreadPoolExecutor() as threads, db.pipeline() as pipe:
+        pipe.watch("a")
+        pool = db.connection_pool
+        pool.release = release_and_pause
+        watcher = threads.submit(pipe.get, "a")
+        assert released.wait(PATIENCE_S)
+        monkeypatch.setattr("redis.retry.sleep", finish_watcher)
+        assert db.incr("n") == 1
+        assert b"AGAIN" in node.greetings[-1]
