@@ -819,3 +819,27 @@ def test_a_cache_hears_of_keys_that_are_not_given_as_text(key: Any, tmp_path: Pa
     for value in (b"old", b"new"):
         db.set(key, value)
         assert db.get(key) == value
+
+
+@pytest.mark.parametrize(
+    ("key", "options"),
+    [
+        (bytearray(b"key"), {}),
+        (memoryview(bytearray(b"key")), {}),
+        ("\udcff", {"encoding_errors": "surrogateescape"}),
+        (b"\xff", {"encoding_errors": "surrogateescape", "decode_responses": True}),
+        (b"\xff", {"encoding_errors": "replace", "decode_responses": True}),
+        ("é", {"encoding": "latin-1", "decode_responses": True}),
+    ],
+)
+def test_a_key_that_the_cache_cannot_follow_is_read_from_the_store(
+    key: Any, options: dict[str, Any], tmp_path: Path
+) -> None:
+    url = f"memory:{tmp_path.name}"
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig(), **options)
+    for value in (1, 2):
+        db.set(key, value)
+        assert int(db.get(key)) == value
+    db.set("plain", 1)
+    db.get("plain")
+    assert db.get_cache().size == 1

@@ -12,6 +12,7 @@ import redis.connection
 from redis.cache import CacheEntryStatus, CacheKey
 from redis.connection import CacheProxyConnection
 
+from quoit.client.interrupts import raise_own
 from quoit.client.versions import NEWS, cache_options, subscriber_behind
 
 __all__ = ["Caching"]
@@ -31,6 +32,21 @@ def _copied(reply: Any) -> Any:
             for name, part in reply.items()
         }
     return reply if kind in _IMMUTABLE else copy.deepcopy(reply)
+
+
+def _can_follow(words: tuple[Any, ...], keys: tuple[Any, ...], encoder: Any) -> bool:
+    """Whether the cache can look a command up by its `words`, and would find its `keys` in the news. It
+    takes all text for UTF-8, even what `encoder` has decoded in another way."""
+    try:
+        hash((words, keys))
+        for key in keys:
+            sent = key.encode() if isinstance(key, str) else key
+            if isinstance(heard := encoder.decode(sent), str) and heard.encode() != sent:
+                return False
+    except (TypeError, ValueError) as error:
+        raise_own(error)
+        return False
+    return True
 
 
 class _View:
@@ -129,8 +145,10 @@ class Caching(CacheProxyConnection):
         if self._conn.is_plain(self._cached_db):
             self._conn.pass_time()
             if self._cache.is_cachable(CacheKey(command=args[0], redis_keys=())):
-                super().send_command(*args, **cache_options(args, options))
-                return
+                options["keys"] = keys = tuple(options["keys"])
+                if _can_follow(args, keys, self._conn.encoder):
+                    super().send_command(*args, **cache_options(args, options))
+                    return
             self._process_pending_invalidations()
         # redis-py would hold the pool's lock while it logs in and sends, so all threads would wait. In
         # memory, this thread could wait for one in the store, where a finalizer needs that lock.
@@ -161,8 +179,8 @@ class Caching(CacheProxyConnection):
         for part in [None] if keys is None else [[key] for key in keys]:
             try:
                 super()._on_invalidation_callback([kind, part])
-            except (KeyError, UnicodeDecodeError):
-                # An exception of the program has left a key in the cache's index without its entry, or an
-                # older release has tried to decode a binary key.
+            except (KeyError, UnicodeError):
+                # An exception of the program has left a key in the cache's index without its entry, or
+                # redis-py has taken a binary key for UTF-8.
                 super()._on_invalidation_callback([kind, None])
         return NEWS
