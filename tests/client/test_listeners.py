@@ -1,10 +1,12 @@
 """Subscribers and monitors read without sending first, so they miss the checks that precede a command."""
 
 import asyncio
+import itertools
 import os
 import uuid
 from collections.abc import Callable
 from contextlib import closing
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -160,3 +162,40 @@ def test_a_second_task_of_a_subscriber_gets_a_connection_error_when_its_time_is_
 
     with closing(FakeNode()) as node:
         asyncio.run(main(quoit.connect_async(f"redis://{node.address}?wait=600")))
+
+
+@pytest.mark.parametrize("query", ["", "?wait=600"])
+def test_a_listener_without_channels_outlasts_several_breaks(
+    query: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def main(db: Any) -> None:
+        async with db, db.pubsub() as subscriber:
+            await subscriber.connect()
+            connection = subscriber.connection
+            connection.socket_connect_timeout = PATIENCE_S
+            usual = connection.read_response
+            breaks = 0
+
+            def end_wait() -> None:
+                nonlocal breaks
+                breaks += 1
+                if query:
+                    connection._deadline._began_s -= 150
+                if breaks < 5:
+                    connection._reader.feed_eof()
+                else:
+                    connection._reader.feed_data(SUBSCRIBED)
+
+            async def read(**options: Any) -> Any:
+                if options.get("push_request"):
+                    asyncio.get_running_loop().call_soon(end_wait)
+                return await usual(**options)
+
+            connection.read_response = read
+            assert (await subscriber.get_message(timeout=None))["type"] == "subscribe"
+
+    clock = SimpleNamespace(monotonic=itertools.count(step=2).__next__)
+    monkeypatch.setattr("quoit.client.retries.time", clock)
+    monkeypatch.setattr("quoit.client.retries._PAUSE_MAX_S", 0)
+    with closing(FakeNode()) as node:
+        asyncio.run(main(quoit.connect_async(f"redis://{node.address}{query}")))

@@ -365,6 +365,10 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if writer is not None and (is_open or kwargs.get("disconnect_on_error", True)):
                 is_lost = not isinstance(error, redis.AuthenticationError)
                 self.avoid(is_lost=is_lost, is_stall=self._is_stall(error))
+            owner = subscriber_of(self) if wants_message and writer is not None else None
+            if owner is not None and not owner.subscribed:
+                # No confirmation has ended the call since an earlier break, so this one needs new patience.
+                self.numbers.waited_s = math.inf
             raise (error if wants_message else self._unanswered(error)) from None
         except RuntimeError as error:
             raise_own(error)

@@ -89,6 +89,9 @@ class Deadline:
         if not self.listens:
             self.listens = True
             self.blocks(math.inf)
+            if self.is_running():
+                # It is connected, so earlier breaks no longer count.
+                self._began_s = self._sent_s
 
     def is_running(self) -> bool:
         """Whether a command has begun and not ended."""
