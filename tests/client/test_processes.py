@@ -164,3 +164,12 @@ def test_a_user_is_changed_without_poll(quoit_server, monkeypatch) -> None:
         patch.delattr("select.poll")
         db.acl_setuser("shop")
         assert "shop" in db.acl_users()
+
+
+def test_a_user_is_changed_after_a_hang_up_that_poll_does_not_report(quoit_server, monkeypatch):
+    monkeypatch.setattr("quoit.client.rule.select", object())
+    with quoit_server.client(single_connection_client=True) as db, quoit_server.client() as other:
+        assert other.client_kill_filter(_id=db.client_id()) == 1
+        assert db.connection._sock.recv(1) == b""
+        db.acl_setuser("shop")
+        assert "shop" in other.acl_users()

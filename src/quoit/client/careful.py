@@ -188,6 +188,23 @@ class Careful(Rule, ConnectionBase):
                 raise
             raise redis.ConnectionError("the connection was closed") from None
 
+    def _was_hung_up(self) -> bool:
+        if super()._was_hung_up():
+            return True
+        # macOS, gevent and Eventlet report the end only to a reader. A cache reads under its own lock.
+        if self.is_connected and not self.has_cache:
+            parser: Any = self._parser
+            try:
+                # Newer parsers for hiredis only poll in `can_read`. They keep what is read here.
+                if hasattr(parser, "read_from_socket"):
+                    parser.read_from_socket(timeout=0, raise_on_timeout=False)
+                else:
+                    self.can_read()
+            except (redis.ConnectionError, OSError) as error:
+                raise_own(error)
+                return True
+        return False
+
     def _send_check(self, owner: Any, *args: Any, **kwargs: Any) -> None:
         """Send the health check of the PubSub `owner` with the retry policy. Raises ConnectionError if the
         program closes `owner` meanwhile."""

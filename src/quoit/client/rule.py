@@ -201,7 +201,11 @@ class Rule(_Connection):
     def _would_lose_change(self, names: Iterable[Any]) -> bool:
         """Whether commands with these names may change users, and the node has closed this idle connection.
         Such a change is not sent again, so it needs a new connection first."""
-        if "ACL" not in map(name_of, names) or self._unread or not hasattr(select, "POLLRDHUP"):
+        return "ACL" in map(name_of, names) and not self._unread and self._was_hung_up()
+
+    def _was_hung_up(self) -> bool:
+        """Whether the node is known to have closed this idle connection."""
+        if not hasattr(select, "POLLRDHUP"):
             return False
         sock: Any = getattr(self, "_sock", None)
         if isinstance(writer := getattr(self, "_writer", None), StreamWriter):
