@@ -1,5 +1,6 @@
-"""Scripts of a store in memory do not follow the locale of the program."""
+"""Scripts of a store in memory do not follow the locale or the decimal context of the program."""
 
+import decimal
 import locale
 import shutil
 import subprocess
@@ -40,3 +41,11 @@ def test_scripts_take_no_part_of_a_character_for_a_letter(german):
     locale.setlocale(locale.LC_CTYPE, "de_DE")
     db = quoit.connect("memory:locale")
     assert db.eval("return ARGV[1]:lower()", 0, "Café") == "café".encode()
+
+
+@pytest.mark.parametrize("number", ["12345.67", "0.30000000000000004", "1.5e+300", "5e-324"])
+def test_scripts_write_all_digits_of_their_numbers(quoit_memory, number):
+    db = quoit_memory.client(decode_responses=True)
+    with decimal.localcontext(prec=6, Emin=-99, Emax=99):
+        db.eval("redis.call('set', KEYS[1], tonumber(ARGV[1]))", 1, "a", number)
+    assert db.get("a") == number
