@@ -878,3 +878,18 @@ def test_a_read_ends_after_the_time_that_its_caller_allows(name: str) -> None:
             connection.read_response(timeout=0.001)
         db.rpush("queue", "second")
         assert one.lpop("queue") == b"second"
+
+
+def test_another_clients_time_out_does_not_continue_a_pipeline_that_was_given_up(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    db = quoit.connect(f"memory:{name}")
+    db.rpush("jobs", "a")
+    gone, other = (db.connection_pool.get_connection() for _ in range(2))
+    gone.send_packed_command(gone.pack_commands([("BLPOP", "q", 3600), ("LPOP", "jobs")]))
+    other.send_command("BLPOP", "r", 3600)
+    gone.disconnect()
+    now_us = RealClock.now_us
+    monkeypatch.setattr(RealClock, "now_us", lambda clock: now_us(clock) + 3601 * 10**6)
+    assert other.read_response() is None
+    assert db.llen("jobs") == 1

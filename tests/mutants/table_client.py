@@ -298,6 +298,17 @@ CLIENT_MUTANTS = [
         + "test_a_waiting_thread_gets_the_element_that_another_thread_is_delivering",
     ),
     Mutant(
+        id="xAg1",
+        what="a pipeline in memory goes on behind its blocking command although its client is gone",
+        module=_STORE,
+        function="Store._end_waits",
+        old="self._remove_gone()",
+        new="pass",
+        checks="test",
+        test=_TEST_MEMORY
+        + "test_another_clients_time_out_does_not_continue_a_pipeline_that_was_given_up",
+    ),
+    Mutant(
         id="xA8",
         what="a transaction in memory goes on without its WATCH after its connection was closed",
         module="quoit.client.memory_channel",

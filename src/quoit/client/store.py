@@ -364,6 +364,7 @@ class Store:
             try:
                 if self.damaged:
                     self._restart()
+                self._remove_gone()
                 self.member.waiting.tick(self.clock.now_us())
                 self._turns()
             except BaseException:
