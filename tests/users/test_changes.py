@@ -632,3 +632,12 @@ def test_a_consumer_whose_start_is_none_begins_at_the_oldest_change(monkeypatch)
     consumer = quoit.changes(db, start=db.get("saved"), block=False)
     monkeypatch.setattr(db, "get", None)  # It would ask for an offset for ever.
     assert [change.key for change in consumer] == [b"a"]
+
+
+@pytest.mark.parametrize("start", ["$", b"$"])
+def test_a_consumer_of_new_changes_misses_none_between_two_reads(cluster, start):
+    db = cluster.client()
+    consumer = quoit.changes(db, "a", start=start, block=False)
+    assert not list(consumer)
+    db.set("a", 1)
+    assert [change.value for change in consumer] == [b"1"]
