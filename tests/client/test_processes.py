@@ -173,3 +173,8 @@ def test_a_user_is_changed_after_a_hang_up_that_poll_does_not_report(quoit_serve
         assert db.connection._sock.recv(1) == b""
         db.acl_setuser("shop")
         assert "shop" in other.acl_users()
+
+
+def test_run_can_replace_sleep_as_with_a_simulated_cluster(quoit_server, monkeypatch) -> None:
+    monkeypatch.setattr(time, "sleep", quoit_server.run)
+    time.sleep(0.001)

@@ -3,6 +3,7 @@
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -90,7 +91,7 @@ class ProcessCluster:
 
     def run(self, seconds: float) -> None:
         """Wait, because time is real here."""
-        time.sleep(seconds)
+        threading.Event().wait(seconds)  # Tests replace `time.sleep` with this method.
 
     # Faults
 
