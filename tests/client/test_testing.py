@@ -596,3 +596,15 @@ def test_a_simulated_node_never_tells_the_same_time_twice(quoit_cluster: Simulat
     db: Any = quoit_cluster.client()
     times = [db.time() for _ in range(5)]
     assert times == sorted(set(times))
+
+
+@pytest.mark.slow
+def test_a_long_run_skips_the_time_after_the_last_planned_fault(
+    quoit_cluster: SimulatedCluster,
+) -> None:
+    before = quoit_cluster.now
+    quoit_cluster.after(0.001, quoit_cluster.kill, 1)
+    quoit_cluster.run(60)
+    assert quoit_cluster.now == pytest.approx(before + 60)
+    assert quoit_cluster._skipped_s > 30
+    quoit_cluster.restart(1)

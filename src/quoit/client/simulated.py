@@ -127,7 +127,10 @@ class SimulatedCluster:
     def run(self, seconds: float) -> None:
         """Let time pass: keys expire, nodes notice failures and elect leaders."""
         with self._lock:
-            if seconds > _WHOLE_S and not self._planned:
+            while self._planned and _WHOLE_S < seconds < math.inf:
+                self._simulate(_WHOLE_S)
+                seconds -= _WHOLE_S
+            if seconds > _WHOLE_S:
                 # The nodes react to the latest faults before the skip, and to the new time after it.
                 self._simulate(_WHOLE_S / 2)
                 self._work(self._skip, round((seconds - _WHOLE_S) * 1000))
