@@ -86,7 +86,6 @@ Where it deviates from Redis 7.2, on purpose:
     bytes, aligns only to powers of 2, and unpacks at most 7,000 values. `struct.size` refuses unknown
     options.
   - `cmsgpack` unpacks unsigned integers from 2^63 on as positive numbers; Redis makes them negative.
-    `cjson.decode` refuses hexadecimal numbers with a fraction or an exponent, such as `0x1.8`.
   - In a Lua function with four or more parameters that uses `...`, a parameter named `arg` keeps its value.
     In Redis it is nil.
   - Where Redis cuts a count, a position or a bound to 32 bits, as in `math.random`, `string.rep`, `unpack`

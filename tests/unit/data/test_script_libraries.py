@@ -234,3 +234,9 @@ def test_cmsgpack_rounds_a_long_integer_only_once(code: bytes, number: int) -> N
 @pytest.mark.parametrize("key", [2**31, 1_700_000_000_000])
 def test_json_takes_a_table_with_a_large_number_as_key_for_an_object(key: int) -> None:
     assert text_of(f"return cjson.encode({{[{key}] = 1}})") == f'{{"{key}":1}}'
+
+
+def test_a_hexadecimal_json_number_may_have_a_fraction_and_an_exponent() -> None:
+    source = "return table.concat(cjson.decode('[0x1.8,-0x.8,0x1p4,0X1.P-1,0x1e1]'), ' ')"
+    assert text_of(source) == "1.5 -0.5 16 0.5 481"
+    assert text_of("return pcall(cjson.decode, '0x1p')") == "false"

@@ -319,8 +319,9 @@ function decode_value(text, at, depth)
     if not settings.invalid_decode and (first == 43 or find(text, '^-?0%d', at)) then
       fail('value', 'invalid number', at)
     end
-    if settings.invalid_decode and find(text, '^[-+]?0[xX]%x', at) then
-      _, stop = find(text, '^[-+]?0[xX]%x+', at)
+    if settings.invalid_decode and find(text, '^[-+]?0[xX]%.?%x', at) then
+      _, stop = find(text, '^[-+]?0[xX]%x*%.?%x*', at)
+      stop = select(2, find(text, '^[pP][+-]?%d+', stop + 1)) or stop
     end
     return tonumber(sub(text, at, stop)), stop + 1
   end
