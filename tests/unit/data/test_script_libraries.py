@@ -240,3 +240,11 @@ def test_a_hexadecimal_json_number_may_have_a_fraction_and_an_exponent() -> None
     source = "return table.concat(cjson.decode('[0x1.8,-0x.8,0x1p4,0X1.P-1,0x1e1]'), ' ')"
     assert text_of(source) == "1.5 -0.5 16 0.5 481"
     assert text_of("return pcall(cjson.decode, '0x1p')") == "false"
+
+
+def test_struct_takes_integers_of_no_bytes() -> None:
+    assert text_of("return struct.pack('!i0B', 7, 65) .. struct.unpack('I0', '')") == "A0"
+
+
+def test_a_zero_byte_ends_a_format_of_struct() -> None:
+    assert text_of(r"return struct.pack('B\0B', 65, 66)") == "A"

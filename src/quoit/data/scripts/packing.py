@@ -31,6 +31,7 @@ def _options(format_: object) -> Iterator[tuple[str, int, str, int]]:
     text = _string(format_).decode("latin-1")
     if len(text) > _FORMAT_MAX:
         raise ValueError("format is too long")
+    text = text.partition("\0")[0]
     at = 0
     while at < len(text):
         option = text[at]
@@ -48,7 +49,7 @@ def _options(format_: object) -> Iterator[tuple[str, int, str, int]]:
                 raise ValueError("alignment is not a power of 2")
         elif option in "iI":
             width = 4 if given < 0 else given
-            if not 1 <= width <= _SIZE_MAX:
+            if width > _SIZE_MAX:
                 raise ValueError(f"integral size {width} is larger than limit of {_SIZE_MAX}")
             yield option, width, order, alignment
         elif option == "c":
