@@ -248,3 +248,9 @@ def test_struct_takes_integers_of_no_bytes() -> None:
 
 def test_a_zero_byte_ends_a_format_of_struct() -> None:
     assert text_of(r"return struct.pack('B\0B', 65, 66)") == "A"
+
+
+@pytest.mark.parametrize("length", [10, 5000])
+def test_a_pattern_cannot_refer_to_capture_zero(length: int) -> None:
+    source = f"return select(2, pcall(string.find, ('a'):rep({length}), 'a%0'))"
+    assert text_of(source) == "invalid capture index"

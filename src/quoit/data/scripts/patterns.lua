@@ -230,7 +230,7 @@ local function match_at(subject, items, from)
           return nil
         end
       elseif kind == 'back' then
-        if set > level or ends[set] == OPEN then
+        if set == 0 or set > level or ends[set] == OPEN then
           error('invalid capture index')
         end
         local text = sub(subject, starts[set], ends[set] - 1)
