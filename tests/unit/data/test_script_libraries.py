@@ -254,3 +254,9 @@ def test_a_zero_byte_ends_a_format_of_struct() -> None:
 def test_a_pattern_cannot_refer_to_capture_zero(length: int) -> None:
     source = f"return select(2, pcall(string.find, ('a'):rep({length}), 'a%0'))"
     assert text_of(source) == "invalid capture index"
+
+
+def test_a_raised_error_may_have_a_number_as_its_text() -> None:
+    assert Shard().run("EVAL", "error({err = 404})", 0).startswith(b"-404 script: ")
+    reply = Shard().run("FUNCTION", "LOAD", "#!lua name=l\nerror({err = 404})")
+    assert reply == b"-ERR Error registering functions: 404\r\n"

@@ -1136,7 +1136,7 @@ local function located(problem)
   end
   if type(problem) == 'table' then
     local text = rawget(problem, 'err')
-    return {type(text) == 'string' and text or 'ERR unknown error', at}
+    return {(type(text) == 'string' or type(text) == 'number') and text or 'ERR unknown error', at}
   end
   -- Replace line numbers within our own libraries, which mean nothing to the author of the script.
   return {'ERR ' .. gsub(tostring(problem), '^quoit:%d+: ', at and sub(origin, 2) .. ':' .. at .. ': ' or ''), at}
