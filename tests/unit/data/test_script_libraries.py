@@ -260,3 +260,12 @@ def test_a_raised_error_may_have_a_number_as_its_text() -> None:
     assert Shard().run("EVAL", "error({err = 404})", 0).startswith(b"-404 script: ")
     reply = Shard().run("FUNCTION", "LOAD", "#!lua name=l\nerror({err = 404})")
     assert reply == b"-ERR Error registering functions: 404\r\n"
+
+
+def test_the_flags_of_a_function_are_listed_once_and_in_a_fixed_order() -> None:
+    shard = Shard()
+    source = """#!lua name=l
+        local flags = {'allow-stale', 'no-writes', 'no-writes'}
+        redis.register_function{function_name = 'f', callback = function() end, flags = flags}"""
+    shard.run("FUNCTION", "LOAD", source)
+    assert shard.run("FUNCTION", "LIST").endswith(b"*2\r\n+no-writes\r\n+allow-stale\r\n")

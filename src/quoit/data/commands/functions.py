@@ -17,7 +17,7 @@ from quoit.data.errors import CommandError
 from quoit.data.glob import Glob
 from quoit.data.scripts.cache import Usage, digest
 from quoit.data.scripts.contracts import CONTRACTS_MAX, LEVEL
-from quoit.data.scripts.interpreter import check_branches, interpreter
+from quoit.data.scripts.interpreter import FLAGS, check_branches, interpreter
 from quoit.data.scripts.library import (
     Contract,
     Library,
@@ -144,6 +144,11 @@ def _load(view: View, options: list[bytes], context: Context) -> bytes:
     return resp.bulk(name)
 
 
+def _flag_set(flags: list[bytes], proto: int) -> bytes:
+    """Each of a function's flags once, in the order of Redis."""
+    return resp.set_([b"+%b\r\n" % flag for flag in map(str.encode, FLAGS) if flag in flags], proto)
+
+
 def _describe(name: bytes, one: Library, code: bool, proto: int) -> bytes:
     functions = [
         resp.mapping(
@@ -153,7 +158,7 @@ def _describe(name: bytes, one: Library, code: bool, proto: int) -> bytes:
                     resp.bulk(b"description"),
                     resp.null(proto) if description is None else resp.bulk(description),
                 ),
-                (resp.bulk(b"flags"), resp.set_([b"+%b\r\n" % flag for flag in flags], proto)),
+                (resp.bulk(b"flags"), _flag_set(flags, proto)),
             ],
             proto,
         )
