@@ -77,10 +77,20 @@ Where it deviates from Redis 7.2, on purpose:
     `keyspace`, and `INFO keyspace` answers CLUSTERDOWN.
   - An EXEC with arguments, or from a RESP2 subscriber, gets ERR instead of EXECABORT, and ends no MULTI.
   - RESET is answered even after CLIENT REPLY SKIP.
-  - INFO in a script only has the section `server`, with what is the same on every node.
-  - Scripts cannot call PUBSUB, COMMAND, SLOWLOG, CLUSTER, LOLWUT or WAIT, nor MEMORY except for MEMORY USAGE.
+  - INFO in a script only has the section `server`, with what is the same on every node. It is a plain string
+    even after `redis.setresp(3)`. PING in a script ignores surplus arguments.
+  - Scripts cannot call PUBSUB, COMMAND, SLOWLOG, CLUSTER, LOLWUT, WAIT or WAITAOF, nor MEMORY except for
+    MEMORY USAGE. They cannot ask for the HELP of a command that they cannot call.
   - The settings of `cjson` and the seed of `math.randomseed` last only until the script or the call ends.
-    Strings hide their metatable. The flags and named arguments of `redis.register_function` are lower case.
+    Strings, `_G` and libraries such as `math` hide their metatables. A script may assign to KEYS and ARGV.
+  - The flags and named arguments of `redis.register_function` are lower case, and `function_name` and
+    `description` cannot be numbers. The names of a library's functions must differ in more than case.
+  - A Lua string or comment in `[[ ]]` cannot contain `[[`. Write `[=[ ]=]` around it instead.
+  - A script's reply has at most 1,000 levels of tables. Close to Lua's limit of 8,000 arguments or results,
+    some functions take a few values less than in Redis.
+  - `struct` and `{double = ...}` turn -0 into 0, and NaN may have another sign. From 2^62 on, a number may
+    have other digits in `redis.call` and `{double = ...}`. Integers beyond 64 bits have other results in
+    `struct`. `bit` and `struct` refuse strings such as `nan(1)` and `0x1p9999`; `cjson` refuses the first.
   - `bit` takes the lowest 32 bits of any number. From 2^51 on, Redis takes other bits, so a hash function
     whose products are that large has other results. `struct` extends the sign of integers of more than 8
     bytes, aligns only to powers of 2, and unpacks at most 7,000 values. `struct.size` refuses unknown
@@ -95,13 +105,19 @@ Where it deviates from Redis 7.2, on purpose:
     `pcall()` without a function fails, and `getmetatable(cjson.null)` is false. Errors about the arguments
     of Lua functions, or in the handler of `xpcall`, may have other texts.
     In a coroutine, `load` raises the error of its reader instead of returning it.
+  - An error that a script catches may begin with another position than in Redis, or with none. Errors about
+    invalid JSON may name another token. If a script raises an error that ends with `not enough memory`, the
+    client gets the error of the memory limit.
   - In a script, `pairs(_G)` and `next` miss globals that the script has not used yet, and `next` finds
     nothing in a library such as `redis`. `table.insert` refuses positions below -10,000.
   - If a Lua pattern could take long on a string, a slower search runs that the time limit can stop. So
     `(.*),(.*);` needs about a second to find no match in 3,000 bytes with 1,500 commas.
   - A zero byte does not end a script's error or status, a JSON text, or a pattern in the slower search.
+    In that search, `gsub` keeps a single `%` at the end of a replacement, where Redis writes a zero byte,
+    and an exhausted iterator of `gmatch` may return nil instead of no value.
   - Lua hashes at most 32 bytes of a string, so a script is slow with many long strings that have the same
-    length and differ in only a few bytes. Reading 50,000 such JSON texts can exceed the time limit.
+    length and differ in only a few bytes. Reading 50,000 such JSON texts can exceed the time limit. If a
+    table has keys of 32 bytes or more, `pairs`, `cjson` and `cmsgpack` may list its keys in another order.
   - `cjson` and `cmsgpack` are written in Lua, and `struct.unpack` copies its string in each call. So a
     script that encodes or decodes a few megabytes can exceed the time limit.
   - The error of a call right after `return`, as in `return redis.call(...)`, may not name its line.
