@@ -145,6 +145,7 @@ def test_a_headline_names_the_moment_of_its_frame(tab):
         ([None, None, None, 0, 0, 0], [300], True),
         ([None, None, None, 0, 0, 0], [], False),  # Samples do not reach as far back as events.
         ([0, 0, 0, 0, 0, None], [], False),  # The next sample is not due yet.
+        ([0, 0, 0, None, None, None], [598], True),  # The first sample follows a start by seconds.
     ],
 )
 def test_lanes_claim_nothing_about_the_time_when_the_node_was_down(tab, down, started, unknown):
@@ -433,3 +434,25 @@ def test_a_node_that_was_replaced_at_its_address_is_not_to_be_started(tab):
     assert "decommission n3" in advice and "Start" not in advice
     assert "Otherwise start n3 at another address" in advice
     assert "quoit node decommission n3" in page
+
+
+@pytest.mark.parametrize(
+    ("events", "now", "pieces"),
+    [
+        ([seen(350, "dead"), start(450), seen(455, "suspect")], "suspect", "dead unknown suspect"),
+        ([start(450), seen(455, "suspect")], "suspect", "unknown suspect"),
+        ([start(450), seen(500, "suspect")], "suspect", "suspect"),
+        ([seen(350, "dead"), start(598)], "suspect", "dead unknown"),
+        ([seen(350, "dead"), start(598)], "live", "dead live"),
+        ([seen(350, "dead"), start(595), start(598)], "suspect", "dead unknown"),
+    ],
+)
+def test_a_start_does_not_make_a_stopped_peer_look_live(tab, events, now, pieces):
+    frame = frame_at(600)
+    frame.nodes[2].seen = now
+    script = """
+    ui.id = 'n3';
+    await draw(NodeView);
+    say(JSON.stringify(NodeView(frame())).match(/(?<="class":"piece )[a-z]+/g).join(' '));
+    """
+    assert tab(CHRONICLE + script, {"frame": frame, "events": events})[1] == f"live {pieces}"

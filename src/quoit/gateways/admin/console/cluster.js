@@ -83,12 +83,14 @@ export function NodesView(f) {
 }
 
 function NodeLane(time, n, name = n.name) {
-  const changes = [];
-  // After a start, a node tells only of those that are not live.
-  for (const { t, node, seen } of time.seen) {
-    if (seen ? node === n.id : changes.length && changes.at(-1).text !== 'live') changes.push({ t, text: seen ?? 'live', look: seen ?? 'live' });
-  }
   const born = time.told.find((e) => e.kind === 'join' && e.node === n.id)?.t ?? ui.live.oldest;
+  const events = time.seen.filter((e) => !e.seen || e.node === n.id), changes = [];
+  events.forEach(({ t, seen }, i) => {
+    // An event without `seen` is a start. Some seconds later, the node tells only of those that are not live.
+    const last = changes.at(-1)?.text ?? 'live', next = events[i + 1] ?? { t: time.to, seen: ui.live.node(n.id).seen };
+    const text = seen ?? (t > born && next.t - t < 15 && (next.seen ?? last) !== 'live' ? 'unknown' : 'live');
+    if (seen || text !== last) changes.push({ t, text, look: text });
+  });
   const first = changes.length ? changes[0].text !== 'live' && 'live' : ui.live.node(n.id).seen;
   return Lane(time, name, lasting(time, [...first ? [{ t: born ?? time.from, text: first, look: first }] : [], ...changes]));
 }

@@ -81,7 +81,7 @@ export const Needle = (time) => html`<b class="needle" style=${place(time, momen
 function unseen({ rows: { t, down }, told }) {
   const started = (p) => told.some((e) => e.kind === 'start' && Math.abs(e.t - p.to) < t[1] - t[0] + 10);
   return stretches({ rows: { t, gap: down?.map((n) => n === null) } }, 'gap', 'unknown', 'unknown')
-    .filter((p) => p.to <= t.at(-1) + 0.5 && (p.from > t[0] || started(p)));
+    .filter((p) => started(p) || (p.from > t[0] && p.to <= t.at(-1) + 0.5));
 }
 
 /** Pieces of time, {from, to, text, look}, on the scale of the time bar. */
