@@ -456,3 +456,16 @@ def test_a_start_does_not_make_a_stopped_peer_look_live(tab, events, now, pieces
     say(JSON.stringify(NodeView(frame())).match(/(?<="class":"piece )[a-z]+/g).join(' '));
     """
     assert tab(CHRONICLE + script, {"frame": frame, "events": events})[1] == f"live {pieces}"
+
+
+def test_a_page_that_connects_again_fetches_the_events_that_it_has_missed(tab):
+    script = """
+    await draw(HistoryView);
+    given.events.push(given.missed);
+    EventSource.prototype.addEventListener = (name, listener) => name === 'open' && listener();
+    await connect();
+    await draw(HistoryView);
+    """
+    given = {"frame": frame_at(600), "events": [], "missed": seen(450, "unreachable")}
+    _, text = tab(CHRONICLE + script, given)
+    assert "n3liveunreachable" in text and "news of n3" in text

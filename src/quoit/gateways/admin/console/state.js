@@ -103,7 +103,8 @@ export async function connect() {
     }, lost);
   };
   timer = setTimeout(lost, patience);
-  stream.addEventListener('event', () => expire('events', 'seen', 'leaders', 'own'));
+  // A new stream does not repeat the events that the page has missed.
+  for (const name of ['open', 'event']) stream.addEventListener(name, () => expire('events', 'seen', 'leaders', 'own'));
   stream.addEventListener('frame', ({ data }) => {
     // A frozen node leaves the stream open. Large clusters send frames less often.
     if (heard) patience = Math.min(30000, Math.max(5000, 3 * (performance.now() - heard)));
