@@ -159,6 +159,7 @@ class Frame(msgspec.Struct, kw_only=True):
     has_lost  Whether damage to that node's disk has taken keys of which no other node had a copy.
     missing_founders  The nodes that it has to meet before a new cluster begins.
     rejected  The nodes that it reaches, but whose secret seems to differ. Empty in frames of the past.
+    certificate_expires_s  When its `tls_cert_file` expires. 0 without one, and in frames of the past.
     """
 
     t: float
@@ -173,6 +174,7 @@ class Frame(msgspec.Struct, kw_only=True):
     has_lost: bool = False
     missing_founders: list[str] = []
     rejected: list[str] = []
+    certificate_expires_s: int = 0
     rates: Totals
     nodes: list[FrameNode]
     shards: list[FrameShard]

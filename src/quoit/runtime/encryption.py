@@ -81,6 +81,12 @@ class Encryption:
         """The context with which to dial peers, or None if the node has no authority."""
         return self.certificates.dialing if self.certificates is not None else None
 
+    @property
+    def file_expires_s(self) -> int:
+        """The Unix time at which the company's certificate expires, or 0 if the node has none."""
+        made = self.certificates
+        return made.expires_s if made is not None and made.sources.certificates else 0
+
     def guarded(self, port: Port, make: Callable[[], Any]) -> Callable[[], Any]:
         """What creates the first protocol of each connection at this port. `make` creates the real one."""
         if self.certificates is None or (port == "peers" and self.dialing is None):
@@ -155,6 +161,7 @@ class Encryption:
             self._watch.cancel()
 
     async def _keep(self, tls: TlsOptions) -> None:
+        told_s = 0
         while True:
             await asyncio.sleep(_LOOK_S)
             try:
@@ -167,6 +174,13 @@ class Encryption:
             if renewed is not None:
                 self.certificates, self._options.secret = renewed, renewed.sources.secret
                 logger.info("certificates_renewed", expires_s=renewed.expires_s)
+            if self.file_expires_s != told_s and self.file_expires_s < time.time():
+                told_s = self.file_expires_s
+                logger.error(
+                    "certificate_expired",
+                    file=tls.cert_file,
+                    help="new clients fail until you replace it; the node needs no restart",
+                )
 
     def _renewed(self, tls: TlsOptions) -> "tuple[Certificates | None, str]":
         """New certificates if the present ones are out of date, and why a file is unfit, or "". An unfit file

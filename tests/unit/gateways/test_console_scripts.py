@@ -469,3 +469,16 @@ def test_a_page_that_connects_again_fetches_the_events_that_it_has_missed(tab):
     given = {"frame": frame_at(600), "events": [], "missed": seen(450, "unreachable")}
     _, text = tab(CHRONICLE + script, given)
     assert "n3liveunreachable" in text and "news of n3" in text
+
+
+def test_the_overview_tells_of_a_certificate_that_expires(tab):
+    ends = (0, 40 * 86_400, 5 * 86_400, 59)
+    frames = [large_frame(4, 1, down) for down in [()] * len(ends) + [(1, 2)]]
+    for frame, end in zip(frames, (*ends, 59), strict=True):
+        frame.t, frame.certificate_expires_s = 60, end
+    none, far, soon, over, outage = tab("for (const f of given) say(prepare(f).truth);", frames)
+    assert none == far and "certificate" not in str(none)
+    assert soon["level"] == "ok" and "expires in 5 days" in soon["rest"]
+    assert over["level"] == "warn" and over["brief"] == "The certificate of n4 has expired."
+    assert outage["level"] == "bad" and "brief" not in outage
+    assert "Start n1" in outage["advice"] and "tls_cert_file" in outage["advice"]

@@ -24,6 +24,7 @@ from quoit.cli.status import sentence
 from quoit.client import frozen
 from quoit.cluster.changes import SetSettings
 from quoit.gateways.admin.server import all_routes
+from quoit.gateways.admin.trust import Trust
 from quoit.gateways.resp.gateway import RespGateway, RespSettings
 from quoit.runtime import connections, encryption, pem, tls
 from quoit.runtime.authority import Authority, company_chain
@@ -660,3 +661,32 @@ async def test_the_check_for_a_frozen_node_uses_changed_certificates(tmp_path):
             frozen._listeners[id(subscriber.connection)] = subscriber.connection
             frozen.suspect(host)
             assert await frozen._answers(host, subscriber.connection.check._tls)
+
+
+@in_loop
+async def test_the_log_tells_once_of_each_certificate_that_has_expired(tmp_path, monkeypatch):
+    monkeypatch.setattr(encryption, "logger", logger := Mock())
+    both = tmp_path / "company"
+    both.write_bytes(b"".join(company(-2)))
+    async with running(secured(tmp_path, cert_file=str(both))) as (driver,):
+        status = driver.encryption.status
+        for days in (-1, 5):
+            both.write_bytes(b"unfit")
+            await until(lambda: status().problem)
+            both.write_bytes(b"".join(company(days)))
+            await until(lambda: not status().problem)
+    told = [(*call.args, call.kwargs["file"]) for call in logger.error.call_args_list]
+    assert told == [("certificate_expired", str(both))] * 2
+
+
+@pytest.mark.parametrize("has_file", [False, True])
+@in_loop
+async def test_the_overview_says_when_a_company_certificate_expires(tmp_path, has_file):
+    both = tmp_path / "company"
+    both.write_bytes(b"".join(company(5)))
+    async with running(secured(tmp_path, cert_file=str(both) if has_file else "")) as (driver,):
+        routes = all_routes(driver, Trust(driver, driver.encryption))
+        overview = next(one for one in routes if one.path == "/v1/overview")
+        frame = msgspec.json.decode((await overview.handler(Mock(query={}))).body)
+        expires_s = driver.encryption.status().expires_s
+        assert frame["certificate_expires_s"] == (expires_s if has_file else 0)

@@ -23,6 +23,7 @@ from quoit.gateways.admin.audit import REFUSAL, USER
 from quoit.gateways.admin.routes import Route
 from quoit.runtime.chronicler import Chronicler
 from quoit.runtime.connections import PeerConnections
+from quoit.runtime.encryption import Encryption
 
 __all__ = ["AT", "NOT_KEPT", "overview_routes", "past_status"]
 
@@ -78,9 +79,9 @@ class Events(msgspec.Struct):
     events: list[Event]
 
 
-def overview_routes(host: Host) -> list[Route]:
+def overview_routes(host: Host, encryption: Encryption | None = None) -> list[Route]:
     """The routes of the overview and the chronicle."""
-    routes = _Routes(host)
+    routes = _Routes(host, encryption)
     return [
         Route("GET", "/v1/overview", routes.overview, "All nodes, shards and jobs, as this node sees them",
               AT, answer=Frame, errors=NOT_KEPT),
@@ -146,8 +147,9 @@ class _Routes:
     encoded  the last frame that was sent, and its JSON, which all watchers share
     """
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: Host, encryption: Encryption | None) -> None:
         self.host = host
+        self.encryption = encryption
         self.streams: dict[int, str | None] = {}
         self.encoded: tuple[Frame | None, bytes] = (None, b"")
 
@@ -157,6 +159,8 @@ class _Routes:
             silent = (node.name for node in frame.nodes if node.seen != "live")
             rejected = [name for name in silent if self.host.connections.why_rejected(name)]
             shown = msgspec.structs.replace(frame, rejected=rejected)
+            if self.encryption is not None:
+                shown.certificate_expires_s = self.encryption.file_expires_s
             self.encoded = (frame, msgspec.json.encode(shown))
         return self.encoded[1]
 

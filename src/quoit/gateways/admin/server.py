@@ -202,7 +202,7 @@ def all_routes(
         Route("GET", "/v1/openapi.json", routes.openapi, "The OpenAPI document of this API"),
         *node_routes(host, trust),
         *trust.routes(),
-        *overview_routes(host),
+        *overview_routes(host, trust.encryption),
         *session_routes(guard),
         *data_routes(clients),
         *queue_routes(clients),

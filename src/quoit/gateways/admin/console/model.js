@@ -28,6 +28,7 @@ const PAST = {
   have: 'had', has: 'had', are: 'were', is: 'was', do: 'did', does: 'did', cannot: 'could not', can: 'could',
   may: 'could', holds: 'held', lack: 'lacked', lacks: 'lacked', leads: 'led', wait: 'waited', works: 'worked',
   answer: 'answered', answers: 'answered', accept: 'accepted', accepts: 'accepted', needs: 'needed', go: 'went',
+  expires: 'would expire',
 };
 /** A sentence about now as one about then, so that nobody takes the past for the present. */
 export const inThePast = (text) => text.replace(/(?<![\w-])(?:(?:do|does) not (\w+)|[a-z]+)(?![\w-])/g,
@@ -65,7 +66,7 @@ export function prepare(f) {
   f.silent = f.here.filter((n) => !n.up);
   f.having = (state) => f.shards.filter((s) => s.state === state);
   f.running = f.jobs.filter((j) => j.state === 'running');
-  f.truth = withSecrets(f, truth(f));
+  f.truth = withCertificate(f, withSecrets(f, truth(f)));
   return f;
 }
 
@@ -100,6 +101,15 @@ function withSecrets(f, told) {
   const explained = !f.has_lost && !f.differed && f.silent.every((n) => f.rejected.includes(n.name));
   return { ...told, advice: `${f.node(f.asked).name} reaches ${list(f.rejected)}, but their secrets seem to differ. `
     + `Correct the wrong one, and restart that node.${explained ? '' : ` ${told.advice}`}` };
+}
+
+/** A browser may refuse the page after the expiry, so the page tells of it 30 days before. */
+function withCertificate(f, told) {
+  const left = (f.certificate_expires_s || Infinity) - f.t;
+  if (left > 30 * 86400) return told;
+  const brief = `The certificate of ${f.node(f.asked).name} ${left > 0 ? `expires in ${span(left)}` : 'has expired'}.`, rest = `${told.rest} ${brief}`;
+  return left > 0 ? { ...told, rest } : { ...told, ...told.level === 'ok' && { level: 'warn', brief }, rest,
+    advice: `${told.advice} New clients fail until you replace its tls_cert_file.` };
 }
 
 /** What the overview begins with: `say` and `rest` are true, and `advice` is what to do about it. */
