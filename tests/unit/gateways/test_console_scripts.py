@@ -482,3 +482,12 @@ def test_the_overview_tells_of_a_certificate_that_expires(tab):
     assert over["level"] == "warn" and over["brief"] == "The certificate of n4 has expired."
     assert outage["level"] == "bad" and "brief" not in outage
     assert "Start n1" in outage["advice"] and "tls_cert_file" in outage["advice"]
+
+
+def test_a_removed_voter_is_neither_awaited_nor_to_be_started(tab):
+    frames = [large_frame(4, 1, down) for down in ((3,), (2, 3))]
+    for frame in frames:
+        del frame.nodes[2]
+    thin, cut = tab("for (const f of given) say(prepare(f).truth);", frames)
+    assert "removed node" in thin["brief"] and "quoit status" in thin["advice"]
+    assert cut["advice"].startswith("Start n2 again")

@@ -77,9 +77,12 @@ export function some(n, f, one, many) {
   return `${n === total ? total === 2 ? 'Both' : `All ${whole(n)}` : `${whole(n)} of ${whole(total)}`} shards ${verb(n, one, many)}`;
 }
 
+/** Frames do not list a removed node, but it stays a voter until its replicas are replaced. */
+const isRemoved = (n) => n.word === 'unknown';
+
 /** Who has to come back so that these shards work again. */
 export function remedy(shards) {
-  const gone = [...new Set(shards.flatMap((s) => s.gone))].sort((a, b) => a.id - b.id);
+  const gone = [...new Set(shards.flatMap((s) => s.gone))].filter((n) => !isRemoved(n)).sort((a, b) => a.id - b.id);
   if (!gone.length) return 'Start the nodes that do not answer.';
   const enough = gone.filter((n) => shards.every((s) => s.gone.includes(n) && s.standing + 1 >= s.needs));
   return enough.length > 1 ? `Start ${names(enough, 'or')} again with its data: one of them is enough.`
@@ -161,12 +164,13 @@ function truth(f) {
   // The limit is that of `is_almost_full` in cluster/disks.py.
   const full = up.filter((n) => n.free != null && n.disk && n.free < Math.max(n.disk / 20, 2 ** 25));
   const tight = full.length ? ` ${names(full)} ${verb(full.length, 'has', 'have')} little disk space left.` : '';
+  const removed = f.shards.some((s) => s.gone.some(isRemoved)) ? ' Replicas of a removed node have not been replaced yet.' : '';
   return {
-    level: away || risk || tight || !f.record ? 'warn' : 'ok', say,
-    brief: away.trim() || record.trim() || tight.trim() || 'A replica is catching up.',
-    rest: live + may + record + tight + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
+    level: away || risk || tight || removed || !f.record ? 'warn' : 'ok', say,
+    brief: away.trim() || record.trim() || tight.trim() || removed.trim() || 'A replica is catching up.',
+    rest: live + may + record + tight + removed + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
     advice: away && risk ? aboutSilent(f, safe.length ? '' : ' before you stop another node')
-      : tight ? `Free some disk space on ${names(full)}.` : risk ? 'Wait until all replicas have caught up.'
+      : tight ? `Free some disk space on ${names(full)}.` : removed ? 'quoit status says more.' : risk ? 'Wait until all replicas have caught up.'
         : !single || f.all ? '' : voters.length < 3 ? 'With three nodes, the cluster goes on when one fails.'
           : 'For three copies of the data, rebalance must be on and replication_factor 3.',
   };
