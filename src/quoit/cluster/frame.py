@@ -157,6 +157,7 @@ class Frame(msgspec.Struct, kw_only=True):
     digests   Comparisons of replicas since the nodes started.
     differed  Replicas that differed in them.
     has_lost  Whether damage to that node's disk has taken keys of which no other node had a copy.
+    has_unserved  Whether some slots will never be served; `unserved` in that node's status says which.
     missing_founders  The nodes that it has to meet before a new cluster begins.
     rejected  The nodes that it reaches, but whose secret seems to differ. Empty in frames of the past.
     certificate_expires_s  When its `tls_cert_file` expires. 0 without one, and in frames of the past.
@@ -172,6 +173,7 @@ class Frame(msgspec.Struct, kw_only=True):
     digests: int
     differed: int
     has_lost: bool = False
+    has_unserved: bool = False
     missing_founders: list[str] = []
     rejected: list[str] = []
     certificate_expires_s: int = 0

@@ -70,6 +70,7 @@ class _Merge:
             digests=sum(one.figures.digests[0] for one in self.heard.values()),
             differed=sum(one.figures.digests[1] for one in self.heard.values()),
             has_lost=bool(status.lost),
+            has_unserved=bool(status.unserved_shards),
             missing_founders=status.missing_founders,
             rates=totals if rates else Totals(),
             nodes=nodes,

@@ -491,3 +491,13 @@ def test_a_removed_voter_is_neither_awaited_nor_to_be_started(tab):
     thin, cut = tab("for (const f of given) say(prepare(f).truth);", frames)
     assert "removed node" in thin["brief"] and "quoit status" in thin["advice"]
     assert cut["advice"].startswith("Start n2 again")
+
+
+@pytest.mark.parametrize("leader", [0, 1])
+def test_slots_that_no_shard_will_serve_are_an_outage(tab, leader):
+    member = large_member(4, 1)
+    member.unserved.owners = [0]
+    frame = frame_of(member, member.status())
+    frame.shards[0].leader = leader
+    truth, promise = tab("say(prepare(given).truth); say(promises(given).at(-1));", frame)
+    assert truth["level"] == promise[1] == "bad" and "Waiting does not help" in truth["advice"]

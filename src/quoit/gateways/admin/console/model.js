@@ -125,6 +125,10 @@ function truth(f) {
     return { level: 'bad', say: 'The cluster has not begun.', rest: `Commands wait until all its nodes have met. ${me} has not met ${missing} yet.`,
       advice: `Start ${missing}, or check the network. If the cluster has data already, bring back a node that has them, not an empty one.` };
   }
+  if (f.has_unserved) {
+    return { level: 'bad', say: `${me} cannot serve some keys.`, rest: 'Its data and its log do not fit together.',
+      advice: 'Waiting does not help. quoit status says more.' };
+  }
   if (cut.length) {
     const share = Math.round(100 * sum(cut, (s) => s.hi - s.lo + 1) / SLOTS);
     const keys = cut.length === f.shards.length ? 'No key can' : `${share || 'Under 1'} % of the keys cannot`;
@@ -187,8 +191,8 @@ export function promises(f) {
     ['Reads see the newest write', 'good', 'where that cannot be proved, they are refused, unless the client allows old data'],
     !one && ['Replicas are equal', f.differed ? 'bad' : 'good',
       f.digests ? `${count(f.digests, 'comparison')}, ${f.differed || 'none'} differed` : 'they apply the same log; not compared yet'],
-    ['Every key can be read and written', stuck || f.has_lost ? 'bad' : tight || needed.length ? 'warn' : 'good',
-      stuck ? `not those of ${count(stuck, 'shard')}` : f.has_lost ? 'lost keys cannot be read'
+    ['Every key can be read and written', stuck || f.has_lost || f.has_unserved ? 'bad' : tight || needed.length ? 'warn' : 'good',
+      stuck ? `not those of ${count(stuck, 'shard')}` : f.has_lost ? 'lost keys cannot be read' : f.has_unserved ? 'no shard serves some slots'
         : tight ? `${count(tight, 'shard')} would stop with the next loss`
           : needed.length ? `writes would stop without ${names(needed, 'or')}` : 'each shard can lose a replica'],
   ].filter(Boolean);
