@@ -218,7 +218,7 @@ def test_the_command_names_and_skips_a_database_that_is_too_large_to_copy(
     (tmp_path / "shop.lua").write_text(STOCK)
     assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == code
     said = capsys.readouterr()
-    assert "0 of 1 keys" in said.out and f"{name!r} is too large" in said.err
+    assert "0 of 1 key " in said.out and f"{name!r} is too large" in said.err
 
 
 @pytest.mark.parametrize(("name", "code"), [("jobs", 0), ("stock:jobs", 6)])
@@ -231,7 +231,7 @@ def test_the_command_names_and_skips_a_collection_that_is_too_large_to_copy(
     (tmp_path / "shop.lua").write_text(STOCK)
     assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == code
     said = capsys.readouterr()
-    assert "0 of 1 keys" in said.out and f"{name!r} is too large" in said.err
+    assert "0 of 1 key " in said.out and f"{name!r} is too large" in said.err
 
 
 @pytest.mark.parametrize("slow", ["DUMP", "RESTORE"])
@@ -250,4 +250,4 @@ def test_the_command_skips_a_key_that_takes_too_long_to_copy(
     (tmp_path / "shop.lua").write_text(STOCK)
     assert dispatch(["contract", "test", str(tmp_path / "shop.lua"), url]) == 0
     said = capsys.readouterr()
-    assert "0 of 1 keys" in said.out and "'scores' is too large" in said.err
+    assert "0 of 1 key " in said.out and "'scores' is too large" in said.err

@@ -116,7 +116,7 @@ def test_a_single_node_serves_and_keeps_its_data_over_a_restart(tmp_path: Path) 
         status = _succeeded("status", "--check", "--json", QUOIT_ADMIN=f"127.0.0.1:{node.admin}")
         assert json.loads(status.stdout)["data"]["healthy"] is True
         shown = quoit("status", QUOIT_ADMIN=f"127.0.0.1:{node.admin}")
-        assert "The only shard has a leader; 1 of 1 nodes live" in shown.stdout
+        assert "The only shard has a leader; 1 of 1 node live" in shown.stdout
         with urllib.request.urlopen(f"http://127.0.0.1:{node.admin}/metrics") as answer:
             assert b'quoit_shard_has_leader{shard="0"} 1.0' in answer.read()
         until(lambda: url in node.output.read_text(), "the banner")

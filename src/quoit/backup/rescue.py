@@ -12,6 +12,7 @@ from quoit.backup.errors import BackupError, Conflict, Incomplete, NoStore
 from quoit.backup.new_store import build_store
 from quoit.backup.survivors import Remains, Survivor
 from quoit.base.errors import BadRequest
+from quoit.base.words import count
 from quoit.cluster.state import ClusterState
 from quoit.node.shards import first_places
 from quoit.runtime.descriptors import raise_limit
@@ -120,7 +121,7 @@ def _open(path: Path, view: ClusterView, opened: ExitStack) -> Survivor:
 def _losses(remains: Remains, *, has_record: bool) -> Iterator[str]:
     if remains.missing:
         runs = [f"{low}-{high}" for low, high in remains.missing]
-        more = f" and {len(runs) - _SHOWN} more ranges" if len(runs) > _SHOWN else ""
+        more = f" and {count(len(runs) - _SHOWN, 'more range')}" if len(runs) > _SHOWN else ""
         yield f"no directory has the slots {', '.join(runs[:_SHOWN])}{more}"
     for node in remains.damaged:
         yield f"the log of {node.name} is damaged or incomplete"

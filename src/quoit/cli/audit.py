@@ -8,8 +8,9 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.base.words import count
 from quoit.cli.admin_client import ask, download
-from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, count
+from quoit.cli.cluster_client import DEFAULT, Admin, AsJson
 from quoit.cli.every_node import Place, ask_each, places
 from quoit.cli.shared import FAILED, OK, UNHEALTHY, new_app, print_json, run_app
 from quoit.runtime.audit import parsed

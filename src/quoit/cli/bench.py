@@ -11,6 +11,7 @@ from typing import Annotated
 import redis
 import typer
 
+from quoit.base.words import count
 from quoit.cli.clients import connect_url
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.server import Server
@@ -45,7 +46,9 @@ def bench(
     if json:
         print_json("Bench", rows)
     else:
-        print(f"{clients} clients x {pipeline} in flight, {size}-byte values, {seconds:g} s each")
+        print(
+            f"{count(clients, 'client')} x {pipeline} in flight, {size}-byte values, {seconds:g} s each"
+        )
         for row in rows:
             print(
                 f"{row['command']:<4} {row['per_second']:>10,.0f}/s   batch of {pipeline}: "

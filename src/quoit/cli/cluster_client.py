@@ -32,7 +32,6 @@ __all__ = [
     "AsJson",
     "as_safe_as",
     "ask_cluster",
-    "count",
     "entries",
     "since",
     "size",
@@ -168,8 +167,3 @@ def size(amount: float) -> str:
             return f"{amount:.0f} {unit}" if unit == "B" else f"{amount:.1f} {unit}"
         amount /= 1000
     return f"{amount:.1f} TB"
-
-
-def count(number: int, noun: str) -> str:
-    """`1 shard`, `2 shards`."""
-    return f"{number} {noun}{'' if number == 1 else 's'}"

@@ -165,7 +165,8 @@ def test(
     else:
         for key, why in refused:
             print(f"{key}: {why}")
-        print(f"{len(refused):,} of {len(checked):,} keys with a contract would be refused")
+        total = "1 key" if len(checked) == 1 else f"{len(checked):,} keys"
+        print(f"{len(refused):,} of {total} with a contract would be refused")
     if refused:
         raise typer.Exit(FAILED)
     if any(Glob(pattern).matches(key) for pattern in patterns for key in skipped):

@@ -263,7 +263,7 @@ class _Demo:
         total = len(writers.acknowledged)
         _say(
             f"writes to that shard paused for {pause:.2f} s; {total - before:,} more were acknowledged "
-            f"without {victim['name']}, and {writers.unanswered or 'no'} writes failed"
+            f"without {victim['name']}, and {writers.unanswered or 'none'} failed"
         )
         where = cluster.members.index(victim)
         lost = missing(writers.acknowledged, self.ports[:where] + self.ports[where + 1 :])

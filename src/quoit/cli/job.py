@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.base.words import count
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, entries, since, size
 from quoit.cli.columns import aligned
@@ -86,7 +87,7 @@ def show(job: Number = 0, admin: Admin = DEFAULT, json: AsJson = False) -> None:
         print_json("Job", found)
         return
     print(_headline(found))
-    print(f"  copies   {found['copies']}, at least {found['copies_min']} are needed")
+    print(f"  copies   {found['copies']}, at least {found['copies_min']} needed")
     print(f"  bytes    {_moved(found)}")
     if found["state"] == "running":
         print(f"  planned  about {size(found['bytes'])}")
@@ -124,7 +125,9 @@ def cancel(job: Number = 0, admin: Admin = DEFAULT, json: AsJson = False) -> Non
     if json:
         print_json("Job", found)
     else:
-        print(f"job {number} was cancelled after {found['done']} of {found['steps']} steps")
+        print(
+            f"job {number} was cancelled after {found['done']} of {count(found['steps'], 'step')}"
+        )
 
 
 def _job(admin: str, number: int, as_json: bool) -> dict[str, Any]:
@@ -315,7 +318,8 @@ def _watch(
 
 def _headline(job: dict[str, Any]) -> str:
     about = f" of {job['node']}" if job["node"] else ""
-    text = f"job {job['id']} ({job['kind']}{about}): {job['state']}, {job['done']} of {job['steps']} steps"
+    steps = count(job["steps"], "step")
+    text = f"job {job['id']} ({job['kind']}{about}): {job['state']}, {job['done']} of {steps}"
     return f"{text}; {_moved(job)}" if job["moved"] else text
 
 

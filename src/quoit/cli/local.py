@@ -8,6 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from quoit.base.errors import BadRequest
+from quoit.base.words import count
 from quoit.cli.cluster import DIRECTORY, LocalCluster, NoSuchNode, NotAllStarted
 from quoit.cli.cluster_client import DEFAULT
 from quoit.cli.columns import aligned
@@ -119,7 +120,8 @@ def _check_same(
     instead = "or choose another --dir for a new cluster"
     if nodes not in (None, len(cluster.members)):
         raise BadRequest(
-            f"the cluster in {directory} has {len(cluster.members)} nodes; leave --nodes out, {instead}"
+            f"the cluster in {directory} has {count(len(cluster.members), 'node')}; "
+            f"leave --nodes out, {instead}"
         )
     first = int(cluster.nodes[0]["resp"].rpartition(":")[2])
     changed = [f"--{name}" for name, value in asked.items()

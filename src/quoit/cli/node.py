@@ -6,7 +6,8 @@ from urllib.parse import quote
 
 import typer
 
-from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, count, entries, since
+from quoit.base.words import count
+from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, entries, since
 from quoit.cli.columns import aligned
 from quoit.cli.job import Wait, follow_about
 from quoit.cli.shared import CONNECT, UNAVAILABLE, USAGE, fail, new_app, print_json, run_app

@@ -71,7 +71,7 @@ def _print(rescued: Rescued) -> None:
     for share in rescued.shares:
         time = datetime.fromtimestamp(share.newest_ms // 1000, UTC).astimezone()
         newest = f", newest write at {time}" if share.newest_ms else ""
-        print(f"{share.directory}: {share.slots:,} slots{newest}")
+        print(f"{share.directory}: {share.slots:,} slot{'s' * (share.slots != 1)}{newest}")
     for loss in rescued.losses:
         print(f"accepted: {loss}")
     keys = "1 key" if rescued.keys == 1 else f"{rescued.keys:,} keys"

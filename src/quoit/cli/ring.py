@@ -5,8 +5,9 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.base.words import count
 from quoit.cli.admin_client import download
-from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, count, size
+from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, size
 from quoit.cli.columns import aligned
 from quoit.cli.job import Wait, follow
 from quoit.cli.shared import FAILED, fail, new_app, print_json, run_app

@@ -8,9 +8,9 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
 
+from quoit.base.words import count
 from quoit.cli.admin_client import AdminError, ask, is_here, look_here
 from quoit.cli.cert import expiry_text
-from quoit.cli.cluster_client import count
 from quoit.cli.credentials import known
 from quoit.cli.every_node import has_other_directory
 

@@ -5,7 +5,8 @@ from typing import Annotated, Any
 
 import typer
 
-from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, count
+from quoit.base.words import count
+from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster
 from quoit.cli.nearest import did_you_mean
 from quoit.cli.shared import NOT_FOUND, USAGE, fail, new_app, print_json, run_app
 from quoit.cluster.state import HOLDERS
@@ -55,7 +56,7 @@ def _copies_now(factor: int, nodes: list[dict[str, Any]]) -> str:
     holders = sum(one["state"] in HOLDERS and not one.get("observer") for one in records)
     if holders >= factor:
         return ""
-    copies = "1 copy" if holders == 1 else f"{holders} copies"
+    copies = count(holders, "copy", "copies")
     # A majority of two is two.
     risk = "; if one fails, writes stop" if holders == 2 else ""
     return f"   ({copies} now: the cluster has {count(holders, 'node')}{risk})"

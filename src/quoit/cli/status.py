@@ -7,6 +7,7 @@ from typing import Annotated, Any
 
 import typer
 
+from quoit.base.words import count
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import size
 from quoit.cli.password import without_password
@@ -135,7 +136,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     if len(shards) == 1:
         leaders = f"The only shard has {'no' if headless else 'a'} leader"
     elif headless:
-        leaders = f"{len(headless)} of {len(shards)} shards have no leader"
+        have = "has" if len(headless) == 1 else "have"
+        leaders = f"{len(headless)} of {len(shards)} shards {have} no leader"
     else:
         leaders = f"All {len(shards)} shards have a leader"
     # Clients' writes need the shards, but not the meta shard.
@@ -156,7 +158,7 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
     lagging = [peer for peer in peers if _answers(peer) and peer["id"] in behind]
     silent = [peer for peer in lagging if peer.get("state") == "suspect"]
     live = sum(1 for peer in peers if _answers(peer) and peer not in dead) - len(silent)
-    text = f"{leaders}; {live} of {len(peers)} nodes live; {lose}."
+    text = f"{leaders}; {live} of {count(len(peers), 'node')} live; {lose}."
     stuck = {node for one in shards if _spare_voters(status, one) < 0 for node in one["replicas"]}
     if away := [peer["name"] for peer in peers if peer["id"] in stuck and not _answers(peer)]:
         runs = "it runs" if len(away) == 1 else "they run"
@@ -232,11 +234,11 @@ def idle_nodes(status: dict[str, Any]) -> list[str]:
 
 
 def _idle_text(status: dict[str, Any], idle: list[str]) -> str:
-    count = sum(len(shard["replicas"]) for shard in status["shards"])
+    replicas = sum(len(shard["replicas"]) for shard in status["shards"])
     return (
         f"No data is kept on {', '.join(idle)} yet, because the cluster has more nodes than replicas "
-        f"({count}). It will split a shard and move a part of the data there, unless `split` or `rebalance` "
-        "is off (quoit settings)."
+        f"({replicas}). It will split a shard and move a part of the data there, unless `split` or "
+        "`rebalance` is off (quoit settings)."
     )
 
 

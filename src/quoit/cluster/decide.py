@@ -12,6 +12,7 @@ from itertools import product
 
 import msgspec
 
+from quoit.base import words
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import (
     Change,
@@ -197,8 +198,8 @@ def _remove_empty(state: ClusterState, seen: Observed, out: Decision) -> None:
             able, factor = len(holders(state)), state.settings.replication_factor
             if able < factor and state.running() is None and node not in state.observers:
                 out.why.append(
-                    f"node {node} keeps its replicas, because only {able} other nodes could have them and "
-                    f"replication_factor is {factor}; add a node"
+                    f"node {node} keeps its replicas, because only {words.count(able, 'other node')} could "
+                    f"have them and replication_factor is {factor}; add a node"
                 )
             continue
         if seen.empty.get(node, not silent):
@@ -444,7 +445,8 @@ def _begin_steps(state: ClusterState, seen: Observed, left: list[Step], out: Dec
         busy.add(step.shard)  # its later steps wait for this one
         may_wait = not _is_nearly_done(seen, step)
         if may_wait and count >= state.settings.rebalance_moves:
-            out.why.append(f"{count} operations are under way (rebalance_moves)")
+            running = words.count(count, "operation is", "operations are")
+            out.why.append(f"{running} under way (rebalance_moves)")
             return
         report = seen.shards.get(step.shard)
         if report is None or step.shard in seen.silent:

@@ -15,6 +15,7 @@ import msgspec
 
 from quoit.base.errors import BadRequest, NotLeader
 from quoit.base.seams import Clock, Trace
+from quoit.base.words import count
 from quoit.cluster.messages import KEEPING_UP, UNCOMMITTED
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.record import ClusterRecord
@@ -285,13 +286,14 @@ class Membership(Service):
             reachable = len(voters & up)
             if reachable < need:
                 plan.against.append(
-                    f"it would lose the quorum: {len(voters)} voters, {need} needed, {reachable} connected"
+                    f"it would lose the quorum: {count(len(voters), 'voter')}, {need} needed, "
+                    f"{reachable} connected"
                 )
                 return
         if len(voters) < before:
             spare = len(voters) - quorums(self.config.quorum, len(voters)).write
             plan.notes.append(
-                f"{len(voters)} voter{'s' * (len(voters) != 1)} remain; {spare} of them may fail"
+                f"{count(len(voters), 'voter remains', 'voters remain')}; {spare} of them may fail"
             )
 
     def begin(self, request: Request) -> Operation:

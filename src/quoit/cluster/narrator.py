@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from quoit.base.words import count
 from quoit.cluster.disks import is_almost_full
 from quoit.cluster.frame import Frame, FrameJob, FrameNode, FrameShard
 from quoit.cluster.state import DEAD, JOINING, LIVE, ClusterState, Settings
@@ -48,10 +49,6 @@ def leaderless(last: Frame | None, frame: Frame) -> int:
     return sum(
         not one.leader and (one.id >= 0 or (one.lo, one.hi) in unknown) for one in frame.shards
     )
-
-
-def _count(number: int, thing: str) -> str:
-    return f"{number} {thing}{'' if number == 1 else 's'}"
 
 
 def _shown(value: object) -> str:
@@ -201,8 +198,8 @@ class Narrator:
                 self._leaders[shard.id] = shard.leader
                 if previous not in (0, shard.leader):
                     taken[previous] += 1
-        for node, count in taken.items():
-            text = f"{_count(count, 'shard')} that {self._name(node)} led got a new leader"
+        for node, number in taken.items():
+            text = f"{count(number, 'shard')} that {self._name(node)} led got a new leader"
             yield self._event("note", "info", text, node=node)
 
     def _why(
@@ -233,10 +230,10 @@ class Narrator:
         since, most = self._lost or (frame.t, 0)
         if lost > most:
             have = "has" if lost == 1 else "have"
-            text = f"{lost} of {_count(len(frame.shards), 'shard')} {have} no leader"
+            text = f"{lost} of {count(len(frame.shards), 'shard')} {have} no leader"
             yield self._event("note", "bad", text)
         elif most and not lost:
-            took = f"{_count(most, 'shard')} had none for up to {max(1, round(frame.t - since))} s"
+            took = f"{count(most, 'shard')} had none for up to {max(1, round(frame.t - since))} s"
             yield self._event("note", "good", f"all shards have a leader again; {took}")
         self._lost = (since, max(most, lost)) if lost else None
         if frame.record != (last is None or last.record):
@@ -251,7 +248,7 @@ class Narrator:
             # A node that has just got the record sees jobs of long ago.
             if job.id not in before and (job.ended_ms or frame.t * 1000) >= (last.t - 60) * 1000:
                 before[job.id] = "running"
-                text = f"{_title(job)} began: {_count(job.copies, 'replica')} to copy"
+                text = f"{_title(job)} began: {count(job.copies, 'replica')} to copy"
                 yield self._event("job", "info", text)
             if before.get(job.id, job.state) != job.state:
                 level, end = {"done": ("good", "is done"), "failed": ("bad", "failed")}.get(

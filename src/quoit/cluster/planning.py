@@ -3,6 +3,7 @@
 import msgspec
 
 from quoit.base.slots import META_SHARD
+from quoit.base.words import count
 from quoit.cluster.changes import (
     BeginJob,
     Change,
@@ -129,10 +130,12 @@ def kept(state: ClusterState, after: ShardMap) -> str:
                 left[node] = left.get(node, 0) + 1
     if not left:
         return ""
-    named = ", ".join(f"{_name(state, node)} ({left[node]} shards)" for node in sorted(left))
+    named = ", ".join(
+        f"{_name(state, node)} ({count(left[node], 'shard')})" for node in sorted(left)
+    )
     factor = state.settings.replication_factor
     return (
-        f"replicas stay on {named}: {len(nodes)} other nodes cannot hold {factor} of each shard; "
+        f"replicas stay on {named}: {count(len(nodes), 'other node')} cannot hold {factor} of each shard; "
         f"add a node, or lower replication_factor"
     )
 
@@ -194,8 +197,8 @@ def _way_back(state: ClusterState, seen: Observed) -> tuple[ShardRange, ...]:
 
 def _job(kind: str, node: int, planned: Plan, before: tuple[ShardRange, ...]) -> Job:
     text = (
-        f"{kind}: {len(planned.steps)} steps, {planned.copies} copies (at least {planned.copies_min}), "
-        f"about {planned.bytes} bytes"
+        f"{kind}: {count(len(planned.steps), 'step')}, {count(planned.copies, 'copy', 'copies')} "
+        f"(at least {planned.copies_min}), about {planned.bytes} bytes"
     )
     return Job(
         id=0, kind=kind, node=node, steps=planned.steps, copies=planned.copies,
@@ -206,14 +209,14 @@ def _job(kind: str, node: int, planned: Plan, before: tuple[ShardRange, ...]) ->
 
 def _without_losses(planned: Plan, factor: int) -> Plan:
     """The plan without the steps that would leave a shard with fewer than `factor` replicas."""
-    count = {shard.id: len(shard.replicas) for shard in planned.before.shards}
+    replicas = {shard.id: len(shard.replicas) for shard in planned.before.shards}
     stay: dict[int, list[int]] = {}
     steps = []
     for step in planned.steps:
-        if step.remove and not step.add and count[step.shard] <= factor:
+        if step.remove and not step.add and replicas[step.shard] <= factor:
             stay.setdefault(step.shard, []).append(step.remove)
             continue
-        count[step.shard] += bool(step.add) - bool(step.remove)
+        replicas[step.shard] += bool(step.add) - bool(step.remove)
         steps.append(step)
     if not stay:
         return planned

@@ -11,6 +11,7 @@ import msgspec
 
 from quoit.base.limits import AGE_MS_MAX, REPLICAS_MAX, USERS_BYTES_MAX, USERS_MAX
 from quoit.base.slots import META_SHARD
+from quoit.base.words import count
 from quoit.cluster.changes import (
     STALE,
     USED_TOKEN,
@@ -239,7 +240,8 @@ def _set_state(state: ClusterState, change: SetState, now_ms: int) -> ClusterSta
         holds = [shard.id for shard in state.shards if node.id in shard.replicas]
         if holds and node.state not in GONE:
             raise Refused(
-                f"{node.name} has replicas of {len(holds)} shards; use: quoit node decommission {node.name}"
+                f"{node.name} has replicas of {count(len(holds), 'shard')}; "
+                f"use: quoit node decommission {node.name}"
             )
     allowed = (LIVE, DRAINING, DECOMMISSIONING, DEAD, REMOVED)
     if change.state not in allowed:

@@ -9,6 +9,7 @@ from math import cos, pi, sin
 from xml.sax.saxutils import escape
 
 from quoit.base.ids import NodeId
+from quoit.base.words import count
 from quoit.placement.ring import NodeInfo, Ring, position
 from quoit.placement.shard_map import ShardMap, shard_name
 
@@ -48,8 +49,9 @@ def ring_picture(shard_map: ShardMap, nodes: Sequence[NodeInfo]) -> str:
         f'<circle class="r" cx="{CENTRE:g}" cy="{CENTRE:g}" r="{TOKEN_INNER:g}"/>',
         *_tokens(nodes, listed, colours),
         *_shards(shard_map, listed, colours),
-        f'<text x="{CENTRE:g}" y="{CENTRE:g}" text-anchor="middle">{len(shard_map.shards)} shards, '
-        f"{len(listed)} nodes, epoch {shard_map.epoch}</text>",
+        f'<text x="{CENTRE:g}" y="{CENTRE:g}" text-anchor="middle">'
+        f"{count(len(shard_map.shards), 'shard')}, {count(len(listed), 'node')}, "
+        f"epoch {shard_map.epoch}</text>",
         *_list(shard_map, listed, colours),
         "</svg>",
     ]

@@ -143,7 +143,8 @@ def _loss(sole: Sole, engine: Engine, *, keep_later: bool) -> str:
     ends = [_first_stamp(_last_run(one.later)) if one.has_end else 0 for one in gaps.values()]
     start = _time(since_ms) if since_ms else "the store's first start"
     end = _time(max(ends) + 999) if all(ends) else "the node's last stop"
-    return f"up to {sole.lost - later:,} changes are missing, all between {start} and {end} {many}"
+    changes = "1 change is" if sole.lost - later == 1 else f"{sole.lost - later:,} changes are"
+    return f"up to {changes} missing, all between {start} and {end} {many}"
 
 
 def _first_stamp(entries: Iterable[Entry]) -> int:

@@ -29,6 +29,7 @@ import msgspec
 import structlog
 
 from quoit.base.errors import Corruption, DiskFault
+from quoit.base.words import count
 from quoit.data.effects import WHOLE
 from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import GENERATION_BYTES, MAIN, PAGE, is_library, split_index_key
@@ -295,7 +296,7 @@ def _places(gaps: list[Gap]) -> str:
         first, last = _place(low), _place(high) if high[0] == low[0] else "the end"
         found.append(first if first == last else f"{first} to {last}")
     found = list(dict.fromkeys(found))
-    more = f" and {len(found) - _SHOWN} more places" if len(found) > _SHOWN else ""
+    more = f" and {count(len(found) - _SHOWN, 'more place')}" if len(found) > _SHOWN else ""
     return "some keys in " + "; ".join(found[:_SHOWN]) + more
 
 

@@ -113,7 +113,7 @@ def test_a_plan_is_shown_carried_out_and_gone_back_on(
     assert quoit(served, "job", "ls") == 0
     assert "rebalance" in capsys.readouterr().out
     assert quoit(served, "job", "show") == 0
-    assert "at least 2 are needed" in capsys.readouterr().out
+    assert "at least 2 needed" in capsys.readouterr().out
     assert quoit(served, "ring", "apply") == 0
     assert "nothing to move" in capsys.readouterr().out
     assert quoit(served, "ring", "revert") == 0

@@ -4,6 +4,7 @@ All results are the view of one node: a voter counts while it is connected to th
 shard's leader says that it is behind. The node's own replica must not be damaged or incomplete."""
 
 from quoit.base.slots import META_SHARD
+from quoit.base.words import count
 from quoit.cluster.naming import number_of
 from quoit.cluster.status import NodeStatus, ShardStatus
 from quoit.quorum.members import quorums
@@ -75,7 +76,8 @@ def losses(status: NodeStatus, without: int = 0) -> dict[int, str]:
         need = quorums(mode, len(shard.replicas)).write
         if len(voters) < need:
             found[shard.id] = (
-                f"{shard_name(shard.id)} has {len(voters)} of {len(shard.replicas)} voters and needs {need}"
+                f"{shard_name(shard.id)} has {len(voters)} of {count(len(shard.replicas), 'voter')} "
+                f"and needs {need}"
             )
             late = [one.name for one in status.peers if one.id in live and one.id in shard.behind]
             if late:

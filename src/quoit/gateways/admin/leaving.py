@@ -2,6 +2,7 @@
 the node that received the request: a voter counts if it is connected to that node."""
 
 from quoit.base.slots import META_SHARD
+from quoit.base.words import count
 from quoit.cluster.member import Member
 from quoit.cluster.state import (
     DEAD,
@@ -86,8 +87,8 @@ def _too_few(member: Member, state: ClusterState, record: NodeRecord) -> str:
         )
     if len(others) - len(away) < factor:
         return (
-            f"{', '.join(away)} cannot be reached, and the remaining nodes are too few for {factor} replicas "
-            "of each shard; restart the unreachable nodes or add a node first"
+            f"{', '.join(away)} cannot be reached, and the remaining nodes are too few for "
+            f"{count(factor, 'replica')} of each shard; restart the unreachable nodes or add a node first"
         )
     return ""
 
