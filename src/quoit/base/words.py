@@ -1,8 +1,15 @@
 """Words that messages for people have in common."""
 
-__all__ = ["count"]
+from quoit.base.slots import META_SHARD
+
+__all__ = ["count", "shard_text"]
 
 
 def count(number: int, noun: str, plural: str = "") -> str:
     """`1 shard`, `2 shards`. Pass `plural` if it is not the noun with an s."""
     return f"{number} {noun if number == 1 else plural or noun + 's'}"
+
+
+def shard_text(shard: int) -> str:
+    """The shard's name in messages. No command shows or takes the number of the meta shard."""
+    return "the cluster's record" if shard == META_SHARD else f"shard {shard}"

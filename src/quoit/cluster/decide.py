@@ -208,7 +208,9 @@ def _remove_empty(state: ClusterState, seen: Observed, out: Decision) -> None:
         if node in seen.empty:
             out.why.append(f"node {node} has not confirmed yet that it has no replicas")
         else:
-            out.why.append(f"node {node} may have data of shard {silent[0]}, which has no leader")
+            out.why.append(
+                f"node {node} may have data of {words.shard_text(silent[0])}, which has no leader"
+            )
 
 
 # Without a job
@@ -573,7 +575,7 @@ def _is_blocked(shard: int, report: ShardReport, seen: Observed, out: Decision) 
     if not reason and report.leader not in seen.connected:
         reason = f"node {report.leader}, its leader, is not connected"
     if reason:
-        out.why.append(f"shard {shard}: {reason}")
+        out.why.append(f"{words.shard_text(shard)}: {reason}")
     return bool(reason)
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Container, Iterable, Mapping
 
 from quoit.base.seams import Clock
+from quoit.base.words import shard_text
 from quoit.node.config import NodeConfig
 from quoit.node.router import UNHEARD
 from quoit.quorum.members import quorums
@@ -12,7 +13,7 @@ __all__ = ["Leaders"]
 
 _HOPELESS_WAIT_US = 1_500_000
 """How long a command waits if its shard will hardly get a leader soon."""
-_NO_LEADER = b"-CLUSTERDOWN shard %d has no leader; nothing was changed, try again\r\n"
+_NO_LEADER = b"-CLUSTERDOWN %b has no leader; nothing was changed, try again\r\n"
 _NO_OWNER = (
     b"-CLUSTERDOWN a shard has no leader after a split or merge; nothing was changed, try again\r\n"
 )
@@ -115,7 +116,7 @@ class Leaders:
         """The reply to a command that has found no leader of the shard."""
         if reason := self._given_up.get(shard):
             return f"-CLUSTERDOWN nothing was changed: {reason}\r\n".encode()
-        return _NO_OWNER if shard == UNHEARD else _NO_LEADER % shard
+        return _NO_OWNER if shard == UNHEARD else _NO_LEADER % shard_text(shard).encode()
 
     def is_hopeless(self, shard: int, until_us: int, now_us: int) -> bool:
         """Whether a command that waits for a leader until `until_us` should be refused already.

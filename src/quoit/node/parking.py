@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from quoit.base import limits
+from quoit.base.words import shard_text
 from quoit.data.scripts.cache import TURN_US
 from quoit.data.table import COMMANDS, Spec
 from quoit.node.fanout import MOVED, begins_script, holds_pipeline, leaderless
@@ -37,7 +38,7 @@ _LISTED_KEYS_MAX = 1000
 Each shard that they ask counts as a key, because the node refuses commands if too many parts wait."""
 _AGAIN_US_MAX = FORGET_MS * 250
 """How long a command may wait until it is sent again. Its receipt lives much longer."""
-_NO_ANSWER = b"-CLUSTERDOWN shard %d did not answer in time; nothing was changed, try again\r\n"
+_NO_ANSWER = b"-CLUSTERDOWN %b did not answer in time; nothing was changed, try again\r\n"
 _AFTER_DOUBT = (
     b"-CLUSTERDOWN an earlier command of this pipeline failed or may have run; this one did not\r\n"
 )
@@ -245,7 +246,7 @@ class Parking:
             shards = router.transaction(item.args.watched, item.args.commands)
             if (missing := leaders.first_unreachable(shards)) is not None:
                 return leaders.refusal(missing)
-        return _NO_ANSWER % shard
+        return _NO_ANSWER % shard_text(shard).encode()
 
     def _start_waiting(self, owner: Pipeline) -> None:
         """The first command has no leader to go to, so the waiting time of all of them begins. It may be

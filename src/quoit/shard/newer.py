@@ -11,6 +11,7 @@ ignore a field that has its default, which is always something empty.
 import msgspec
 
 from quoit.base.errors import BadRequest
+from quoit.base.words import shard_text
 from quoit.quorum.agreement import Entry
 
 __all__ = ["require_known", "written_by_newer"]
@@ -22,8 +23,8 @@ _ARRAY = 0x90
 def written_by_newer(shard: int, entry: Entry) -> BadRequest:
     """The error for an entry that this release does not understand."""
     return BadRequest(
-        f"a newer release of quoit wrote entry {entry.index} of shard {shard} (kind {entry.kind}), and this "
-        "release cannot read it: upgrade this node. Its data are unharmed"
+        f"a newer release of quoit wrote entry {entry.index} of {shard_text(shard)} (kind {entry.kind}), "
+        "and this release cannot read it: upgrade this node. Its data are unharmed"
     )
 
 

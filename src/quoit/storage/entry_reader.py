@@ -7,6 +7,7 @@ from contextlib import suppress
 from quoit.base.errors import Corruption, DiskFault
 from quoit.base.ids import Index, ShardId
 from quoit.base.seams import Disk, File
+from quoit.base.words import shard_text
 from quoit.quorum.agreement import ENTRY_HEAD_BYTES, Entry
 from quoit.storage import log_format as form
 
@@ -77,7 +78,7 @@ class ShardReader:
         for index in range(low, high):
             at = index - base - 1
             if not 0 <= at < len(locations):
-                raise Corruption(f"entry {index} of shard {self._shard} is not in the log")
+                raise Corruption(f"entry {index} of {shard_text(self._shard)} is not in the log")
             number, offset = locations[at] >> 32, locations[at] & 0xFFFFFFFF
             place = offset - start
             size = form.item_size(window, place) if number == segment and place >= 0 else 0
@@ -98,7 +99,7 @@ class ShardReader:
         item = form.parse_item(number, offset, window, place)
         if item is None or item[0] != form.ENTRY or (item[2], item[3]) != (self._shard, index):
             raise Corruption(
-                f"entry {index} of shard {self._shard} is damaged in {form.segment_name(number)} at "
+                f"entry {index} of {shard_text(self._shard)} is damaged in {form.segment_name(number)} at "
                 f"byte {offset}: this node's data can no longer be trusted; stop the node, remove its "
                 "data directory and let it join again, so that it copies its data from the others"
             )

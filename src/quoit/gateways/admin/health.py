@@ -3,8 +3,7 @@
 All results are the view of one node: a voter counts while it is connected to that node, unless the
 shard's leader says that it is behind. The node's own replica must not be damaged or incomplete."""
 
-from quoit.base.slots import META_SHARD
-from quoit.base.words import count
+from quoit.base.words import count, shard_text
 from quoit.cluster.naming import number_of
 from quoit.cluster.status import NodeStatus, ShardStatus
 from quoit.quorum.members import quorums
@@ -16,18 +15,12 @@ __all__ = [
     "leaderless",
     "losses",
     "readiness",
-    "shard_name",
     "unserved",
 ]
 
 CATCHING_UP = "still catching up"
 RECORD_CHECK = "cluster-record-has-a-leader"
 """The readiness check of the meta shard. All other checks concern clients' data."""
-
-
-def shard_name(shard: int) -> str:
-    """The shard's name in messages."""
-    return "the cluster's record" if shard == META_SHARD else f"shard {shard}"
 
 
 def find_node(status: NodeStatus, name: str) -> int:
@@ -49,13 +42,13 @@ def readiness(status: NodeStatus, stopping: bool) -> dict[str, bool]:
 
 def unserved(status: NodeStatus) -> dict[int, str]:
     """The shards that will never serve their slots, even if they have a leader, each with a message."""
-    return {one: f"{shard_name(one)} will never serve its slots" for one in status.unserved_shards}
+    return {one: f"{shard_text(one)} will never serve its slots" for one in status.unserved_shards}
 
 
 def leaderless(status: NodeStatus) -> dict[int, str]:
     """The shards that have no leader now, each with a message."""
     return {
-        shard.id: f"{shard_name(shard.id)} has no leader"
+        shard.id: f"{shard_text(shard.id)} has no leader"
         for shard in status.every_shard
         if not shard.leader
     }
@@ -76,7 +69,7 @@ def losses(status: NodeStatus, without: int = 0) -> dict[int, str]:
         need = quorums(mode, len(shard.replicas)).write
         if len(voters) < need:
             found[shard.id] = (
-                f"{shard_name(shard.id)} has {len(voters)} of {count(len(shard.replicas), 'voter')} "
+                f"{shard_text(shard.id)} has {len(voters)} of {count(len(shard.replicas), 'voter')} "
                 f"and needs {need}"
             )
             late = [one.name for one in status.peers if one.id in live and one.id in shard.behind]

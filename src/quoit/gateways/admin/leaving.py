@@ -2,7 +2,7 @@
 the node that received the request: a voter counts if it is connected to that node."""
 
 from quoit.base.slots import META_SHARD
-from quoit.base.words import count
+from quoit.base.words import count, shard_text
 from quoit.cluster.member import Member
 from quoit.cluster.state import (
     DEAD,
@@ -13,7 +13,7 @@ from quoit.cluster.state import (
     NodeRecord,
 )
 from quoit.gateways.admin.answers import Wrong, error
-from quoit.gateways.admin.health import CATCHING_UP, losses, shard_name
+from quoit.gateways.admin.health import CATCHING_UP, losses
 
 __all__ = ["check_decommission", "check_drain", "check_remove"]
 
@@ -133,7 +133,7 @@ def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> Non
 def _replicas_text(shards: list[int]) -> str:
     """A node's replicas in words. The cluster's record does not count as a shard, as in `quoit node ls`."""
     data = [shard for shard in shards if shard != META_SHARD]
-    parts = [shard_name(META_SHARD)] if META_SHARD in shards else []
+    parts = [shard_text(META_SHARD)] if META_SHARD in shards else []
     if len(data) == 1:
         parts.append(f"a replica of shard {data[0]}")
     elif data:
@@ -163,9 +163,9 @@ def _unclear(member: Member, state: ClusterState) -> str:
     leaders = {one.id: one.leader for one in member.status().every_shard}
     for shard in (*leaders, *(one.id for one in state.shards)):
         if not leaders.get(shard):
-            return f"{shard_name(shard)} has no leader"
+            return f"{shard_text(shard)} has no leader"
         if shard not in member.shards.serving and shard not in member.announcements.known:
             return (
-                f"the leader of {shard_name(shard)} has not announced its members to this node yet"
+                f"the leader of {shard_text(shard)} has not announced its members to this node yet"
             )
     return ""

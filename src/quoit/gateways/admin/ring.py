@@ -18,6 +18,7 @@ import msgspec
 from aiohttp import web
 
 from quoit.base.slots import META_SHARD
+from quoit.base.words import shard_text
 from quoit.cluster.changes import Change, NotYet, Plain, Refused
 from quoit.cluster.decide import undecided
 from quoit.cluster.jobs import JobView, job_view
@@ -144,7 +145,7 @@ def observed(member: Member) -> Observed:
         leader = member.commands.leader_of(META_SHARD)
         # This node may lead the shard and not serve yet.
         known = member.peers.nodes.get(leader) if leader != member.config.node_id else None
-        raise Wrong(not_leader("the meta shard", known))
+        raise Wrong(not_leader(shard_text(META_SHARD), known))
     seen: Observed = member.rebalancer.observed(member.clock.now_us())
     return seen
 
