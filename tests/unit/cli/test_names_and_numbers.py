@@ -2,9 +2,11 @@
 
 import pytest
 
+from quoit.base.errors import Diverged
 from quoit.base.slots import META_SHARD
 from quoit.cli.main import dispatch
 from quoit.cluster.changes import SetNode
+from quoit.cluster.command import RECORD_KEY
 from tests.unit.cli.served import Served
 from tests.unit.cluster.site import Site
 
@@ -46,3 +48,21 @@ def test_an_error_names_the_record_without_its_number(led):
     site.cluster.members[left].cluster.propose(SetNode(1, "a", None), outcomes.append)
     site.until(lambda: outcomes)
     assert outcomes[0].startswith("CLUSTERDOWN the cluster's record has no leader; nothing was")
+
+
+@pytest.mark.parametrize("leads", [False, True])
+def test_a_node_whose_record_differs_gives_advice_that_works(leads):
+    site = Site(digest_interval_us=1_000_000)
+    site.settings(rebalance=False)
+    site.wait(3)
+    leader = site.cluster.leader(META_SHARD)
+    wrong = leader if leads else leader % 3 + 1
+    site.cluster.engines[wrong].write([([], {RECORD_KEY + b"x": b"damage"})])
+    with pytest.raises(Diverged, match=f"cluster's record.*`quoit node decommission {wrong}`"):
+        site.wait(5)
+    site.cluster.stop(wrong)
+    site.wait(5)
+    site.join(4)
+    site.insist("decommission", str(wrong))
+    site.until(lambda: site.state.node(wrong).state == "removed")
+    site.check_whole()

@@ -22,6 +22,8 @@ import msgspec
 
 from quoit.base.errors import Diverged
 from quoit.base.seams import Trace
+from quoit.base.slots import META_SHARD
+from quoit.base.words import shard_text
 from quoit.node.config import NodeConfig
 from quoit.node.links import Links
 from quoit.node.service import Service, reader
@@ -192,8 +194,8 @@ class Digests(Service):
             self._compare(message.shard, message.index, peer, message.digest)
         elif replica.core.leader == peer:
             own = self.config.node_id
-            text = _OF_OBSERVER if own in replica.core.members.observers else _MESSAGE
-            raise Diverged(text.format(shard=message.shard, index=message.index, node=own))
+            is_observer = own in replica.core.members.observers
+            raise _diverged(message.shard, message.index, own, is_observer=is_observer)
 
     def _compare(self, shard: int, index: int, node: int, digest: bytes) -> None:
         replica = self.shards.replicas.get(shard)
@@ -224,11 +226,16 @@ class Digests(Service):
                 return  # The missing digests, or the next comparison, may tell which ones are right.
             is_wrong = 2 * len(against) > len(heard)
         if is_wrong:
-            raise Diverged(_MESSAGE.format(shard=shard, index=index, node=own))
+            raise _diverged(shard, index, own)
         for peer in different:
             self.counters["digests_differ"] += 1
             self.trace("digest_differs", shard=shard, index=index, node=peer)
             self.links.send(peer, self.number, DigestVerdict(shard, index))
+
+
+def _diverged(shard: int, index: int, node: int, *, is_observer: bool = False) -> Diverged:
+    text = _OF_OBSERVER if is_observer else _OF_RECORD if shard == META_SHARD else _MESSAGE
+    return Diverged(text.format(shard=shard, name=shard_text(shard), index=index, node=node))
 
 
 _MESSAGE = (
@@ -236,8 +243,14 @@ _MESSAGE = (
     "index {index}), so the node stops. Rebuild the replica: run `quoit shard remove-replica {shard} "
     "{node}`, start this node, and run `quoit shard add-replica {shard} {node}`"
 )
+_OF_RECORD = (
+    "this node's replica of {name} differs from those of its peers after the same log entries (up to index "
+    "{index}), so the node stops. Replace the node: let a new one join, and run `quoit node decommission "
+    "{node}`. Keep this data directory until that has finished"
+)
+"""`quoit shard` does not change the replicas of the meta shard."""
 _OF_OBSERVER = (
-    "this observer's data of shard {shard} differ from those of the leader after the same log entries (up to "
+    "this observer's data of {name} differ from those of the leader after the same log entries (up to "
     "index {index}), so the node stops. If `quoit status` names lost keys, keep this data directory, because "
     "it may have the only copy of them. Run `quoit node remove {node}`, and let the observer join again with "
     "an empty directory"
