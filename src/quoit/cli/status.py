@@ -385,7 +385,7 @@ def _show(status: dict[str, Any], text: str, warnings: list[str]) -> None:
         shards.add_row(
             name, slots, names.get(shard["leader"], "none"),
             " ".join(names.get(node, "(removed)") for node in shard["replicas"]),
-            " ".join(names.get(node, "?") for node in shard["learners"]) or "-",
+            " ".join(names.get(node, str(node)) for node in shard["learners"]) or "-",
             term, applied, keys,
         )  # fmt: skip
     console.print(shards)

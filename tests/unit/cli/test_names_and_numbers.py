@@ -66,3 +66,12 @@ def test_a_node_whose_record_differs_gives_advice_that_works(leads):
     site.insist("decommission", str(wrong))
     site.until(lambda: site.state.node(wrong).state == "removed")
     site.check_whole()
+
+
+def test_the_ring_names_a_dead_or_removed_node_that_has_replicas(served, quoit):
+    quoit("settings dead_after_s 3")
+    served.cluster.stop(3)
+    served.sleep(12)
+    assert quoit("ring show").count("n3") == 3
+    quoit("node remove n3")
+    assert quoit("ring show").count("n3") == 3

@@ -172,6 +172,9 @@ class RingRoutes:
         leads = self.host.member.cluster.leads
         sizes = observed(self.host.member).sizes if leads else {}
         rows = node_rows(shards, holders(state), self._factor(), sizes)
+        # Nodes that are dead, leaving or removed have no share, but they may still have replicas.
+        names = {node.id: node.name for node in state.nodes}
+        rows = [msgspec.structs.replace(row, name=names.get(row.id, row.name)) for row in rows]
         return as_json(RingView(state.epoch, rows, state.shards, state.merges))
 
     def _factor(self) -> int:
