@@ -36,9 +36,11 @@ def show(
         return
     nodes = [["node", "zone", "weight", "share", "replicas", "of share", "leads"]]
     for row in found["nodes"]:
+        # A tiny weight makes it infinite, which is null in JSON.
+        over = "-" if row["over"] is None else f"{row['over']:.2f}"
         nodes.append([
             row["name"], row["zone"] or "-", f"{row['weight']:g}", f"{row['share']:.1f}",
-            row["replicas"], f"{row['over']:.2f}", row["leads"],
+            row["replicas"], over, row["leads"],
         ])  # fmt: skip
     names = {row["id"]: row["name"] for row in found["nodes"]}
     shards = [["shard", "slots", "nodes"]]

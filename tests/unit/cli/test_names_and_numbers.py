@@ -75,3 +75,8 @@ def test_the_ring_names_a_dead_or_removed_node_that_has_replicas(served, quoit):
     assert quoit("ring show").count("n3") == 3
     quoit("node remove n3")
     assert quoit("ring show").count("n3") == 3
+
+
+def test_the_ring_shows_a_node_whose_share_is_too_small_to_divide_by(quoit):
+    quoit("node set n3 --weight 1e-320")
+    assert "n3" in quoit("ring show")
