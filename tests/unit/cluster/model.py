@@ -439,6 +439,8 @@ class Model:
         factor = min(self.state.settings.replication_factor, len(nodes))
         allowed = {node.id for node in nodes}
         for shard in self.shards.values():
+            if shard.id != META_SHARD and self.state.has_ended(shard.id):
+                continue  # It was merged, perhaps in the middle of a move. Real nodes delete it.
             assert len(shard.members.voters) == factor, (shard.id, shard.members)
             assert set(shard.members.everyone) <= allowed, (shard.id, shard.members)
         for node in self.state.nodes:
