@@ -17,6 +17,7 @@ from quoit.cli.processes import ProcessCluster
 from quoit.runtime.pulse import FROZEN_US
 from tests.client.fake import shorten_time_out
 from tests.real.nodes import PATIENCE_S, sure, until
+from tests.sleeping import replace_sleep
 
 pytestmark = pytest.mark.real
 
@@ -176,5 +177,5 @@ def test_a_user_is_changed_after_a_hang_up_that_poll_does_not_report(quoit_serve
 
 
 def test_run_can_replace_sleep_as_with_a_simulated_cluster(quoit_server, monkeypatch) -> None:
-    monkeypatch.setattr(time, "sleep", quoit_server.run)
+    replace_sleep(monkeypatch, quoit_server.run)
     time.sleep(0.001)

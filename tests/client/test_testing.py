@@ -16,6 +16,7 @@ from quoit.client.simulated import Served, SimulatedCluster
 from quoit.client.testing import MemoryStore
 from quoit.node.node import TurnEffects
 from tests.client.plain import KINDS, Plain
+from tests.sleeping import replace_sleep
 
 
 @pytest.fixture
@@ -113,7 +114,7 @@ def test_a_transaction_is_applied_before_its_reply_gets_lost(
 def test_sleeping_can_let_virtual_time_pass(
     quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(time, "sleep", quoit_cluster.run)
+    replace_sleep(monkeypatch, quoit_cluster.run)
     db = quoit_cluster.client()
     assert db.lock("report", timeout=5).acquire()
     assert db.lock("report", timeout=5).acquire()

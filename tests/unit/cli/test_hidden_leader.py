@@ -7,6 +7,7 @@ import pytest
 
 from quoit.cli import admin_client, shard_work
 from quoit.cli.main import dispatch
+from tests.sleeping import replace_sleep
 
 
 @pytest.fixture(autouse=True)
@@ -32,7 +33,7 @@ def hidden_leader(monkeypatch: pytest.MonkeyPatch) -> None:
         clock[0] += seconds
 
     monkeypatch.setattr(admin_client, "_request", request)
-    monkeypatch.setattr(time, "sleep", sleep)
+    replace_sleep(monkeypatch, sleep)
     monkeypatch.setattr(time, "monotonic", lambda: clock[0])
 
 

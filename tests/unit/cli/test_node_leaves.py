@@ -21,6 +21,7 @@ from quoit.cluster.member import Member
 from quoit.cluster.state import DEAD, DRAINING, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.health import find_node
 from quoit.gateways.admin.nodes import find_record
+from tests.sleeping import replace_sleep
 from tests.unit.cli.served import Served
 
 
@@ -127,7 +128,7 @@ def test_waiting_follows_the_job_that_is_about_to_begin(
         return found
 
     monkeypatch.setattr(job_module, "ask_cluster", answer)
-    monkeypatch.setattr(job_module.time, "sleep", lambda seconds: None)
+    replace_sleep(monkeypatch, lambda seconds: None)
     assert dispatch(["job", "wait"]) == 0
     assert not answers
     assert "job 7 (rebalance): done, 2 of 2 steps" in capsys.readouterr().err
@@ -155,7 +156,7 @@ def test_a_decommission_says_why_it_waits(
         clock[0] += 5
 
     monkeypatch.setattr(job_module, "ask_cluster", answer)
-    monkeypatch.setattr(job_module.time, "sleep", sleep)
+    replace_sleep(monkeypatch, sleep)
     monkeypatch.setattr(job_module.time, "monotonic", lambda: clock[0])
     job_module.follow_about("a:1", 3, False, [])
     told = capsys.readouterr()
@@ -367,7 +368,7 @@ def test_a_decommission_ends_with_the_removal_although_its_job_goes_on(
         return [job] if path == "/v1/jobs" else polls.pop()
 
     monkeypatch.setattr(job_module, "ask_cluster", answer)
-    monkeypatch.setattr(job_module.time, "sleep", lambda seconds: None)
+    replace_sleep(monkeypatch, lambda seconds: None)
     job_module.follow_about("a:1", 3, False, [])
     assert capsys.readouterr().out == "n3 is removed\n"
 

@@ -29,6 +29,7 @@ from quoit.runtime.spares import SparedEngine
 from quoit.shard.state import ShardState, decode_state, encode_state, state_key
 from quoit.storage.log import Log
 from quoit.storage.peer_marks import PeerMark, PeerMarks, write_peer_marks
+from tests.sleeping import replace_sleep
 from tests.unit.runtime.test_driver import options
 from tests.unit.runtime.test_salvage import record, spoil
 from tests.unit.runtime.test_table_end import spoil_end
@@ -238,7 +239,7 @@ def test_a_salvage_drops_no_key_if_rocksdb_does_without_a_filter(tmp_path, monke
 
 def pauses_of_failed_read(file):
     with pytest.MonkeyPatch.context() as patch, pytest.raises(DiskFault):
-        patch.setattr(time, "sleep", sleep := Mock())
+        replace_sleep(patch, sleep := Mock())
         patch.setattr(os, "pread", Mock(side_effect=OSError(errno.EIO, os.strerror(errno.EIO))))
         file.pread(0, 1)
     return sleep.call_count

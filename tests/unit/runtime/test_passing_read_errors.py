@@ -2,7 +2,6 @@
 
 import errno
 import os
-import time
 from contextlib import closing
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from quoit.runtime.spares import SparedEngine, mend
 from quoit.storage import engine as rocks
 from quoit.storage.api import Recovery
 from quoit.storage.peer_marks import PeerMarks, write_peer_marks
+from tests.sleeping import replace_sleep
 from tests.unit.runtime.test_driver import options
 
 RECORDS = {b"m%03d" % number: b"value %d" % number for number in range(20)}
@@ -41,7 +41,7 @@ class Outage:
 @pytest.fixture
 def outage(monkeypatch):
     made = Outage()
-    monkeypatch.setattr(time, "sleep", made.sleep)
+    replace_sleep(monkeypatch, made.sleep)
     return made
 
 
