@@ -312,7 +312,6 @@ HISTORY_MUTANTS = [
         old="record.version >= self._record.version",
         new="True",
         checks="test",
-        test="tests/unit/node/test_backup_users.py::"
-        "test_a_change_of_nodes_brings_no_older_users",
+        test="tests/unit/node/test_backup_users.py::test_a_change_of_nodes_brings_no_older_users",
     ),
 ]
