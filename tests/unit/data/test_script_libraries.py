@@ -269,3 +269,8 @@ def test_the_flags_of_a_function_are_listed_once_and_in_a_fixed_order() -> None:
         redis.register_function{function_name = 'f', callback = function() end, flags = flags}"""
     shard.run("FUNCTION", "LOAD", source)
     assert shard.run("FUNCTION", "LIST").endswith(b"*2\r\n+no-writes\r\n+allow-stale\r\n")
+
+
+def test_a_size_in_a_format_of_struct_may_begin_with_many_zeros() -> None:
+    assert text_of("return #struct.pack('i00000000004', 7)") == "4"
+    assert text_of("return struct.pack('c00000000002', 'abc')") == "ab"

@@ -40,7 +40,7 @@ def _options(format_: object) -> Iterator[tuple[str, int, str, int]]:
         if option in "iIc!":
             while at < len(text) and text[at].isdigit():
                 at += 1
-        given = int(text[begin:at][:10]) if at > begin else -1
+        given = int(text[begin:at].lstrip("0")[:10] or 0) if at > begin else -1
         if option in "<>":
             order = "big" if option == ">" else "little"
         elif option == "!":
