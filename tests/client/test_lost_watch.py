@@ -41,3 +41,30 @@ def test_the_next_thread_repeats_its_write_recognizably(monkeypatch: pytest.Monk
         monkeypatch.setattr("redis.retry.sleep", finish_watcher)
         assert db.incr("n") == 1
         assert b"AGAIN" in node.greetings[-1]
+
+
+@pytest.mark.skipif(redis.VERSION >= (8, 2), reason="closing a subscriber ends its listener")
+def test_a_subscriber_that_is_reset_in_an_outage_keeps_the_connection_of_its_listener(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def refuse() -> None:
+        del connection._connect
+        raise ConnectionRefusedError("refused")
+
+    def subscribe_anew(pause_s: float) -> None:
+        monkeypatch.setattr("redis.retry.sleep", lambda pause_s: None)
+        subscriber.reset()
+        subscriber.subscribe("b")
+        assert subscriber.connection is connection
+
+    node = FakeNode(HANG_UP, b"*3\r\n$9\r\nsubscribe\r\n$1\r\nb\r\n:1\r\n")
+    db: Any = quoit.connect(
+        f"redis://{node.address}", protocol=2, socket_connect_timeout=PATIENCE_S
+    )
+    with closing(node), db, db.pubsub() as subscriber:
+        subscriber.subscribe("a")
+        connection = subscriber.connection
+        connection._connect = refuse
+        monkeypatch.setattr("redis.retry.sleep", subscribe_anew)
+        assert next(subscriber.listen())["channel"] == b"b"
+        assert not connection.was_subscriber

@@ -140,7 +140,10 @@ class QuickPool(PoolBase):
                     self._in_use_connections.remove(connection)
                     self._available_connections.append(connection)
                     return
-        if getattr(getattr(connection, "_conn", connection), "is_failing", False):
+        if getattr(connection, "was_subscriber", False):
+            # Before redis-py 8.2, its listener hears of later subscriptions only on the same connection.
+            connection.was_subscriber = False
+        elif getattr(getattr(connection, "_conn", connection), "is_failing", False):
             # A pipeline that loses its WATCH releases the connection from inside the retry policy. When that
             # ends, it would forget that the write of the next thread is in doubt.
             connection = self._successor(connection)

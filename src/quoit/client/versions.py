@@ -328,15 +328,18 @@ class ConnectionBase(_Rules, _Sync):
     _cache_lock  what other threads hold while they read its news, if it does
     is_spent   whether the pool replaces the connection when it comes back, because it has served a PubSub.
                Another thread may still read from it or open it again
+    was_subscriber  whether a PubSub is giving the connection back to the pool
     """
 
     has_cache = False
     is_spent = False
+    was_subscriber = False
 
     if not TYPE_CHECKING:
 
         def deregister_connect_callback(self, callback: Any) -> None:
-            self.is_spent |= _CLOSING_ENDS_READS and subscriber_behind(callback) is not None
+            self.was_subscriber |= subscriber_behind(callback) is not None
+            self.is_spent |= _CLOSING_ENDS_READS and self.was_subscriber
             usual = getattr(super(), "deregister_connect_callback", None)  # since 5.0.2
             (usual or super()._deregister_connect_callback)(callback)
 
