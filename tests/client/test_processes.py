@@ -178,4 +178,6 @@ def test_a_user_is_changed_after_a_hang_up_that_poll_does_not_report(quoit_serve
 
 def test_run_can_replace_sleep_as_with_a_simulated_cluster(quoit_server, monkeypatch) -> None:
     replace_sleep(monkeypatch, quoit_server.run)
-    time.sleep(0.001)
+    began = time.monotonic()
+    time.sleep(0.02)
+    assert time.monotonic() - began >= 0.01

@@ -10,7 +10,6 @@ import os
 import random
 import shutil
 import sys
-import time
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from unittest.mock import Mock
@@ -178,8 +177,9 @@ def outcome_with(faults, original, place):
 
 
 def hurry(patch):
-    for owner, name in ((time, "sleep"), (os, "fsync"), (os, "fdatasync")):
-        patch.setattr(owner, name, lambda _: None)
+    replace_sleep(patch, lambda _: None)
+    for name in ("fsync", "fdatasync"):
+        patch.setattr(os, name, lambda _: None)
     patch.setattr(opening, "open_log", partial(open_log, segment_bytes=SEGMENT_BYTES))
     patch.setattr("quoit.storage.mark.SLOT_BYTES", 4096)
 
