@@ -35,8 +35,8 @@ def _copied(reply: Any) -> Any:
 
 
 def _can_follow(words: tuple[Any, ...], keys: tuple[Any, ...], encoder: Any) -> bool:
-    """Whether the cache can look a command up by its `words`, and would find its `keys` in the news. It
-    takes all text for UTF-8, even what `encoder` has decoded in another way."""
+    """Whether the cache can look a command up by its `words`, and would recognize its `keys` in an
+    invalidation. The cache assumes that all text is UTF-8, even if `encoder` has decoded it differently."""
     try:
         hash((words, keys))
         for key in keys:

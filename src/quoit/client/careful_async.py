@@ -367,7 +367,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 self.avoid(is_lost=is_lost, is_stall=self._is_stall(error))
             owner = subscriber_of(self) if wants_message and writer is not None else None
             if owner is not None and not owner.subscribed:
-                # No confirmation has ended the call since an earlier break, so this one needs new patience.
+                # Without channels, no reply ends the call after a reconnect, so restart its time for retries.
                 self.numbers.waited_s = math.inf
             raise (error if wants_message else self._unanswered(error)) from None
         except RuntimeError as error:
