@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 
 from quoit.data.keys import GENERATION_BYTES, PAGE
 
-__all__ = ["apply_overlay", "by_generation", "covered"]
+__all__ = ["apply_overlay", "by_generation", "covered", "without_dropped"]
 
 _PAGE_BYTE = PAGE[0]
 
@@ -59,3 +59,22 @@ def apply_overlay(
         value = overlay[order[place]]
         if value is not None:
             yield order[place], value
+
+
+def without_dropped(
+    overlay: dict[bytes, bytes | None], first_seq: int
+) -> dict[bytes, bytes | None]:
+    """The overlay without pages that its batch wrote and later dropped. If their generation began in this
+    batch, after the write counter was `first_seq`, its deletion is left out too, because no replica has any
+    of its pages."""
+    ended = {key for key in overlay if len(key) == GENERATION_BYTES and key[0] == _PAGE_BYTE}
+    return {
+        key: raw
+        for key, raw in overlay.items()
+        if key[0] != _PAGE_BYTE
+        or (
+            int.from_bytes(key[4:], "big") <= first_seq
+            if key in ended
+            else key[:GENERATION_BYTES] not in ended
+        )
+    }

@@ -17,13 +17,13 @@ from typing import Any, Protocol
 from quoit.base import limits
 from quoit.base.check import invariant, violation
 from quoit.base.ids import Slot
+from quoit.data.chunks import for_contracts, joined
 from quoit.data.deadline import Deadline
 from quoit.data.deletions import ABSENT, Deletions, Group, group_of
 from quoit.data.effects import HEAD_BYTES_MAX, ITEM_HEAD_BYTES_MAX, Effects
 from quoit.data.errors import (
     KEY_TOO_LONG,
     LOST,
-    TOO_LONG_TO_READ,
     WRONGTYPE,
     BatchFull,
     CommandError,
@@ -43,10 +43,8 @@ from quoit.data.keys import (
     slot_for,
     split_physical,
 )
-from quoit.data.overlay import apply_overlay, by_generation, covered
+from quoit.data.overlay import apply_overlay, by_generation, covered, without_dropped
 from quoit.data.record import (
-    CHUNK_BYTES,
-    COMMITS_PART,
     EXPIRES,
     FIELDS_EXPIRE,
     INDEXED,
@@ -62,9 +60,9 @@ from quoit.data.record import (
     is_lost,
     version_of,
 )
-from quoit.data.tally import EXPIRING, EXPIRY_S, expiry_s
+from quoit.data.tally import expiry_changes, expiry_s
 
-__all__ = ["EngineGet", "EngineGetMany", "EngineScan", "View", "is_too_long"]
+__all__ = ["EngineGet", "EngineGetMany", "EngineScan", "View"]
 
 EngineGet = Callable[[bytes], bytes | None]
 EngineGetMany = Callable[[list[bytes]], Iterable[bytes | None]]
@@ -398,20 +396,20 @@ class View:
         payload = decode_record(raw).payload
         if not raw[0] & PAGED:
             return payload
-        return _for_contracts(
+        return for_contracts(
             physical,
             payload,
             partial(self._raw_before, firsts=self._overlay_before(), ranges=self._ranges),
         )
 
     def value(self, physical: bytes) -> bytes | bool:
-        """The value of a string, True for any other type or a string that `is_too_long`, and False if the key
-        does not exist."""
+        """The value of a string, True for any other type or a string that is too long (chunks.py), and False
+        if the key does not exist."""
         raw = self._live_record(physical)
         if raw is None or raw[0] & TYPE != STRING:
             return raw is not None
         payload = decode_record(raw).payload
-        return _for_contracts(physical, payload, self.page) if raw[0] & PAGED else payload
+        return for_contracts(physical, payload, self.page) if raw[0] & PAGED else payload
 
     def _overlay_before(self) -> dict[bytes, bytes | None]:
         """What the overlay had under the engine keys that the command has changed, or _ABSENT."""
@@ -441,7 +439,9 @@ class View:
         effects = None
         if self._overlay or self._ranges or self._transactions:
             changes = self._changes()
-            items = self._without_dropped() if self._drops else self._overlay
+            items = (
+                without_dropped(self._overlay, self._first_seq) if self._drops else self._overlay
+            )
             effects = Effects(
                 self.now_ms,
                 self._seq,
@@ -454,45 +454,12 @@ class View:
         self._reset(self._now_ms, self._seq, None, batch=False)
         return effects
 
-    def _without_dropped(self) -> dict[bytes, bytes | None]:
-        """The overlay without pages that this batch wrote and later dropped. If their generation began
-        in this batch, its deletion is left out too, because no replica has any of its pages."""
-        overlay = self._overlay
-        ended = {key for key in overlay if len(key) == GENERATION_BYTES and key[0] == _PAGE_BYTE}
-        return {
-            key: raw
-            for key, raw in overlay.items()
-            if key[0] != _PAGE_BYTE
-            or (
-                int.from_bytes(key[4:], "big") <= self._first_seq
-                if key in ended
-                else key[:GENERATION_BYTES] not in ended
-            )
-        }
-
     def _changes(self) -> dict[int, int]:
         """This batch's changes of the shard's counts (see tally.py)."""
         changes = dict(self._deltas)
         if self._expiring or self._expiries or self._ranges:
-            overlay = self._overlay
-            counts = self.counts or {}
             flushed = [low[1] for low, _ in self._ranges]
-            for db in dict.fromkeys(flushed):
-                changes[EXPIRING + db] = -counts.get(EXPIRING + db, 0)
-                changes[EXPIRY_S + db] = -counts.get(EXPIRY_S + db, 0)
-            gone = [
-                (physical[1], -1, -second)
-                for physical, second in self._expiries.items()
-                if physical in overlay and physical[1] not in flushed
-            ]
-            new = [
-                (physical[1], 1, expiry_s(raw))
-                for physical, raw in overlay.items()
-                if raw is not None and raw[0] & EXPIRES and physical[0] == _MAIN_BYTE
-            ]
-            for db, number, seconds in gone + new:
-                changes[EXPIRING + db] = changes.get(EXPIRING + db, 0) + number
-                changes[EXPIRY_S + db] = changes.get(EXPIRY_S + db, 0) + seconds
+            changes |= expiry_changes(self.counts or {}, flushed, self._expiries, self._overlay)
         return {kind: change for kind, change in changes.items() if change}
 
     def totals(self) -> dict[int, int]:
@@ -615,7 +582,7 @@ class View:
             if head == STRING | EXPIRES:
                 return raw[17:]
         if head & TYPE == STRING:
-            return _joined(physical, decode_record(raw).payload, self.page)
+            return joined(physical, decode_record(raw).payload, self.page)
         raise CommandError(WRONGTYPE)
 
     def get_string_record(self, db: int, key: bytes) -> Record | None:
@@ -624,7 +591,7 @@ class View:
         if record is not None and record.type != STRING:
             if record.type & TYPE != STRING:
                 raise CommandError(WRONGTYPE)
-            record.payload = _joined(physical_key(db, key), record.payload, self.page)
+            record.payload = joined(physical_key(db, key), record.payload, self.page)
             record.type = STRING
             if len(record.payload) > _LARGE_BYTES:
                 self.wary = _WARY_COMMANDS
@@ -1049,35 +1016,6 @@ class View:
         mixed = ((mixed ^ (mixed >> 30)) * 0xBF58476D1CE4E5B9) & mask
         mixed = ((mixed ^ (mixed >> 27)) * 0x94D049BB133111EB) & mask
         return (mixed ^ (mixed >> 31)) % below
-
-
-def is_too_long(length: int, is_database: Callable[[], bool]) -> bool:
-    """Whether a command must not read so many bytes of a string with chunks, because that would stop the
-    node. Only SQLite databases grow beyond the limit for values. Other strings are longer only if the
-    operator has let SET store them so."""
-    return length > limits.BULK_BYTES_DEFAULT and (length > limits.ENTRY_BYTES_MAX or is_database())
-
-
-def _cannot_join(physical: bytes, payload: bytes, page: EngineGet) -> bool:
-    prefix = generation_prefix(physical, int.from_bytes(payload[:8], "big"))
-    commits = prefix + bytes([COMMITS_PART]) + bytes(4)
-    return is_too_long(int.from_bytes(payload[8:], "big"), lambda: page(commits) is not None)
-
-
-def _for_contracts(physical: bytes, payload: bytes, page: EngineGet) -> bytes | bool:
-    return _cannot_join(physical, payload, page) or _joined(physical, payload, page)
-
-
-def _joined(physical: bytes, payload: bytes, page: EngineGet) -> bytes:
-    """A string that is stored in chunks (collections/text.py). `page` reads one. Raises CommandError if the
-    string `is_too_long`."""
-    if _cannot_join(physical, payload, page):
-        raise CommandError(TOO_LONG_TO_READ)
-    prefix = generation_prefix(physical, int.from_bytes(payload[:8], "big"))
-    length = int.from_bytes(payload[8:], "big")
-    numbers = range(-(-length // CHUNK_BYTES))
-    chunks = [page(prefix + number.to_bytes(5, "big")) or b"" for number in numbers]
-    return b"".join([chunk.ljust(CHUNK_BYTES, b"\0") for chunk in chunks])[:length]
 
 
 def _item_bytes(physical: bytes, raw: bytes | None) -> int:

@@ -7,10 +7,11 @@ Changing a part of a string that is longer than 8 KiB divides it into chunks. Se
 bitmap then writes one chunk to the log instead of the whole string. SET stores a string in one piece again.
 `View.get_string` joins the chunks, so only commands that access a part of a string need this module."""
 
+from quoit.data.chunks import is_too_long
 from quoit.data.collections.pages import Collection
 from quoit.data.errors import TOO_LONG_TO_READ, CommandError
 from quoit.data.record import CHUNK_BYTES, COMMITS_PART, STRING
-from quoit.data.view import View, is_too_long
+from quoit.data.view import View
 
 __all__ = ["Text"]
 
