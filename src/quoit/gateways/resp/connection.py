@@ -32,15 +32,16 @@ from quoit.gateways.resp.client import Client
 from quoit.gateways.resp.gate import answer_own, refuse, run_checked
 from quoit.gateways.resp.intake import PIPELINE_BYTES, PIPELINE_COMMANDS
 from quoit.gateways.resp.nowhere import Nowhere
-from quoit.gateways.resp.outlet import CLOSED, DRAINING, LINGERING, OPEN, REFUSING, Outlet, Sizes
+from quoit.gateways.resp.outlet import CLOSED, DRAINING, LINGERING, OPEN, REFUSING, Outlet
 from quoit.gateways.resp.own import full_name, may_be_long, unknown_command, wrong_arity
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
+from quoit.gateways.resp.sizes import LargeWaits, Sizes, memory_of, memory_of_watches
 from quoit.gateways.resp.subscriptions import Subscriptions
 from quoit.gateways.resp.traffic import SAMPLE_NS, is_timed
 from quoit.gateways.resp.transaction import Transaction
 from quoit.node.session import Session
 from quoit.wire import resp
-from quoit.wire.requests import ARGUMENT_BYTES, RequestParser
+from quoit.wire.requests import RequestParser
 
 if TYPE_CHECKING:
     from quoit.gateways.resp.gateway import Host, RespGateway
@@ -50,22 +51,10 @@ __all__ = ["RespConnection"]
 _LARGE = 64 * 1024
 """When the replies to a chunk of commands reach this size, they are sent before the rest of the chunk
 runs."""
-_COMMAND_BYTES = 150
-"""About what a command that waits here takes besides its arguments."""
-_WATCHED_BYTES = 300
-_AWAITED_BYTES = 1000
-"""About what the node keeps for each key of a blocking command, besides its name."""
-_BLOCKING_BYTES_MIN = 64 * 1024
-"""Smaller blocking commands do not count, so that the workers of a job queue are not disconnected as idle."""
 _KEPT_BYTES_MAX = 1024 * 1024
 """No further command runs while the gateway's own commands that wait, such as PUBLISH, have more bytes."""
 _SUBSCRIBER_BYTES_MAX = 32 * 1024 * 1024
 """A subscriber with more unread messages than this is disconnected, as by Redis."""
-
-
-def _memory_of(args: list[bytes]) -> int:
-    """About how much memory a command takes."""
-    return _COMMAND_BYTES + ARGUMENT_BYTES * len(args) + sum(map(len, args))
 
 
 class RespConnection(Outlet):
@@ -93,8 +82,7 @@ class RespConnection(Outlet):
     _is_paused  whether the backlog waits for the end of a CLIENT PAUSE, or for the client's messages
     _gave_way  whether the backlog and `_ordered` wait for a later pass of the event loop (intake.py)
     _is_stale  whether the backlog has also waited for something else, such as a leader or a pause
-    _large_waits  (ticket, bytes) of the large commands that may block, oldest first. Only the first one
-                  without a reply can have begun; the node's limits cover the others
+    _large_waits  the large commands that may block
     _crowded  whether the client has to wait before it sends more, because all clients hold too much memory
     _counted  the bytes that this client holds, as far as the gateway knows
     _backlog_bytes  about how much memory the backlog takes
@@ -142,7 +130,7 @@ class RespConnection(Outlet):
         self._special = self.guest
         self._eof = False
         self._crowded = self._is_paused = self._gave_way = self._is_stale = False
-        self._large_waits: list[tuple[int, int]] = []
+        self._large_waits = LargeWaits()
         self._counted = 0
         self._postponed = b""
         self._reading_paused = False
@@ -358,7 +346,7 @@ class RespConnection(Outlet):
 
     def _received(self) -> None:
         """Count what the client has sent, and stop reading if there is no room for more."""
-        self._backlog_bytes = sum(map(_memory_of, self._backlog))
+        self._backlog_bytes = sum(map(memory_of, self._backlog))
         self._report()
         # Do not stop a client between two commands, because an EXEC would make room.
         if (
@@ -745,13 +733,7 @@ class RespConnection(Outlet):
             self._set_unread(self._transport.get_write_buffer_size())
         size = self._parser.waiting_bytes() + self._backlog_bytes + self._held + self._unread
         size += len(self._postponed) + self._kept.total + self._following.total
-        large_waits = self._large_waits
-        while large_waits and large_waits[0][0] < self._base:
-            del large_waits[0]
-        if large_waits:
-            size += large_waits[0][1]
-        if self.session.watched:
-            size += _WATCHED_BYTES * len(self.session.watched) + self.session.watched_bytes
+        size += self._large_waits.measure(self._base) + memory_of_watches(self.session)
         if self.multi is not None:
             size += self.multi.memory
         if self.subscriptions is not None:
@@ -763,10 +745,7 @@ class RespConnection(Outlet):
     def _count_wait(self, ticket: int, spec: Spec, args: list[bytes]) -> None:
         """Count a command that may block, until it has its reply. The node's limits leave it out."""
         self.may_block(ticket)
-        keys = len(args) // 2 if spec.group == "stream" else len(args)  # Each stream has an id.
-        size = sum(map(len, args)) + _AWAITED_BYTES * keys
-        if size >= _BLOCKING_BYTES_MIN:
-            self._large_waits.append((ticket, size))
+        if self._large_waits.add(ticket, spec, args):
             self.holds_more()
 
     def _count_own(
@@ -777,7 +756,7 @@ class RespConnection(Outlet):
         if spec.name == "EXEC" and multi is not None and self.completing:
             self._kept.add(ticket, multi.memory)
         elif self._ordered and self._ordered[-1][0] == ticket:
-            self._kept.add(ticket, _memory_of(args))
+            self._kept.add(ticket, memory_of(args))
 
     def holds_more(self) -> None:
         """The present command makes the node keep something for this client."""

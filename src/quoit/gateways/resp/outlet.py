@@ -21,13 +21,14 @@ from quoit.gateways.resp.gathering import PIECE_BYTES, Gathering
 from quoit.gateways.resp.nowhere import Nowhere
 from quoit.gateways.resp.own import address
 from quoit.gateways.resp.room import COUNTED_BYTES_MIN
+from quoit.gateways.resp.sizes import Sizes
 from quoit.node.numbering import Counted
 from quoit.node.session import Session
 
 if TYPE_CHECKING:
     from quoit.gateways.resp.gateway import RespGateway
 
-__all__ = ["CLOSED", "DRAINING", "LINGERING", "OPEN", "REFUSING", "Outlet", "Sizes"]
+__all__ = ["CLOSED", "DRAINING", "LINGERING", "OPEN", "REFUSING", "Outlet"]
 
 OPEN, REFUSING, DRAINING, LINGERING, CLOSED = range(5)
 """See the module's docstring."""
@@ -46,27 +47,6 @@ class _Followed:
         if self.change is not None:
             reply = self.change(reply)
         return reply + b"".join(self.messages)
-
-
-class Sizes:
-    """Memory that commands hold until they have their replies.
-
-    total  Invariant: the sum of `_sizes`
-    _sizes  ticket -> bytes
-    """
-
-    __slots__ = ("_sizes", "total")
-
-    def __init__(self) -> None:
-        self.total = 0
-        self._sizes: dict[int, int] = {}
-
-    def add(self, ticket: int, size: int) -> None:
-        self._sizes[ticket] = self._sizes.get(ticket, 0) + size
-        self.total += size
-
-    def release(self, ticket: int) -> None:
-        self.total -= self._sizes.pop(ticket, 0)
 
 
 class Outlet:
