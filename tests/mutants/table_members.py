@@ -230,7 +230,7 @@ MEMBER_MUTANTS = [
     Mutant(
         id="xMb2Z",
         what="an extra voter gives one zone half of the votes until the end of a job",
-        module="quoit.cluster.decide",
+        module="quoit.cluster.steps",
         function="_crowds_zone",
         old="and needs_one_zone(voters)",
         new="and False",
@@ -241,7 +241,7 @@ MEMBER_MUTANTS = [
     Mutant(
         id="xMe5L",
         what="a move keeps both of its voters while other moves run or its new node is busy",
-        module="quoit.cluster.decide",
+        module="quoit.cluster.steps",
         function="_is_nearly_done",
         old="step.add in voters and",
         new="False and",
