@@ -314,4 +314,15 @@ HISTORY_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_backup_users.py::test_a_change_of_nodes_brings_no_older_users",
     ),
+    Mutant(
+        id="xBkU3",
+        what="a backup keeps the users of a store that had the address before",
+        module="quoit.backup.source",
+        function="Source.begin",
+        old="self._record =",
+        new="_ =",
+        checks="test",
+        test="tests/unit/node/test_backup_users.py::"
+        "test_a_store_that_was_replaced_before_the_copy_leaves_no_users",
+    ),
 ]

@@ -58,7 +58,7 @@ def create(
     if ages and not full:
         _check_readable(archive, max(ages))
     last = _to_continue(archive, ages)
-    heads = source.heads()
+    heads = source.begin()
     if last is not None:
         _check_same_store(last, heads)
     archive.claim(_origin(heads))

@@ -55,6 +55,13 @@ class Source:
         self._has_answered = False
         self._record = ClusterState()
 
+    def begin(self) -> list[Head]:
+        """The first heads of a run, which say what store it copies. This replaces earlier copies of the
+        record, because another store may have had the address then."""
+        heads = self.heads()
+        self._record = decode_cluster(self._ask("RECORD"))
+        return heads
+
     def record(self) -> ClusterState:
         """The newest copy of the cluster's record so far. The node that answers now may be cut off."""
         record = decode_cluster(self._ask("RECORD"))

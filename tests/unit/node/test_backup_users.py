@@ -45,6 +45,10 @@ def change(cluster, what):
 
 @pytest.fixture
 def cluster():
+    return new_cluster()
+
+
+def new_cluster():
     """Node 1 leads the record, which has the user `fired`, and node 2 leads the data."""
     cluster = Cluster(meta_shard=True, sealed=PROTOCOL)
     while cluster.members[1].cluster.state.level < HISTORY_LEVEL:
@@ -75,11 +79,24 @@ def test_a_change_of_nodes_brings_no_older_users(cluster, tmp_path):
     change(cluster, DeleteUsers(("fired",)))
     client = Gateway(cluster, 2)
     source = Source(client)
-    source.record()
+    asked = set()
 
     def before(name, *numbers):
-        if name == "RECORD":
+        asked.add(name)
+        if name == "RECORD" and "BASE" in asked:
             client.node = 3
 
     client.before = before
+    assert not create(source, Archive(open_place(str(tmp_path)))).users
+
+
+def test_a_store_that_was_replaced_before_the_copy_leaves_no_users(cluster, tmp_path):
+    for name in ("one", "two"):
+        change(cluster, ChangeUser(name, ("on",), User()))
+    other = new_cluster()
+    change(other, DeleteUsers(("fired",)))
+    client = Gateway(cluster, 1)
+    source = Source(client)
+    source.record()
+    client.cluster = other
     assert not create(source, Archive(open_place(str(tmp_path)))).users
