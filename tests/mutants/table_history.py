@@ -325,4 +325,15 @@ HISTORY_MUTANTS = [
         test="tests/unit/node/test_backup_users.py::"
         "test_a_store_that_was_replaced_before_the_copy_leaves_no_users",
     ),
+    Mutant(
+        id="xBkU4",
+        what="a backup has the shards of two stores",
+        module="quoit.backup.create",
+        function="_Run.complete",
+        old="_check_not_replaced(earlier, heads)",
+        new="pass",
+        checks="test",
+        test="tests/unit/node/test_backup_faults.py::"
+        "test_a_store_that_is_replaced_during_the_copy_gets_no_backup",
+    ),
 ]

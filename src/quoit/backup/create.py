@@ -156,6 +156,15 @@ def _check_same_store(last: Backup, heads: list[Head]) -> None:
         raise Conflict(OTHER_STORE)
 
 
+def _check_not_replaced(earlier: list[Head], heads: list[Head]) -> None:
+    """Raise BackupError if the heads cannot follow the earlier ones, because the bases may then come from two
+    stores. The next run decides whether the place fits the present store."""
+    indexes = {head.position.shard: head.position.index for head in earlier}
+    is_behind = any(head.position.index <= indexes.get(head.position.shard, 0) for head in heads)
+    if _origin(heads) != _origin(earlier) or is_behind:
+        raise BackupError(f"{NO_BACKUP}the store was replaced or set back meanwhile; try again")
+
+
 class _Run:
     """The making of one backup.
 
@@ -211,7 +220,8 @@ class _Run:
                 end_s = time.monotonic() + self.source.wait_s
             else:
                 self.source.pause(end_s, "the shards change too fast")
-            heads = self.source.heads()
+            earlier, heads = heads, self.source.heads()
+            _check_not_replaced(earlier, heads)
 
     def finish(self, moment: int, origin: int) -> Backup | None:
         """Write the backup with this moment, unless it could restore nothing."""

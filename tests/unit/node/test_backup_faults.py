@@ -52,3 +52,24 @@ def test_a_failure_after_a_full_backup_says_that_it_is_complete(tmp_path):
     assert "no backup" not in str(caught.value)
     back_up(cluster, archive)
     assert len(restorable(archive)) == 1
+
+
+@pytest.mark.parametrize("is_older_copy", [False, True])
+def test_a_store_that_is_replaced_during_the_copy_gets_no_backup(tmp_path, is_older_copy):
+    cluster, other, archive = Cluster(1), Cluster(1), Archive(open_place(str(tmp_path)))
+    if not is_older_copy:
+        other.pass_ms(100)
+    for one in (cluster, other):
+        write(one, "old")
+    for _ in range(5):
+        write(cluster if is_older_copy else other, "new")
+
+    def before(name, *numbers):
+        if name == "BASE":
+            client.cluster = other
+
+    client = Through(cluster, 1, before)
+    with pytest.raises(BackupError, match="replaced"):
+        create(Source(client), archive)
+    assert not archive.moments()
+    back_up(other if is_older_copy else cluster, archive)
