@@ -107,7 +107,12 @@ def _data_and_note(
     tls, why = protection.tls(settings)
     ca = _authority(settings, protection)
     notes = []
-    if protection.password_ignored:
+    if settings.password and not has_password:
+        notes.append(
+            "clients need no password, because the user default has the rule nopass; safer: "
+            "quoit user password default"
+        )
+    elif protection.password_ignored:
         notes.append("the user default was changed, so this node's own password no longer works")
     elif (
         protection.secured
@@ -126,7 +131,7 @@ def _data_and_note(
             f"connections without TLS are accepted; safer: rediss:// with {ca}, then "
             "quoit settings plain off"
         )
-    elif not has_password:
+    elif not (has_password or settings.password):
         rest = " and no TLS" if tls is None else ""
         notes.append(f"only this machine can connect; there is no password{rest}")
     return rows + [("note", text) for text in notes]

@@ -185,7 +185,13 @@ class _Process:
                     reason=str(error),
                     meaning="`file:` clients cannot connect",
                 )
-        if await setting_is_ignored(gateway.access.logins):
+        if settings.password and gateway.access.logins.is_open:
+            logger.warning(
+                "password_not_needed",
+                meaning="the user default has the rule nopass, which overrules this node's password",
+                help="give it a password with: quoit user password default",
+            )
+        elif await setting_is_ignored(gateway.access.logins):
             protection.password_ignored = True
             logger.warning(
                 "password_ignored",

@@ -181,10 +181,10 @@ def plain_is_off(data_dir: str | Path) -> bool:
 
 
 def needs_password(config: ServeConfig) -> bool:
-    """Whether the node's settings or its copy of the cluster's record demand a log-in."""
+    """Whether clients must log in. The node's copy of the cluster's record overrules its settings."""
     record = _record(config.data_dir)
     user = record.users.get(DEFAULT) if record is not None else None
-    return bool(config.password) or (user is not None and not (user.on and user.nopass))
+    return bool(config.password) if user is None else not (user.on and user.nopass)
 
 
 def _record(data_dir: str | Path) -> ClusterState | None:
