@@ -172,6 +172,9 @@ def password(
             server.write("ACL", "SETUSER", name, *old)
         if json:
             print_json("Passwords", {"name": name, "removed": len(old)})
+        elif len(hashes) == 1:
+            # Without a change, nothing has shown that this node's copy of the users is up to date.
+            print(f"this node knows only one password of {name}, so none was removed")
         else:
             print(
                 f"only the newest password of {name} works" if hashes else f"{name} has no password"

@@ -28,3 +28,8 @@ def test_a_change_that_overrules_the_password_of_a_stopped_node_warns(
 ):
     run(words, monkeypatch, hashes=hashes)
     assert ("stopped node" in capsys.readouterr().err) == warns
+
+
+def test_dropping_no_password_does_not_claim_that_the_old_one_is_gone(monkeypatch, capsys):
+    run("password shop --drop-old", monkeypatch, hashes=[b"old"])
+    assert "none was removed" in capsys.readouterr().out
