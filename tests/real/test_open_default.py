@@ -27,3 +27,35 @@ def test_a_node_says_that_clients_do_not_need_its_password(tmp_path):
     assert "clients need no password" in text
     assert "-a PASSWORD" not in text
     assert "only this machine" not in text
+
+
+def run_and_stop(tmp_path, *words):
+    with Serving(tmp_path, *words) as node:
+        node.process.terminate()
+        node.process.wait()
+    return ("user", "set", "default", "--data-dir", str(node.data), "--")
+
+
+def test_a_change_in_the_directory_of_a_stopped_node_does_not_open_it(tmp_path):
+    change = run_and_stop(tmp_path, "--password", "word")
+    for rule in ("-flushall", "off"):
+        refused = quoit(*change, rule)
+        assert refused.returncode != 0 and "nothing was changed" in refused.stderr
+    with Serving(tmp_path, "--password", "word") as node:
+        address = f"127.0.0.1:{node.resp}"
+        assert quoit("kv", "put", "k", "v", "--url", f"redis://:word@{address}").returncode == 0
+        assert quoit("kv", "get", "k", "--url", f"redis://{address}").stdout == ""
+
+
+@pytest.mark.parametrize("rule", ["NOPASS", ">new", "reset"])
+def test_a_stopped_node_accepts_a_change_that_decides_about_the_password(tmp_path, rule):
+    change = run_and_stop(tmp_path, "--password", "word")
+    assert quoit(*change, rule).returncode == 0
+    assert quoit(*change, "-flushall").returncode == 0
+    run_and_stop(tmp_path)  # This ends the directory's server.
+
+
+def test_a_stopped_node_that_has_given_up_its_password_accepts_any_change(tmp_path):
+    run_and_stop(tmp_path, "--password", "word")
+    assert quoit(*run_and_stop(tmp_path), "-flushall").returncode == 0
+    run_and_stop(tmp_path)

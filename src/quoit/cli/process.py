@@ -36,6 +36,7 @@ from quoit.runtime.driver import REMOVED_HELP, Driver
 from quoit.runtime.nodes_file import view_of
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
+from quoit.runtime.password_mark import mark_password
 from quoit.runtime.ports import Sockets
 from quoit.runtime.process import ignore_hangup, run_process, start_again, started
 
@@ -169,6 +170,7 @@ class _Process:
         with take_over(Path(settings.data_dir)) as lock:
             remove_ready_file(settings.ready_file)  # A killed node leaves it behind.
             await self.driver.start(lock)
+            mark_password(lock.place, has_one=bool(settings.password))
             self.driver.member.meter.follow(gateway.traffic)
             self.driver.chronicler.start(lock.place)
             gateway.access.follow(self.driver.member.users)

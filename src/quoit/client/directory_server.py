@@ -27,6 +27,7 @@ from quoit.runtime.foreign_data import keep_foreign_data
 from quoit.runtime.nodes_file import config_of, read_view
 from quoit.runtime.options import NodeOptions
 from quoit.runtime.output import Output
+from quoit.runtime.password_mark import had_password
 from quoit.runtime.paths import exists
 from quoit.runtime.process import run_process, start_again, started
 from quoit.runtime.sealed_directory import is_sealed
@@ -127,6 +128,7 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     driver = Driver(options)
     gateway = RespGateway(settings_of_process())
+    gateway.access.logins.lacks_password = had_password(lock.place)
     gateway.events.later = asyncio.get_running_loop().call_later
     try:
         await driver.start(lock)

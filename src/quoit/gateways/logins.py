@@ -73,6 +73,7 @@ class _NoAudit:
 class Logins:
     """stored  the users of the cluster's record
     first   the user `default` while the record has none
+    lacks_password  whether this process stands in for a stopped node whose settings have a password
     audit   the node's audit log; its process sets this
     expects_news  whether the node has just started, and may not have the cluster's newest users yet
     on_change  functions that get the former users when `stored` has been replaced
@@ -85,6 +86,7 @@ class Logins:
         self.stored: dict[str, User] = {}
         hashes = (_OF_SETTINGS,) if password else ()
         self.first = User(True, not password, hashes, (EVERYTHING,))
+        self.lacks_password = False
         self.denials = Denials()
         self.audit: AuditLog = _NoAudit()
         self.expects_news: Callable[[], bool] = lambda: False

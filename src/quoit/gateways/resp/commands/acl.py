@@ -74,6 +74,10 @@ _MAYBE = (
 )
 _NOT_AGAIN = "UNKNOWN this change may have been applied, so it was not repeated; look at ACL LIST"
 """Clients would send the command once more after "UNKNOWN maybe applied"."""
+_WOULD_OPEN = (
+    "this directory belongs to a stopped node, which would lose its password, so nothing was changed; start "
+    "the node first, or add the rule >PASSWORD or nopass"
+)
 _NO_RECORD = "CLUSTERDOWN this node could not get the cluster's record; nothing was changed"
 
 _Plan = tuple[Callable[[], AclChange], bytes]
@@ -153,7 +157,9 @@ def _plan_user(connection: "RespConnection", name: str, words: list[bytes]) -> _
         given = modifiers_of(map(_text, words))
         given = with_all_channels(given) if all_channels else given
         modifiers = hashed_modifiers(list(given), user.passwords)
-        changed(user, modifiers)
+        opens = changed(user, modifiers).nopass and "nopass" not in map(str.lower, modifiers)
+        if opens and known is logins.first and logins.lacks_password:
+            raise RuleError(_WOULD_OPEN)
         return ChangeUser(name, tuple(modifiers), first)
 
     return prepare, resp.OK

@@ -1,0 +1,32 @@
+"""`has-password` in a data directory: an empty file that says that the node last ran with a password.
+
+The server that `file:` starts for a stopped node lacks that node's settings. Without this file, it would
+store the user `default` without a password, and the node would then let everybody in.
+"""
+
+from contextlib import suppress
+from pathlib import Path
+
+from quoit.runtime.paths import exists
+
+__all__ = ["had_password", "mark_password"]
+
+_NAME = "has-password"
+
+
+def mark_password(directory: Path, *, has_one: bool) -> None:
+    """Create or delete the file, if the disk allows that. A node with a full disk must still start."""
+    with suppress(OSError):
+        if has_one:
+            (directory / _NAME).touch(0o600, exist_ok=False)
+        else:
+            (directory / _NAME).unlink()
+
+
+def had_password(directory: Path) -> bool:
+    """Whether the node has a password, or the disk cannot tell. Older releases leave no mark, but a node
+    that has secured itself has the file `password`."""
+    try:
+        return exists(directory / _NAME) or exists(directory / "password")
+    except OSError:
+        return True
