@@ -175,14 +175,15 @@ def merge(shard: Shard, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     """Merge a shard into the one with the slots below it. It must have less than 4 MiB of data. The cluster
     also does this by itself after an hour, with shards that have little data and load."""
     last_slot = _shard(_status(admin, json), shard, json)["slot_high"]
-    into = _post(admin, shard, "merge", {}, json)["into"]
+    _post(admin, shard, "merge", {}, json)
     deadline = time.monotonic() + _SPLIT_S
     while time.monotonic() < deadline:
         # The node hears that the old shard has ended before it hears who has the slots.
         shards = _status(admin, json)["shards"]
         one = next(one for one in shards if one["slot_low"] <= last_slot <= one["slot_high"])
         recorded, merging = _recorded(admin, json)
-        if one["id"] == into and shard not in recorded:
+        # The shard below may have split again already, so any other shard will do.
+        if one["id"] != shard and shard not in recorded:
             break
         if shard in recorded and shard not in merging:
             why = "it has too much data to be merged, or its slots have just changed"
@@ -194,7 +195,7 @@ def merge(shard: Shard, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     if json:
         print_json("Merge", {key: one[key] for key in ("id", "slot_low", "slot_high", "leader")})
     else:
-        print(f"shard {into}: slots {one['slot_low']}-{one['slot_high']}")
+        print(f"shard {one['id']}: slots {one['slot_low']}-{one['slot_high']}")
 
 
 def _recorded(admin: str, as_json: bool) -> tuple[list[int], list[int]]:

@@ -130,6 +130,22 @@ def test_merging_and_splitting_end_when_the_new_slots_are_known(
     assert capsys.readouterr().out == "shard 0: slots 0-99\nshard 2: slots 100-16383\n"
 
 
+@pytest.mark.slow
+def test_a_merge_ends_although_the_merged_shard_splits_again_at_once(
+    served: Served, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def split_first(admin: str) -> Any:
+        served.sleep(1)
+        if len(ask(admin, "/v1/ring")["shards"]) == 1:
+            ask(admin, "/v1/shards/0/split", {"at": 100})
+            served.sleep(1)
+        return ask(admin, "/v1/status")
+
+    monkeypatch.setattr("quoit.cli.shard.fetch_status", split_first)
+    assert quoit("merge", "1", admin=served.admins[4]) == 0
+    assert capsys.readouterr().out == "shard 2: slots 100-16383\n"
+
+
 def test_a_web_page_cannot_begin_an_operation(served: Served) -> None:
     path = "/v1/shards/0/operations"
     body = b'{"kind": "remove-replica", "node": 1}'
