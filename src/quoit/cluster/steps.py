@@ -259,5 +259,6 @@ def place_meta(state: ClusterState, seen: Observed, out: Decision) -> None:
     if is_blocked(META_SHARD, report, seen, out):
         return
     if step.add and step.add not in seen.connected:
+        out.why.append(f"{words.shard_text(META_SHARD)}: node {step.add} is not connected")
         return
     out.requests.append(request_for(step, report))

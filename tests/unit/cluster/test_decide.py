@@ -346,6 +346,15 @@ def test_a_node_is_removed_only_when_it_holds_nothing_not_even_the_record():
     assert change.change == SetState(4, "removed")
 
 
+def test_a_move_of_the_record_names_the_node_that_it_waits_for():
+    state = after(record(nodes=4, on=3), SetState(4, "decommissioning"))
+    state = replace(state, placed_for=fingerprint(state))
+    seen = look(state, connected=frozenset({2, 3, 4}))
+    found = decide(state, seen_as(seen, META_SHARD, members=Members((4, 2, 3)), leader=2))
+    assert not found.requests
+    assert found.why == ["the cluster's record: node 1 is not connected"]
+
+
 def test_a_node_that_cannot_leave_for_want_of_others_says_so():
     state = after(record(nodes=4, on=3), SetState(3, "decommissioning"))
     state = after(state, SetState(4, "dead"))
