@@ -777,6 +777,16 @@ CLIENT_MUTANTS = [
         test="tests/client/test_listeners.py::test_a_forked_monitor_gets_lines_of_its_own",
     ),
     Mutant(
+        id="xCspent",
+        what="the listener of a closed asyncio subscriber lets another task's write count twice",
+        module="quoit.client.pool",
+        function="AsyncPool._successor",
+        old="spent not in self._in_use_connections",
+        new="True",
+        checks="test",
+        test="tests/client/test_closed_subscriber.py::test_the_next_task_repeats_its_write_recognizably",
+    ),
+    Mutant(
         id="xCbacklog",
         what="a slow subscriber leaves a frozen node, and loses its unread messages",
         module="quoit.client.frozen",

@@ -75,8 +75,10 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     messages  how many messages its subscribers have read
     has_backlog  whether the latest read has returned a message, so that the parser may have further ones
     check     what finds out whether its subscriber's node is frozen, if that is suspected
+    is_spent  whether the pool has replaced the connection, so that nobody else would close it
     """
 
+    is_spent = False
     messages = 0
     has_backlog = False
     check: Check | None = None
@@ -100,6 +102,11 @@ class AsyncCareful(Rule, AsyncConnectionBase):
         a loop of its own. A command would still be sent, but its reply could not be read."""
         reader: Any = getattr(self, "_reader", None)  # redis-py sets it last.
         return self._is_inherited() or _is_of_another_loop(reader)
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether a task has lost the connection, and its retry policy has not ended yet."""
+        return not self.is_connected and (self.numbers.busy or self._opening is not None)
 
     def abort(self) -> None:
         """Break the connection, so that its reader connects again."""
@@ -180,6 +187,9 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._opening = opening = _Opening()
             try:
                 await super().connect()
+                if self.is_spent:
+                    await self.disconnect(nowait=True)
+                    raise redis.ConnectionError("the connection was closed")
             except redis.RedisError as error:
                 opening.error = error
                 raise

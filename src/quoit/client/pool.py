@@ -105,6 +105,19 @@ class AsyncPool(AsyncPoolBase):
         self._kept.add(connection)
         return connection
 
+    def _successor(self, spent: Any) -> Any:
+        """A new connection that is in use instead of `spent`, or `spent` if that is not in use."""
+        if spent not in self._in_use_connections:
+            return spent
+        made = self.make_connection()
+        # The program may have sent SELECT.
+        made.db = spent.db
+        spent.is_spent = True
+        self._kept.discard(spent)
+        self._in_use_connections.remove(spent)
+        self._in_use_connections.add(made)
+        return made
+
     async def re_auth_callback(self, token: Any) -> None:
         """See Pool."""
         async with self._lock:

@@ -631,7 +631,16 @@ class PoolBase(ConnectionPool):
 
 
 class AsyncPoolBase(AsyncConnectionPool):
-    """The base of pools for asyncio."""
+    """The base of pools for asyncio. AsyncPool provides `_successor`."""
+
+    if not TYPE_CHECKING and _CLOSING_ENDS_READS:
+
+        async def release(self, connection: Any) -> None:
+            if getattr(connection, "is_failing", False):
+                # The listener of a closed subscriber is still inside the retry policy. When that ends, it
+                # would forget that the write of the next task is in doubt.
+                connection = self._successor(connection)
+            await super().release(connection)
 
     if not hasattr(AsyncAbstractConnection, "should_reconnect"):  # since 7.0
 
