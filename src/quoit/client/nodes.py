@@ -21,7 +21,7 @@ from redis.connection import Connection, SSLConnection
 
 from quoit.client import frozen
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
-from quoit.client.interrupts import raise_own
+from quoit.client.interrupts import is_own, raise_own
 from quoit.client.max_age import Answers, milliseconds
 from quoit.client.numbers import Numbers
 from quoit.client.patience import TIMEOUT_S
@@ -48,6 +48,8 @@ class Hosts:
     answers   when each node answered last, if the pool accepts old data
     _moved_s  when the preferred address changed last
     _lost     the addresses whose failure was logged, and to which no connection was made since
+    _silences  for each address, how long interrupted logins have waited since its last connection or failure,
+              and when the last of them ended
     """
 
     def __init__(self, hosts: tuple[tuple[str, int], ...]) -> None:
@@ -57,6 +59,7 @@ class Hosts:
         self.failures = dict.fromkeys(hosts, 0)
         self.stalls = dict.fromkeys(hosts, 0)
         self._lost: dict[tuple[str, int], None] = {}
+        self._silences: dict[tuple[str, int], tuple[float, float]] = {}
 
     def __iter__(self) -> Iterator[tuple[str, int]]:
         """Iterate in the present order, even if another thread changes the order meanwhile."""
@@ -69,10 +72,25 @@ class Hosts:
         if is_lost and host not in self._lost and len(self.failures) > 1:
             self._lost[host] = None
             _logger.warning("quoit node %s:%d does not answer; trying the others", *host)
+        self._pass_over(host)
+
+    def _pass_over(self, host: tuple[str, int]) -> None:
+        self._silences.pop(host, None)
         order = self._order
         if order[0] == host:
             self._order = (*order[1:], host)
             self._moved_s = time.monotonic()
+
+    def interrupted(self, host: tuple[str, int], since_s: float, limit_s: float | None) -> None:
+        """A login that began at `since_s` was interrupted. Prefer the next node when such logins have waited
+        for `limit_s` together. Otherwise a program with a shorter time limit would never leave a dead one."""
+        now_s = time.monotonic()
+        waited_s, ended_s = self._silences.get(host, (0.0, since_s))
+        waited_s += now_s - max(since_s, ended_s)
+        self._silences[host] = waited_s, now_s
+        if limit_s and waited_s >= limit_s:
+            # The node may only be slow, so this counts no failure, which would close its other connections.
+            self._pass_over(host)
 
     def nearest(self) -> tuple[str, int]:
         """The preferred address. Some time after a failure, that is again the first one that was given."""
@@ -82,6 +100,7 @@ class Hosts:
 
     def reached(self, host: tuple[str, int]) -> None:
         """A connection to `host` was made."""
+        self._silences.pop(host, None)
         if host in self._lost:
             self._lost.pop(host, None)
             _logger.info("quoit node %s:%d answers again", *host)
@@ -100,6 +119,7 @@ class _Node:
     host: str
     port: int
     numbers: Numbers
+    socket_connect_timeout: Any
     socket_keepalive: Any
     socket_keepalive_options: Any
     _failures = 0
@@ -155,6 +175,11 @@ class _Node:
 
     def avoid(self, *, is_lost: bool = True, is_stall: bool = True) -> None:
         self.hosts.avoid((self.host, self.port), is_lost=is_lost, is_stall=is_stall)
+
+    def _note_interruption(self, error: BaseException, since_s: float) -> None:
+        """Count the time of a login if `error` is a cancellation, or comes from a signal handler."""
+        if not isinstance(error, Exception) or is_own(error):
+            self.hosts.interrupted((self.host, self.port), since_s, self.socket_connect_timeout)
 
     def _is_suspect(self) -> bool:
         """Whether another connection to the same node has failed since this one was opened. If the node
@@ -225,6 +250,7 @@ class NodeConnection(_Node, Careful, Connection):
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
                 self._stalls = self.hosts.stalls[host]
+                since_s = time.monotonic()
                 try:
                     super().connect_check_health(check_health, retry_socket_connect=False)
                     self.hosts.reached(host)
@@ -234,6 +260,9 @@ class NodeConnection(_Node, Careful, Connection):
                 except BROKEN as error:
                     errors.append(error)
                     self.avoid(is_stall=self._is_stall(error))
+                except BaseException as error:
+                    self._note_interruption(error, since_s)
+                    raise
             else:
                 raise _all_failed(errors)
             self.socket_timeout = patience
@@ -288,6 +317,7 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
             for host in self.hosts:
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
+                since_s = time.monotonic()
                 try:
                     await super().connect_check_health(check_health, retry_socket_connect=False)
                     self.hosts.reached(host)
@@ -297,6 +327,9 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
                 except BROKEN as error:
                     errors.append(error)
                     self.avoid(is_stall=self._is_stall(error))
+                except BaseException as error:
+                    self._note_interruption(error, since_s)
+                    raise
             raise _all_failed(errors)
         finally:
             self.socket_timeout = patience
