@@ -68,3 +68,16 @@ def test_a_subscriber_that_is_reset_in_an_outage_keeps_the_connection_of_its_lis
         monkeypatch.setattr("redis.retry.sleep", subscribe_anew)
         assert next(subscriber.listen())["channel"] == b"b"
         assert not connection.was_subscriber
+
+
+def test_a_transaction_with_a_script_can_begin_again_if_a_health_check_was_due() -> None:
+    node = FakeNode(b"+OK\r\n", HANG_UP)
+    db: Any = quoit.connect(f"redis://{node.address}", socket_connect_timeout=PATIENCE_S)
+    with closing(node), db, db.pipeline() as pipe:
+        pipe.watch("a")
+        pipe.connection.health_check_interval = 1
+        pipe.multi()
+        db.register_script("return 1")(client=pipe)
+        with pytest.raises(redis.WatchError):
+            pipe.execute()
+        assert not pipe.explicit_transaction
