@@ -558,6 +558,9 @@ class AsyncConnectionBase(_Rules, _Async):
         def should_reconnect(self) -> bool:
             return self._should_reconnect
 
+    if not TYPE_CHECKING and not hasattr(AsyncAbstractConnection, "reset_should_reconnect"):
+        # since 7.2
+
         async def disconnect(self, nowait: bool = False) -> None:
             self._should_reconnect = False
             await super().disconnect(nowait)
