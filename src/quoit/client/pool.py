@@ -118,6 +118,17 @@ class AsyncPool(AsyncPoolBase):
         self._in_use_connections.add(made)
         return made
 
+    async def release(self, connection: Any) -> None:
+        """Put a connection back after its command."""
+        # If Python collects a task together with this pool, it clears weak references before it ends the task.
+        is_collected = (
+            connection not in self._in_use_connections
+            and connection in self._kept
+            and connection not in self._available_connections
+        )
+        if not is_collected:
+            await super().release(connection)
+
     async def re_auth_callback(self, token: Any) -> None:
         """See Pool."""
         async with self._lock:
