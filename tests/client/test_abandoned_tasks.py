@@ -69,3 +69,39 @@ def test_a_connection_cannot_be_released_twice(url: str) -> None:
     asyncio.run(pool.release(connection))
     with pytest.raises(KeyError):
         asyncio.run(pool.release(connection))
+
+
+@pytest.mark.parametrize("single", [False, True])
+@pytest.mark.parametrize("timeout", [0, 1000])
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_a_blocking_command_in_a_closed_loop_takes_nothing(
+    url: str, printed: list[str], single: bool, timeout: int
+) -> None:
+    db = quoit.connect(url)
+    db.ping()
+    task = _abandon(quoit.connect_async(url, single_connection_client=single).blpop("q", timeout))
+    db.rpush("q", "a")
+    assert db.lpop("q") == b"a"
+    gc.collect()
+    assert task() is None
+    assert printed == []
+
+
+def test_a_blocking_command_in_a_stopped_loop_goes_on_waiting(url: str) -> None:
+    db = quoit.connect_async(url)
+    _abandon(db.blpop("q"))
+    with closing(asyncio.new_event_loop()) as loop:
+        task = _begin(loop, db.blpop("q"))
+        quoit.connect(url).rpush("q", "a", "b")
+        assert list(loop.run_until_complete(task)) == [b"q", b"a"]
+
+
+def test_a_connection_outlives_the_loop_in_which_it_has_waited(url: str) -> None:
+    db = quoit.connect_async(url, single_connection_client=True)
+    number = asyncio.run(db.client_id())
+    with closing(asyncio.new_event_loop()) as loop:
+        task = _begin(loop, db.blpop("q"))
+        quoit.connect(url).rpush("q", "a")
+        loop.run_until_complete(task)
+    assert asyncio.run(db.client_id()) == number
+    asyncio.run(db.aclose())

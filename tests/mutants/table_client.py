@@ -609,6 +609,17 @@ CLIENT_MUTANTS = [
         "test_a_transaction_fails_if_its_client_is_closed_while_it_waits_for_the_store",
     ),
     Mutant(
+        id="xClosedLoop1",
+        what="a blocking command in memory takes an element for a task of a closed event loop",
+        module="quoit.client.store",
+        function="Store.feed",
+        old="self.gone or self.blocked",
+        new="self.gone",
+        checks="test",
+        test="tests/client/test_abandoned_tasks.py::"
+        "test_a_blocking_command_in_a_closed_loop_takes_nothing",
+    ),
+    Mutant(
         id="xNCONN1",
         what="a write in memory after WATCH is repeated if a bug has interrupted it",
         module="quoit.client.store",

@@ -157,6 +157,11 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
                         raise redis.TimeoutError(SILENT)
                 elif not await self._wait(timeout):
                     return None
+            except GeneratorExit:
+                # The garbage collector ends the task, and redis-py cannot disconnect without a running loop.
+                if disconnect_on_error:
+                    channel.close()
+                raise
             except BaseException:
                 # As above. Tasks are often cancelled while they wait.
                 if disconnect_on_error:
@@ -193,7 +198,7 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
                     await asyncio.sleep(0)
                     return False
                 # In Python 3.11, asyncio.wait_for can swallow the cancellation of the task.
-                with contextlib.suppress(TimeoutError):
+                with contextlib.suppress(TimeoutError), store.awaited(served, loop):
                     async with asyncio.timeout(None if left_s == math.inf else left_s):
                         await arrived.wait()
             return True

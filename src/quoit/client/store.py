@@ -12,7 +12,8 @@ import random
 import sys
 import threading
 import time
-from collections.abc import Callable
+from asyncio import AbstractEventLoop
+from collections.abc import Callable, Iterator
 from functools import partial
 from threading import get_ident
 from typing import Any, cast
@@ -168,6 +169,8 @@ class Store:
     user     the thread that is in the node, or 0
     pipes    connection -> its transport, for all connections since the node's start
     gone     connections of clients that are gone; the next caller removes them
+    blocked  event loop -> the connections on which its tasks wait for blocking commands. Only the thread of
+             a loop changes its entry, until the loop is closed
     kicked   the node has work to do and needs a turn
     records  how many records the engine had after the latest tick
     """
@@ -181,6 +184,7 @@ class Store:
         self.user = 0
         self.pipes: dict[RespConnection, Pipe] = {}
         self.gone: list[RespConnection] = []
+        self.blocked: dict[AbstractEventLoop, set[RespConnection]] = {}
         self.kicked = False
         self.records = 0
         self.clock = RealClock()
@@ -280,7 +284,7 @@ class Store:
             try:
                 if self.damaged:
                     self._restart()
-                if self.gone:
+                if self.gone or self.blocked:
                     self._remove_gone()
                 if self.clock.now_us() >= self.node.next_tick_us:
                     self.node.tick()
@@ -304,6 +308,19 @@ class Store:
         """Mark a connection whose client is gone. The garbage collector may call this at any moment, even
         while the same thread is in `feed`, so it must neither take the lock nor change the node."""
         self.gone.append(connection)
+
+    @contextlib.contextmanager
+    def awaited(self, connection: RespConnection, loop: AbstractEventLoop) -> Iterator[None]:
+        """End the connection's blocking command if `loop` is closed within this context. The command would
+        take an element for a task that never runs again. A subscriber may go on in another loop."""
+        connections = self.blocked.setdefault(loop, set()) if connection.is_waiting else set()
+        try:
+            connections.add(connection)
+            yield
+        finally:
+            connections.discard(connection)
+            if not self.blocked.get(loop):
+                self.blocked.pop(loop, None)
 
     def now_s(self) -> float:
         """The clock for time-outs. Unlike `time.monotonic`, it goes on while a test uses freezegun."""
@@ -386,6 +403,12 @@ class Store:
         self.records = len(data)
 
     def _remove_gone(self) -> None:
+        for loop in self.blocked.copy():
+            if loop.is_closed():
+                for connection in self.blocked.pop(loop, set()).copy():
+                    if connection in self.pipes:
+                        self.hang_up(connection)
+                        self.pipes[connection].close()
         while self.gone:
             connection = self.gone.pop()
             self.pipes.pop(connection, None)
