@@ -120,7 +120,7 @@ class AsyncPool(AsyncPoolBase):
 
     async def release(self, connection: Any) -> None:
         """Put a connection back after its command."""
-        # If Python collects a task together with this pool, it clears weak references before it ends the task.
+        # If Python collects a task with this pool, it clears weak references before it ends the task.
         is_collected = (
             connection not in self._in_use_connections
             and connection in self._kept
