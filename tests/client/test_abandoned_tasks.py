@@ -105,3 +105,14 @@ def test_a_connection_outlives_the_loop_in_which_it_has_waited(url: str) -> None
         loop.run_until_complete(task)
     assert asyncio.run(db.client_id()) == number
     asyncio.run(db.aclose())
+
+
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
+def test_a_pipeline_in_a_closed_loop_ends_at_its_blocking_command(
+    url: str, printed: list[str]
+) -> None:
+    _abandon(quoit.connect_async(url).pipeline(transaction=False).blpop("q").lpop("q").execute())
+    db = quoit.connect(url)
+    db.rpush("q", "a", "b")
+    gc.collect()
+    assert (db.llen("q"), printed) == (2, [])

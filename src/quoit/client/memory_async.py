@@ -57,7 +57,12 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
     async def disconnect(self, *args: Any, **options: Any) -> None:
         if self._writer is not None:
             self._keep_state(self._channel)
-        await super().disconnect(*args, **options)
+        if asyncio._get_running_loop() is not None:
+            await super().disconnect(*args, **options)
+        elif self._writer is not None:
+            # The garbage collector ends a task of a closed loop, and redis-py would raise RuntimeError.
+            self._channel.close()
+            self._reader = self._writer = None
 
     async def _connect(self) -> None:
         channel: Any = Channel(self.name)
@@ -157,11 +162,6 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
                         raise redis.TimeoutError(SILENT)
                 elif not await self._wait(timeout):
                     return None
-            except GeneratorExit:
-                # The garbage collector ends the task, and redis-py cannot disconnect without a running loop.
-                if disconnect_on_error:
-                    channel.close()
-                raise
             except BaseException:
                 # As above. Tasks are often cancelled while they wait.
                 if disconnect_on_error:
