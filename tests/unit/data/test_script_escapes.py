@@ -3,6 +3,7 @@
 import itertools
 import subprocess
 import sys
+import tracemalloc
 from pathlib import Path
 
 import msgspec
@@ -13,6 +14,7 @@ from quoit.base import limits
 from quoit.data.commands import functions
 from quoit.data.commands.dump import LIBRARIES, seal
 from quoit.data.scripts.cache import ScriptCache
+from quoit.data.scripts.varargs import rewritten
 
 
 def with_holes(doublings: int) -> str:
@@ -511,3 +513,14 @@ def test_the_time_limit_ends_a_coroutine_that_a_library_has_kept() -> None:
     shard.scripts.interpreter._clear(False)
     shard.scripts.run_us_max = 1000
     assert b"ran for too long" in shard.run("FCALL", "step", 0)
+
+
+def test_looking_for_varargs_takes_little_memory() -> None:
+    source = b"local function f(a, b, c, d, ...) return ... end return {" + b"1," * 2000 + b"}"
+    tracemalloc.start()
+    try:
+        assert rewritten(source) != source
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 64 * len(source)

@@ -11,6 +11,7 @@ All lines keep their numbers. Functions that never use their `...` are safe, and
 """
 
 import re
+from collections.abc import Iterator
 
 __all__ = ["rewritten"]
 
@@ -30,14 +31,20 @@ def rewritten(source: bytes) -> bytes:
     """A source that means the same, and is safe to run."""
     if not _LAST_PARAMETER.search(source):
         return source
-    tokens = [one for one in _TOKEN.finditer(source) if one[0][:2] != b"--"]
-    words = [one[0] for one in tokens]
+    found = _replacements([one[0] for one in _tokens(source)])
+    if not found:
+        return source
     parts, done = [], 0
-    for place, text in sorted(_replacements(words).items()):
-        start, end = tokens[place].span()
-        parts += [source[done:start], text]
-        done = end
+    for place, token in enumerate(_tokens(source)):
+        if place in found:
+            parts += [source[done : token.start()], found[place]]
+            done = token.end()
     return b"".join([*parts, source[done:]])
+
+
+def _tokens(source: bytes) -> Iterator[re.Match[bytes]]:
+    """The tokens without comments. A list of them could take 150 times as much memory as the source."""
+    return (one for one in _TOKEN.finditer(source) if one[0][:2] != b"--")
 
 
 def _replacements(words: list[bytes]) -> dict[int, bytes]:
