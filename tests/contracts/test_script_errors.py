@@ -10,10 +10,11 @@ SOURCE = "for _, key in ipairs(KEYS) do redis.call('INCR', key) end return {err 
 
 
 @pytest.mark.slow
-def test_a_script_that_returns_clusterdown_runs_once(cluster):
+@pytest.mark.parametrize("code", ["CLUSTERDOWN", "MASTERDOWN"])
+def test_a_script_that_returns_clusterdown_runs_once(cluster, code):
     db = cluster.client()
     with pytest.raises(redis.RedisError):
-        db.eval(SOURCE, 1, "count", "CLUSTERDOWN of the warehouse")
+        db.eval(SOURCE, 1, "count", f"{code} of the warehouse")
     assert db.get("count") == b"1"
 
 

@@ -68,4 +68,9 @@ CONTRACT_MUTANTS = [
         "if self.view.saw_expired:", "if False:",
         "test_batches.py::test_a_key_that_a_contract_has_missed_does_not_come_back_with_another_leader",
     ),
+    _mutant(
+        11, "a script that returns MASTERDOWN runs again", "data.scripts.interpreter:Interpreter._reply",
+        "reply.startswith(_RESERVED, 1)", "reply.startswith(_RESERVED, 1) and reply[1:2] != b'M'",
+        "test_script_errors.py::test_a_script_that_returns_clusterdown_runs_once[MASTERDOWN]",
+    ),
 ]  # fmt: skip

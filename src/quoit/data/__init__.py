@@ -41,8 +41,9 @@ Where it deviates from Redis 7.2, on purpose:
   - LCS is refused if its table would exceed 32 MiB.
   - SINTERCARD and ZINTERCARD compute the whole intersection, so LIMIT does not make them faster.
   - A Lua script that fails changes nothing. Redis keeps what the script wrote before it failed.
-  - If a script's own error begins with BUSY, CLUSTERDOWN, DISKFULL, LOADING or `UNKNOWN maybe applied`, it
-    gets the code ERR before that. Clients would otherwise take it for an answer of the node.
+  - If a script's own error begins with BUSY, CLUSTERDOWN, DISKFULL, LOADING, MASTERDOWN or
+    `UNKNOWN maybe applied`, it gets the code ERR before that. Clients would otherwise take it for an answer
+    of the node.
   - Scripts have [limits](limits.md#scripts-and-transactions) of time and memory, so SCRIPT KILL never finds
     one.
   - A node that has just become a shard's leader may answer EVALSHA with NOSCRIPT, as a replica of Redis does.
