@@ -43,7 +43,7 @@ Where it deviates from Redis 7.2, on purpose:
   - A Lua script that fails changes nothing. Redis keeps what the script wrote before it failed.
   - If a script's own error begins with BUSY, CLUSTERDOWN, DISKFULL, LOADING, MASTERDOWN or
     `UNKNOWN maybe applied`, it gets the code ERR before that. Clients would otherwise take it for an answer
-    of the node.
+    of the node. quoit's client still raises OutcomeUnknown for the last one, and for `UNKNOWN this ...`.
   - Scripts have [limits](limits.md#scripts-and-transactions) of time and memory, so SCRIPT KILL never finds
     one.
   - A node that has just become a shard's leader may answer EVALSHA with NOSCRIPT, as a replica of Redis does.
@@ -61,7 +61,8 @@ Where it deviates from Redis 7.2, on purpose:
     So a variable must not hold the value of a key that calls with keys of several shards change. The
     variables are also set anew when they need [too much memory](limits.md#scripts-and-transactions).
   - FCALL_RO reads committed keys, but its variables already have the changes of calls that are not committed
-    yet. So call a function with FCALL if its library keeps the values of keys in variables.
+    yet. So call a function with FCALL if its library keeps the values of keys in variables. If FCALL_RO
+    meets an expired key, the function runs again, and so changes its variables twice.
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected.
