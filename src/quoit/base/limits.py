@@ -129,6 +129,8 @@ FRAME_BYTES_SOFT = 1024 * 1024
 # Overhead of a frame that contains only one large entry: the entry's head, its message, the shard's number
 # and the frame's empty lists.
 FRAME_HEAD_BYTES_MAX = 1024
+# If a log write has lasted for LONG_WORK_US and so many messages wait for it, further ones are dropped.
+MESSAGES_BEHIND_LOG_MAX = 10_000
 PEER_QUEUE_BYTES_MAX = 128 * 1024 * 1024
 # The most bytes of replies that are sent to a peer in one turn, and only if its connection is not busy.
 REPLIES_TURN_BYTES_MAX = 8 * 1024 * 1024

@@ -165,7 +165,7 @@ class Disk:
                 self.counters["log_entries"] += len(entries)
             self.marks.append((replica, index, term, ready.hard_state))
         after = ready.messages_after_persist
-        if after:
+        if after and not self._drops_messages():
             for peer, message in after:
                 if self.updates:
                     self.after.append((shard, peer, message))
@@ -173,6 +173,14 @@ class Disk:
                     self.write_after.append((shard, peer, message))
                 else:
                     self.links.outgoing(peer).core.append((shard, message))
+
+    def _drops_messages(self) -> bool:
+        """Whether too many messages wait for a log write that hangs. Each heartbeat would add one, perhaps
+        for days. Any message may be lost, so the peers ask again."""
+        return (
+            len(self.after) + len(self.write_after) >= limits.MESSAGES_BEHIND_LOG_MAX
+            and self.writing_us(self.clock.now_us()) > limits.LONG_WORK_US
+        )
 
     def _count_replayed(self, shard: int, entries: list[Entry]) -> None:
         """The next flush also needs room for the entries that no log write of this process has counted."""
