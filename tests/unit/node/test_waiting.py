@@ -1379,3 +1379,13 @@ def test_waits_for_many_keys_cost_little_while_there_is_no_leader(monkeypatch, t
         cluster.stop(other)
     cluster.pass_s(4)
     assert len(routed) < len(keys)
+
+
+@pytest.mark.parametrize("line", ["BRPOPLPUSH a b 0.01", "BLMOVE a b LEFT LEFT 0.01"])
+def test_a_move_that_finds_nothing_has_the_same_null_as_in_redis(line):
+    cluster = Cluster(size=1)
+    client = Client(cluster, 1)
+    ticket = client.send(*line.split())
+    cluster.pass_ms(50)
+    assert client.replies[ticket] == NIL
+    assert client.transact(line) == b"*1\r\n$-1\r\n"

@@ -144,7 +144,9 @@ def _moved(
     view: View, args: list[bytes], context: Context, *, from_left: bool, to_left: bool
 ) -> bytes:
     if not len(List(view, context.db, args[1])):
-        return context.nothing(view, args[1:2], resp.null(context.proto))
+        # Redis ends every wait with a null array.
+        null = resp.null_array if context.may_wait else resp.null
+        return context.nothing(view, args[1:2], null(context.proto))
     return move(view, args, context, from_left=from_left, to_left=to_left)
 
 
