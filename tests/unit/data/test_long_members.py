@@ -123,3 +123,9 @@ def test_random_members_are_found_though_all_are_in_one_page(
 ) -> None:
     shard.run("SADD", "s", *range(3_000))
     assert shard.run(drawn[0], "s", drawn[1]).startswith(b"*90\r\n")
+
+
+@pytest.mark.usefixtures("one_page")
+def test_each_field_of_an_unusually_full_page_can_be_drawn(shard: Shard) -> None:
+    shard.run("HSET", "h", *[part for name in range(33) for part in (name, "v" * 100)])
+    assert len({shard.run("HRANDFIELD", "h") for _ in range(300)}) == 33

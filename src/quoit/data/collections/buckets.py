@@ -144,7 +144,7 @@ class LinearHash(Generic[_Value]):
         return place % PLACES, found
 
     def sample(self, count: int, *, distinct: bool) -> list[tuple[bytes, _Value]] | None:
-        """`count` uniformly random names with their values. The table must have more names than that.
+        """`count` random names with their values. The table must have more names than that.
 
         Returns None after too many attempts. That happens only if a few pages contain nearly all names,
         because a client has chosen names with similar CRC32s. The caller should then read all names.
@@ -157,7 +157,8 @@ class LinearHash(Generic[_Value]):
         for _ in range(_ATTEMPTS_MIN + _ATTEMPTS_PER_NAME * count):
             number, covers = self._cover(draw(PLACES))
             page = self._load(number)
-            at = draw(tries if covers == widest else (tries + 1) // 2)
+            # The names of an unusually full page get a smaller chance, but each of them gets one.
+            at = draw(max(tries if covers == widest else (tries + 1) // 2, len(page)))
             if at >= len(page):
                 continue
             name, value = list(page.items())[at]
