@@ -46,6 +46,7 @@ RENAMENX l z | RENAME l z | EXISTS l | MOVE z 5 | EXISTS z | COPY s3 s9 DB 5 | C
 TYPE z | TYPE s9 | DUMP s9x | FLUSHDB | SELECT 0 | DBSIZE | HSET he f v g w
 HEXPIREAT he {FAR_S} FIELDS 1 f | CLONE he he2 0 | HEXPIRETIME he2 FIELDS 2 f g | HGET he2 f | SET str 5
 CLONE str str2 0 | GET str2 | APPEND str2 x | CLONE str2 str 0 REPLACE | GET str
+HSET h4 {many(1024)} | OBJECT ENCODING h4 | HSET h4 one more | OBJECT ENCODING h4
 """
 
 

@@ -20,6 +20,7 @@ _EMBEDDED_BYTES_MAX = 44
 _LISTPACK_ENTRIES_MAX = 128
 _LISTPACK_VALUE_BYTES_MAX = 64
 _LISTPACK_BYTES_MAX = 8192 - 7
+_LISTPACK_FIELDS_MAX = 512
 _INTSET_ENTRIES_MAX = 512
 """The limits up to which Redis 7.2 by default uses its compact encodings."""
 _RECORD_HEAD_BYTES = 17
@@ -80,15 +81,14 @@ def _encoding(view: View, db: int, key: bytes, type_: int) -> bytes:
     if type_ == SET and len(pairs) <= _INTSET_ENTRIES_MAX:
         if all(integer_or_none(name) is not None for name, _ in pairs.items()):
             return b"intset"
-    small = _are_small(len(pairs), chain.from_iterable(pairs.items()))
+    most = _LISTPACK_ENTRIES_MAX if type_ == SET else _LISTPACK_FIELDS_MAX
+    small = _are_small(len(pairs), chain.from_iterable(pairs.items()), most)
     return b"listpack" if small else b"hashtable"
 
 
-def _are_small(count: int, values: Iterable[bytes]) -> bool:
+def _are_small(count: int, values: Iterable[bytes], most: int = _LISTPACK_ENTRIES_MAX) -> bool:
     """Whether Redis would use the compact encoding for `count` entries with these values."""
-    return count <= _LISTPACK_ENTRIES_MAX and all(
-        len(value) <= _LISTPACK_VALUE_BYTES_MAX for value in values
-    )
+    return count <= most and all(len(value) <= _LISTPACK_VALUE_BYTES_MAX for value in values)
 
 
 @command(
