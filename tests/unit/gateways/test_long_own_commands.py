@@ -19,6 +19,7 @@ from tests.unit.gateways.harness import Place, encode
         "ACL CAT geo",
         "INFO clients",
         "CONFIG GET max*",
+        "CLUSTER INFO",
     ],
 )
 def test_a_pipeline_of_long_commands_lets_others_have_their_turn(

@@ -73,11 +73,13 @@ def full_name(spec: Spec, args: list[bytes]) -> str:
 
 
 def may_be_long(spec: Spec, args: list[bytes]) -> bool:
-    """Whether a gateway's command may go through all subscribers, clients, users, settings or commands."""
+    """Whether a gateway's command may go through all clients, users, shards, settings or the like."""
     if spec.name == "CLIENT":
         return args[1].upper() in (b"KILL", b"LIST")
     if spec.name == "CONFIG":
         return args[1].upper() == b"GET"
+    if spec.name == "CLUSTER":
+        return args[1].upper() == b"INFO"
     return spec.group == "pubsub" or spec.name in ("ACL", "COMMAND", "INFO", "SLOWLOG")
 
 
