@@ -1136,4 +1136,14 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_each_failed_operation.py::"
         "test_a_salvage_drops_no_key_if_rocksdb_does_without_a_filter",
     ),
+    Mutant(
+        id="xRmv1",
+        what="lost pages pass for empty ones in the slots of a removed replica",
+        module="quoit.runtime.lost",
+        function="Loss.load",
+        old="not state.removed",
+        new="True",
+        checks="test",
+        test=_TEST_SALVAGE + "test_a_removed_replica_hides_no_lost_pages",
+    ),
 ]

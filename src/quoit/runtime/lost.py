@@ -150,7 +150,9 @@ class Loss:
             key = mark[len(self.prefix) :]
             if key[:1] == b"!":
                 state = decode_state(end)
-                self.newest.append((state.slot_low, state.slot_high, state.seq))
+                # The record of a removed replica counts no writes, and another shard may have its slots.
+                if not state.removed:
+                    self.newest.append((state.slot_low, state.slot_high, state.seq))
             elif end:
                 self.cut(key, end)
             else:

@@ -989,3 +989,21 @@ def test_a_copy_brings_back_the_library_that_one_shard_has_lost(tmp_path: Path, 
     finally:
         ledger.close(remove=True)
     assert [target.ask("FCALL", "a", "1", key) for key in "ab"] == [b":1\r\n"] * 2
+
+
+def test_a_removed_replica_hides_no_lost_pages() -> None:
+    """Its record still names its slots, which another shard has brought back after a split or a merge."""
+    states = [
+        ShardState(slot_high=16383, removed=True),
+        ShardState(seq=10, slot_low=1, slot_high=16383),
+    ]
+    engine = MemoryEngine()
+    for shard, state in enumerate(states):
+        engine.write([([], {marks_of(1) + state_key(shard): encode_state(state)})])
+    lossy = LossyEngine(engine, 0, 1_000_000, [Loss(1, [(b"s", b"t")], None)])
+    old, new = (generation_prefix(physical_key(0, b"hash"), seq) for seq in (10, 11))
+    with pytest.raises(CommandError, match="LOST"):
+        lossy.read(old + bytes(5))
+    with pytest.raises(CommandError, match="LOST"):
+        lossy.walk(old, new)
+    assert lossy.read(new + bytes(5)) is None
