@@ -1146,4 +1146,14 @@ DISK_MUTANTS = [
         checks="test",
         test=_TEST_SALVAGE + "test_a_removed_replica_hides_no_lost_pages",
     ),
+    Mutant(
+        id="xRmv2",
+        what="a salvage leaves out the data of a replica that has returned",
+        module="quoit.runtime.salvage",
+        function="_log_has_rest",
+        old="not (term or log.entries)",
+        new="True",
+        checks="test",
+        test=_TEST_SALVAGE + "test_a_removed_replica_needs_no_log_unless_it_has_returned",
+    ),
 ]

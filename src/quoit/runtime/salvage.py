@@ -323,9 +323,11 @@ def _log_has_rest(recovery: Recovery, own: dict[bytes, bytes]) -> bool:
         return False
     for shard, state in states.items():
         log = recovery.shards[shard]
-        first = log.compacted[0]
+        first, term = log.compacted
         has_rest = first <= state.applied_index <= first + len(log.entries)
-        if log.damaged or state.incomplete or not has_rest:
+        # The log of a removed replica ends without a term, unless the shard has returned since.
+        is_gone = state.removed and not (term or log.entries)
+        if log.damaged or state.incomplete or not (has_rest or is_gone):
             return False
     return bool(states)
 

@@ -25,6 +25,7 @@ from quoit.data.scripts.library import libraries_range
 from quoit.data.table import Context
 from quoit.data.tally import EXPIRING
 from quoit.data.view import View
+from quoit.quorum.agreement import EMPTY, Entry
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import Loss, LossyEngine, marks_of, next_kept, note_loss, open_engine
 from quoit.runtime.manifest import _BLOCK_BYTES, _head, _masked, check_manifest
@@ -1007,3 +1008,21 @@ def test_a_removed_replica_hides_no_lost_pages() -> None:
     with pytest.raises(CommandError, match="LOST"):
         lossy.walk(old, new)
     assert lossy.read(new + bytes(5)) is None
+
+
+@pytest.mark.parametrize("has_since", ["nothing", "a snapshot", "entries", "a new replica"])
+def test_a_removed_replica_needs_no_log_unless_it_has_returned(
+    tmp_path: Path, has_since: str
+) -> None:
+    data = tmp_path / "data"
+    with closing(RocksEngine(str(data))) as engine:
+        flush_state(engine, 1, {b"m1": b"1", state_key(1): encode_state(ShardState(removed=True))})
+        flush_state(engine, 2, {b"m2": b"2"})
+        damaged, _ = engine.new_tables()
+    (data / damaged).write_bytes(bytes(1000))
+    recovery = log_between(1, 2)
+    log = recovery.shards[1] = ShardRecovery.empty(1)
+    log.compacted = (7, 3 if has_since == "a snapshot" else 0)
+    log.entries = [Entry(8, 3, EMPTY, b"")] if has_since == "entries" else []
+    log.damaged = has_since == "a new replica"
+    assert (leave_out_newest(data, recovery) is not None) == (has_since == "nothing")
