@@ -1156,4 +1156,14 @@ DISK_MUTANTS = [
         checks="test",
         test=_TEST_SALVAGE + "test_a_removed_replica_needs_no_log_unless_it_has_returned",
     ),
+    Mutant(
+        id="xOwn1",
+        what="all users of the machine can read salvaged data",
+        module="quoit.runtime.salvage",
+        function="salvage",
+        old="RealDisk(str(fresh))",
+        new="pass",
+        checks="test",
+        test=_TEST_SALVAGE + "test_other_users_cannot_read_salvaged_data",
+    ),
 ]

@@ -214,7 +214,7 @@ def _keep(directory: Path) -> Path:
     while kept.exists():
         number += 1
         kept = directory / f"{_KEPT}-{number}"
-    kept.mkdir()
+    kept.mkdir(0o700)
     try:
         for name in _PARTS:
             if exists(directory / name):

@@ -33,7 +33,7 @@ from quoit.data.effects import index_keys
 from quoit.data.keys import MAIN, PREFIXES, shard_ranges
 from quoit.quorum.agreement import CONFIG
 from quoit.quorum.members import decode_members
-from quoit.runtime.disk import fault, is_io_error, patiently
+from quoit.runtime.disk import RealDisk, fault, is_io_error, patiently
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
 from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
@@ -161,6 +161,7 @@ def salvage(
     Returns the gaps in data of which `node` has the only copy, and whether it has to get other data from its
     peers. Raises EngineDamaged if nothing can be read, and DiskFault."""
     source = open_damaged(data)
+    RealDisk(str(fresh))  # RocksDB would create a directory that all users can read.
     target = RocksEngine(str(fresh))
     try:
         gaps: list[Gap] = []

@@ -79,3 +79,9 @@ def test_a_file_names_the_collections_if_there_are_many(
     path = tmp_path / "before-repair" / "collections.txt"
     assert f"and 2 more; {path} names all" in capsys.readouterr().out
     assert path.read_text().count("'lost-") == LISTS
+
+
+def test_other_users_cannot_read_the_names_of_the_collections(tmp_path: Path) -> None:
+    with_gap(tmp_path, (EFFECTS, without_pages(new_lists(b"lost", 100))))
+    assert main.dispatch(["repair", str(tmp_path), "--accept-loss"]) == 0
+    assert not (tmp_path / "before-repair").stat().st_mode & 0o077

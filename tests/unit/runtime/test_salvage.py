@@ -1026,3 +1026,10 @@ def test_a_removed_replica_needs_no_log_unless_it_has_returned(
     log.entries = [Entry(8, 3, EMPTY, b"")] if has_since == "entries" else []
     log.damaged = has_since == "a new replica"
     assert (leave_out_newest(data, recovery) is not None) == (has_since == "nothing")
+
+
+def test_other_users_cannot_read_salvaged_data(tmp_path: Path) -> None:
+    with closing(RocksEngine(str(tmp_path / "data"))) as engine:
+        flush_state(engine, 1, {b"m1": b"1"})
+    salvage(tmp_path / "data", tmp_path / "data.new", 1, marks_of(1))
+    assert not (tmp_path / "data.new").stat().st_mode & 0o077
