@@ -69,6 +69,9 @@ Where it deviates from Redis 7.2, on purpose:
     nodes recognize the writes that it sends again.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected.
   - SLOWLOG lists what this node has run as a shard's leader, whichever node the client used.
+  - If XREAD with `+` waits for an empty stream, it returns all entries that have come, not only the last.
+  - A RESP3 client can get its own message before the reply to its PUBLISH. The pattern `*` also matches a
+    channel with an empty name. PUBSUB CHANNELS and SHARDCHANNELS ignore surplus arguments.
   - CLIENT TRACKING with NOLOOP also names the client's own changes.
   - CLIENT TRACKING notes the keys that a script names in KEYS, as Redis 7.0 does, and no others.
   - EVAL_RO, EVALSHA_RO and FCALL_RO may publish. They run again if their reply is lost, so their messages
