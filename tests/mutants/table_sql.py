@@ -90,6 +90,16 @@ SQL_MUTANTS = [
         + "test_sqlite_drops_its_cache_after_a_shared_commit_has_failed",
     ),
     Mutant(
+        id="xSQLd1e",
+        what="SQLite keeps the page of an empty file when a database with the old counters appears",
+        module="quoit.client.sql.file",
+        function="File.xRead",
+        old="if self._was_empty and",
+        new="if False and",
+        checks="test",
+        test="tests/sql/test_identity.py::test_a_deleted_database_may_come_back_with_the_same_counters",
+    ),
+    Mutant(
         id="xSQLd2",
         what="SQLite keeps the schema of a database that was replaced",
         module="quoit.client.sql.session",

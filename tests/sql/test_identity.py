@@ -50,3 +50,32 @@ def test_no_page_of_a_lost_past_is_read_or_committed(tmp_path):
             cluster.kill(node)
             shutil.rmtree(node["data"])
             shutil.copytree(tmp_path / "copy", node["data"])
+
+
+@pytest.mark.parametrize("look", ["select * from sqlite_master", "begin immediate; rollback"])
+def test_a_deleted_database_may_come_back_with_the_same_counters(db, process, look):
+    reader = process()
+    for value in ("old", "new"):
+        process().executescript(f"create table t(x); insert into t values ('{value}')")
+        assert column(reader) == [value]
+        db.delete("shop")
+        reader.executescript(look)
+
+
+def test_the_data_version_of_a_new_database_changes_only_with_commits_of_others(process):
+    con = process()
+    before = column(con, "pragma data_version")
+    con.execute("create table t(x)")
+    assert column(con, "pragma data_version") == before
+    process().execute("insert into t values (1)")
+    assert column(con, "pragma data_version") != before
+
+
+def test_nothing_of_a_deleted_string_stays_in_the_cache_of_sqlite(db, process):
+    con = process()
+    db.set("shop", bytes(50) + b"secret" * 2000)
+    with pytest.raises(sqlite3.DatabaseError, match="not a database"):
+        column(con)
+    db.delete("shop")
+    con.execute("create table t(x)")
+    assert b"secret" not in db.get("shop")

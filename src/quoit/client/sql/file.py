@@ -36,6 +36,7 @@ class File:
     stale    SQLite must not trust the pages that it has cached
     failure  the exception that reading a page has raised
     _source  returns the snapshot's pages, of which there are `_count`
+    _was_empty  the file was empty when SQLite last read or wrote it
     """
 
     # These two cannot fail, so apsw would drop the exception of a signal handler. No handler runs in C.
@@ -43,7 +44,7 @@ class File:
     xDeviceCharacteristics = apsw.SQLITE_IOCAP_POWERSAFE_OVERWRITE.__int__
 
     def __init__(self) -> None:
-        self.stale = False
+        self.stale = self._was_empty = False
         self.denied = 0
         self.failure: BaseException | None = None
         self.hide()
@@ -84,6 +85,10 @@ class File:
         return page
 
     def xRead(self, amount: int, offset: int) -> bytes:
+        if self._was_empty and self.length:
+            # SQLite has cached a page of zeros under the counters of a deleted database, which may return.
+            self.stale = True
+        self._was_empty = not self.length
         if self.stale and (amount, offset) == _COUNTERS:
             self.stale = False
             return os.urandom(amount)
@@ -101,6 +106,7 @@ class File:
         for at in range(0, len(data), PAGE):
             self.written[first + at // PAGE] = data[at : at + PAGE]
         self.length = max(self.length, end)
+        self._was_empty = False
 
     def xTruncate(self, size: int) -> None:
         self.length = size
