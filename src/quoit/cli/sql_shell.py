@@ -19,8 +19,8 @@ __all__ = ["SqlShell"]
 
 _COMMAND = "command_"
 _OFFERED = frozenset((
-    "bail", "colour", "echo", "encoding", "exit", "header", "help", "indices", "mode", "nullvalue", "output",
-    "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
+    "bail", "colour", "echo", "encoding", "exit", "header", "headers", "help", "indices", "mode", "nullvalue",
+    "output", "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
 ))  # fmt: skip
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
 _NAMES = (

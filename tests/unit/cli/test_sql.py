@@ -407,3 +407,9 @@ def test_the_shell_does_not_call_a_commit_without_an_answer_rolled_back(sql, cap
     assert sql("shell", "shop") == 1
     assert "outcome of the commit is unknown" in capsys.readouterr().err.splitlines()[-1]
     assert sql("shell", "shop", "select * from t") == 0
+
+
+def test_the_shell_takes_both_spellings_that_its_help_gives_for_headers(sql, capsys):
+    pytest.importorskip("apsw")
+    assert sql("shop", ".mode csv", ".headers on", "select 1 a", ".header off", "select 2") == 0
+    assert capsys.readouterr().out.splitlines() == ["a", "1", "2"]
