@@ -173,3 +173,42 @@ def test_a_single_connection_sees_what_its_pipeline_wrote_elsewhere(cluster, mon
         cluster.run(1)
         db.pipeline().set("k", "new").execute()
         assert db.get("k") == b"new"
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("between", ["PING", "INFO", "MULTI"])
+@pytest.mark.slow
+def test_a_client_of_several_nodes_that_are_cut_off_reads_after_a_refused_write(
+    cluster, kind, between
+):
+    with asyncio.Runner() as runner:
+
+        async def wait(awaitable):
+            return await awaitable
+
+        db = (cluster.client if kind == "sync" else cluster.async_client)(max_age=3600)
+        db = Plain(db, lambda one: runner.run(wait(one)))
+        db.set("k", "1")
+        assert is_old(cluster, 1, db)
+        cluster.partition(1, 2, 3)
+        cluster.run(7)
+        assert db.get("k") == b"1"
+        for _ in range(2):
+            with pytest.raises(redis.ConnectionError):
+                db.pipeline().set("w", 1).execute() if between == "MULTI" else db.set("w", 1)
+            if between != "MULTI":
+                assert db.execute_command(between)
+        assert db.get("k") == b"1"
+        db.aclose() if kind == "async" else db.close()
+
+
+def test_a_client_that_moves_sees_its_transaction(cluster):
+    cluster.client(2).set("k", "old")
+    assert is_old(cluster, 2, cluster.client(2, max_age=60))
+    cluster.partition(2)
+    cluster.run(3)
+    db = cluster.client(max_age=60)
+    db.pipeline().set("k", "new").execute()
+    cluster.kill(1)
+    cluster.after(1, cluster.heal)
+    assert db.get("k") == b"new"

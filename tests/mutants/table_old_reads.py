@@ -102,4 +102,14 @@ OLD_READ_MUTANTS = [
         test="tests/unit/node/test_old_reads.py::"
         "test_a_client_reads_no_element_of_a_list_that_its_wait_has_found_empty",
     ),
+    Mutant(
+        id="xORexec",
+        what="a client reads older data than its transaction wrote through another node",
+        module="quoit.client.nodes",
+        function="_Node._shows_no_data",
+        old=" and self._unread > 0",
+        new="",
+        checks="test",
+        test="tests/client/test_max_age.py::test_a_client_that_moves_sees_its_transaction",
+    ),
 ]

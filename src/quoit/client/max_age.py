@@ -9,9 +9,12 @@ import math
 import time
 from typing import Any
 
-__all__ = ["Answers", "milliseconds"]
+__all__ = ["WITHOUT_DATA", "Answers", "milliseconds"]
 
 Host = tuple[str, int]
+
+WITHOUT_DATA = frozenset({"ECHO", "INFO", "PING", "PUBLISH", "SPUBLISH", "TIME"})
+"""The replies to these commands show no keys, so they do not count as answers."""
 
 
 def milliseconds(max_age: Any) -> int:

@@ -22,7 +22,8 @@ from redis.connection import Connection, SSLConnection
 from quoit.client import frozen
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.interrupts import is_own, raise_own
-from quoit.client.max_age import Answers, milliseconds
+from quoit.client.kinds import Sent, name_of
+from quoit.client.max_age import WITHOUT_DATA, Answers, milliseconds
 from quoit.client.numbers import Numbers
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.place import Place
@@ -128,6 +129,8 @@ class _Node:
     _bound: bool
     _limits_silence: bool
     _logs_in: bool
+    _name: Any
+    _sent: Sent
     _unread: float
 
     def limit_silence(self, blocks_s: float) -> None:
@@ -155,8 +158,16 @@ class _Node:
 
     def note_answer(self) -> None:
         # The messages of a subscriber are no answers.
-        if not (self._logs_in or self._unread < 0):
+        if not (self._logs_in or self._unread < 0 or self._shows_no_data()):
             self.hosts.answers.note((self.host, self.port))
+
+    def _shows_no_data(self) -> bool:
+        """Whether the reply that has just come depends on no key. A node that is cut off still gives such
+        replies, and if they counted, no other node of its site could answer old reads afterwards."""
+        if self._name:
+            return not self._unread and name_of(self._name) in WITHOUT_DATA
+        # Before the reply to EXEC, the node has only queued commands.
+        return self._sent is Sent.ATOMIC and self._unread > 0
 
     def _must_move(self) -> bool:
         """Whether a connection that accepts old data has to be opened again: the pool prefers another node,
