@@ -91,9 +91,8 @@ def ask_cluster(
             # A node that responds like this has changed nothing, so even a POST can be repeated.
             if silent and time.monotonic() - began > _SILENT_S:
                 silent = False
-                print(
-                    f"still waiting for a leader, for at most {_PATIENCE_S:.0f} s", file=sys.stderr
-                )
+                what = "the cluster" if error.code == "NOT_YET" else "a leader"
+                print(f"still waiting for {what}, for at most {_PATIENCE_S:.0f} s", file=sys.stderr)
             at = as_safe_as(first, leader) if leader else admin
             if error.status == 503 or at == admin:
                 time.sleep(_RETRY_S)

@@ -78,3 +78,18 @@ def test_a_command_that_polls_warns_only_once_of_a_leader_without_tls(
     for _ in range(2):
         assert cluster_client.ask_cluster("https://proxy.test:443", "/v1/jobs/1?live")
     assert capsys.readouterr().err.count("without TLS") == 1
+
+
+def test_a_wait_for_a_lagging_voter_is_not_called_a_wait_for_a_leader(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    answers = [AdminError(503, {"code": "NOT_YET"})]
+
+    def answer(*_: object) -> None:
+        if answers:
+            raise answers.pop()
+
+    monkeypatch.setattr(cluster_client, "_SILENT_S", -1.0)
+    monkeypatch.setattr(cluster_client, "_RETRY_S", 0.0)
+    cluster_client.ask_cluster("127.0.0.1:1", "/v1/nodes/n1/drain", as_json=False, by=answer)
+    assert capsys.readouterr().err.startswith("still waiting for the cluster")
