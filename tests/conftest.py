@@ -3,6 +3,7 @@ again; EXPLORE=1 draws new ones."""
 
 import gc
 import os
+import signal
 import sys
 
 import pytest
@@ -15,6 +16,10 @@ from quoit.cli import ports
 # quoit is not installed here, so pytest does not find its plugins.
 pytest_plugins = ["quoit.client.testing", "quoit.cli.testing", "pytester"]
 _FIRST_PORT, _PORTS = 10_000, 20_000
+
+# A shell lets its background jobs ignore SIGINT, and the programs that tests interrupt would inherit that.
+if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def _own_ports() -> None:

@@ -40,7 +40,7 @@ def test_what_a_preview_says_happens_at_any_node(tmp_path, monkeypatch):
         assert dispatch([*shlex.split(change["command"])[1:], "--admin", first.address]) == 0
         assert not first.get("/v1/settings")["rebalance"]
         assert "1 or more" in preview(action="set", name="split_ops", value=0)["refused"]
-        assert "invalid" in preview(action="set", name="split", value="maybe")["refused"]
+        assert "on or off" in preview(action="set", name="split", value="maybe")["refused"]
         assert first.send("POST", "/v1/preview", {"action": "move"})[0] == 400
         assert first.send("POST", "/v1/preview", {"action": "drain", "node": "n9"})[0] == 404
         for one in browsers.values():
