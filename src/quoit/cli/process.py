@@ -144,8 +144,11 @@ class _Process:
         hand over or flush anything."""
         if self.driver.failed.done():
             remove_ready_file(self.settings.ready_file)
+            reason = self.driver.failed.result()
+            if self.settings.auto_join and "quoit serve --join" in reason:
+                reason += ". But if its directory was empty, this node now joins again by itself (auto_join)"
             self._end(
-                f"the node stopped itself: {self.driver.failed.result()}",
+                f"the node stopped itself: {reason}",
                 lambda: self.driver.heals or replaces_lost_disk(self.settings),
             )
 

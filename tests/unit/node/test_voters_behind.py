@@ -110,3 +110,10 @@ def test_all_voters_count_under_a_leader_of_an_older_release():
     older = msgspec.structs.astuple(member.announcements.known[0])[:7]
     member.node.on_frame(leader, sealed(Announcements, older))
     assert not losses(member.status(), leader)
+
+
+def test_a_refusal_says_that_a_voter_is_behind_because_it_is_silent():
+    cluster, away = return_late()
+    status = cluster.members[cluster.leader()].status()
+    next(one for one in status.peers if one.id == away).state = "unreachable"
+    assert f"n{away}, which does not answer" in losses(status, status.node_id)[0]

@@ -72,7 +72,11 @@ def losses(status: NodeStatus, without: int = 0) -> dict[int, str]:
                 f"{shard_text(shard.id)} has {len(voters)} of {count(len(shard.replicas), 'voter')} "
                 f"and needs {need}"
             )
-            late = [one.name for one in status.peers if one.id in live and one.id in shard.behind]
+            late = [
+                one.name if one.state == "live" else f"{one.name}, which does not answer"
+                for one in status.peers
+                if one.id in live and one.id in shard.behind
+            ]
             if late:
                 found[shard.id] += f" ({CATCHING_UP}: {', '.join(late)})"
             if names := [full[node] for node in shard.replicas if node in full]:
