@@ -7,7 +7,7 @@ store the user `default` without a password, and the node would then let everybo
 from contextlib import suppress
 from pathlib import Path
 
-from quoit.runtime.paths import exists
+from quoit.runtime.paths import is_file
 
 __all__ = ["had_password", "mark_password"]
 
@@ -27,6 +27,6 @@ def had_password(directory: Path) -> bool:
     """Whether the node has a password, or the disk cannot tell. Older releases leave no mark, but a node
     that has secured itself has the file `password`."""
     try:
-        return exists(directory / _NAME) or exists(directory / "password")
+        return is_file(directory / _NAME) or is_file(directory / "password")
     except OSError:
         return True
