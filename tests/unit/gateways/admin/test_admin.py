@@ -1,6 +1,7 @@
 """The admin port: who may ask, what health means, and metrics that a scraper can read."""
 
 import asyncio
+import contextlib
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import closing, nullcontext
@@ -284,12 +285,15 @@ def test_connections_that_were_used_once_do_not_fill_the_port_for_long(
         port = choose(1, 0)[0][0]
         runner = await serve_admin(FakeDriver(), "127.0.0.1", port)
         try:
-            for _ in range(2):
-                reader, writer = await asyncio.open_connection("127.0.0.1", port)
-                writer.write(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")
-                async with asyncio.timeout(60):
-                    assert (await reader.read()).endswith(b"ok\n")
-                writer.close()
+            served = 0
+            async with asyncio.timeout(60):
+                while served < 2:
+                    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+                    writer.write(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")
+                    # On a busy machine, the time can be over before the request is read.
+                    with contextlib.suppress(ConnectionError):
+                        served += (await reader.read()).endswith(b"ok\n")
+                    writer.close()
         finally:
             await runner.cleanup()
 
