@@ -145,7 +145,9 @@ class _Process:
         if self.driver.failed.done():
             remove_ready_file(self.settings.ready_file)
             reason = self.driver.failed.result()
-            if self.settings.auto_join and "quoit serve --join" in reason:
+            if self.settings.auto_join and (
+                "quoit serve --join" in reason or WAS_REMOVED in reason
+            ):
                 reason += ". But if its directory was empty, this node now joins again by itself (auto_join)"
             self._end(
                 f"the node stopped itself: {reason}",
