@@ -128,7 +128,6 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
     driver = Driver(options)
     gateway = RespGateway(settings_of_process())
-    gateway.access.logins.lacks_password = had_password(lock.place)
     gateway.events.later = asyncio.get_running_loop().call_later
     try:
         await driver.start(lock)
@@ -159,6 +158,7 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
         if stop.is_set() or driver.failed.done() or time.monotonic() > until_s:
             break
         await asyncio.sleep(_LEADER_POLL_S)
+    gateway.access.logins.lacks_password = had_password(lock.place)
     await driver.serve_directory(gateway)
     _leave_client()
     started()
