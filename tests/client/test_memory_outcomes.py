@@ -80,3 +80,18 @@ def test_a_transaction_with_a_value_that_is_too_large_is_not_to_be_repeated(
     with pytest.raises(redis.DataError, match="the limit is"):
         pipeline.incr("n").set("k", bytes(17 << 20)).execute()
     assert db.get("n") is None
+
+
+@pytest.mark.parametrize("before", ["PING", "WATCH n", "MULTI"])
+def test_a_single_connection_outlasts_a_restart_unless_it_is_in_a_transaction(
+    connect: Connect, name: str, before: str
+) -> None:
+    db = connect(f"memory:{name}", single_connection_client=True)
+    db.select(2)
+    db.set("n", 1)
+    db.execute_command(*before.split())
+    store_named(name).crash(RecursionError())
+    if before != "PING":
+        with pytest.raises(redis.ConnectionError):
+            db.incr("n")
+    assert db.incr("n") == 2
