@@ -2,6 +2,7 @@
 
 import asyncio
 import secrets
+import signal
 from collections.abc import Callable
 from typing import Any
 
@@ -95,3 +96,26 @@ def test_a_single_connection_outlasts_a_restart_unless_it_is_in_a_transaction(
         with pytest.raises(redis.ConnectionError):
             db.incr("n")
     assert db.incr("n") == 2
+
+
+def test_a_time_limit_during_a_login_raises_the_exception_of_the_program(
+    connect: Connect, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def stop(*args: Any) -> None:
+        raise TimeoutError("the limit")
+
+    def connect_too_late(pipe: Any) -> Any:
+        signal.raise_signal(signal.SIGUSR1)
+        return usual(pipe)
+
+    db, store = connect(f"memory:{name}"), store_named(name)
+    usual = store.connect
+    handler = signal.signal(signal.SIGUSR1, stop)
+    try:
+        with monkeypatch.context() as patch:
+            patch.setattr(store, "connect", connect_too_late)
+            with pytest.raises(TimeoutError, match="the limit"):
+                db.incr("n")
+    finally:
+        signal.signal(signal.SIGUSR1, handler)
+    assert db.incr("n") == 1

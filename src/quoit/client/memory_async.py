@@ -10,6 +10,7 @@ import redis
 from hiredis import PushNotification
 from redis.asyncio.connection import AbstractConnection as AsyncAbstractConnection
 
+from quoit.client.interrupts import raise_own
 from quoit.client.memory_channel import LOST, SILENT, Channel, Common, is_news
 from quoit.client.packing import as_pipeline
 from quoit.client.retries import AsyncSingleAttempt
@@ -48,9 +49,10 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
         self._was_bound = False
         try:
             await super().connect_check_health(*args, **options)
-        except BaseException:
+        except BaseException as error:
             # redis-py would use the connection as if it were ready.
             await self.disconnect(nowait=True)
+            raise_own(error)
             raise
         self._channel.ready = True
 
