@@ -5,7 +5,7 @@ It also reminds the engine to copy what it depends on (spares.py)."""
 
 import asyncio
 from collections.abc import Callable
-from concurrent.futures import Executor
+from concurrent.futures import Executor, Future
 from contextlib import suppress
 from typing import Any
 
@@ -19,6 +19,8 @@ from quoit.storage.peer_marks import write_peer_marks
 __all__ = ["Notes"]
 
 _EVERY_S = 1.0
+_UNFINISHED_MAX = 4
+"""While so many writes are unfinished, the regular ones are put off. A disk can hang for days."""
 _REFUSED_S = 10.0
 """How long to wait for a disk that hangs, before the process ends without this note."""
 _KEEP_S = 10.0
@@ -30,6 +32,8 @@ class Notes:
 
     fail  is called with a message if a write fails for another reason than a full disk
     keep  lets the engine's thread bring the spare copies up to date
+    _keeping     the result of the latest call of `keep`
+    _unfinished  how many writes `executor` has yet to finish
     """
 
     def __init__(
@@ -39,7 +43,7 @@ class Notes:
         directory: Disk,
         executor: Executor,
         fail: Callable[[str], None],
-        keep: Callable[[], object] = lambda: None,
+        keep: Callable[[], Future[Any] | None] = lambda: None,
     ) -> None:
         self.guard = guard
         self.cluster = cluster
@@ -49,6 +53,8 @@ class Notes:
         self.keep = keep
         self._due_s = 0.0
         self._keep_s = 0.0
+        self._keeping: Future[Any] | None = None
+        self._unfinished = 0
         self._users = cluster.state.users
 
     def tick(self, now_s: float) -> None:
@@ -56,10 +62,10 @@ class Notes:
         because the next process would let clients in by the old ones."""
         if self.cluster.changed and self.cluster.state.users != self._users:
             self.record()
-        if now_s >= self._keep_s:
+        if now_s >= self._keep_s and (self._keeping is None or self._keeping.done()):
             self._keep_s = now_s + _KEEP_S
-            self.keep()
-        if now_s < self._due_s:
+            self._keeping = self.keep()
+        if now_s < self._due_s or self._unfinished >= _UNFINISHED_MAX:
             return
         if self.guard.changed:
             self._due_s = now_s + _EVERY_S
@@ -96,6 +102,7 @@ class Notes:
 
     def _write(self, again: Callable[[], None], write: Callable[..., None], what: Any) -> None:
         def done(result: asyncio.Future[None]) -> None:
+            self._unfinished -= 1
             error = result.exception()
             if isinstance(error, DiskFull):
                 again()
@@ -104,6 +111,7 @@ class Notes:
 
         loop = asyncio.get_running_loop()
         loop.run_in_executor(self.executor, write, self.directory, what).add_done_callback(done)
+        self._unfinished += 1
 
     def close(self) -> None:
         """Write what has changed since the last write. On a full disk, the files keep their old content, and
