@@ -494,3 +494,50 @@ def test_lost_keys_and_pages_still_get_an_error_after_a_merge():
     assert client.ask("GET", "{a}kept") == b"$1\r\nv\r\n"
     assert client.ask("DBSIZE") == b":2\r\n"
     assert not any(cluster.nodes[1].disk.engine.scan(*libraries_range(HALF)))
+
+
+def before_a_replayed_merge():
+    """Node 1 has lost the key `{a}lost`. Its engine is from before the merge that its log has."""
+    cluster = Cluster(1, replication_factor=1)
+    Client(cluster, 1).ask("SET", "{a}kept", "v")
+    split(cluster)
+    cluster.engines[1].flush()
+    cluster.still = {1}
+    merge(cluster)
+    cluster.power_off(1)
+    engine, key = cluster.engines[1], physical_key(0, b"{a}lost")
+    engine.write([([], {marks_of(1) + state_key(1): engine.get(state_key(1))})])
+    cluster.engines[1] = LossyEngine(engine, 0, 1 << 20, [Loss(1, [(key, key + b"\0")], None)])
+    cluster.start(1)
+    cluster.engines[1] = engine
+    return cluster
+
+
+def end_in_each_turn(cluster):
+    for _ in range(30):
+        end(cluster, 1)
+        cluster.clock.us += 100_000
+        cluster.nodes[1].tick()
+        cluster.step()
+
+
+@pytest.mark.parametrize("late", [0, 1], ids=["taker", "giver"])
+def test_lost_keys_still_get_an_error_after_a_replayed_merge(late):
+    cluster = before_a_replayed_merge()
+    core = cluster.nodes[1].replicas[late].core
+    core.suspended = True
+    end_in_each_turn(cluster)
+    assert not core.is_leader
+    core.suspended = False
+    end_in_each_turn(cluster)
+    assert list(cluster.nodes[1].replicas) == [0]
+    assert Client(cluster, 1).ask("GET", "{a}lost")[:5] == b"-LOST"
+    assert Client(cluster, 1).ask("GET", "{a}kept") == b"$1\r\nv\r\n"
+
+
+def test_a_taker_does_not_wait_for_a_giver_that_cannot_replay_the_merge():
+    cluster = before_a_replayed_merge()
+    cluster.nodes[1].replicas[1].core.incomplete = True
+    end_in_each_turn(cluster)
+    assert list(cluster.nodes[1].replicas) == [0]
+    assert Client(cluster, 1).ask("GET", "{a}kept") == b"$1\r\nv\r\n"
