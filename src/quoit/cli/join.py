@@ -37,6 +37,7 @@ from quoit.wire.handshake import join_proof, secrets_in
 __all__ = [
     "check_new",
     "find_others",
+    "is_removed",
     "is_shut_out",
     "joined",
     "must_refuse_plain",
@@ -222,13 +223,19 @@ def is_shut_out(data_dir: str, machine: Iterable[str]) -> bool:
     removal."""
     with suppress(QuoitError, OSError):
         if view := known_cluster(data_dir):
-            node = max(map(_record_in, machine), key=lambda one: one.version).node(view.own)
-            if node is not None and node.state == REMOVED:
+            if is_removed(view.own, machine):
                 return True
             disk = RealDisk(data_dir)
             marks = read_peer_marks(disk)
             return bool(marks and marks.refused) or _knows_removal(disk, view.own)
     return False
+
+
+def is_removed(number: int, directories: Iterable[str]) -> bool:
+    """Whether the newest copy of the record in these directories says that the node was removed."""
+    record = max(map(_record_in, directories), key=lambda one: one.version, default=ClusterState())
+    node = record.node(number)
+    return node is not None and node.state == REMOVED
 
 
 def _record_in(data_dir: str) -> ClusterState:

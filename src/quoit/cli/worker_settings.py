@@ -14,6 +14,7 @@ import msgspec
 
 from quoit.base.errors import BadRequest, Corruption
 from quoit.cli.config import STRIDE, ServeConfig, node_options, parse_peer, peer_entry, settled
+from quoit.cli.join import is_removed
 from quoit.cli.listening import PORTS, bind_ports, close_all, first_known, open_ports
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
@@ -99,8 +100,13 @@ def workers_of(
     if not listed and base.node_id and (known or not base.join):
         peers = [peer_entry(_address(config)) for config in configs if config not in strangers]
     copies = base.replication_factor if "replication_factor" in values else _usual_copies(base)
+    begun = [config.data_dir for config in configs if _is_a_node(Path(config.data_dir))]
     workers = []
     for place, config in enumerate(configs):
+        if config.data_dir not in begun and is_removed(config.node_id, begun):
+            # The cluster refuses its number, and a failed start would stop the other workers.
+            warn(f"{config.name} was removed from the cluster, so it is not started")
+            continue
         if config in strangers and not base.join:
             # It would found a cluster of its own, and could never join this one.
             warn(f"{config.data_dir} has not joined the cluster, so it is not started; give --join")

@@ -15,10 +15,12 @@ from quoit.cli.listening import Unusable
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose
 from quoit.cli.worker_settings import remember_workers, workers_of
+from quoit.cluster.state import DEAD, REMOVED, ClusterState, NodeRecord
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.runtime.directory import DirectoryLock
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
+from quoit.runtime.record_file import write_record
 
 
 def test_workers_that_joined_come_back_under_their_numbers_and_ports(tmp_path: Path) -> None:
@@ -226,3 +228,21 @@ def test_workers_start_again_without_the_replication_factor_of_their_creation(
         write_view(RealDisk(worker.config.data_dir), view_of(node, node.nodes))
     for worker in workers_of({}, values):
         assert f"--replication-factor {copies}" in " ".join(worker.words)
+
+
+@pytest.mark.parametrize("join", ["", "127.0.0.1:1"])
+def test_a_removed_worker_is_left_out_only_if_its_directory_is_gone(
+    join: str, tmp_path: Path
+) -> None:
+    def started(state: str) -> list[str]:
+        record = ClusterState(version=5, nodes=(NodeRecord(id=1, name="n1", state=state),))
+        write_record(RealDisk(str(tmp_path / "worker-2")), record)
+        values = {"data_dir": str(tmp_path), "workers": 2, "join": join}
+        return [one.name for one in workers_of({}, values)]
+
+    has_run(tmp_path, 2, PeerAddress(2, "n2"), (1, 2))
+    remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=1, workers=2))
+    assert started(DEAD) == ["n1", "n2"]
+    assert started(REMOVED) == ["n2"]
+    has_run(tmp_path, 1, PeerAddress(1, "n1"), (1, 2))
+    assert started(REMOVED) == ["n1", "n2"]  # It may have been taken back.
