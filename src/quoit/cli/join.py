@@ -4,6 +4,7 @@ It stores them in its data directory (runtime/nodes_file.py) for later starts. A
 
 import asyncio
 import secrets
+import sys
 import time
 from collections.abc import Collection, Iterable
 from contextlib import suppress
@@ -262,6 +263,7 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
     if not _knows_removal(disk, own):
         return
     others = [_admin_of(one) for one in view.nodes if one.id != own and one.admin_port]
+    known = None
     for admin in filter(None, (config.join, *others)):
         try:
             known = ask(admin, f"/v1/nodes/{own}?number")["record"]
@@ -279,6 +281,12 @@ def _return_if_recommissioned(config: ServeConfig, view: ClusterView) -> None:
         if marks is not None and WAS_REMOVED in marks.refused:
             write_peer_marks(disk, msgspec.structs.replace(marks, refused=""))
         return
+    if known is None:
+        print(
+            "quoit: warning: no node has answered whether this one was taken back; if it was, give --join "
+            "an admin address that this machine can reach (see the setting admin_host)",
+            file=sys.stderr,
+        )
 
 
 def _admin_of(node: PeerAddress) -> str:

@@ -59,3 +59,21 @@ def test_a_node_that_lost_writes_stays_refused(
     module.joined(ServeConfig(data_dir=str(tmp_path)))
     marks = read_peer_marks(disk)
     assert marks is not None and marks.refused
+
+
+@pytest.mark.parametrize("one_answers", [False, True])
+def test_a_removed_node_says_when_it_reaches_no_admin_port(
+    disk: RealDisk,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    one_answers: bool,
+) -> None:
+    def answer(admin: str, path: str) -> object:
+        if one_answers and admin.endswith(":7401"):
+            return {"record": {"state": REMOVED}}
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(module, "ask", answer)
+    module.joined(ServeConfig(data_dir=str(tmp_path)))
+    assert ("admin_host" in capsys.readouterr().err) != one_answers
