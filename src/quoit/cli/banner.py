@@ -4,6 +4,7 @@ several workers prints one summary for all of them."""
 import shutil
 from pathlib import Path
 
+from quoit.base import words
 from quoit.base.version import VERSION
 from quoit.cli.config import ServeConfig, is_exposed
 from quoit.cli.securing import Protection, needs_password, plain_is_off
@@ -61,8 +62,8 @@ def machine_banner(
     rows += _data_and_note(settings, protection, plain, needs_password(first))
     rows.append(_next(first, first.host, first.resp_port, protection, plain))
     head = (
-        f"quoit {VERSION}  {len(workers)} workers · cluster {view.cluster_id} · zone {first.zone} · "
-        f"{_redundancy(view)}"
+        f"quoit {VERSION}  {words.count(len(workers), 'worker')} · cluster {view.cluster_id} · "
+        f"zone {first.zone} · {_redundancy(view)}"
     )
     return _block(head, rows)
 

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from quoit.cli.banner import LINES_MAX, banner, human_bytes
+from quoit.cli.banner import LINES_MAX, banner, human_bytes, machine_banner
 from quoit.cli.config import load, node_options
 from quoit.cluster.state import ClusterState
 from quoit.data.users import User
@@ -81,3 +81,9 @@ def test_the_clusters_authority_is_not_offered_for_your_own_certificate(tmp_path
     settings = load({"data_dir": str(tmp_path), "secret": "s" * 32, "tls_cert_file": "own.pem"}, {})
     text = banner(view_of(config, config.nodes), settings, plain=False)
     assert "--tls --cacert YOUR-CA.pem " in text
+
+
+def test_the_last_worker_of_a_machine_is_counted_in_the_singular(tmp_path: Path) -> None:
+    settings = load({"data_dir": str(tmp_path)}, {})
+    config = node_options(settings).node
+    assert " 1 worker " in machine_banner(view_of(config, config.nodes), [settings], settings)
