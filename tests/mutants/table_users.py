@@ -199,4 +199,9 @@ USER_MUTANTS = [
         "self.secured or tls_only", "self.secured",
         "tests/unit/cli/test_joining_with_tls.py::test_a_joining_node_obeys_plain_off",
     ),
+    _mutant(
+        37, "a stopped node loses its password", "gateways.resp.commands.acl:_plan_user",
+        "logins.lacks_password", "False",
+        "tests/users/test_stand_in.py::test_it_stores_nopass_only_when_it_is_told_to",
+    ),
 ]  # fmt: skip
