@@ -381,5 +381,15 @@ WAITING_MUTANTS = [
         test="tests/unit/gateways/test_reset.py::"
         "test_commands_that_have_waited_for_the_node_before_they_gave_way_never_run",
     ),
+    Mutant(
+        id="xW44u",
+        what="an earlier repetition of an unblocked pop takes an element",
+        module=_WAITING,
+        function="Waiting._end_empty",
+        old="wait.unblocked or ",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_unblock.py::test_an_unblocked_pop_takes_nothing_at_another_node",
+    ),
     *MESSAGE_MUTANTS,
 ]

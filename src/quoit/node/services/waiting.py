@@ -22,7 +22,8 @@ A line serves one command per commit. So a command whose time ends while the lin
 little longer, because there may be enough for all.
 
 If a client has repeated a command, earlier repetitions may still wait at other nodes. So when its time is
-over, the node *seals* it: null goes into the receipt, unless another attempt has taken something.
+over, or at CLIENT UNBLOCK, the node *seals* it: null goes into the receipt, unless another attempt has taken
+something.
 """
 
 import heapq
@@ -124,12 +125,13 @@ class _Wait(Origin):
     spans     whether the latest attempt is a transaction over several shards
     seals     whether the latest attempt seals it
     follows   whether its attempt has found no changes, and waits for some (feed.py)
+    unblocked  whether CLIENT UNBLOCK has ended it
     """
 
     __slots__ = (
         "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind",
         "lines", "null", "once", "over", "routed", "seals", "shard", "shards", "spans", "spec", "stuck_us",
-        "tried_us", "trying", "waiting",
+        "tried_us", "trying", "unblocked", "waiting",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -145,7 +147,7 @@ class _Wait(Origin):
         self.routed = -1
         self.attempts = self.tried_us = self.stuck_us = 0
         self.once: Once | None = None
-        self.trying = self.spans = self.seals = self.follows = False
+        self.trying = self.spans = self.seals = self.follows = self.unblocked = False
         self.over: bytes | None = None
         self.close: Callable[[], None] | None = None
         # If no leader has answered in time, a writer has to ask again as if another one came first.
@@ -399,9 +401,10 @@ class Waiting(Service):
         return wait.is_repeated and self.commands.level >= HOLDERS_LEVEL
 
     def _end_empty(self, wait: _Wait, reply: bytes) -> None:
-        """End a wait that has found nothing. Seal it first if a client is told that its time is over."""
+        """End a wait that has found nothing. Seal it first if a client is told that its time is over, or
+        that it was unblocked."""
         item, session = wait.item, wait.item.origin
-        is_told = self._is_late(wait) and not (session.closed or session.ended)
+        is_told = (wait.unblocked or self._is_late(wait)) and not (session.closed or session.ended)
         if wait.seals or not (is_told and self._can_seal(wait)):
             self._finish(wait, reply)
             return
@@ -517,6 +520,13 @@ class Waiting(Service):
         if session in self.of:
             session.given_up = True
         self.note_gone(session)
+
+    def unblock(self, session: Session, reply: bytes) -> None:
+        """CLIENT UNBLOCK: end the wait that the session has, with this reply or null."""
+        wait = self.of[session]
+        if not wait.seals:
+            wait.unblocked = True
+            self.end(session, reply)
 
     def end(self, session: Session, reply: bytes = b"", *, is_due: bool = False) -> None:
         """End the session's wait, if there is one, with this reply or null. `is_due`: its time is over."""

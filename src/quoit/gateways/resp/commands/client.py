@@ -324,7 +324,7 @@ def _unblock(connection: "RespConnection", args: list[bytes]) -> bytes:
     waiting = connection.host.member.waiting
     if client is None or client.session not in waiting.of:
         return resp.ZERO
-    waiting.end(client.session, _UNBLOCKED if how == b"ERROR" else b"")
+    waiting.unblock(client.session, _UNBLOCKED if how == b"ERROR" else b"")
     connection.kick()
     return resp.ONE
 

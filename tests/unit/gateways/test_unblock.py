@@ -1,0 +1,31 @@
+"""After CLIENT UNBLOCK, no other repetition of the command takes an element."""
+
+import pytest
+
+from quoit.node.numbering import Claim, Counted
+from tests.unit.gateways.harness import encode
+from tests.unit.gateways.test_gone_while_blocked import Host
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_receipts import count
+
+
+@pytest.mark.parametrize("is_trying", [False, True])
+@pytest.mark.parametrize(("how", "reply"), [("TIMEOUT", b"*-1\r\n"), ("ERROR", b"-UNBLOCKED")])
+def test_an_unblocked_pop_takes_nothing_at_another_node(how, reply, is_trying):
+    cluster = Cluster()
+    host, earlier = Host(cluster), Client(cluster, 2)
+    count(earlier, 8, again=1)
+    earlier.ask("BLPOP", "jobs", "0")
+    worker, other = host.client(), host.client()
+    session = worker.connection.session
+    session.numbering = Counted(Claim(b"a-client", 8, again=1), 0)
+    worker.send(encode("BLPOP", "jobs", 0))
+    if not is_trying:
+        host.turn()
+    wait = host.member.waiting.of[session]
+    assert wait.trying == is_trying and wait.is_repeated
+    assert other.run("CLIENT", "UNBLOCK", session.id, how) == b":1\r\n"
+    assert worker.taken().startswith(reply)
+    other.run("RPUSH", "jobs", "job")
+    assert other.run("LLEN", "jobs") == b":1\r\n"
+    assert cluster.idle()
