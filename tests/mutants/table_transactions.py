@@ -394,4 +394,15 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_transactions.py::"
         + "test_a_deletion_that_a_failed_script_has_undone_hides_no_later_one",
     ),
+    Mutant(
+        id="xATXf",
+        what="a repetition that is too large to be forwarded is said to have changed nothing",
+        module="quoit.node.dispatcher",
+        function="Dispatcher._reply_once",
+        old="once.is_again and",
+        new="once.is_again and reply != NOT_FORWARDED and",
+        checks="test",
+        test="tests/unit/node/test_large_transactions.py::"
+        + "test_a_repetition_that_cannot_be_forwarded_may_have_run_before",
+    ),
 ]

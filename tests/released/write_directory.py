@@ -113,7 +113,7 @@ def die_with_transactions() -> None:
     """Tell nobody that a transaction is decided, and die when one more is prepared in the first shard."""
     send, voted = Coordinator._send, Coordinator._voted
 
-    def send_less(self: Any, shard: int, message: Any) -> bool:
+    def send_less(self: Any, shard: int, message: Any) -> Any:
         return False if isinstance(message, End) else send(self, shard, message)
 
     def vote_or_die(self: Any, message: Any, running: Any) -> None:

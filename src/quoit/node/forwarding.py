@@ -43,6 +43,7 @@ from quoit.node.frames import (
     decode_transaction,
     encode_once,
     encode_transaction,
+    fits,
 )
 from quoit.node.numbering import Forwards
 from quoit.node.session import FIRST_WAITING, Pipeline, Session
@@ -52,10 +53,15 @@ from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import LEVEL, Once
 from quoit.wire import resp
 
-__all__ = ["Forwarder", "RemoteOrigin"]
+__all__ = ["NOT_FORWARDED", "Forwarder", "RemoteOrigin"]
 
 WATCH_VERSIONS = 4
 """Forward flag: the reply is the versions of the keys (WATCH)."""
+NOT_FORWARDED = (
+    b"-ERR too much would be sent to the shard's leader (at most %d MiB, including the names of watched "
+    b"keys), nothing was changed; use fewer or shorter keys\r\n" % (limits.FRAME_BYTES_MAX >> 20)
+)
+"""This is a refusal: no leader has looked for the receipt of an earlier attempt."""
 _TOO_LARGE = (
     b"-ERR the reply is too large to be forwarded; ask for less, or connect to the node that leads this "
     b"key's shard\r\n"
@@ -208,10 +214,11 @@ class Forwarder:
     def send(
         self, owner: Pipeline, shard: int, peer: int, item: Item, after_write: bool, until_us: int
     ) -> None:
-        """Forward the item to `peer`, the leader of `shard`. After `until_us` it is not sent again."""
+        """Forward the item to `peer`, the leader of `shard`. After `until_us` it is not sent again.
+        If it is too large for a frame, answer it with an error."""
         request = self.next_id
         self.next_id = request + 1
-        spec, args = item.spec, item.args
+        spec, args, size = item.spec, item.args, item.size
         owner.sent_to[shard] = peer
         now_us = self.network.clock.now_us()
         if spec.write and item.once is None:
@@ -231,6 +238,7 @@ class Forwarder:
                 request, shard, item.proto, watched, commands, args.alone, args.rights
             )
             args = [encode_transaction(message)]
+            size = len(args[0])
             flags |= TRANSACTION if spec is EXEC else TRANSACTION | SPANNING_FLAG
         elif spec.group == "scripting":
             self.network.scripts.remember(args)
@@ -245,7 +253,12 @@ class Forwarder:
         if item.once is not None:
             flags |= ONCE
             args = [*args, encode_once(item.once)]
-        frame.forwards.append((request, shard, flags, item.db, args))
+        forward = (request, shard, flags, item.db, args)
+        if size <= limits.FRAME_BYTES_MAX // 2 or fits(Frame(forwards=[forward])):
+            frame.forwards.append(forward)
+        else:
+            del self.sent[request]
+            self.network.answer(shard, item, NOT_FORWARDED)
 
     def take_id(self) -> int:
         """A number that is above the ids of all earlier requests, and below those of all later ones."""

@@ -14,6 +14,7 @@ import struct
 
 import msgspec
 
+from quoit.base import limits
 from quoit.base.errors import PeerFault
 from quoit.paxos.messages import PaxosMessage
 from quoit.raft.messages import RaftMessage
@@ -39,6 +40,7 @@ __all__ = [
     "encode_frame",
     "encode_once",
     "encode_transaction",
+    "fits",
 ]
 
 PROTO3 = 1
@@ -112,6 +114,13 @@ _decode_transaction = msgspec.msgpack.Decoder(TransactionForward).decode
 def encode_frame(frame: Frame) -> bytes:
     """The frame as bytes, without a length."""
     return _encode(frame)
+
+
+def fits(frame: Frame) -> bool:
+    """Whether a peer accepts the frame, whatever `synced` and `moment` will be. A larger one would break the
+    connection. This encodes the frame, so ask only about large ones."""
+    longest = msgspec.structs.replace(frame, synced=1 << 62, moment=1 << 62)
+    return len(_encode(longest)) <= limits.FRAME_BYTES_MAX
 
 
 def encode_once(once: Once) -> bytes:

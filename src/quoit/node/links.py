@@ -15,7 +15,7 @@ from collections.abc import Callable
 import msgspec
 
 from quoit.base import limits
-from quoit.node.frames import Frame, encode_frame
+from quoit.node.frames import Frame, encode_frame, fits
 from quoit.node.kept_replies import KeptReplies
 from quoit.node.rollback_guard import RollbackGuard
 from quoit.paxos.messages import Accept, Promise
@@ -144,6 +144,17 @@ class Links:
             self.overtaking.setdefault(peer, []).append(envelope)
         else:
             self.outgoing(peer).services.append(envelope)
+
+    def send_if_fits(self, peer: int, service: int, message: msgspec.Struct) -> bool:
+        """Send a message whose size a client determines. Returns False if it is too large for a frame."""
+        envelope = (service, _encode(message))
+        if peer == self.own:
+            self.to_self.append(envelope)
+        elif len(envelope[1]) <= limits.FRAME_BYTES_MAX // 2 or fits(Frame(services=[envelope])):
+            self.outgoing(peer).services.append(envelope)
+        else:
+            return False
+        return True
 
     def _hold_back(self, peer: int, replies: list[tuple[int, bytes]]) -> list[tuple[int, bytes]]:
         """Remove the replies that have to wait from `replies`, and return them."""

@@ -41,8 +41,8 @@ from quoit.shard.replica import Replica
 from quoit.wire import resp
 
 __all__ = [
-    "COORDINATOR", "PARTICIPANT", "SHORT_GRANT_US", "Answered", "Ask", "Done", "End", "Granted", "Lock",
-    "Participant", "Prepare", "Refused", "Vote", "note_moment", "run_step",
+    "COORDINATOR", "PARTICIPANT", "SHORT_GRANT_US", "TOO_MUCH_SENT", "Answered", "Ask", "Done", "End",
+    "Granted", "Lock", "Participant", "Prepare", "Refused", "Vote", "note_moment", "run_step",
 ]  # fmt: skip
 
 PARTICIPANT = 10
@@ -53,6 +53,10 @@ _GRANT_US = limits.TRANSACTION_US + 3_000_000
 """How long a grant lasts if it is not used. A coordinator gives up earlier."""
 SHORT_GRANT_US = 2_000_000
 """The same in releases up to f19666d. Now the participant begins to ask after this time."""
+TOO_MUCH_SENT = resp.error(
+    f"ERR too much would be sent between shards (at most {limits.FRAME_BYTES_MAX >> 20} MiB of names and "
+    "changes for each), nothing was changed; use or watch fewer keys"
+)
 _EMPTY = Intent([], [], {})
 
 
@@ -255,7 +259,9 @@ class Participant(Service):
         elif grant is not None:
             place = (replica.core.term, grant.number)
             granted = Granted(replica.id, transaction, place, reply, _GRANT_US)
-            self.links.send(peer, COORDINATOR, granted)
+            if not self.links.send_if_fits(peer, COORDINATOR, granted):
+                failed = msgspec.structs.replace(granted, lent=TOO_MUCH_SENT)
+                self.links.send(peer, COORDINATOR, failed)
 
     def _prepare(self, replica: Replica, peer: int, message: Prepare) -> None:
         term, number = message.grant
