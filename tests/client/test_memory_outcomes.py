@@ -83,8 +83,8 @@ def test_a_transaction_with_a_value_that_is_too_large_is_not_to_be_repeated(
     assert db.get("n") is None
 
 
-@pytest.mark.parametrize("before", ["PING", "WATCH n", "MULTI"])
-def test_a_single_connection_outlasts_a_restart_unless_it_is_in_a_transaction(
+@pytest.mark.parametrize("before", ["WATCH n", "MULTI"])
+def test_a_restart_ends_the_transaction_of_a_single_connection(
     connect: Connect, name: str, before: str
 ) -> None:
     db = connect(f"memory:{name}", single_connection_client=True)
@@ -92,10 +92,23 @@ def test_a_single_connection_outlasts_a_restart_unless_it_is_in_a_transaction(
     db.set("n", 1)
     db.execute_command(*before.split())
     store_named(name).crash(RecursionError())
-    if before != "PING":
-        with pytest.raises(redis.ConnectionError):
-            db.incr("n")
+    with pytest.raises(redis.ConnectionError):
+        db.incr("n")
     assert db.incr("n") == 2
+
+
+def test_an_asyncio_connection_keeps_its_unread_replies_in_a_restart(name: str) -> None:
+    async def main() -> None:
+        async with quoit.connect_async(f"memory:{name}", single_connection_client=True) as db:
+            connection: Any = db.connection
+            await connection.send_command("ECHO", "first")
+            store_named(name).crash(RecursionError())
+            await connection.send_command("ECHO", "second")
+            assert await connection.read_response() == b"first"
+            with pytest.raises(redis.ConnectionError):
+                await connection.read_response()
+
+    asyncio.run(main())
 
 
 def test_a_time_limit_during_a_login_raises_the_exception_of_the_program(

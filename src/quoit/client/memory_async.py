@@ -95,14 +95,7 @@ class AsyncMemoryConnection(Common, AsyncConnectionBase, AsyncAbstractConnection
         if self._writer is None:
             self._check_transaction()
             await self.connect_check_health(check_health=False)
-        channel = self._channel
-        sent: list[bool] = []
-        uninterrupted(lambda: sent.append(channel.send(command)))
-        # `send` fails if the node has started again. A subscriber's reader connects by itself.
-        if not (sent[0] or channel.is_subscriber()):
-            await self.disconnect(nowait=True)
-            await self.connect_check_health(check_health=False)
-            uninterrupted(self._channel.send, command)
+        uninterrupted(self._channel.send, command)
         self._sent = names
 
     def should_reconnect(self) -> bool:
