@@ -1177,6 +1177,17 @@ DISK_MUTANTS = [
         test="tests/unit/node/test_merging.py::test_lost_keys_still_get_an_error_after_a_replayed_merge",
     ),
     Mutant(
+        id="xRpl3",
+        what="the child of a replayed split ends at once, and the node forgets which keys were lost",
+        module="quoit.node.shards",
+        function="Shards.end_merged",
+        old="if self.unborn and",
+        new="if False and",
+        checks="test",
+        test="tests/unit/node/test_merging.py::"
+        + "test_lost_keys_still_get_an_error_after_a_replayed_split_and_merge",
+    ),
+    Mutant(
         id="xRpl2",
         what="a taker and a giver that cannot replay its log wait for each other",
         module="quoit.node.shards",

@@ -541,3 +541,23 @@ def test_a_taker_does_not_wait_for_a_giver_that_cannot_replay_the_merge():
     end_in_each_turn(cluster)
     assert list(cluster.nodes[1].replicas) == [0]
     assert Client(cluster, 1).ask("GET", "{a}kept") == b"$1\r\nv\r\n"
+
+
+def test_lost_keys_still_get_an_error_after_a_replayed_split_and_merge():
+    cluster = Cluster(1, replication_factor=1)
+    Client(cluster, 1).ask("SET", "{a}kept", "v")
+    engine, key = cluster.engines[1], physical_key(0, b"{a}lost")
+    older = dict(engine.scan(b"", b"\xff"))
+    split(cluster)
+    merge(cluster)
+    cluster.stop(1)
+    engine.write([([(b"", b"\xff")], {**older, marks_of(1) + state_key(0): older[state_key(0)]})])
+    cluster.engines[1] = LossyEngine(engine, 0, 1 << 20, [Loss(1, [(key, key + b"\0")], None)])
+    cluster.start(1)
+    cluster.engines[1] = engine
+    end_in_each_turn(cluster)
+    cluster.flush(1)
+    end_in_each_turn(cluster)
+    assert list(cluster.nodes[1].replicas) == [0]
+    assert Client(cluster, 1).ask("GET", "{a}lost")[:5] == b"-LOST"
+    assert Client(cluster, 1).ask("GET", "{a}kept") == b"$1\r\nv\r\n"
