@@ -20,6 +20,8 @@ from quoit.base.slots import META_SHARD
 from quoit.client.server_log import REASON_MARK
 from quoit.gateways.resp.gateway import RespGateway, settings_of_process
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.audit import OptionalAudit
+from quoit.runtime.chronicle_files import has_chronicle
 from quoit.runtime.directory import DirectoryLock, connected_socket
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.driver import Driver
@@ -159,6 +161,9 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
             break
         await asyncio.sleep(_LEADER_POLL_S)
     gateway.access.logins.lacks_password = had_password(lock.place)
+    if has_chronicle(lock.place):
+        gateway.access.logins.audit = OptionalAudit(driver.audit)
+        driver.member.commands.flushing = gateway.access.note_flush
     await driver.serve_directory(gateway)
     _leave_client()
     started()

@@ -33,7 +33,17 @@ from quoit.base.errors import DiskFault, QuoitError
 from quoit.data.users import readable
 from quoit.runtime.disk import RealDisk
 
-__all__ = ["DROPPED", "START", "WITNESS", "Audit", "Head", "NotAudited", "chained", "parsed"]
+__all__ = [
+    "DROPPED",
+    "START",
+    "WITNESS",
+    "Audit",
+    "Head",
+    "NotAudited",
+    "OptionalAudit",
+    "chained",
+    "parsed",
+]
 
 Head = tuple[int, str]
 """The number of a line, and its hash."""
@@ -273,6 +283,24 @@ class Audit:
         with contextlib.suppress(OSError, DiskFault):
             for old in dropped:
                 disk.remove(old)
+
+
+class OptionalAudit:
+    """The log of a stopped node. A failed write refuses no change, because no other node could make it."""
+
+    def __init__(self, audit: Audit) -> None:
+        self._audit = audit
+
+    def record(self, what: str, by: str, **facts: object) -> None:
+        """Like `Audit.record`, but a failure is only logged."""
+        try:
+            self._audit.record(what, by, **facts)
+        except NotAudited as error:
+            logger.warning("audit_not_written", reason=str(error.__cause__ or "it is too long"))
+
+    def count(self, what: str, by: str, **facts: object) -> None:
+        """See `Audit.count`."""
+        self._audit.count(what, by, **facts)
 
 
 def _event(what: str, by: str, facts: dict[str, object], most: int) -> Event:

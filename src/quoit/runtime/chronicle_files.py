@@ -19,13 +19,14 @@ import zlib
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import partial
+from pathlib import Path
 
 import msgspec
 
 from quoit.base import limits
 from quoit.cluster.chronicle import SERIES, Chronicle, Record, series_of
 
-__all__ = ["ChronicleFiles"]
+__all__ = ["ChronicleFiles", "has_chronicle"]
 
 _FOLDER = "chronicle"
 _MARK = b"\xc1QC1"
@@ -51,6 +52,11 @@ def _records(data: bytes, kind: type[Record]) -> Iterator[Record]:
             with suppress(msgspec.MsgspecError, ValueError):
                 yield decode(payload)
         at = data.find(_MARK, at + (_HEAD.size + size if is_whole else 1))
+
+
+def has_chronicle(directory: Path) -> bool:
+    """Whether `quoit serve` has recorded anything in this data directory. The server of `file:` does not."""
+    return os.path.isdir(directory / _FOLDER)
 
 
 class ChronicleFiles:
