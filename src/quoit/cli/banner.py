@@ -49,7 +49,7 @@ def machine_banner(
     """The summary for a machine with several workers. `settings` are those of the machine."""
     own = {peer.id: peer for peer in view.nodes}
     protection = protection or Protection(values={}, home=Path(settings.data_dir))
-    plain = not protection.secured and not plain_is_off(workers[0].data_dir)
+    plain = not plain_is_off(workers[0].data_dir, at_first=protection.secured)
     rows = []
     for worker in workers[:WORKERS_SHOWN]:
         peer = own.get(worker.node_id)

@@ -174,10 +174,11 @@ def _stored(path: Path) -> str:
     return text
 
 
-def plain_is_off(data_dir: str | Path) -> bool:
-    """Whether the copy of the cluster's record in this directory has the setting `plain` off."""
+def plain_is_off(data_dir: str | Path, *, at_first: bool = False) -> bool:
+    """Whether the copy of the cluster's record in this directory has the setting `plain` off. `at_first` is
+    the answer while there is none."""
     record = _record(data_dir)
-    return record is not None and not record.settings.plain
+    return at_first if record is None or record == ClusterState() else not record.settings.plain
 
 
 def needs_password(config: ServeConfig) -> bool:

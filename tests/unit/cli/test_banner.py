@@ -7,6 +7,7 @@ import pytest
 
 from quoit.cli.banner import LINES_MAX, banner, human_bytes, machine_banner
 from quoit.cli.config import load, node_options
+from quoit.cli.securing import Protection
 from quoit.cluster.state import ClusterState
 from quoit.data.users import User
 from quoit.runtime.disk import RealDisk
@@ -87,3 +88,15 @@ def test_the_last_worker_of_a_machine_is_counted_in_the_singular(tmp_path: Path)
     settings = load({"data_dir": str(tmp_path)}, {})
     config = node_options(settings).node
     assert " 1 worker " in machine_banner(view_of(config, config.nodes), [settings], settings)
+
+
+def test_secured_workers_say_that_their_cluster_accepts_plain_connections(tmp_path: Path) -> None:
+    flags = {"host": "192.0.2.1", "secret": "s" * 32, "password": "word"}
+    settings = load({"data_dir": str(tmp_path), **flags}, {})
+    config = node_options(settings).node
+    view = view_of(config, config.nodes)
+    protection = Protection(values={}, home=tmp_path, secured=True)
+    (tmp_path / "nodes.json").touch()
+    assert "without TLS" not in machine_banner(view, [settings], settings, protection)
+    write_record(RealDisk(str(tmp_path)), ClusterState(version=1))
+    assert "without TLS are accepted" in machine_banner(view, [settings], settings, protection)
