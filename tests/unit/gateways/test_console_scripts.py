@@ -501,3 +501,16 @@ def test_slots_that_no_shard_will_serve_are_an_outage(tab, leader):
     frame.shards[0].leader = leader
     truth, promise = tab("say(prepare(given).truth); say(promises(given).at(-1));", frame)
     assert truth["level"] == promise[1] == "bad" and "Waiting does not help" in truth["advice"]
+
+
+def test_a_failed_log_out_is_told_until_one_succeeds(tab):
+    failed, done = tab("""
+    const { logOut } = await import('./state.js');
+    for (const status of [503, undefined]) {
+      answers['/v1/session'].status = status;
+      await logOut();
+      answers['/v1/session'].status = undefined;
+      await connect();
+      say(ui.note ?? '');
+    }""")
+    assert "may still be logged in" in failed and not done

@@ -68,7 +68,7 @@ function hangUp() {
 export function leave() {
   hangUp();
   answers.clear();
-  change({ session: null, live: null, past: null, dialog: null, silent: false });
+  change({ session: null, live: null, past: null, dialog: null, silent: false, note: '' });
 }
 function lost(error) {
   if (error?.status === 401) return;
@@ -126,7 +126,10 @@ export async function logIn(proof) {
   }
   connect();
 }
-export const logOut = () => call('/v1/session', 'DELETE').then(leave, lost);
+export const logOut = () => call('/v1/session', 'DELETE').then(leave, (error) => {
+  if (error.status !== 401) change({ note: 'The log-out has failed, so you may still be logged in. Try again.' });
+  lost(error);
+});
 
 /** The stretch of time that the bar and the charts cover, with its samples and events. */
 export function recent() {
