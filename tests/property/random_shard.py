@@ -137,7 +137,7 @@ SCRIPT_LINES = (
 )
 
 PAGED_MODULES = [
-    "quoit.data.view",
+    "quoit.data.chunks",
     *(
         f"quoit.data.collections.{name}"
         for name in (
