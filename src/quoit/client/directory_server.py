@@ -161,7 +161,7 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
             break
         await asyncio.sleep(_LEADER_POLL_S)
     gateway.access.logins.lacks_password = had_password(lock.place)
-    if has_chronicle(lock.place):
+    if has_chronicle(lock.place) or os.path.isdir(driver.audit.place):
         gateway.access.logins.audit = OptionalAudit(driver.audit)
         driver.member.commands.flushing = gateway.access.note_flush
     await driver.serve_directory(gateway)
