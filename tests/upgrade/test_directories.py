@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from quoit.wire.handshake import PROTOCOL
 from tests.released.record import HERE, unpack
 from tests.upgrade.releases import PROJECT
 
@@ -29,8 +30,8 @@ def test_an_older_release_uses_a_directory_in_between(old_root, tmp_path):
 
 
 def test_an_older_release_opens_what_this_code_wrote_before_it_was_killed(old, old_root, tmp_path):
-    if old.protocol == 6:
-        pytest.skip("this release refuses new directories")
+    if old.protocol < PROTOCOL:
+        pytest.skip("a new directory has the newest level, which this release refuses")
     run(PROJECT, "write_directory.py", str(tmp_path), "raft")
     url = f"file:{tmp_path}?idle_s=0"
     found = [run(root, "contents.py", url) for root in (old_root, PROJECT)]
