@@ -1177,6 +1177,50 @@ DISK_MUTANTS = [
         test="tests/unit/node/test_merging.py::test_lost_keys_still_get_an_error_after_a_replayed_merge",
     ),
     Mutant(
+        id="xGft1",
+        what="a salvaged giver offers its slots without the keys that its peers still have",
+        module=_SALVAGE,
+        function="_gift",
+        old="return shard_ranges(low, high)",
+        new="return []",
+        checks="test",
+        test="tests/unit/node/test_salvage_and_slots.py::"
+        + "test_peers_repair_what_a_shard_has_given_away",
+    ),
+    Mutant(
+        id="xGft2",
+        what="a salvage deletes the taker's data with those of the giver",
+        module=_SALVAGE,
+        function="_gift",
+        old="max(first, low) <= min(last, high)",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_salvage_and_slots.py::"
+        + "test_the_repair_of_a_giver_leaves_the_takers_data_alone",
+    ),
+    Mutant(
+        id="xGft3",
+        what="a salvage deletes what the taker has given away in its turn",
+        module=_SALVAGE,
+        function="_gift",
+        old="other.epoch > giver.epoch",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_salvage_and_slots.py::"
+        + "test_the_repair_of_a_giver_leaves_a_later_gift_alone",
+    ),
+    Mutant(
+        id="xGft4",
+        what="a salvaged replica begins again with slots that another shard has by now",
+        module=_SALVAGE,
+        function="_drop_copies",
+        old="if state.epoch else",
+        new="if False else",
+        checks="test",
+        test="tests/unit/node/test_salvage_and_slots.py::"
+        + "test_the_repair_of_a_parent_leaves_its_childs_data_alone",
+    ),
+    Mutant(
         id="xRpl3",
         what="the child of a replayed split ends at once, and the node forgets which keys were lost",
         module="quoit.node.shards",

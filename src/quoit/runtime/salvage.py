@@ -39,7 +39,7 @@ from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.shard.intents import transactions_range
 from quoit.shard.receipts import receipts_range
-from quoit.shard.state import ShardState, decode_state
+from quoit.shard.state import ShardState, decode_state, encode_state
 from quoit.storage.api import LOSSES, Engine, Recovery
 from quoit.storage.engine import RocksEngine
 from quoit.storage.recovery import look_at
@@ -575,17 +575,36 @@ def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery 
     """Delete the incomplete data of shards that other nodes have as well. They send them again. Removes these
     shards from `gaps`, and returns whether there are any."""
     dropped = False
-    for key, state in _states(target.scan(*OWN_RANGES[0])).items():
+    states = _states(target.scan(*OWN_RANGES[0]))
+    for key, state in states.items():
         shard = int.from_bytes(key[1:], "big")
-        ranges = shard_ranges(state.slot_low, state.slot_high)
+        ranges = shard_ranges(state.slot_low, state.slot_high) + _gift(state, states.values())
         ranges += [transactions_range(shard), receipts_range(shard)]
         if _voters(key, state, recovery) in (None, (node,)) or not _overlap(gaps, ranges):
             continue
         dropped = True
-        target.write([([*ranges, (key, key + b"\0")], {})])
+        # Without a record, the replica begins again with its first slots, and its log may be enough for that.
+        # But if its slots have changed, it would overwrite the data of the shard that has them now.
+        state.incomplete = True
+        target.write([(ranges, {key: encode_state(state) if state.epoch else None})])
         for low, high in ranges:
             gaps[:] = [part for gap in gaps for part in without(gap, low, high)]
     return dropped
+
+
+def _gift(giver: ShardState, states: Iterable[ShardState]) -> list[Gap]:
+    """The ranges that a shard has given away in a merge, unless another replica here has got some of them
+    since. Until then, this node may have to offer them to the taker (node/holdings.py)."""
+    if giver.given is None:
+        return []
+    _, low, high = giver.given
+    for other in states:
+        first, last = other.slot_low, other.slot_high
+        if other.given is not None and other.epoch > giver.epoch:
+            _, first, last = other.given
+        if max(first, low) <= min(last, high):
+            return []
+    return shard_ranges(low, high)
 
 
 def _report_outcomes(target: Engine, gaps: list[Gap]) -> None:

@@ -1,0 +1,94 @@
+"""A node salvages its engine while slots change hands."""
+
+import pytest
+
+from quoit.data.keys import physical_key
+from quoit.node.services.splitting import Splitting
+from quoit.runtime.lost import Loss, LossyEngine, marks_of
+from quoit.runtime.salvage import _drop_copies
+from quoit.shard.receipts import receipts_range
+from quoit.shard.state import state_key
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_merging import SMALL_LOG, end, give, lead, offers, write
+from tests.unit.node.test_splitting import split
+
+_ = offers  # a fixture
+pytestmark = pytest.mark.slow
+
+UPPER, LOWER = physical_key(0, b"a"), physical_key(0, b"b")
+"""A key in each half of the slots."""
+VALUE = b"$1\r\nv\r\n"
+
+
+def salvage(cluster, key, node=1):
+    """Restart the node as after a salvage that could not read this engine key."""
+    cluster.stop(node)
+    engine, gaps = cluster.engines[node], [(key, key + b"\0")]
+    engine.write([([], {key: None})])
+    _drop_copies(engine, gaps, node, None)
+    states = engine.scan(state_key(0), state_key(100))
+    engine.write([([], {marks_of(1) + name: state for name, state in states})])
+    cluster.engines[node] = LossyEngine(engine, 0, 1 << 20, [Loss(1, gaps, None)])
+    cluster.start(node)
+    cluster.engines[node] = engine  # The harness flushes only this kind.
+    cluster.pass_ms(3_000, 50)
+
+
+def test_peers_repair_what_a_shard_has_given_away(offers):
+    cluster = Cluster()
+    Client(cluster, 1).ask("SET", "a", "v")
+    split(cluster)
+    give(cluster, 1, 0)
+    cluster.pass_ms(100)
+    salvage(cluster, UPPER)
+    lead(cluster, 1, 1)
+    offers()
+    cluster.pass_ms(300)
+    assert Client(cluster, 2).ask("GET", "a") == VALUE
+    assert all(engine.get(UPPER) for engine in cluster.engines.values())
+
+
+@pytest.mark.parametrize("log", [{}, SMALL_LOG], ids=["whole log", "short log"])
+def test_the_repair_of_a_giver_leaves_the_takers_data_alone(log):
+    cluster = Cluster(shards=2, **log)
+    write(cluster, "old")
+    Client(cluster, 1).ask("SET", "a", "old")
+    give(cluster, 1, 0)
+    cluster.pass_ms(300)
+    Client(cluster, 1).ask("SET", "a", "v")
+    cluster.pass_ms(100)
+    salvage(cluster, receipts_range(1)[0])
+    end(cluster, 1)
+    lead(cluster, 0, 1)
+    assert Client(cluster, 1).ask("GET", "a") == VALUE
+
+
+@pytest.mark.parametrize("log", [{}, SMALL_LOG], ids=["whole log", "short log"])
+def test_the_repair_of_a_parent_leaves_its_childs_data_alone(log):
+    """The node's copy of the cluster's record does not have the split yet."""
+    cluster = Cluster(**log)
+    write(cluster, "old")
+    Client(cluster, 1).ask("MSET", "a", "old", "b", "v")
+    split(cluster)
+    Client(cluster, 1).ask("SET", "a", "v")
+    cluster.pass_ms(100)
+    salvage(cluster, LOWER)
+    lead(cluster, 0, 1)
+    lead(cluster, 1, 1)
+    assert Client(cluster, 1).ask("GET", "a") == VALUE
+    assert Client(cluster, 1).ask("GET", "b") == VALUE
+
+
+def test_the_repair_of_a_giver_leaves_a_later_gift_alone(monkeypatch):
+    cluster = Cluster(shards=3)
+    Client(cluster, 1).ask("SET", "a", "v")
+    give(cluster, 2, 1)
+    cluster.pass_ms(300)
+    with monkeypatch.context() as patch:
+        patch.setattr(Splitting, "_take", lambda self, offer: None)
+        give(cluster, 1, 0)
+        cluster.pass_ms(100)
+        salvage(cluster, receipts_range(2)[0])
+        lead(cluster, 1, 1)
+    cluster.pass_ms(300)
+    assert Client(cluster, 2).ask("GET", "a") == VALUE
