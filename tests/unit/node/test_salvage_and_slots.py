@@ -9,8 +9,9 @@ from quoit.runtime.salvage import _drop_copies
 from quoit.shard.receipts import receipts_range
 from quoit.shard.state import state_key
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_membership import move
 from tests.unit.node.test_merging import SMALL_LOG, end, give, lead, offers, write
-from tests.unit.node.test_splitting import split
+from tests.unit.node.test_splitting import HALF, split
 
 _ = offers  # a fixture
 pytestmark = pytest.mark.slow
@@ -92,3 +93,50 @@ def test_the_repair_of_a_giver_leaves_a_later_gift_alone(monkeypatch):
         lead(cluster, 1, 1)
     cluster.pass_ms(300)
     assert Client(cluster, 2).ask("GET", "a") == VALUE
+
+
+# Limits that docs/explanation/storage-and-damage.md states
+
+
+@pytest.mark.parametrize("how", ["move", "merge"])
+def test_lost_keys_count_as_missing_once_another_node_has_their_slots(how):
+    cluster = Cluster(2, shards=2, replication_factor=1)
+    other, damaged = cluster.leader(0), cluster.leader(1)
+    Client(cluster, damaged).ask("MSET", "a", "v", "{a}kept", "v")
+    salvage(cluster, UPPER, damaged)
+    client = Client(cluster, other)
+    assert client.ask("GET", "a").startswith(b"-LOST")
+    if how == "move":
+        move(cluster, damaged, other, shard=1)
+    else:
+        give(cluster, 1, 0)
+        cluster.pass_ms(300)
+    assert client.ask("GET", "a") == b"$-1\r\n"
+    assert client.ask("GET", "{a}kept") == VALUE
+
+
+def test_an_engine_from_before_an_ended_shard_leaves_its_childs_slots_unserved():
+    """Only the log of shard 1 had the split that created shard 2."""
+    cluster = Cluster(1, replication_factor=1)
+    Client(cluster, 1).ask("MSET", "a", "v", "b", "v")
+    engine = cluster.engines[1]
+    older = dict(engine.scan(b"", b"\xff"))
+    split(cluster)
+    cluster.members[1].splitting.begin(1, HALF + 1, 2, 1)
+    cluster.pass_ms(300)
+    give(cluster, 1, 0)
+    cluster.pass_ms(300)
+    end(cluster, 1)
+    cluster.pass_ms(300)
+    cluster.stop(1)
+    engine.write([([(b"", b"\xff")], older)])
+    cluster.start(1)
+    cluster.pass_s(1)
+    end(cluster, 1)
+    cluster.pass_s(7)
+    assert f"slots {HALF + 1} to 16383" in cluster.members[1].status().unserved
+    client = Client(cluster, 1)
+    ticket = client.send("GET", "a")
+    cluster.pass_ms(100)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+    assert client.ask("GET", "b") == VALUE
