@@ -66,7 +66,7 @@ def test_a_log_behaves_as_a_list_that_is_never_forgotten(
             log.truncate(index)
             del twin.all[index - 1 :]
         elif name == "evict":
-            log.evict(min(one, last))
+            log.evict(min(one, last), two)
         elif name == "compact" and one <= last and one >= twin.compacted:
             twin.compacted = one
             log.compact(one, twin.all[one - 1].term if one else 0)
@@ -86,9 +86,9 @@ def test_a_log_behaves_as_a_list_that_is_never_forgotten(
 
 def test_the_cache_is_bounded_once_entries_are_durable_and_applied() -> None:
     log, twin = make([1] * 100, cache_bytes_max=200)
-    log.evict(0)
+    log.evict(0, 100)
     assert len(log.cache) == 100
-    log.evict(100)
+    log.evict(100, 0)
     assert log.cache_bytes <= 200
     assert log.slice(1, 4, 1 << 20) == twin.all[:3]
     assert log.slice(99, 101, 1 << 20) == twin.all[98:]
@@ -131,3 +131,14 @@ def test_the_conflict_hint_is_what_a_search_from_the_end_finds(
             expected = (probe, terms[probe - 1])
             break
     assert log.conflict_hint(index, term) == expected
+
+
+def test_the_size_of_the_log_is_known_without_its_entries() -> None:
+    """Compaction decides by it how many entries stay on the disk."""
+    log, _ = make([], cache_bytes_max=800)
+    for index, size in enumerate([200, 200, 200, 1], 1):
+        log.append(Entry(index, 1, EFFECTS, b"x" * size))
+        log.evict(index, index)
+    assert (log.cache_bytes, log.estimate_bytes()) == (1, 601)
+    log.compact(2, 1)
+    assert log.estimate_bytes() == 201

@@ -86,3 +86,23 @@ def test_appends_that_wait_for_a_slow_connection_are_not_sent_again(protocol):
     cluster.lost = lambda message: False
     cluster.run(T)
     assert cluster.core(3).last_index == cluster.core(1).last_index
+
+
+@pytest.mark.parametrize("protocol", ["raft", "paxos"])
+def test_only_entries_that_a_follower_lacks_fill_the_cache(protocol):
+    cluster = Cluster(3, protocol=protocol, cache_bytes_max=8_000)
+    leader = cluster.elect(1)
+
+    def write(*connected):
+        for _ in range(ENTRIES):
+            cluster.propose(1, b"x" * 50)
+            cluster.settle(*connected)
+
+    write(1, 2, 3)
+    assert max(cluster.core(number).log.cache_bytes for number in (1, 2, 3)) <= 1_000
+    assert leader.log_bytes() == 50 * ENTRIES
+    write(1, 2)
+    assert not leader.log.on_disk(cluster.core(3).last_index + 1)
+    assert cluster.core(2).log.cache_bytes <= 1_000
+    write(1, 2)
+    assert leader.log.cache_bytes <= 8_000

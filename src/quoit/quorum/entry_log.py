@@ -1,10 +1,12 @@
 """A replica's log in memory: the terms of all entries since compaction, and the newest entries themselves.
 
 When a slow follower needs older entries, they are read from the log on disk. So the log uses at most
-`cache_bytes_max` of memory, plus the entries that are not yet durable and applied.
+`cache_bytes_max` of memory, plus the entries that are not yet durable and applied. While no follower lags, it
+uses an eighth of that.
 """
 
 from bisect import bisect_right
+from collections import deque
 
 from quoit.base.check import invariant
 from quoit.base.ids import Index, Term
@@ -12,6 +14,7 @@ from quoit.quorum.agreement import ENTRY_HEAD_BYTES, Entry, EntryReader
 
 __all__ = ["EntryLog"]
 
+_IDLE_DIVISOR = 8
 _SUMMED_MAX = 50
 """`check` adds up the sizes of no more entries than this, because that took most of the simulator's time."""
 
@@ -25,11 +28,13 @@ class EntryLog:
     cache        the newest entries, ending at last_index; the first one's index is cache_first
     cache_first  Invariant: compacted_index < cache_first == last_index + 1 - len(cache)
     cache_bytes  sum of the cached entries' data
+    evicted      the sizes of the last entries before cache_first, as far as they would fit into the cache
+    evicted_bytes  their sum
     """
 
     __slots__ = (
         "cache", "cache_bytes", "cache_bytes_max", "cache_first", "compacted_index",
-        "compacted_term", "last_index", "reader", "terms",
+        "compacted_term", "evicted", "evicted_bytes", "last_index", "reader", "terms",
     )  # fmt: skip
 
     def __init__(
@@ -48,6 +53,8 @@ class EntryLog:
         self.cache_first = self.compacted_index + 1 + unloaded
         self.cache_bytes = sum(len(entry.data) for entry in self.cache)
         self.cache_bytes_max = cache_bytes_max
+        self.evicted: deque[int] = deque()
+        self.evicted_bytes = 0
         self.reader = reader
 
     @property
@@ -93,7 +100,9 @@ class EntryLog:
         keep = max(0, index - self.cache_first)
         self.cache_bytes -= sum(len(entry.data) for entry in self.cache[keep:])
         del self.cache[keep:]
-        self.cache_first = min(self.cache_first, index)
+        if index < self.cache_first:
+            self.cache_first = index
+            self._forget_sizes(kept=0)
 
     def slice(self, low: Index, high: Index, bytes_max: int) -> list[Entry]:
         """The entries from `low` to `high` - 1, at least one if there are any, but no more than `bytes_max`
@@ -113,20 +122,44 @@ class EntryLog:
                 return found[:count]
         return found
 
-    def evict(self, upto: Index) -> None:
-        """If the cache is too large, remove entries from it that are durable and applied (up to `upto`)."""
-        if self.cache_bytes <= self.cache_bytes_max:
+    def estimate_bytes(self) -> int:
+        """Size of the data of all entries, estimated from the newest ones."""
+        known = len(self.cache) + len(self.evicted)
+        return (self.cache_bytes + self.evicted_bytes) * len(self.terms) // known if known else 0
+
+    @property
+    def may_evict(self) -> bool:
+        """Whether the cache is larger than it needs to be while no follower lags."""
+        return self.cache_bytes * _IDLE_DIVISOR > self.cache_bytes_max
+
+    def evict(self, upto: Index, matched: Index) -> None:
+        """If the cache is too large, remove entries from it that are durable and applied (up to `upto`).
+        Those that all followers have (up to `matched`) go much earlier."""
+        self._shrink(min(upto, matched), self.cache_bytes_max // _IDLE_DIVISOR)
+        self._shrink(upto, self.cache_bytes_max)
+
+    def _shrink(self, upto: Index, bytes_max: int) -> None:
+        if self.cache_bytes <= bytes_max:
             return
         count = 0
         # Remove half of the cache at once, so that the list is not shifted for every entry.
-        target = self.cache_bytes_max // 2
+        target = bytes_max // 2
         for entry in self.cache:
             if entry.index > upto or self.cache_bytes <= target:
                 break
-            self.cache_bytes -= len(entry.data)
+            size = len(entry.data)
+            self.cache_bytes -= size
+            self.evicted_bytes += size
+            self.evicted.append(size)
             count += 1
         del self.cache[:count]
         self.cache_first += count
+        while self.evicted and self.evicted_bytes + self.cache_bytes > self.cache_bytes_max:
+            self.evicted_bytes -= self.evicted.popleft()
+
+    def _forget_sizes(self, kept: int) -> None:
+        while len(self.evicted) > kept:
+            self.evicted_bytes -= self.evicted.popleft()
 
     def compact(self, index: Index, term: Term) -> None:
         """Forget the entries up to `index`, whose entry has `term`."""
@@ -139,12 +172,14 @@ class EntryLog:
             self.cache_bytes -= sum(len(entry.data) for entry in self.cache[:cached])
             del self.cache[:cached]
             self.cache_first = index + 1
+        self._forget_sizes(kept=self.cache_first - 1 - index)
 
     def reset(self, index: Index, term: Term) -> None:
         """Forget everything; the next entry follows (index, term)."""
         self.terms = []
         self.cache = []
         self.cache_bytes = 0
+        self._forget_sizes(kept=0)
         self.last_index = index
         self.cache_first = index + 1
         self.compacted_index, self.compacted_term = index, term
