@@ -155,6 +155,8 @@ class Leadership(Service):
             writing_us = self.disk.writing_us(now_us)
             within_us = writing_us // _FASTER if writing_us < limits.LONG_WORK_US else 0
             self.shards.hand_over(now_us, within_us=within_us)
+            if writing_us >= limits.LONG_WORK_US:
+                self._give_up_new_leaderships(now_us)
         elif not self.commands.has_room:
             # Two full nodes would pass leaderships to each other for ever.
             self.shards.hand_over(now_us, needs_room=True)
@@ -173,6 +175,19 @@ class Leadership(Service):
             elif self._belongs_elsewhere(replica, preferred, now_us):
                 self._offer(replica, preferred, self.config.give_back_after_us, now_us)
                 return
+
+    def _give_up_new_leaderships(self, now_us: int) -> None:
+        """Transfer the shards whose first entry waits for this node's disk. A follower may reach a majority
+        that this node does not reach, but elects nobody while it gets heartbeats. Only followers that have
+        stored the entry count, or equally slow nodes would pass a shard around and never serve it."""
+        for replica in self.shards.replicas.values():
+            core = replica.core
+            if core.is_leader and not core.can_serve() and not core.transfer_to:
+                faster = [
+                    one for one in core.members.voters if core.reached(one) == core.last_index
+                ]
+                if able := self.shards.successors(replica, now_us, faster):
+                    core.transfer(core.most_advanced(able), now_us)
 
     def _forget_offers(self, now_us: int) -> None:
         """Forget the offers of shards that this node no longer leads. An offer to `lead_zones` counts until a

@@ -32,3 +32,39 @@ def test_messages_do_not_pile_up_behind_a_log_write(monkeypatch, role):
     cluster.held.clear()
     cluster.pass_s(2)
     assert client.replies[ticket] == b":2\r\n"
+
+
+def elect_and_hang(cluster, number):
+    """The node takes over, and its disk hangs before it has written its first entry. Returns its core."""
+    cluster.nodes[cluster.leader()].replicas[0].core.transfer(number, cluster.clock.us)
+    core = cluster.nodes[number].replicas[0].core
+    for _ in range(20):
+        cluster.step()
+        if core.is_leader:
+            cluster.held.add(number)
+            return core
+    raise AssertionError("the node does not take over")
+
+
+@pytest.mark.slow
+def test_a_leader_that_cannot_commit_its_first_entry_hands_over():
+    cluster = Cluster()
+    hanging, other = cluster.followers()
+    cluster.disconnect(hanging, other)
+    assert Client(cluster, cluster.leader()).ask("INCR", "k") == b":1\r\n"
+    core = elect_and_hang(cluster, hanging)
+    cluster.pass_s(9)
+    assert core.is_leader and not core.can_serve(), "its disk may only be slow"
+    cluster.pass_s(3)
+    assert Client(cluster, other).ask("INCR", "k") == b":2\r\n"
+
+
+@pytest.mark.slow
+def test_a_new_leader_stays_if_no_other_disk_is_faster():
+    cluster = Cluster()
+    core = elect_and_hang(cluster, cluster.follower())
+    cluster.held = set(cluster.nodes)
+    cluster.pass_s(12)
+    cluster.held.clear()
+    cluster.pass_ms(100)
+    assert core.lease_valid(cluster.clock.us)
