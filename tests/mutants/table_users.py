@@ -204,4 +204,14 @@ USER_MUTANTS = [
         "logins.lacks_password", "False",
         "tests/users/test_stand_in.py::test_it_stores_nopass_only_when_it_is_told_to",
     ),
+    _mutant(
+        38, "a node without a password opens the others", "gateways.resp.commands.acl:_plan_user",
+        "with_passwords_of(first, UNDECIDED)", "first",
+        "tests/users/test_own_passwords.py::test_a_change_of_the_rules_opens_no_other_node",
+    ),
+    _mutant(
+        39, "a slow change revives the password of its node", "cluster.rules:_change_user",
+        "is_undecided(user) and ", "",
+        "tests/users/test_own_passwords.py::test_a_slow_change_does_not_bring_back_the_password_of_its_node",
+    ),
 ]  # fmt: skip

@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.real, pytest.mark.usefixtures("patience"), pytest.mark
 def test_a_node_says_that_clients_do_not_need_its_password(tmp_path):
     with Serving(tmp_path) as node:
         url = f"redis://127.0.0.1:{node.resp}"
-        until(lambda: quoit("user", "set", "default", "on", "--url", url).returncode == 0)
+        until(lambda: quoit("user", "set", "default", "nopass", "--url", url).returncode == 0)
         node.process.terminate()
         node.process.wait()
         assert "password_not_needed" not in node.output.read_text()
@@ -59,3 +59,14 @@ def test_a_stopped_node_that_has_given_up_its_password_accepts_any_change(tmp_pa
     run_and_stop(tmp_path, "--password", "word")
     assert quoit(*run_and_stop(tmp_path), "-flushall").returncode == 0
     run_and_stop(tmp_path)
+
+
+def test_a_node_can_get_its_password_after_a_change_of_the_rules(tmp_path):
+    change = run_and_stop(tmp_path)
+    assert quoit(*change, "-flushall").returncode == 0
+    with Serving(tmp_path, "--password", "word") as node:
+        address = f"127.0.0.1:{node.resp}"
+        assert quoit("kv", "put", "k", "v", "--url", f"redis://:word@{address}").returncode == 0
+        assert quoit("kv", "get", "k", "--url", f"redis://{address}").stdout == ""
+        until(lambda: "-a PASSWORD" in node.output.read_text())
+        assert "password_ignored" not in node.output.read_text()

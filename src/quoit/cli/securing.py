@@ -27,7 +27,7 @@ from quoit.cli.credentials import known
 from quoit.cli.listening import first_known, known_cluster
 from quoit.cli.password import without_password
 from quoit.cluster.state import ClusterState
-from quoit.data.users import DEFAULT
+from quoit.data.users import DEFAULT, is_undecided
 from quoit.gateways.admin.access import is_loopback
 from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
@@ -185,7 +185,9 @@ def needs_password(config: ServeConfig) -> bool:
     """Whether clients must log in. The node's copy of the cluster's record overrules its settings."""
     record = _record(config.data_dir)
     user = record.users.get(DEFAULT) if record is not None else None
-    return bool(config.password) if user is None else not (user.on and user.nopass)
+    if user is None or (user.on and is_undecided(user)):
+        return bool(config.password)
+    return not (user.on and user.nopass)
 
 
 def _record(data_dir: str | Path) -> ClusterState | None:

@@ -64,7 +64,7 @@ from quoit.cluster.state import (
     SplitRecord,
     zone_list,
 )
-from quoit.data.users import RuleError, changed
+from quoit.data.users import RuleError, changed, is_undecided, with_passwords_of
 from quoit.placement.shard_map import ShardMap, ShardRange
 
 __all__ = ["change_cluster", "number_of", "require_readable"]
@@ -463,8 +463,12 @@ def _raise(state: ClusterState, change: Raise, now_ms: int) -> ClusterState:
 
 def _change_user(state: ClusterState, change: ChangeUser, now_ms: int) -> ClusterState:
     _require_level(state, "users")
+    user = state.users.get(change.name, change.first)
+    # Builds up to 6c6ca3e6 send a blank `first`, which is off, if the user is stored.
+    if is_undecided(user) and change.first.on:
+        user = with_passwords_of(user, change.first)
     try:
-        user = changed(state.users.get(change.name, change.first), change.modifiers)
+        user = changed(user, change.modifiers)
     except RuleError as error:
         raise Refused(str(error)) from None
     users = {**state.users, change.name: user}

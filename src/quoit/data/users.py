@@ -18,16 +18,19 @@ __all__ = [
     "DEFAULT",
     "EVERYTHING",
     "NO_SUCH_PASSWORD",
+    "UNDECIDED",
     "RuleError",
     "Selector",
     "User",
     "changed",
     "described",
     "flags_of",
+    "is_undecided",
     "modifier_error",
     "modifiers_of",
     "readable",
     "with_all_channels",
+    "with_passwords_of",
 ]
 
 DEFAULT = "default"
@@ -78,6 +81,22 @@ class User(msgspec.Struct, frozen=True, omit_defaults=True):
     nopass: bool = False
     passwords: tuple[str, ...] = ()
     selectors: tuple[Selector, ...] = (Selector(),)
+
+
+UNDECIDED = User(nopass=True, passwords=(f"$argon2id$v=19$m=19456,t=2,p=1${'A' * 22}${'A' * 43}",))
+"""The passwords of a stored `default` for whom nobody has chosen any, so that each node uses its own. No rule
+can combine `nopass` with a hash, and no password has this one. Builds up to 6c6ca3e6 take it for `nopass`,
+which they store in this case. They preserve it until a rule changes the passwords."""
+
+
+def is_undecided(user: User) -> bool:
+    """Whether this stored user leaves the password to the settings of each node."""
+    return user.nopass and user.passwords == UNDECIDED.passwords
+
+
+def with_passwords_of(user: User, other: User) -> User:
+    """`user` with the passwords of `other`, or with its `nopass`."""
+    return replace(user, nopass=other.nopass, passwords=other.passwords)
 
 
 def modifiers_of(words: Iterable[str]) -> Iterator[str]:

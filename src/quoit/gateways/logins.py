@@ -1,7 +1,8 @@
 """Who may log in at this node. The client port and the admin port share this.
 
 The users are in the cluster's record. Until that has the user `default`, this one may do everything, and has
-the password of the node's settings, or needs none.
+the password of the node's settings, or needs none. The same password holds while the record leaves it
+undecided.
 """
 
 import asyncio
@@ -13,7 +14,7 @@ from hmac import compare_digest
 from typing import Any, Protocol
 
 from quoit.data.rights import Denial
-from quoit.data.users import DEFAULT, EVERYTHING, User
+from quoit.data.users import DEFAULT, EVERYTHING, User, is_undecided, with_passwords_of
 from quoit.gateways.denials import Denials
 from quoit.gateways.passwords import RIGHT, Offload, Passwords, load_hashing
 
@@ -71,7 +72,7 @@ class _NoAudit:
 
 
 class Logins:
-    """stored  the users of the cluster's record
+    """stored  the users of the cluster's record, with this node's password in place of an undecided one
     first   the user `default` while the record has none
     lacks_password  whether this process stands in for a stopped node whose settings have a password
     audit   the node's audit log; its process sets this
@@ -96,6 +97,8 @@ class Logins:
 
     def replace(self, users: dict[str, User]) -> dict[str, User]:
         """Take the users of a new record. Returns the former ones."""
+        if DEFAULT in users and is_undecided(users[DEFAULT]):
+            users = {**users, DEFAULT: with_passwords_of(users[DEFAULT], self.first)}
         before, self.stored = self.stored, users
         if users and not before:
             load_hashing()
@@ -146,7 +149,7 @@ class Logins:
                     self.check(name, password, address, done)
 
             hashes = user.passwords if user is not None and user.on else ()
-            if user is self.first:
+            if _OF_SETTINGS in hashes:
                 # This password needs no hashing, but a wrong one must use up a try.
                 self._passwords.note_match(name, self.password, _OF_SETTINGS)
                 hashes = hashes if compare_digest(password, self.password) else ()

@@ -17,15 +17,18 @@ from quoit.data.rights import Denial, rights_of
 from quoit.data.table import COMMANDS, subcommand_error
 from quoit.data.users import (
     DEFAULT,
+    UNDECIDED,
     RuleError,
     Selector,
     User,
     changed,
     described,
     flags_of,
+    is_undecided,
     modifiers_of,
     readable,
     with_all_channels,
+    with_passwords_of,
 )
 from quoit.gateways.passwords import hashed_modifiers
 from quoit.gateways.resp.own import own, plain, wrong_arity
@@ -143,23 +146,29 @@ def _set_user(connection: "RespConnection", args: list[bytes], ticket: int) -> N
 
 def _plan_user(connection: "RespConnection", name: str, words: list[bytes]) -> _Plan:
     logins = connection.gateway.access.logins
-    all_channels = connection.host.member.users.all_channels
+    users = connection.host.member.users
+    all_channels = users.all_channels
     new = changed(User(), ["&*"] * all_channels)
     known = logins.user(name) or new
+    uses_settings = name == DEFAULT and is_undecided(users.all.get(name, UNDECIDED))
 
     def prepare() -> ChangeUser:
         """No password leaves this node, only its hash."""
         user, first = known, new
-        if known is logins.first:
+        if uses_settings:
             own_password = f">{_text(logins.password)}" if logins.password else "nopass"
             rules = hashed_modifiers(["on", own_password, "~*", "&*", "+@all"], ())
-            user = first = changed(User(), rules)
+            first = changed(User(), rules)
+            user = with_passwords_of(known, first)
         given = modifiers_of(map(_text, words))
         given = with_all_channels(given) if all_channels else given
         modifiers = hashed_modifiers(list(given), user.passwords)
         opens = changed(user, modifiers).nopass and "nopass" not in map(str.lower, modifiers)
         if opens and known is logins.first and logins.lacks_password:
             raise RuleError(_WOULD_OPEN)
+        if opens and uses_settings:
+            # Other nodes may have a password, and so may the next one that runs in this directory.
+            first = with_passwords_of(first, UNDECIDED)
         return ChangeUser(name, tuple(modifiers), first)
 
     return prepare, resp.OK
