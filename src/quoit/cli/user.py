@@ -1,7 +1,6 @@
 """`quoit user` adds, changes and removes the users of a cluster. It sends ACL commands to the client port."""
 
 import secrets
-import sys
 from typing import Annotated, Any
 
 import typer
@@ -44,17 +43,6 @@ def _existing(server: Server, name: str) -> dict[str, Any]:
         fail(NOT_FOUND, "NO_SUCH_USER", f"there is no user {name!r}", "quoit user ls",
              as_json=server.as_json)  # fmt: skip
     return facts
-
-
-def _warn_if_password_is_lost(server: Server, name: str, before: dict[str, Any]) -> None:
-    """The server that `file:` starts for a stopped node lacks that node's settings. So a change of `default`
-    stores this user without their password."""
-    if name == "default" and server.url.startswith("file:") and b"nopass" in before["flags"]:
-        print(
-            "quoit: warning: if this directory belongs to a stopped node, that node will ignore its own "
-            "password. While `quoit user ls` shows `on nopass` for default, everybody can log in",
-            file=sys.stderr,
-        )
 
 
 def _users(server: Server) -> dict[str, str]:
@@ -144,9 +132,8 @@ def set_(
 ) -> None:
     """Change a user's rules. Example: quoit user set shop -- '%R~prices:*' -keys"""
     server = Server(url, json, data_dir)
-    before = _existing(server, name)
+    _existing(server, name)
     server.write("ACL", "SETUSER", name, *rules)
-    _warn_if_password_is_lost(server, name, before)
     if json:
         print_json("User", {"name": name})
     else:
@@ -165,8 +152,7 @@ def password(
 ) -> None:
     """Give a user a new password. The old ones work until --drop-old removes them."""
     server = Server(url, json, data_dir)
-    before = _existing(server, name)
-    hashes = before["passwords"]
+    hashes = _existing(server, name)["passwords"]
     if drop_old:
         if old := [b"!" + one for one in hashes[:-1]]:
             server.write("ACL", "SETUSER", name, *old)
@@ -182,7 +168,6 @@ def password(
         return
     new = secrets.token_hex(16)
     server.write("ACL", "SETUSER", name, f">{new}")
-    _warn_if_password_is_lost(server, name, before)
     if json:
         print_json("User", {"name": name, "password": new})
         return
@@ -191,6 +176,8 @@ def password(
         print(
             f"the old one works, too. Once no program uses it: quoit user password {name} --drop-old"
         )
+    elif name == "default":
+        print("no other password of default works from now on")
     if name == "default":
         where = "on other machines" if known.owner_key else "from now on"
         print(f"the `quoit` command needs it {where}, too: {HOW_TO_GIVE}")

@@ -14,20 +14,16 @@ def run(words, monkeypatch, *, hashes):
     assert user.main([*words.split(), "--url", "file:unused"]) == 0
 
 
-@pytest.mark.parametrize(
-    ("words", "hashes", "warns"),
-    [
-        ("set default on", [], True),
-        ("password default", [], True),
-        ("set default on", [b"*"], False),
-        ("set shop on", [], False),
-    ],
-)
-def test_a_change_that_overrules_the_password_of_a_stopped_node_warns(
-    words, hashes, warns, monkeypatch, capsys
-):
-    run(words, monkeypatch, hashes=hashes)
-    assert ("stopped node" in capsys.readouterr().err) == warns
+@pytest.mark.parametrize("words", ["set default on", "password default"])
+def test_a_change_in_a_directory_brings_no_warning(words, monkeypatch, capsys):
+    run(words, monkeypatch, hashes=[])
+    assert not capsys.readouterr().err
+
+
+@pytest.mark.parametrize("hashes", [[], [b"*"]])
+def test_a_new_password_says_whether_it_is_the_only_one(hashes, monkeypatch, capsys):
+    run("password default", monkeypatch, hashes=hashes)
+    assert ("no other password" in capsys.readouterr().out) == (not hashes)
 
 
 def test_dropping_no_password_does_not_claim_that_the_old_one_is_gone(monkeypatch, capsys):
