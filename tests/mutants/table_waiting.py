@@ -391,5 +391,15 @@ WAITING_MUTANTS = [
         checks="test",
         test="tests/unit/gateways/test_unblock.py::test_an_unblocked_pop_takes_nothing_at_another_node",
     ),
+    Mutant(
+        id="xW45p",
+        what="only the first part of a large pop goes back",
+        module=_RETURNING,
+        function="Return.deliver",
+        old="self.later and not self.releases",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_large_returns.py::test_more_than_an_entry_goes_back_in_order",
+    ),
     *MESSAGE_MUTANTS,
 ]

@@ -1,4 +1,6 @@
-"""An element goes back although one of the lists has become too large for a transaction over shards."""
+"""Elements go back although they are too large for one write, or a list for a transaction over shards."""
+
+from itertools import cycle
 
 import pytest
 
@@ -74,3 +76,74 @@ def test_an_element_goes_back_once_although_the_reply_to_its_release_is_lost(mon
     cluster.pass_s(1)
     assert other.ask("LRANGE", keys[1], "0", "-1").count(b"job") == (repeats != "before")
     assert cluster.idle()
+
+
+class LargePop:
+    """A pop that has taken more than an entry can store. Its node has not seen the reply yet."""
+
+    def __init__(self, monkeypatch, end, *, is_counted, key_count=1):
+        monkeypatch.setattr(limits, "ENTRY_BYTES_MAX", 100_000)
+        self.cluster = cluster = Cluster(shards=key_count)
+        keys = [key_in(cluster, shard) for shard in range(key_count)]
+        self.other, self.client = Client(cluster, 1), Client(cluster, cluster.follower(0))
+        is_list = end in ("LEFT", "RIGHT")
+        for number in map(str, range(22)):
+            words = ("RPUSH", keys[-1]) if is_list else ("ZADD", keys[-1], number)
+            assert self.other.ask(*words, number.ljust(6000 if is_list else 3000))[:1] == b":"
+        self.read = ("LRANGE" if is_list else "ZRANGE", keys[-1], "0", "-1")
+        self.before = self.contents()
+        self.words = (
+            "BLMPOP" if is_list else "BZMPOP",
+            "0",
+            str(key_count),
+            *keys,
+            end,
+            "COUNT",
+            "21",
+        )
+        if is_counted:
+            count(self.client, 1)
+        self.held = []
+        with monkeypatch.context() as patch:
+            patch.setattr(Waiting, "tried", lambda *args: self.held.append(args))
+            self.client.send(*self.words)
+            cluster.run()
+        assert self.contents()[0] == b"*1"
+
+    def contents(self):
+        return self.other.ask(*self.read).split()
+
+    def abandon(self):
+        self.client.node.commands.close_session(self.client.session)
+        Waiting.tried(*self.held[0])
+        self.cluster.pass_ms(4000, 50)
+        assert self.cluster.idle()
+
+
+@pytest.mark.parametrize("end", ["LEFT", "RIGHT", "MIN"])
+@pytest.mark.parametrize(("is_counted", "key_count"), [(False, 1), (True, 1), (True, 2)])
+def test_more_than_an_entry_goes_back_in_order(monkeypatch, end, is_counted, key_count):
+    pop = LargePop(monkeypatch, end, is_counted=is_counted, key_count=key_count)
+    pop.abandon()
+    assert pop.contents() == pop.before
+
+
+@pytest.mark.parametrize("is_counted", [False, True])
+def test_each_part_goes_back_once_although_its_reply_is_lost(monkeypatch, is_counted):
+    pop = LargePop(monkeypatch, "LEFT", is_counted=is_counted)
+    deliver, is_lost = Return.deliver, cycle([True, False])
+
+    def lose_every_other(self, ticket, reply):
+        deliver(self, ticket, UNKNOWN if next(is_lost) else reply)
+
+    monkeypatch.setattr(Return, "deliver", lose_every_other)
+    pop.abandon()
+    assert pop.contents() == pop.before
+
+
+def test_a_pop_whose_reply_cannot_be_forwarded_loses_its_elements_as_documented(monkeypatch):
+    monkeypatch.setattr(limits, "FRAME_BYTES_SOFT", 50_000)
+    monkeypatch.setattr(limits, "FORWARDED_REPLY_BYTES_MAX", 100_000)
+    pop = LargePop(monkeypatch, "LEFT", is_counted=False)
+    pop.abandon()
+    assert pop.contents()[0] == b"*1"

@@ -11,10 +11,12 @@ that time knows this, so nothing is repeated for such a client.
 
 If the receipt is in another shard, the push is a transaction over both, which fails if a key is too large to
 be lent. Then one command releases the element in the receipt, and an ordinary push follows if that succeeds.
+Elements that may be too much for one write are released in the same way, and go back in several pushes.
 """
 
 from msgspec.structs import replace
 
+from quoit.base import limits
 from quoit.data.errors import TOO_MUCH_LENT
 from quoit.data.table import COMMANDS, keys_of
 from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
@@ -34,6 +36,8 @@ RETURNABLE = ("BLPOP", "BRPOP", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
 _PATIENCE_US = FORGET_MS * 250
 """How long a command is repeated. Its receipt lives much longer."""
 _TOO_LARGE = resp.error(TOO_MUCH_LENT)
+_WORD_BYTES = 4
+"""About what an element or a score takes in a page besides its text."""
 
 
 class Returns:
@@ -91,10 +95,11 @@ class Return(Origin):
     first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
     sent_us    when the command was sent first
     releases   whether the push waits until the element is released in the receipt
+    later      the pushes that follow this one, if the elements go back in parts
     """
 
     __slots__ = (
-        "_owner", "args", "db", "first_key", "once", "proto", "releases", "returns", "sent_us",
+        "_owner", "args", "db", "first_key", "later", "once", "proto", "releases", "returns", "sent_us",
     )  # fmt: skip
 
     def __init__(
@@ -116,6 +121,7 @@ class Return(Origin):
         self.first_key = first_key
         self.sent_us = 0
         self.releases = False
+        self.later: list[list[bytes]] = []
 
     @property
     def owner(self) -> Pipeline:
@@ -139,6 +145,9 @@ class Return(Origin):
             self.args = _push(self.args, reply)
         except ValueError:
             return  # The client has reused the number of another command, and got that one's reply.
+        if self.first_key is None or self.can_repeat:
+            self.args, *self.later = _in_parts(self.args)
+            self.releases = bool(self.later) and self.first_key is not None
         self._begin_push()
 
     def _begin_push(self) -> None:
@@ -147,6 +156,7 @@ class Return(Origin):
             self.once = self.returns.number(self._owner)
         else:
             self.once = Once(once.place, once.number, gives_back=True, attempt=once.attempt)
+            self.once.is_kept = self.releases
         self.sent_us = self.returns.commands.clock.now_us()
         self._send()
 
@@ -163,7 +173,7 @@ class Return(Origin):
         if first_key is None and self._pops and self.returns.commands.level >= HOLDERS_LEVEL:
             self.returns.seal(item)
             return
-        if first_key is None or self._pops or first_key == args[1]:
+        if first_key is None or self._pops or (first_key == args[1] and not self.releases):
             self.returns.send(item)
             return
         # The transaction goes to the shard with the receipt, even if the keys are separated meanwhile.
@@ -203,6 +213,9 @@ class Return(Origin):
         elif self.releases and reply[:1] == b"*":
             self.first_key, self.releases = None, False
             self._begin_push()
+        elif self.later and not self.releases:
+            self.args = self.later.pop(0)
+            self._begin_push()
 
 
 def _push(pop: list[bytes], reply: bytes) -> list[bytes]:
@@ -218,6 +231,30 @@ def _push(pop: list[bytes], reply: bytes) -> list[bytes]:
         return [b"ZADD", key, b"NX", *(word for member, score in pairs for word in (score, member))]
     left = name == b"BLPOP" or (name == b"BLMPOP" and pop[3 + int(pop[2])].upper() == b"LEFT")
     return [b"LPUSH" if left else b"RPUSH", key, *reversed(taken)]
+
+
+def _in_parts(push: list[bytes]) -> list[list[bytes]]:
+    """Pushes that together do the same as this one, and each fit into an entry of the log. Other clients can
+    write between them, so a push that surely fits stays whole."""
+    # A sorted set stores each member twice: by name and by score.
+    first, step, copies = (3, 2, 2) if push[0] == b"ZADD" else (2, 1, 1)
+
+    def size_of(words: list[bytes]) -> int:
+        return copies * (sum(map(len, words)) + _WORD_BYTES * len(words))
+
+    if size_of(push) <= limits.ENTRY_BYTES_MAX // 2:
+        return [push]
+    parts: list[list[bytes]] = []
+    room = 0
+    for at in range(first, len(push), step):
+        element = push[at : at + step]
+        size = size_of(element)
+        if size > room:
+            parts.append(push[:first])
+            room = limits.ENTRY_BYTES_MAX // 8
+        parts[-1] += element
+        room -= size
+    return parts
 
 
 def _strings(reply: bytes) -> list[bytes]:
