@@ -315,6 +315,17 @@ HISTORY_MUTANTS = [
         test="tests/unit/node/test_backup_users.py::test_a_change_of_nodes_brings_no_older_users",
     ),
     Mutant(
+        id="xBkU5",
+        what="a backup forgets the newer users that it saw before its first marks",
+        module="quoit.backup.source",
+        function="Source.begin",
+        old="not _lags_behind(record, self._record)",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_backup_users.py::"
+        "test_a_change_of_nodes_before_the_copy_brings_no_older_users",
+    ),
+    Mutant(
         id="xBkU3",
         what="a backup keeps the users of a store that had the address before",
         module="quoit.backup.source",
@@ -335,5 +346,16 @@ HISTORY_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_backup_faults.py::"
         "test_a_store_that_is_replaced_during_the_copy_gets_no_backup",
+    ),
+    Mutant(
+        id="xBkU6",
+        what="a backup has the users of a store that came during its last requests",
+        module="quoit.backup.create",
+        function="_Run.finish",
+        old="self.source.may_be_replaced",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_backup_users.py::"
+        "test_a_store_that_is_replaced_before_its_users_are_read_gets_no_backup",
     ),
 ]

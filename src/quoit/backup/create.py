@@ -67,7 +67,7 @@ def create(
     if last is not None and not last.previous:
         # Its run may have been interrupted before this step. A fault of the old chain must not stop backups.
         with suppress(Conflict, Damaged):
-            _close_chain(source, archive, _before(archive, last, ages), last)
+            _close_chain(source, archive, _before(archive, last, ages), last, heads)
     if last is not None and not full:
         is_small = last.more_bytes <= max(last.full_bytes, _CHAIN_BYTES_MIN)
         if is_small and ages[last.full_moment] < chain_s:
@@ -75,7 +75,7 @@ def create(
     backup = _Run(source, archive, None, progress, reuses=not full, after=last).complete(heads)
     has_full()
     try:
-        _close_chain(source, archive, last, backup)
+        _close_chain(source, archive, last, backup, heads)
     except BackupError as error:
         raise type(error)(
             "the full backup is complete, but the changes between the last backup and this one were not "
@@ -95,13 +95,15 @@ def _check_readable(archive: Archive, newest: int) -> None:
         return
 
 
-def _close_chain(source: Source, archive: Archive, last: Backup | None, full: Backup) -> None:
+def _close_chain(
+    source: Source, archive: Archive, last: Backup | None, full: Backup, heads: list[Head]
+) -> None:
     """Give the chain that ends with `last` the moments until the next one begins, unless it has them."""
     # The full backup may have a gap of its own, if it has used bases of an interrupted run.
     if last is not None and last.moment < (end := full.restores[-1][0] - 1):
         closing = _Run(source, archive, last, lambda part, size: None)
         closing.follow_all(end)
-        closing.finish(end, last.origin)
+        closing.finish(end, heads)
 
 
 def _before(archive: Archive, full: Backup, ages: dict[int, float]) -> Backup | None:
@@ -139,9 +141,14 @@ def _has_chain(last: Backup, ages: dict[int, float]) -> bool:
     return last.full_moment in ages and sum(one >= last.full_moment for one in ages) >= last.length
 
 
+def _lowest(heads: list[Head]) -> Head:
+    """The head of the shard with slot 0, which never ends."""
+    return next(head for head in heads if head.position.slot_low == 0)
+
+
 def _origin(heads: list[Head]) -> int:
-    """The origin of the shard with slot 0, which never ends."""
-    return next(head.origin for head in heads if head.position.slot_low == 0)
+    """The number that tells this store from others."""
+    return _lowest(heads).origin
 
 
 def _check_same_store(last: Backup, heads: list[Head]) -> None:
@@ -157,7 +164,7 @@ def _check_same_store(last: Backup, heads: list[Head]) -> None:
 
 
 def _check_not_replaced(earlier: list[Head], heads: list[Head]) -> None:
-    """Raise BackupError if the heads cannot follow the earlier ones, because the bases may then come from two
+    """Raise BackupError if the heads cannot follow the earlier ones, because the copy may then come from two
     stores. The next run decides whether the place fits the present store."""
     indexes = {head.position.shard: head.position.index for head in earlier}
     is_behind = any(head.position.index <= indexes.get(head.position.shard, 0) for head in heads)
@@ -211,7 +218,7 @@ class _Run:
             moment = max(head.position.moment for head in heads)
             self.follow_all(moment)
             if covered(self._all_spans(), moment, moment):
-                backup = self.finish(moment, _origin(heads))
+                backup = self.finish(moment, heads)
                 if backup is not None:
                     return backup
             missing = [head for head in heads if head.position.shard not in self.tips]
@@ -223,20 +230,24 @@ class _Run:
             earlier, heads = heads, self.source.heads()
             _check_not_replaced(earlier, heads)
 
-    def finish(self, moment: int, origin: int) -> Backup | None:
-        """Write the backup with this moment, unless it could restore nothing."""
+    def finish(self, moment: int, heads: list[Head]) -> Backup | None:
+        """Write the backup with this moment, unless it could restore nothing. Raises BackupError if the
+        store is no longer the one that gave these heads."""
         previous, spans = self.previous, self._all_spans()
         restores = covered(spans, previous.moment + 1 if previous else 1, moment)
         if not restores:
             return None
         record = self.source.record()
+        if self.source.may_be_replaced:
+            # Only a mark can tell. It needs a leader, without which the backup could otherwise end.
+            _check_not_replaced(heads, [self.source.mark(_lowest(heads).position.shard)])
         cost = sum(piece.size + _OBJECT_COST * len(piece.objects) for piece in self.pieces)
         backup = Backup(
             moment=moment,
             previous=previous.moment if previous else 0,
             full_moment=previous.full_moment if previous else moment,
             length=previous.length + 1 if previous else 1,
-            origin=origin,
+            origin=_origin(heads),
             restores=restores,
             pieces=self.pieces,
             tips=[tip for tip in self.tips.values() if not self._has_ended(tip.position)],

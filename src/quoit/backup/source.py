@@ -41,6 +41,7 @@ class Source:
     """A store. All methods raise Unavailable if there is no progress for `wait_s` seconds, and the errors of
     redis-py if the client may not read the history.
 
+    may_be_replaced  whether the records so far may come from several stores
     _say       is told why the source waits, once for each wait of more than a moment
     _said_end  the end of the last wait that was announced
     """
@@ -52,19 +53,22 @@ class Source:
         self._said_end = 0.0
         self.client = client
         self.wait_s = wait_s
+        self.may_be_replaced = False
         self._has_answered = False
         self._record = ClusterState()
 
     def begin(self) -> list[Head]:
-        """The first heads of a run, which say what store it copies. This replaces earlier copies of the
-        record, because another store may have had the address then."""
+        """The first heads of a run, which say what store it copies. This forgets an earlier copy of the
+        record if another store may have had the address then."""
         heads = self.heads()
-        self._record = decode_cluster(self._ask("RECORD"))
+        record = self._ask_record()
+        if not _lags_behind(record, self._record):
+            self._record = record
         return heads
 
     def record(self) -> ClusterState:
         """The newest copy of the cluster's record so far. The node that answers now may be cut off."""
-        record = decode_cluster(self._ask("RECORD"))
+        record = self._ask_record()
         if record.version >= self._record.version:
             self._record = record
         return self._record
@@ -121,6 +125,12 @@ class Source:
             self._say(f"still waiting, for at most {self.wait_s:g} s: {reason}")
         time.sleep(_PAUSE_S)
 
+    def _ask_record(self) -> ClusterState:
+        record = decode_cluster(self._ask("RECORD"))
+        if self._record.nodes and not _are_related(record, self._record):
+            self.may_be_replaced = True
+        return record
+
     def _ask(self, *words: Any) -> Any:
         end_s = time.monotonic() + self.wait_s
         while True:
@@ -143,3 +153,16 @@ class Source:
             else:
                 self._has_answered = True
                 return reply
+
+
+def _are_related(record: ClusterState, other: ClusterState) -> bool:
+    """Whether the records come from one store, or from copies of it. They do not name their store, but the
+    nodes of two stores hardly come into their states in the same millisecond. Also False if every node has
+    changed its state in between."""
+    known = {(node.id, node.since_ms) for node in other.nodes}
+    return any((node.id, node.since_ms) in known for node in record.nodes)
+
+
+def _lags_behind(record: ClusterState, other: ClusterState) -> bool:
+    """Whether `record` is an older one of the same cluster. A single node cannot lag, so it was set back."""
+    return _are_related(record, other) and len(record.nodes) > 1 and record.version < other.version
