@@ -79,3 +79,22 @@ def test_nothing_of_a_deleted_string_stays_in_the_cache_of_sqlite(db, process):
     db.delete("shop")
     con.execute("create table t(x)")
     assert b"secret" not in db.get("shop")
+
+
+@pytest.mark.parametrize(
+    ("table", "renew"),
+    [
+        ("table t(x unique)", "analyze"),
+        ("virtual table t using fts5(x)", "insert into t(t) values ('rebuild')"),
+    ],
+)
+def test_sqlite_keeps_copies_of_a_deleted_value_until_they_are_renewed(db, process, table, renew):
+    """This is a limit of erasure, which docs/how-to/audit-and-erase.md states."""
+    con = process()
+    if not {"ENABLE_STAT4", "ENABLE_FTS5"} <= set(column(con, "pragma compile_options")):
+        pytest.skip("this build of SQLite makes no such copies")
+    con.executescript(f"create {table}; insert into t values ('kept'), ('secret'); analyze")
+    con.executescript("delete from t where rowid = 2; vacuum")
+    assert b"secret" in db.get("shop")
+    con.executescript(f"{renew}; vacuum")
+    assert b"secret" not in db.get("shop")

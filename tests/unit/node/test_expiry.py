@@ -397,3 +397,21 @@ def test_the_sweep_rests_at_the_end_of_a_short_index(monkeypatch):
     monkeypatch.setattr(engine, "scan", lambda low, high: begun.append(high) or scan(low, high))
     cluster.pass_s(20)
     assert begun.count(b"y") == 4
+
+
+def test_the_name_of_a_flushed_key_stays_in_the_index_until_the_sweep_gets_there():
+    """This is a limit of erasure, which docs/how-to/audit-and-erase.md states."""
+    cluster = Cluster(1)
+    living, flushing = Client(cluster, 1), Client(cluster, 1)
+    for number in range(400):
+        living.send("SET", f"k{number}", "v", "EX", "1000")
+    flushing.session.db = 1
+    flushing.ask("SET", "secret", "v", "EX", "2000")
+    flushing.ask("FLUSHDB")
+    for _ in range(3):
+        cluster.stop(1)
+        cluster.start(1)
+        cluster.pass_ms(1_000)
+        assert held(cluster, b"x") == {1: 401}
+    cluster.pass_s(10)
+    assert held(cluster, b"x") == {1: 400}
