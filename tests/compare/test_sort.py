@@ -79,3 +79,22 @@ def test_random_commands(shard, real_port, seed):
     real = Connection(real_port)
     for args in random_commands(TEMPLATES, POOLS, seed, 700):
         compare(shard, real, args)
+
+
+def test_any_by_without_a_star_keeps_the_order(shard, real_port):
+    real = Connection(real_port)
+    for args in commands("""
+        RPUSH l 3 1 2 | MSET w1 3 w2 2 w3 1 | SORT l BY nosort BY w* | SORT l BY w* BY nosort | SORT l BY ''
+        SORT l BY x* BY w* | SADD s 3 1 2 | SORT s BY nosort BY w* STORE d | LRANGE d 0 -1
+    """):
+        compare(shard, real, args)
+
+
+@pytest.mark.parametrize("options", [b"", b"DESC", b"LIMIT 1 2", b"GET w*"])
+def test_a_script_gets_a_set_in_alphabetic_order_despite_nosort(shard, real_port, options):
+    real = Connection(real_port)
+    for args in commands("SADD s c 9 a 10 b | RPUSH l c a b | MSET wa 1 wc 2"):
+        compare(shard, real, args)
+    source = b"return redis.call('SORT', KEYS[1], 'BY', 'nosort', unpack(ARGV))"
+    for key in (b"s", b"l"):
+        compare(shard, real, [b"EVAL", source, b"1", key, *options.split()])

@@ -27,8 +27,8 @@ Where it deviates from Redis 7.2, on purpose:
     If the shard fails in between, the error is `UNKNOWN`. After any error, some members may be gone.
     Send the command again.
   - INCRBYFLOAT, SORT and the commands on sorted sets do not read hexadecimal numbers. A score of -0 is 0.
-  - SORT obeys only its last BY. Where Redis leaves the order open, it may differ: with ALPHA and equal
-    weights, and for a set with `BY nosort`. In a script, Redis sorts such a set anyway, but quoit does not.
+  - Where Redis leaves the order of SORT open, it may differ: with ALPHA and equal weights, and for a set with
+    `BY nosort`.
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
     In databases 1 to 15, one in 16,384 other keys has this effect. EXEC may also fail if the key had just
     expired or been deleted when WATCH ran, after FLUSHDB of another database, and after a merge of shards.

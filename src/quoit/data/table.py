@@ -106,6 +106,8 @@ class Context(msgspec.Struct):
     """Gets the database and each command of a transaction or a script before it runs (shard/borrowed.py)."""
     writers: Writers | None = None
     """The writers of the shard's SQLite databases; None in a transaction over several shards."""
+    in_script: bool = False
+    """Whether a script, a function or a contract has called the command."""
 
     def nothing(
         self,

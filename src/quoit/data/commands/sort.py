@@ -28,6 +28,8 @@ class _Options(msgspec.Struct):
     """The options of SORT."""
 
     by: bytes = b""
+    keeps_order: bool = False
+    """Whether any BY has a pattern without `*`."""
     gets: list[bytes] = []
     start: int = 0
     count: int = -1
@@ -53,8 +55,8 @@ def _options(args: list[bytes], storing: bool) -> _Options:
         elif option in (b"BY", b"GET") and more:
             at += 1
             if option == b"BY":
-                # Like any pattern without `*`, an empty one keeps the order.
-                found.by = args[at] or b"nosort"
+                found.by = args[at]
+                found.keeps_order |= b"*" not in found.by
             else:
                 found.gets.append(args[at])
         elif option == b"STORE" and more and storing:
@@ -161,10 +163,10 @@ def _sort(view: View, args: list[bytes], context: Context, storing: bool) -> byt
     options = _options(args, storing)
     db = context.db
     type_, elements = _elements(view, db, args[1], options.descending)
-    if type_ == SET and options.target is not None and options.by and b"*" not in options.by:
-        # A set has no order of its own. Redis sorts a stored result anyway, so that replicas agree.
-        options.by, options.alphabetic = b"", True
-    if not options.by or b"*" in options.by:
+    if type_ == SET and options.keeps_order and (options.target is not None or context.in_script):
+        # A set has no order of its own. Redis sorts a result that may be stored, so that replicas agree.
+        elements = sorted_in_runs(elements, view.spend, reverse=options.descending)
+    elif not options.keeps_order:
         _require(view, db, [options.by], elements)
         elements = _sorted(view, db, elements, options)
     start = max(options.start, 0)
