@@ -26,7 +26,7 @@ Where it deviates from Redis 7.2, on purpose:
     70,000 members in several steps, and other clients may see a part of it. Not in a script or a MULTI.
     If the shard fails in between, the error is `UNKNOWN`. After any error, some members may be gone.
     Send the command again.
-  - INCRBYFLOAT, SORT and the commands on sorted sets do not read hexadecimal numbers. A score of -0 is 0.
+  - INCRBYFLOAT, HINCRBYFLOAT and time-outs do not take hexadecimal numbers. A score of -0 is 0.
   - Where Redis leaves the order of SORT open, it may differ: with ALPHA and equal weights, and for a set with
     `BY nosort`.
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.

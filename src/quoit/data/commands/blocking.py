@@ -19,7 +19,8 @@ __all__: list[str] = []
 
 def _seconds(text: bytes) -> float:
     """A time-out. 0 means for ever."""
-    value = double_or_none(text)
+    # The client would not wait for a hexadecimal time-out (client/patience.py).
+    value = None if b"x" in text.lower() else double_or_none(text)
     if value is None or value != value or abs(value) > 1e15:
         raise CommandError("ERR timeout is not a float or out of range")
     if value < 0:

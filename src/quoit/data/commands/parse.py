@@ -1,5 +1,7 @@
 """Parsing of numbers and options in arguments, with the rules of Redis."""
 
+import re
+
 from quoit.base.slots import DATABASES
 from quoit.data.errors import NOT_A_FLOAT, NOT_AN_INTEGER, SYNTAX, CommandError
 
@@ -22,6 +24,8 @@ INT64_MAX = (1 << 63) - 1
 _INT32 = 1 << 31
 _LENGTH_MAX = 20
 _INFINITY = float("inf")
+_HEXADECIMAL = re.compile(rb"[+-]?0x[0-9a-f.]++(?:p[+-]?[0-9]++)?\Z", re.IGNORECASE)
+_NOT_ZERO = re.compile(rb"[+-]?(?:[0.]*+[1-9]|0x[0.]*+[1-9a-f])", re.IGNORECASE)
 
 
 def integer_or_none(text: bytes) -> int | None:
@@ -52,8 +56,18 @@ def double_or_none(text: bytes) -> float | None:
     try:
         value = float(text)
     except ValueError:
-        return None
+        return _hexadecimal(text)
     return None if value != value else value
+
+
+def _hexadecimal(text: bytes) -> float | None:
+    """Like `double_or_none`, for numbers such as 0x1.8p3."""
+    try:
+        return float.fromhex(text.decode("ascii")) if _HEXADECIMAL.match(text) else None
+    except OverflowError:
+        return -_INFINITY if text[:1] == b"-" else _INFINITY
+    except ValueError:
+        return None
 
 
 def double(text: bytes, message: str = NOT_A_FLOAT) -> float:
@@ -63,7 +77,7 @@ def double(text: bytes, message: str = NOT_A_FLOAT) -> float:
     if value is None:
         raise CommandError(message)
     too_large = value in (_INFINITY, -_INFINITY) and b"n" not in text.lower()
-    too_small = value == 0 and text.lstrip(b"+-0.")[:1].isdigit()
+    too_small = value == 0 and _NOT_ZERO.match(text)
     if too_large or too_small:
         raise CommandError(message)
     return value

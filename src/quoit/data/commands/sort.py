@@ -1,13 +1,12 @@
 """SORT and SORT_RO return the sorted elements of a collection, or the values of keys named after them."""
 
-import re
 from math import isinf
 
 import msgspec
 
 from quoit.base.limits import SLOTS
 from quoit.data.collections import Hash, List, Map, SortedSet
-from quoit.data.commands.parse import integer
+from quoit.data.commands.parse import double_or_none, integer
 from quoit.data.commands.values import Room, bounded, values_reply
 from quoit.data.deadline import sorted_in_runs
 from quoit.data.errors import SYNTAX, WRONGTYPE, CommandError
@@ -19,9 +18,6 @@ from quoit.wire import resp
 __all__ = ["sort"]
 
 _NO_NUMBERS = "ERR One or more scores can't be converted into double"
-_NUMBER = re.compile(
-    rb"\s*[+-]?(?:(?:\d+(?:\.\d*)?|\.\d+)(?:e[+-]?\d+)?|inf(?:inity)?)\Z", re.IGNORECASE
-)
 
 
 class _Options(msgspec.Struct):
@@ -138,7 +134,7 @@ def _named(view: View, db: int, pattern: bytes, element: bytes) -> bytes | None:
 def _weight(text: bytes | None) -> float:
     if not text:
         return 0.0
-    value = float(text) if _NUMBER.match(text) else None
+    value = double_or_none(text.lstrip())
     if value is None or (isinf(value) and b"n" not in text.lower()):
         raise CommandError(_NO_NUMBERS)
     return value
