@@ -14,3 +14,9 @@ def test_a_saturated_counter_counts_the_greatest_integer(shard: Shard, rank: int
     four_registers = (rank * 0x41041).to_bytes(3, "little")
     shard.run("SET", "counter", b"HYLL" + bytes(11) + b"\x80" + four_registers * 4096)
     assert shard.run("PFCOUNT", "counter") == b":9223372036854775807\r\n"
+
+
+def test_a_bound_of_scores_may_begin_with_spaces(shard):
+    shard.run("ZADD", "z", 1, "a", 2, "b")
+    assert shard.run("ZCOUNT", "z", "( 1", "  2") == b":1\r\n"
+    assert shard.run("ZCOUNT", "z", " ", 2) == b"-ERR min or max is not a float\r\n"

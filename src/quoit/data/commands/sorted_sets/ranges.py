@@ -53,7 +53,7 @@ def _by_score(low: bytes, high: bytes) -> Ranks:
 def _score_cut(bound: bytes, above: bool) -> bytes:
     """The smallest possible entry with this score, or with a higher score if `above`."""
     text = bound.removeprefix(b"(")
-    score = double_or_none(text) if text else 0.0
+    score = double_or_none(text.lstrip()) if text else 0.0
     if score is None:
         raise CommandError("ERR min or max is not a float")
     return after_score(score) if above else pack_score(score)
