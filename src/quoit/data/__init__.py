@@ -27,6 +27,7 @@ Where it deviates from Redis 7.2, on purpose:
     If the shard fails in between, the error is `UNKNOWN`. After any error, some members may be gone.
     Send the command again.
   - INCRBYFLOAT, HINCRBYFLOAT and time-outs do not take hexadecimal numbers. A score of -0 is 0.
+    A zero byte does not end a number. SORT takes a number such as 1e-999 for 0, where Redis refuses it.
   - Where Redis leaves the order of SORT open, it may differ: with ALPHA and equal weights, and for a set with
     `BY nosort`.
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
@@ -59,7 +60,7 @@ Where it deviates from Redis 7.2, on purpose:
     inside a MULTI. EXEC then answers EXECABORT, and nothing is changed.
   - The variables of a function library are set anew when the effects of a call may be lost: after an error,
     after a call with keys of several shards, and when another node becomes the leader. Each node has its own
-    variables, and may keep them if the library is deleted and then loaded again with the same source.
+    variables, and may keep them if the library is replaced or loaded again with the same source.
     So a variable must not hold the value of a key that calls with keys of several shards change. The
     variables are also set anew when they need [too much memory](limits.md#scripts-and-transactions).
   - FCALL_RO reads committed keys, but its variables already have the changes of calls that are not committed
@@ -90,6 +91,7 @@ Where it deviates from Redis 7.2, on purpose:
     MEMORY USAGE. They cannot ask for the HELP of a command that they cannot call.
   - The settings of `cjson` and the seed of `math.randomseed` last only until the script or the call ends.
     Strings, `_G` and libraries such as `math` hide their metatables. A script may assign to KEYS and ARGV.
+  - The top level of a library may use globals such as `error`, which Redis offers only to its functions.
   - The flags and named arguments of `redis.register_function` are lower case, and `function_name` and
     `description` cannot be numbers. The names of a library's functions must differ in more than case.
   - A Lua string or comment in `[[ ]]` cannot contain `[[`. Write `[=[ ]=]` around it instead.
