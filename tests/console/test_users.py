@@ -38,6 +38,11 @@ def test_a_user_sees_and_does_only_what_its_rules_allow(window, tmp_path):
 
         log_in("app", "pw")
         window.says("app may not see the cluster")
+        page.route("**/v1/session", lambda route: route.abort(), times=1)
+        window.button("Log out").click()
+        window.says("may still be logged in", ".note")
+        window.says("app may not see the cluster")
+        window.says("may still be logged in", ".note")
         window.button("Log out").click()
         window.says("Log in")
         page.reload()

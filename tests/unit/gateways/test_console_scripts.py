@@ -514,3 +514,18 @@ def test_a_failed_log_out_is_told_until_one_succeeds(tab):
       say(ui.note ?? '');
     }""")
     assert "may still be logged in" in failed and not done
+
+
+def test_a_failed_log_out_is_told_to_a_user_who_may_not_read_and_to_no_other(tab):
+    own, other = tab("""
+    const { logOut } = await import('./state.js');
+    answers['/v1/session'].may.read = false;
+    await connect();
+    answers['/v1/session'].status = 503;
+    await logOut();
+    for (const user of ['ada', 'bob']) {
+      answers['/v1/session'] = { user, may: { read: false } };
+      await connect();
+      say(ui.note);
+    }""")
+    assert "may still be logged in" in own and not other

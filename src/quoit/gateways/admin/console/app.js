@@ -110,7 +110,8 @@ const Brand = () => html`<a class="brand" href=${link('overview')} aria-label="q
 function Door() {
   const submit = (e) => { e.preventDefault(); logIn(Object.fromEntries(new FormData(e.target))); };
   const say = (text, rest) => Head({ timeless: true, say: text, rest });
-  return html`<main class="door">${Brand()}${ui.session === null ? html`${say('Log in.', 'Use the name and the password of a user of this cluster.')}<form onsubmit=${submit}>
+  return html`<main class="door">${Brand()}${ui.session && html`<p class="note" role="status">${ui.note}</p>`}
+    ${ui.session === null ? html`${say('Log in.', 'Use the name and the password of a user of this cluster.')}<form onsubmit=${submit}>
       <label class="field">User<input name="user" value="default" autocomplete="username" required /></label>
       <label class="field">Password<input name="password" type="password" autocomplete="current-password" /></label>
       ${Problem(ui.form.error)}<button class="tape-now">Log in</button></form>`

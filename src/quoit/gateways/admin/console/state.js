@@ -84,7 +84,12 @@ export async function connect() {
   if (document.hidden && ui.live) return;
   try {
     const session = await call('/v1/session');
-    if (!session.may.read || (ui.session && ui.session.user !== session.user)) leave(); // All tabs share the cookie.
+    if (ui.session && ui.session.user !== session.user) leave(); // All tabs share the cookie.
+    else if (!session.may.read) {
+      const note = ui.session && ui.note; // It may tell of a failed log-out.
+      leave();
+      change({ note });
+    }
     change({ session });
   } catch (error) {
     lost(error);
