@@ -99,6 +99,17 @@ def _take_ca(argv: list[str]) -> list[str]:
     return argv
 
 
+def _warn_of_user_without_password() -> None:
+    """A log-in as that user would break scripts that have run as `default` so far, so this only warns."""
+    has_password = os.environ.get("QUOIT_PASSWORD_FILE") or os.environ.get("QUOIT_PASSWORD")
+    if os.environ.get("QUOIT_USER", "") not in ("", "default") and not has_password:
+        print(
+            "quoit: warning: without QUOIT_PASSWORD_FILE or QUOIT_PASSWORD, this command may ignore "
+            "QUOIT_USER and act as the user default",
+            file=sys.stderr,
+        )
+
+
 def dispatch(argv: list[str]) -> int:
     """Run one command line and return its exit code."""
     argv = _take_ca(argv)
@@ -120,6 +131,9 @@ def dispatch(argv: list[str]) -> int:
     if as_json and "--json" not in rest:
         # Everything after a `--` is an argument, so the flag goes before it.
         rest.insert(rest.index("--") if "--" in rest else len(rest), "--json")
+    # Programs parse the errors of --json and the log of a node, and shells run `completion` at each start.
+    if "--json" not in rest and name not in ("serve", "completion"):
+        _warn_of_user_without_password()
     code: int = 0
     try:
         code = import_module(COMMANDS[name][0]).main(rest)
