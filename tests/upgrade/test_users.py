@@ -37,6 +37,7 @@ def test_a_password_stays_undecided_until_a_rule_names_it(old, new, leader):
         cluster.members[node].users.change(change, outcomes.append)
         cluster.pass_ms(2000)
         assert outcomes == [""]
+        cluster.check_replicas()
         return [is_undecided(one.users.all["default"]) for one in cluster.members.values()]
 
     assert all(undecided_after(1, "+get", True, True, UNDECIDED.passwords))
