@@ -229,6 +229,28 @@ HISTORY_MUTANTS = [
         test="tests/unit/node/test_survivors.py::test_half_a_snapshot_is_not_taken_for_data",
     ),
     Mutant(
+        id="xRESCUELOG1",
+        what="a rescue revives what a child had at its split",
+        module="quoit.backup.survivors",
+        function="Survivor._from_log",
+        old="one.epoch > state.epoch",
+        new="True",
+        checks="test",
+        test="tests/unit/node/test_survivors.py::"
+        "test_the_log_of_a_dropped_copy_does_not_revive_a_child_that_has_moved_away",
+    ),
+    Mutant(
+        id="xRESCUELOG2",
+        what="a rescue mixes a whole log with half a snapshot",
+        module="quoit.backup.survivors",
+        function="Remains.write",
+        old="if replica.state.incomplete else",
+        new="if False else",
+        checks="test",
+        test="tests/unit/node/test_survivors.py::"
+        "test_a_whole_log_replaces_the_copy_that_a_salvage_has_dropped",
+    ),
+    Mutant(
         id="xRESCUEHIDDEN",
         what="in a rescue, an older replica hides the damage in a newer log",
         module="quoit.backup.survivors",

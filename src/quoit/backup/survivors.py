@@ -54,11 +54,12 @@ class Survivor:
         found = look_at(log)
         self.scans = found.scans
         self._has_log = bool(found.highest) and not (found.damaged or found.amnesia)
-        self.states = {
+        self._first = {
             place.id: ShardState(slot_low=place.slot_low, slot_high=place.slot_high)
             for place in first
             if self.has_entries(place.id)
         }
+        self.states = dict(self._first)
         for key, raw in engine.scan(state_key(0), state_key((1 << 32) - 1)):
             self.states[int.from_bytes(key[1:], "big")] = decode_state(raw)
 
@@ -83,6 +84,20 @@ class Survivor:
             is_whole = not (state.removed or state.incomplete or state.applied_index < scan.base)
             if is_whole and shard != META_SHARD:
                 yield Replica(self, shard, state, scan)
+            elif state.incomplete and (replica := self._from_log(shard, state, scan)):
+                yield replica
+
+    def _from_log(self, shard: int, state: ShardState, scan: ShardScan) -> "Replica | None":
+        """The replica that the log alone gives, if it has all entries from the cluster's beginning to this
+        record. A salvage keeps the record when it drops the copy of a shard whose slots have changed."""
+        if scan.base or shard not in self._first or not (state.epoch and state.applied_index):
+            return None
+        start = replace(self._first[shard], incomplete=True, origin=state.origin)
+        replica = Replica(self, shard, start, scan)
+        # Other shards may have written to the slots that this one had passed on by then.
+        replica.claims = [one for one in replica.claims if one.is_own or one.epoch > state.epoch]
+        has_all = replica.last >= (state.applied_term, state.applied_index)
+        return replica if has_all and replica.end.epoch >= state.epoch else None
 
 
 class Claim(NamedTuple):
@@ -227,7 +242,8 @@ class Remains:
         for claim in self.claims:
             replica = claim.replica
             start = Position(replica.shard, 0, claim.low, claim.high)
-            replay.apply((start, Base(replica.state.seq, parts(claim))))
+            stored = () if replica.state.incomplete else parts(claim)
+            replay.apply((start, Base(replica.state.seq, stored)))
             for at, what in replica.steps():
                 replay.apply((at, _within(what, claim.low, claim.high)))
             # The intents of a replica that has missed a split would overwrite the other half's newer data.

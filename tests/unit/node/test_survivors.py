@@ -7,14 +7,16 @@ import pytest
 from quoit.backup.errors import Conflict
 from quoit.backup.survivors import Remains, Survivor
 from quoit.base.slots import slot_of
-from quoit.data.keys import split_physical
+from quoit.data.keys import physical_key, split_physical
 from quoit.data.record import decode_record
 from quoit.node.services.splitting import Splitting
+from quoit.runtime.salvage import _drop_copies
 from quoit.shard.state import decode_state, encode_state, state_key
 from quoit.storage import shard_scan
 from quoit.storage.log_format import segment_name
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_membership import move
 from tests.unit.node.test_splitting import HALF, keys, merge, split
 
 KEYS = keys(12)
@@ -176,6 +178,51 @@ def test_half_a_snapshot_is_not_taken_for_data():
     write(cluster, "v")
     flush(cluster)
     assert Remains([survivor(cluster, 2, incomplete=True)]).missing == [(0, 16383)]
+
+
+def salvaged(cluster, number):
+    """A survivor whose salvage has dropped its copy of shard 0."""
+    flush(cluster)
+    engine, key = cluster.engines[number], physical_key(0, b"b")
+    assert _drop_copies(engine, [(key, key + b"\0")], number, None)
+    engine.flush()
+    return survivor(cluster, number)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("shards", "change"), [(1, split), (2, merge)])
+def test_a_whole_log_replaces_the_copy_that_a_salvage_has_dropped(shards, change):
+    cluster = Cluster(shards=shards)
+    write(cluster, "old")
+    change(cluster)
+    write(cluster, "new")
+    node = salvaged(cluster, 2)
+    node.engine.fill({physical_key(0, b"b"): b"a part of a snapshot"})
+    assert rescued(node) == dict.fromkeys(KEYS, "new")
+
+
+@pytest.mark.slow
+def test_a_short_log_does_not_replace_a_dropped_copy():
+    cluster = Cluster(log_tail_entries=1)
+    write(cluster, "v")
+    split(cluster)
+    flush(cluster)
+    write(cluster, "v")
+    assert Remains([salvaged(cluster, 2)]).missing == [(0, HALF - 1)]
+
+
+@pytest.mark.slow
+def test_the_log_of_a_dropped_copy_does_not_revive_a_child_that_has_moved_away():
+    cluster = Cluster(4)
+    write(cluster, "old")
+    split(cluster)
+    voters = cluster.nodes[cluster.leader()].replicas[0].state.members.voters
+    (spare,) = set(cluster.nodes) - set(voters)
+    source = next(one for one in voters if one != cluster.leader(1))
+    move(cluster, source, spare, shard=1)
+    cluster.pass_s(2)
+    write(cluster, "new")
+    assert Remains([salvaged(cluster, source)]).missing == [(HALF, 16383)]
 
 
 def test_a_transaction_is_whole_whenever_the_node_that_leads_its_shards_stops():
