@@ -20,6 +20,7 @@ from tests.unit.gateways.harness import Place, encode
         "INFO clients",
         "CONFIG GET max*",
         "CLUSTER INFO",
+        "CLIENT TRACKING ON BCAST PREFIX a",
     ],
 )
 def test_a_pipeline_of_long_commands_lets_others_have_their_turn(

@@ -75,7 +75,8 @@ def full_name(spec: Spec, args: list[bytes]) -> str:
 def may_be_long(spec: Spec, args: list[bytes]) -> bool:
     """Whether a gateway's command may go through all clients, users, shards, settings or the like."""
     if spec.name == "CLIENT":
-        return args[1].upper() in (b"KILL", b"LIST")
+        # A new prefix of CLIENT TRACKING is compared with all earlier ones.
+        return args[1].upper() in (b"KILL", b"LIST") or b"PREFIX" in map(bytes.upper, args[3:])
     if spec.name == "CONFIG":
         return args[1].upper() == b"GET"
     if spec.name == "CLUSTER":
