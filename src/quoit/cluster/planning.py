@@ -15,6 +15,7 @@ from quoit.cluster.changes import (
 )
 from quoit.cluster.observed import Observed, copied, current_shards, fingerprint, members_now
 from quoit.cluster.state import (
+    AVOIDS_NODES,
     DEAD,
     DECOMMISSIONING,
     ClusterState,
@@ -64,6 +65,8 @@ def begin_plan(state: ClusterState, seen: Observed) -> Change:
         return Guarded(state.version, PlaceShards(planned.after.shards, placed_for))
     kind, node = _kind(state, planned.before)
     job = _job(kind, node, planned, _way_back(state, seen))
+    if _avoids_nodes(state, seen, planned):
+        job = msgspec.structs.replace(job, reason=AVOIDS_NODES)
     if stay:
         job = msgspec.structs.replace(job, log=(*job.log, (0, stay)))
     if stay and not planned.steps:
@@ -138,6 +141,15 @@ def kept(state: ClusterState, after: ShardMap) -> str:
         f"replicas stay on {named}: {count(len(nodes), 'other node')} cannot hold {factor} of each shard; "
         f"add a node, or lower replication_factor"
     )
+
+
+def _avoids_nodes(state: ClusterState, seen: Observed, planned: Plan) -> bool:
+    """Whether the plan gives up the balance only because nodes are away. False if a disk is full, because a
+    job that restores the balance might then wait for ever."""
+    everyone = seen.connected | {node.id for node in holders(state)}
+    if everyone == seen.connected or seen.blocked:
+        return False
+    return preview(state, msgspec.structs.replace(seen, connected=everyone)).after != planned.after
 
 
 def _name(state: ClusterState, number: int) -> str:

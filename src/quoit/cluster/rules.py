@@ -46,6 +46,7 @@ from quoit.cluster.fields import NODE_ID_MAX, unfit_node, unfit_weight, unfit_zo
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.state import (
     ALL_CHANNELS_LEVEL,
+    AVOIDS_NODES,
     DEAD,
     DECOMMISSIONING,
     DRAINING,
@@ -311,6 +312,8 @@ def _end_job(state: ClusterState, change: EndJob, now_ms: int) -> ClusterState:
     after = _with_shards(state, change.shards) if change.shards else state
     if job.steps and fingerprint(state) != state.placed_for:
         # A plan stays due even if the change of the nodes is undone before it is made.
+        after = _replace(after, placed_for="")
+    if job.reason == AVOIDS_NODES and change.state == "done":
         after = _replace(after, placed_for="")
     return _with_job(after, _add_bytes(ended, change))
 

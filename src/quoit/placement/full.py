@@ -1,7 +1,7 @@
-"""Corrects a placement that gives missing replicas to nodes whose disks are full.
+"""Corrects a placement that gives missing replicas to nodes that are away or whose disks are full.
 
-Such a node takes no copy, so the shard would have too few replicas until somebody frees space. Balance
-matters less than that, but the rule for zones still holds. A complete shard can wait for the full node,
+Such a node takes no copy, so the shard would have too few replicas until it returns or has room. Balance
+matters less than that, but the rule for zones still holds. A complete shard can wait for the node,
 unless it still has a replica on a node that is dead or leaves. Callers count a disk that hangs as full.
 """
 
@@ -25,9 +25,10 @@ def avoid_full(
     away: Collection[NodeId],
 ) -> list[Replicas]:
     """The replicas in `placed`, which `assign` has made from those in `before`, with substitutes for the new
-    ones on `full` nodes. A substitute has the shard already, or else is not full and has the fewest replicas
-    for its weight. One that is `away` is the last choice: it returns, or its death causes a new plan."""
-    if not full:
+    ones on nodes that are `full` or `away`. A substitute has the shard already, or else is not full and has
+    the fewest replicas for its weight. One that is away stands in only for a full node, and as the last
+    choice: it returns, or its death causes a new plan."""
+    if not full and not away:
         return list(placed)
     shares = Shares.of(nodes, len(placed), len(placed[0]))
     zone_of = shares.zone_of
@@ -41,6 +42,7 @@ def avoid_full(
             for other, zone in zone_of.items()
             if other not in new
             and (other in old or other not in full)
+            and (node in full or other not in away)
             and zones[zone] < shares.zone_max[zone]
         ]
         return min(able)[-1] if able else node
@@ -50,7 +52,7 @@ def avoid_full(
         is_urgent = len(old) < len(new) or any(node not in zone_of for node in old)
         chosen = list(new)
         for place, node in enumerate(new):
-            if is_urgent and node in full and node not in old:
+            if is_urgent and (node in full or node in away) and node not in old:
                 chosen[place] = substitute(node, old, chosen)
                 held[chosen[place]] += 1
         result.append(tuple(chosen))

@@ -3,7 +3,7 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
-from quoit.cluster.changes import BeginSplit, SetNode, SetSettings, SetState
+from quoit.cluster.changes import BeginSplit, EndJob, SetNode, SetSettings, SetState
 from quoit.cluster.decide import begin_plan, decide, preview
 from quoit.cluster.messages import UNCOMMITTED, Load
 from quoit.cluster.observed import fingerprint
@@ -160,3 +160,28 @@ def test_a_missing_replica_does_not_go_to_a_node_whose_disk_hangs(hangs, well):
     assert hangs not in nodes and well in nodes and meta == well
     slow = replace(seen, loads={hangs: Load(sync_us=2_000_000)})
     assert preview(state, slow) == preview(state, replace(seen, loads={}))
+
+
+@pytest.mark.parametrize(("away", "well"), [(4, 5), (5, 4)])
+def test_a_missing_replica_does_not_wait_for_a_node_that_is_away(away, well):
+    state = record(nodes=5)
+    seen = look(state, connected=frozenset({1, 2, well}))
+    state = after(state, SetState(3, "dead"))
+    assert {step.add for step in preview(state, seen).steps} == {well}
+    assert [one.node for one in decide(state, seen).requests] == [well]
+
+
+def test_nodes_that_are_away_do_not_stand_in_for_each_other():
+    state = after(record(nodes=6, shards=1), SetState(3, "dead"))
+    seen = look(state, connected=frozenset({1, 2}))
+    assert preview(state, seen).after == preview(state, look(state)).after
+
+
+@pytest.mark.parametrize(
+    ("there", "end", "is_due"),
+    [({4}, "done", True), ({4}, "cancelled", False), ({4, 5}, "done", False)],
+)
+def test_another_plan_is_due_after_a_job_that_has_avoided_a_node(there, end, is_due):
+    state = after(record(nodes=5), SetState(3, "dead"))
+    state = after(state, decide(state, look(state, connected=frozenset({1, 2, *there}))).change)
+    assert (not after(state, EndJob(1, end)).placed_for) == is_due

@@ -159,3 +159,19 @@ def test_the_move_of_a_leader_is_finished_while_a_job_waits_for_another_shard():
     wanted = move_leader(site, 0, 6)
     site.until(lambda: set(site.members_of(0)) == wanted, 20)
     assert site.state.running().id == 1
+
+
+def test_a_node_that_was_away_during_a_rebuild_gets_its_share_afterwards():
+    site = with_spare_node(size=5)
+    site.settings(dead_after_s=600)
+    site.join(5)
+    site.until(lambda: site.state.node(5).state == "live")
+    site.cluster.stop(5)
+    site.cluster.stop(3)
+    site.wait(3)
+    site.insist("decommission", "n3")
+    site.settings(rebalance=True)
+    site.until(lambda: site.state.node(3).state == "removed", 20)
+    site.cluster.start(5)
+    site.until(lambda: has_replicas(site, 5), 20)
+    site.check_whole()
