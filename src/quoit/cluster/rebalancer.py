@@ -73,6 +73,7 @@ class Rebalancer(Service):
     asked      shard -> the requested operation and when it was requested, until the shard's leader
                reports a change, or another node leads
     moves      see `Observed`
+    inherited  the new half of a split -> the latest move of its parent, until the half first reports
     backoffs   shard -> why no operation is requested now
     cooled     shard -> when its preferred leader was changed
     slots      the splits and merges that were under way at the last look, and since when
@@ -123,6 +124,7 @@ class Rebalancer(Service):
         self.hot: dict[int, int] = {}
         self.asked: dict[int, tuple[OperationRequest, int]] = {}
         self.moves: dict[int, OperationRequest] = {}
+        self.inherited: dict[int, OperationRequest] = {}
         self.backoffs: dict[int, Backoff] = {}
         self.cooled: dict[int, int] = {}
         self.slots: tuple[object, int] = ((), now_us)
@@ -220,6 +222,9 @@ class Rebalancer(Service):
             self.hot.setdefault(peer, now_us)
         elif 2 * report.load.worst_us < limit:
             self.hot.pop(peer, None)
+        for split in self.cluster.state.splits:
+            if split.shard in self.moves and split.child not in self.shards:
+                self.inherited[split.child] = self.moves[split.shard]
         for shard, newest in report.shards.items():
             known = self.shards.get(shard, newest)
             if (newest.term, newest.index) < (known.term, known.index):
@@ -253,8 +258,12 @@ class Rebalancer(Service):
             self.heard_us[shard] = now_us
 
     def _note_move(self, shard: int, report: ShardReport) -> None:
-        """Remember a move until its source has left. The shard's next leader knows nothing of it."""
+        """Remember a move until its source has left. The shard's next leader knows nothing of it, and neither
+        does a half that was split off while both replicas voted."""
         earlier = self.moves.pop(shard, None)
+        inherited = self.inherited.pop(shard, None)
+        if inherited is not None and inherited.node in report.members.voters:
+            earlier = msgspec.structs.replace(inherited, shard=shard)
         move = report.operation or earlier
         if move is not None and move.kind == "move" and move.source in report.members.voters:
             self.moves[shard] = move

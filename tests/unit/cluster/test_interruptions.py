@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base.slots import META_SHARD
+from quoit.cluster.changes import BeginSplit
 from quoit.cluster.membership import Request
 from quoit.cluster.planning import begin_plan, cancel_job
 from tests.unit.cluster.site import Refused, Site
@@ -104,6 +105,17 @@ def test_the_move_of_a_leader_is_finished_although_nobody_asks_again():
     site = with_spare_node(shards=1)
     wanted = move_leader(site, 0, 4)
     site.until(lambda: set(site.members_of(0)) == wanted, 20)
+
+
+def test_both_halves_finish_a_move_during_which_the_shard_was_split():
+    site = with_spare_node(shards=1)
+    wanted = move_leader(site, 0, 4)
+    site.wait(2)
+    site.cluster.members[1].cluster.propose(BeginSplit(0), lambda outcome: None)
+    site.until(lambda: len(site.state.shards) == 2)
+    assert len(site.members_of(1)) == 4
+    site.until(lambda: set(site.members_of(0)) == set(site.members_of(1)) == wanted, 30)
+    site.check_whole()
 
 
 def half_moved():
