@@ -193,7 +193,7 @@ def _decide_without_job(state: ClusterState, seen: Observed, out: Decision) -> N
             out.why.append(f"an operation on shard {under_way[0]} is under way")
         elif not _splits_first(state, seen, out) and not seen.lacks_loads:
             # Without all loads, the plan might count on a disk that hangs.
-            out.change = begin_plan(state, seen)
+            out.change = begin_plan(state, seen, quietly=not _needs_operator(state, seen))
         return
     if seen.quiet_us < _QUIET_US or _finish_move(state, seen, out) or under_way:
         return
@@ -203,6 +203,17 @@ def _decide_without_job(state: ClusterState, seen: Observed, out: Decision) -> N
         return
     if not _remove_learner(state, seen, out) and (change := needed_change(state, seen)) is not None:
         out.propose(state, change)
+
+
+def _needs_operator(state: ClusterState, seen: Observed) -> bool:
+    """Whether a failed job should say that nodes are lacking: a node is being decommissioned, or its time to
+    return is over. One that is dead sooner makes way for its successor (`auto_join`), or was taken back."""
+    limit_us = state.settings.dead_after_s * 1_000_000
+    return any(
+        node.state == DECOMMISSIONING
+        or (node.state == DEAD and seen.away_us.get(node.id, 0) >= limit_us)
+        for node in state.nodes
+    )
 
 
 def _finish_move(

@@ -53,15 +53,16 @@ def preview(state: ClusterState, seen: Observed) -> Plan:
     return _with_learners(_without_losses(planned, factor), state, seen)
 
 
-def begin_plan(state: ClusterState, seen: Observed) -> Change:
+def begin_plan(state: ClusterState, seen: Observed, *, quietly: bool = False) -> Change:
     """The change that begins the job which `preview` shows, or records that there is nothing to do.
+    If replicas have to leave but none can, it records a failed job, unless `quietly` is set.
     Raises Refused if a job is running or nothing can be planned."""
     _require_idle(state)
     planned = preview(state, seen)
     _require_no_other_move(planned, seen)
     placed_for = fingerprint(state)
     stay = kept(state, planned.after)
-    if not planned.steps and not stay:
+    if not planned.steps and (quietly or not stay):
         return Guarded(state.version, PlaceShards(planned.after.shards, placed_for))
     kind, node = _kind(state, planned.before)
     job = _job(kind, node, planned, _way_back(state, seen))

@@ -724,3 +724,18 @@ def test_slow_learners_do_not_wait_for_each_other(moves, third, at_once):
     assert second.node == 5
     seen = seen_as(seen, second.shard, operation=second, waits_for=KEEPING_UP)
     assert not requests()
+
+
+@pytest.mark.parametrize("states", [["dead"], ["dead", "removed"]])
+def test_no_job_fails_while_a_node_makes_way_for_its_successor(states):
+    state = record(nodes=3)
+    seen = look(state, connected=frozenset({1, 2}), away_us={3: 20_000_000})
+    for one in states:
+        state = after(state, SetState(3, one))
+    assert after(state, begin_plan(state, seen)).jobs[-1].state == "failed"  # quoit ring apply
+    state = after(state, decide(state, seen).change)
+    assert not state.jobs and decide(state, seen).change is None
+    new = NodeRecord(id=4, name="n4", zone="z")
+    state = after(after(state, Join(new)), NodeSeen(new))
+    state = after(state, decide(state, replace(seen, connected=frozenset({1, 2, 4}))).change)
+    assert [(step.add, step.remove) for step in state.running().steps] == [(4, 3)] * 4
