@@ -38,6 +38,7 @@ from quoit.wire.handshake import join_proof, secrets_in
 __all__ = [
     "check_new",
     "find_others",
+    "follows_removed",
     "is_removed",
     "is_shut_out",
     "joined",
@@ -234,9 +235,22 @@ def is_shut_out(data_dir: str, machine: Iterable[str]) -> bool:
 
 def is_removed(number: int, directories: Iterable[str]) -> bool:
     """Whether the newest copy of the record in these directories says that the node was removed."""
-    record = max(map(_record_in, directories), key=lambda one: one.version, default=ClusterState())
-    node = record.node(number)
+    node = _newest_record(directories).node(number)
     return node is not None and node.state == REMOVED
+
+
+def follows_removed(config: ServeConfig, directories: Iterable[str]) -> bool:
+    """Whether this worker has not joined yet, and has the address of a removed node and of no other. False if
+    that cannot be read."""
+    with suppress(QuoitError, OSError):
+        nodes, address = _newest_record(directories).nodes, (config.host, config.peer_port)
+        states = {node.state for node in nodes if (node.host, node.peer_port) == address}
+        return states == {REMOVED} and known_cluster(config.data_dir) is None
+    return False
+
+
+def _newest_record(directories: Iterable[str]) -> ClusterState:
+    return max(map(_record_in, directories), key=lambda one: one.version, default=ClusterState())
 
 
 def _record_in(data_dir: str) -> ClusterState:

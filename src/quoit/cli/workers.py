@@ -23,7 +23,7 @@ from quoit.base.errors import QuoitError
 from quoit.cli.banner import machine_banner
 from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.interpreter import python
-from quoit.cli.join import is_shut_out
+from quoit.cli.join import follows_removed, is_shut_out
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
@@ -218,8 +218,12 @@ class _Supervisor:
             if process.process is not None:
                 process.process.send_signal(number)
 
-    def _is_shut_out(self, process: _Process) -> bool:
+    def _is_shut_out(self, process: _Process, *, has_failed: bool = False) -> bool:
         machine = [one.worker.config.data_dir for one in self.processes]
+        if has_failed and follows_removed(process.worker.config, machine):
+            return (
+                True  # Its directory was deleted, and `join` may be left over from the first start.
+            )
         return is_shut_out(process.worker.config.data_dir, machine)
 
     @property
@@ -248,7 +252,7 @@ class _Supervisor:
                     logger.error("worker_not_started", worker=process.name, reason=str(error))
             if self.stop.is_set():
                 break
-            process.shut_out = self._is_shut_out(process)
+            process.shut_out = self._is_shut_out(process, has_failed=code > 0)
             if code == OK or (process.shut_out and self._members):
                 logger.warning("worker_stopped", worker=process.name)
                 break

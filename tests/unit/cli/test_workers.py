@@ -168,6 +168,32 @@ def test_a_machine_becomes_ready_without_a_worker_that_was_removed_or_refused(
     assert events == ["n1", "n2", "ready"]
 
 
+@pytest.mark.parametrize(
+    ("states", "goes_on"),
+    [([REMOVED], True), ([], False), ([LIVE], False), ([REMOVED, LIVE], False)],
+)
+def test_a_worker_that_cannot_join_stops_the_others_unless_it_follows_a_removed_one(
+    states: list[str], goes_on: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    old = ServeConfig(data_dir=str(tmp_path / "1"), peer_port=1)
+    new = ServeConfig(data_dir=str(tmp_path / "2"), peer_port=11)
+    nodes = [
+        NodeRecord(id=number, name=f"n{number}", state=state, host=new.host, peer_port=11)
+        for number, state in enumerate(states, 2)
+    ]
+    nodes.append(NodeRecord(id=9, name="n9", state=REMOVED, host="elsewhere", peer_port=11))
+    write_record(RealDisk(old.data_dir), ClusterState(version=5, nodes=tuple(nodes)))
+
+    async def fails(process: Any, log_format: str) -> int:
+        return USAGE
+
+    monkeypatch.setattr(workers._Process, "run", fails)
+    machine = [Worker(config=config, words=[]) for config in (old, new)]
+    supervisor = workers._Supervisor(machine, old, Output(io.StringIO()))
+    asyncio.run(supervisor._keep(supervisor.processes[1]))
+    assert (supervisor.code, len(supervisor._members)) == ((0, 1) if goes_on else (USAGE, 2))
+
+
 def test_a_worker_that_was_taken_back_counts_although_an_older_record_has_it_as_removed(
     tmp_path: Path,
 ) -> None:
