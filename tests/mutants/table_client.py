@@ -788,6 +788,16 @@ CLIENT_MUTANTS = [
         test="tests/client/test_listeners.py::test_a_forked_monitor_gets_lines_of_its_own",
     ),
     Mutant(
+        id="xCprovider",
+        what="the exception of a credential provider hides that a write was applied",
+        module="quoit.client.interrupts",
+        function="is_failed_login",
+        old="is_own(error)",
+        new="True",
+        checks="test",
+        test="tests/client/test_failed_logins.py::test_a_provider_that_fails_leaves_the_outcome_unknown",
+    ),
+    Mutant(
         id="xCspent",
         what="the listener of a closed asyncio subscriber lets another task's write count twice",
         module="quoit.client.pool",

@@ -1,12 +1,18 @@
 """Exceptions that a signal handler of the program raises while a command is under way."""
 
 import signal
+from traceback import walk_tb
 from types import FrameType
 from typing import Any
 
-__all__ = ["is_own", "raise_own"]
+import redis
+
+__all__ = ["is_failed_login", "is_own", "raise_own"]
 
 _LIBRARIES = ("redis.", "quoit.client.", "asyncio.")
+_CONNECTIONS = ("redis.connection", "redis.asyncio.connection", "quoit.client.")
+_LOGIN = ("connect", "connect_check_health", "on_connect", "on_connect_check_health")
+"""The methods in which releases of redis-py call a credential provider or a `redis_connect_func`."""
 
 
 def raise_own(error: BaseException) -> None:
@@ -33,6 +39,20 @@ def is_own(error: BaseException) -> bool:
         if trace.tb_frame.f_code in handlers or _was_given(trace.tb_frame, caller):
             return True
     return False
+
+
+def is_failed_login(error: Exception) -> bool:
+    """Whether a login has raised `error`, for example in a credential provider, and was not just interrupted.
+    `is_own` alone cannot tell, because gevent and RQ have time limits without a signal handler."""
+    calls = [
+        (module, frame.f_code.co_name)
+        for frame, _ in walk_tb(error.__traceback__)
+        if (module := frame.f_globals.get("__name__", "")).startswith(_CONNECTIONS)
+    ]
+    if not any(name in _LOGIN for _, name in calls) or is_own(error):
+        return False
+    module, name = calls[-1]
+    return isinstance(error, redis.RedisError) or (module.startswith("redis.") and name in _LOGIN)
 
 
 def _was_given(frame: FrameType, caller: FrameType) -> bool:

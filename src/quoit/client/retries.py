@@ -11,7 +11,7 @@ from redis.backoff import AbstractBackoff
 
 from quoit.client.deadline import Deadline, Pauses, TooLate
 from quoit.client.errors import DirectoryUnusable, OutcomeUnknown
-from quoit.client.interrupts import is_own
+from quoit.client.interrupts import is_failed_login, is_own
 from quoit.client.numbers import Numbers
 from quoit.client.versions import AsyncRetryBase, RetryBase, growing_pause
 
@@ -100,6 +100,10 @@ class Retry(RetryBase):
             raise unknown(error) from None
         except TooLate as late:
             raise (late.error if numbers.doubt is None else unknown(late.error)) from None
+        except Exception as error:
+            if numbers.doubt is not None and is_failed_login(error):
+                raise unknown(error) from error
+            raise
         finally:
             numbers.busy = False
             numbers.doubt = None
@@ -161,6 +165,10 @@ class AsyncRetry(AsyncRetryBase):
             raise unknown(error) from None
         except TooLate as late:
             raise (late.error if numbers.doubt is None else unknown(late.error)) from None
+        except Exception as error:
+            if numbers.doubt is not None and is_failed_login(error):
+                raise unknown(error) from error
+            raise
         finally:
             numbers.busy = False
             numbers.doubt = None
