@@ -164,9 +164,9 @@ def test_a_listener_does_not_read_while_another_task_logs_in(
         runner.run(main(node))
 
 
-@pytest.mark.skipif(redis.VERSION < (6,), reason="older pools may have no lock")
+@pytest.mark.skipif(not (6,) <= redis.VERSION < (7, 2), reason="other pools may have no lock")
 def test_event_loops_that_share_a_client_do_not_wait_for_each_other() -> None:
-    """Django's async_to_sync gives each thread a loop. The pool holds its lock while it closes a connection,
+    """Django's async_to_sync gives each thread a loop. The pool holds its lock while it opens a connection,
     and a thread can be interrupted there, too."""
     db = quoit.connect_async(f"memory:{uuid.uuid4().hex}")
 

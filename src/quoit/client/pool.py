@@ -18,12 +18,13 @@ from quoit.client import place as places
 from quoit.client.max_age import milliseconds
 from quoit.client.place import Place
 from quoit.client.quick import QuickPool, forget_lost
-from quoit.client.versions import ASYNC_OPTIONS, NAMELESS, OPTIONS, AsyncPoolBase
+from quoit.client.versions import ASYNC_OPTIONS, NAMELESS, OPENS_UNDER_LOCK, OPTIONS, AsyncPoolBase
 
 __all__ = ["AsyncPool", "Pool"]
 
 _PoolType = TypeVar("_PoolType", bound="Pool")
 _AsyncPoolType = TypeVar("_AsyncPoolType", bound="AsyncPool")
+_NO_LOCK = contextlib.nullcontext()
 
 
 class Pool(QuickPool):
@@ -69,17 +70,21 @@ class AsyncPool(AsyncPoolBase):
         self._in_use_connections: Any = weakref.WeakSet()
         if (events := getattr(self, "_event_dispatcher", None)) is not None:
             # This lock has the same defect as `_lock`, and only guards the copying of a list.
-            events._async_lock = contextlib.nullcontext()
+            events._async_lock = _NO_LOCK
 
     @property
-    def _lock(self) -> asyncio.Lock:
-        """A lock for each event loop. redis-py has only one. Once a task has waited for it, it raises
-        RuntimeError in other loops, even after a write was applied."""
+    def _lock(self) -> Any:
+        """No lock, because no task waits while it changes the pool, and the exception of a signal handler
+        could leave one locked.
+
+        Older releases get a lock for each event loop. redis-py has only one. Once a task has waited for it,
+        it raises RuntimeError in other loops, even after a write was applied."""
+        if not OPENS_UNDER_LOCK:
+            return _NO_LOCK
         thread, loop = self._thread, asyncio._get_running_loop()
         if getattr(thread, "loop", self) is not loop:
             thread.lock, thread.loop = asyncio.Lock(), loop
-        lock: asyncio.Lock = thread.lock
-        return lock
+        return thread.lock
 
     @_lock.setter
     def _lock(self, unused: asyncio.Lock) -> None:
@@ -126,7 +131,13 @@ class AsyncPool(AsyncPoolBase):
             and connection in self._kept
             and connection not in self._available_connections
         )
-        if not is_collected:
+        if is_collected:
+            return
+        try:
+            if connection.should_reconnect():
+                # redis-py would wait for the end, and not count the connection meanwhile.
+                await connection.disconnect(nowait=True)
+        finally:
             await super().release(connection)
 
     async def re_auth_callback(self, token: Any) -> None:

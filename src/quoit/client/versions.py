@@ -42,6 +42,7 @@ __all__ = [
     "NAMELESS",
     "NEWS",
     "NOT_ENOUGH_DATA",
+    "OPENS_UNDER_LOCK",
     "OPTIONS",
     "AsyncConnectionBase",
     "AsyncPoolBase",
@@ -599,6 +600,9 @@ _COMMAND_NAME = (
     else ()
 )
 """The arguments of `get_connection`. Before 5.3, redis-py demands one, and since then it warns about it."""
+OPENS_UNDER_LOCK = redis.VERSION < (7, 2)
+"""Whether a pool for asyncio may hold its lock during a login. Without the lock, a burst of commands would
+need more connections, and could fail at `max_connections`."""
 
 
 class PoolBase(ConnectionPool):

@@ -1,0 +1,60 @@
+"""No task can leave the pool for asyncio locked."""
+
+import asyncio
+import itertools
+import uuid
+from contextlib import closing, suppress
+from typing import Any
+
+import pytest
+import redis
+
+import quoit
+from tests.client.fake import FakeNode
+from tests.client.interruptions import interrupted
+
+pytestmark = pytest.mark.skipif(redis.VERSION < (7, 2), reason="older pools need their lock")
+
+
+def at_once(coroutine: Any) -> Any:
+    """The result of a coroutine that must not wait."""
+    with closing(coroutine), pytest.raises(StopIteration) as end:
+        coroutine.send(None)
+    return end.value.value
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_the_pool_works_after_an_exception_at_any_place() -> None:
+    raised = []
+
+    def handler() -> None:
+        raised.append(None)
+        raise KeyboardInterrupt
+
+    async def main() -> None:
+        db: Any = quoit.connect_async(f"memory:{uuid.uuid4().hex}", max_connections=10_000)
+        pool = db.connection_pool
+        for place in itertools.count(1):
+            assert at_once(db.echo(place)) == b"%d" % place
+            with suppress(KeyboardInterrupt), interrupted(place, handler):
+                await pool.release(await pool.get_connection())
+            if len(raised) < place:
+                break
+        await db.aclose()
+
+    asyncio.run(main())
+
+
+def test_the_pool_does_not_wait_for_a_connection_that_it_closes() -> None:
+    """Other tasks could exceed `max_connections` meanwhile."""
+
+    async def main(node: FakeNode) -> None:
+        pool: Any = quoit.connect_async(f"redis://{node.address}").connection_pool
+        connection = await pool.get_connection()
+        connection.mark_for_reconnect()
+        at_once(pool.release(connection))
+        assert not connection.is_connected
+        assert pool.get_available_connection() is connection
+
+    with closing(FakeNode()) as node:
+        asyncio.run(main(node))
