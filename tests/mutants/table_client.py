@@ -798,6 +798,16 @@ CLIENT_MUTANTS = [
         test="tests/client/test_failed_logins.py::test_a_provider_that_fails_leaves_the_outcome_unknown",
     ),
     Mutant(
+        id="xCids",
+        what="a CLIENT KILL that is sent again hits a client of the next node",
+        module="quoit.gateways.resp.gateway",
+        function="RespGateway.__init__",
+        old="settings.ids_after",
+        new="0",
+        checks="test",
+        test="tests/client/test_client_ids.py::test_a_kill_that_is_sent_again_hits_nobody_on_the_next_node",
+    ),
+    Mutant(
         id="xCspent",
         what="the listener of a closed asyncio subscriber lets another task's write count twice",
         module="quoit.client.pool",

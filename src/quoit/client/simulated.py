@@ -389,7 +389,7 @@ class Served:
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
-        self.gateway = _Gateway(self.machine)
+        self.gateway = _Gateway(machine, ids_after=(machine.id - 1) * 10**7)
         self.pipes: dict[Connection, Pipe] = {}
 
     @property
@@ -437,7 +437,7 @@ class Served:
         for pipe in self.pipes.values():
             pipe.close()
         self.pipes = {}
-        self.gateway = _Gateway(self.machine)
+        self.gateway = _Gateway(self.machine, ids_after=self.gateway.next_id())
 
 
 class Connection(RespConnection):
@@ -460,15 +460,13 @@ class Connection(RespConnection):
 class _Gateway(RespGateway):
     """The gateway of a node whose time is virtual."""
 
-    def __init__(self, machine: Machine) -> None:
-        super().__init__(RespSettings())
+    def __init__(self, machine: Machine, ids_after: int) -> None:
+        super().__init__(RespSettings(ids_after=ids_after))
         self._machine = machine
-        self._connections = 0
         self._told_us = 0
 
     def connect(self, host: Any, *, trusted: bool = False) -> Connection:
-        self._connections += 1
-        return Connection(self, host, self._connections)
+        return Connection(self, host, self.next_id())
 
     def wall_us(self) -> int:
         # The clock stands still between commands, but programs use TIME as a unique name.

@@ -116,8 +116,7 @@ class _Connection(RespConnection):
 
 class _Gateway(RespGateway):
     def connect(self, host: Host, *, trusted: bool = False) -> RespConnection:
-        self._last_id += 1
-        return _Connection(self, host, self._last_id, trusted=trusted)
+        return _Connection(self, host, self.next_id(), trusted=trusted)
 
 
 class _Engine(MemoryEngine):

@@ -230,6 +230,9 @@ class RespSettings(msgspec.Struct, kw_only=True):
     """The most memory that all clients together may hold (room.py). 0 means that there is no limit."""
     port: int = 0
     """The port that INFO shows."""
+    ids_after: int = 0
+    """The ids of connections begin after this number. A client may send CLIENT KILL or CLIENT UNBLOCK again
+    to another node or after a restart, where the id must not name somebody else."""
 
 
 def settings_of_process(password: str = "", port: int = 0) -> RespSettings:
@@ -237,6 +240,8 @@ def settings_of_process(password: str = "", port: int = 0) -> RespSettings:
     # A password from the environment need not be UTF-8.
     settings = RespSettings(password=password.encode("utf-8", "surrogateescape"), port=port)
     settings.has_threads = True
+    # This leaves a billion ids for clients that keep them in 31 bits.
+    settings.ids_after = int.from_bytes(os.urandom(4)) % 2**30
     settings.all_bytes_max = default_limit()
     settings.clients_possible = clients_possible()
     if settings.clients_max > settings.clients_possible:
@@ -305,7 +310,7 @@ class RespGateway:
         self.pause = Pause(self)
         self.monitors = Monitors()
         self._unheard: dict[int, None] = {}
-        self._last_id = 0
+        self._last_id = settings.ids_after
         self._bytes_before = 0
         self._status: NodeStatus | None = None
         self._status_s = 0.0
@@ -315,8 +320,12 @@ class RespGateway:
 
     def connect(self, host: Host, *, trusted: bool = False) -> RespConnection:
         """Create the connection object for a new client. A `trusted` client needs no password."""
+        return RespConnection(self, host, self.next_id(), trusted=trusted)
+
+    def next_id(self) -> int:
+        """Take an id for a connection."""
         self._last_id += 1
-        return RespConnection(self, host, self._last_id, trusted=trusted)
+        return self._last_id
 
     def connect_cluster_client(self, host: Host) -> RespConnection:
         """Create the connection object for a client of Redis Cluster, which came to the port for these."""
