@@ -64,11 +64,11 @@ TIMES ?= 20
 test-repeat: $(VENV)/.dev
 	$(BIN)/python scripts/repeat_tests.py $(TIMES)
 
-# Run the tests of the clients with the oldest release of redis-py that quoit supports, and with two between that and the
+# Run the tests of the clients with the oldest release of redis-py that quoit supports, and with some between that and the
 # pinned one. Those that kill real servers need a quiet machine and more time, so only `make test-long` runs them with these
 # releases.
 # CI runs ONLY_FILE=test_versions.py.
-REDIS_PY ?= 5.0.1 6.4.0 8.1.0
+REDIS_PY ?= 5.0.1 6.2.0 6.4.0 7.2.2 8.1.0
 REDIS_PY_TESTS ?= not real and not long
 ONLY_FILE ?=
 redis-py-test: $(VENV)/.dev

@@ -154,7 +154,7 @@ def test_a_policy_with_a_rule_does_not_hide_that_a_transaction_may_have_been_app
             tx.execute()
 
 
-@pytest.mark.skipif(redis.VERSION >= (8, 1), reason="its listeners have no time-out")
+@pytest.mark.skipif(redis.VERSION >= (8, 0, 1), reason="its listeners have no time-out")
 @pytest.mark.parametrize("kind", ["client", "async_client"])
 def test_an_idle_listener_keeps_its_connection_unless_its_node_hangs(kind: str) -> None:
     """It would lose the messages that are published while it connects again."""
@@ -275,7 +275,7 @@ def test_a_subscriber_leaves_a_machine_that_has_not_acknowledged_its_ping() -> N
     asyncio.run(main())
 
 
-@pytest.mark.skipif(redis.VERSION >= (8, 1), reason="its listeners have no time-out")
+@pytest.mark.skipif(redis.VERSION >= (8, 0, 1), reason="its listeners have no time-out")
 def test_an_idle_listener_does_not_undo_an_unsubscribe_that_is_under_way() -> None:
     subscribed = b"*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n"
     slow, other = FakeNode(subscribed, SILENCE), FakeNode(subscribed)

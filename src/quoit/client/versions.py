@@ -95,9 +95,11 @@ NOT_ENOUGH_DATA: Any = getattr(parsers, "NOT_ENOUGH_DATA", object())
 
 # Retry policies
 
-_COUNTS_FAILURES = (
-    "with_failure_count" in inspect.signature(redis.retry.Retry.call_with_retry).parameters
-)  # since 7.2
+
+def _counts_failures(policy_class: Any) -> bool:
+    """Synchronous policies can do so since 7.2, and those of asyncio since 7.3."""
+    return "with_failure_count" in inspect.signature(policy_class.call_with_retry).parameters
+
 
 _FAILS_WITHOUT_TIMEOUT = hasattr(redis.Redis, "_disconnect_raise")
 """Before 6.0, a client did not leave it to the policy whether to try again. It gave up after any error but a
@@ -112,7 +114,7 @@ def _shown(error: Exception) -> Exception:
 class RetryBase(redis.retry.Retry):
     """The base of synchronous retry policies."""
 
-    if not _COUNTS_FAILURES:
+    if not _counts_failures(redis.retry.Retry):
 
         def call_with_retry(
             self,
@@ -132,7 +134,7 @@ class RetryBase(redis.retry.Retry):
 class AsyncRetryBase(redis.asyncio.retry.Retry):
     """The base of retry policies for asyncio."""
 
-    if not _COUNTS_FAILURES:
+    if not _counts_failures(redis.asyncio.retry.Retry):
 
         async def call_with_retry(
             self,
@@ -208,9 +210,15 @@ def _repeats_login(connection_class: Any) -> bool:
     """Whether `connect` tries again if the connection breaks during the login. Older releases only open the
     socket again."""
     return (
-        hasattr(connection_class, "connect_check_health")  # since 6.3
+        hasattr(connection_class, "connect_check_health")  # since 6.0
         and "call_with_retry" in connection_class.connect.__code__.co_names  # not yet in 7.0
     )
+
+
+def _can_connect_once(connection_class: Any) -> bool:
+    """Whether the socket can be opened without the retry policy."""
+    method = getattr(connection_class, "connect_check_health", connection_class.connect)
+    return "retry_socket_connect" in inspect.signature(method).parameters
 
 
 @functools.cache
@@ -480,8 +488,7 @@ class ConnectionBase(_Rules, _Sync):
                 lambda: self.connect_check_health(retry_socket_connect=False), self.disconnect
             )
 
-    if not TYPE_CHECKING and not hasattr(AbstractConnection, "connect_check_health"):
-        # since 6.3
+    if not TYPE_CHECKING and not _can_connect_once(AbstractConnection):  # since 6.3
 
         def connect_check_health(
             self, check_health: bool = True, retry_socket_connect: bool = True
@@ -492,7 +499,7 @@ class ConnectionBase(_Rules, _Sync):
             if not retry_socket_connect:
                 self._retry = type(policy)(redis.backoff.NoBackoff(), 0)
             try:
-                super().connect()
+                getattr(super(), "connect_check_health", super().connect)()  # since 6.0
             finally:
                 self._retry = policy
                 self.health_check_interval = interval
@@ -574,8 +581,7 @@ class AsyncConnectionBase(_Rules, _Async):
                 lambda error: self.disconnect(nowait=True),
             )
 
-    if not TYPE_CHECKING and not hasattr(AsyncAbstractConnection, "connect_check_health"):
-        # since 6.3
+    if not TYPE_CHECKING and not _can_connect_once(AsyncAbstractConnection):  # since 6.3
 
         async def connect_check_health(
             self, check_health: bool = True, retry_socket_connect: bool = True
@@ -585,7 +591,7 @@ class AsyncConnectionBase(_Rules, _Async):
             if not retry_socket_connect:
                 self._retry = type(policy)(redis.backoff.NoBackoff(), 0)
             try:
-                await super().connect()
+                await getattr(super(), "connect_check_health", super().connect)()  # since 6.0
             finally:
                 self._retry = policy
                 self.health_check_interval = interval
