@@ -147,3 +147,18 @@ def test_a_pop_whose_reply_cannot_be_forwarded_loses_its_elements_as_documented(
     pop = LargePop(monkeypatch, "LEFT", is_counted=False)
     pop.abandon()
     assert pop.contents()[0] == b"*1"
+
+
+def test_parts_are_lost_as_documented_if_the_receipt_of_their_release_is_replaced(monkeypatch):
+    pop = LargePop(monkeypatch, "LEFT", is_counted=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(Return, "deliver", lambda self, ticket, reply: self.returns.pause(self))
+        pop.client.node.commands.close_session(pop.client.session)
+        Waiting.tried(*pop.held[0])
+        pop.cluster.run()
+    pop.other.ask("RPUSH", "next", "job")
+    count(pop.other, 9)  # This number has the same place.
+    assert b"job" in pop.other.ask("BLPOP", "next", "0")
+    pop.cluster.pass_s(1)
+    assert pop.cluster.idle()
+    assert pop.contents()[0] == b"*1"
