@@ -221,9 +221,8 @@ class _Supervisor:
     def _is_shut_out(self, process: _Process, *, has_failed: bool = False) -> bool:
         machine = [one.worker.config.data_dir for one in self.processes]
         if has_failed and follows_removed(process.worker.config, machine):
-            return (
-                True  # Its directory was deleted, and `join` may be left over from the first start.
-            )
+            # Its directory was deleted, and `join` may be left over from the first start.
+            return True
         return is_shut_out(process.worker.config.data_dir, machine)
 
     @property
