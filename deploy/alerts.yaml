@@ -2,6 +2,13 @@
 groups:
   - name: quoit
     rules:
+      # The other alerts that wake somebody need a node that reports its metrics.
+      - alert: QuoitClusterDown
+        expr: max by (job) (up{job=~"quoit.*"}) == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "No node of {{ $labels.job }} answers Prometheus."
       - alert: QuoitShardHasNoLeader
         expr: max by (job, shard) (quoit_shard_has_leader) == 0
         for: 30s

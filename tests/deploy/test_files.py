@@ -47,3 +47,8 @@ def test_the_image_is_built_from_files_that_exist() -> None:
     lines = re.findall(r"^COPY (?!--from)(.*) \S+$", (DEPLOY / "Containerfile").read_text(), re.M)
     assert lines
     assert [name for name in " ".join(lines).split() if not (DEPLOY.parent / name).exists()] == []
+
+
+def test_an_alert_wakes_somebody_if_no_node_reports_metrics() -> None:
+    alerts = (DEPLOY / "alerts.yaml").read_text().split("- alert: ")
+    assert any("severity: page" in one and "up{" in one and "quoit_" not in one for one in alerts)
