@@ -25,7 +25,7 @@ groups:
         expr: max by (job) (quoit_cluster_nodes{state="dead"}) > 0
         labels: {severity: page}
         annotations:
-          summary: "The cluster has declared a node dead and copies its replicas to other nodes."
+          summary: "The cluster has declared a node dead. Start it again, or replace it."
       - alert: QuoitUnknownOutcomes
         expr: rate(quoit_unknown_outcomes_total[5m]) > 0
         labels: {severity: page}
