@@ -257,7 +257,18 @@ def _follow_until_idle(admin: str, as_json: bool) -> None:
     elif plan["steps"]:
         print("no job is running; `quoit ring plan` shows what could be moved")
     else:
-        print("no job is running, and nothing is left to move")
+        print(_idle_text(ask_cluster(admin, "/v1/nodes", as_json=as_json, others=others)))
+
+
+def _idle_text(nodes: list[dict[str, Any]]) -> str:
+    """What an empty plan means. A plan is also empty if no other node can take a dead node's replicas."""
+    for node in nodes:
+        if node["record"]["state"] == "dead" and node["replicas"]:
+            return (
+                f"no job is running, but {node['record']['name']} is dead and still has "
+                f"{count(node['replicas'], 'replica')}; see `quoit status`"
+            )
+    return "no job is running, and nothing is left to move"
 
 
 def follow(admin: str, number: int, as_json: bool) -> None:

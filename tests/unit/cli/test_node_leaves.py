@@ -443,3 +443,28 @@ def test_a_decommission_that_waits_does_not_blame_a_job_that_was_cancelled_befor
     assert quoit(served, "job", "cancel") == 0
     assert quoit(served, "node", "decommission", "n3") == 1
     assert "is under way; the cluster goes on trying" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("state", "replicas", "told"),
+    [
+        (DEAD, 1, "n2 is dead and still has 1 replica"),
+        (DEAD, 0, "nothing is left to move"),
+        (DRAINING, 1, "nothing is left to move"),
+    ],
+)
+def test_waiting_tells_of_replicas_that_stay_on_a_dead_node(
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    state: str,
+    replicas: int,
+    told: str,
+) -> None:
+    record = {"id": 2, "name": "n2", "state": state, "host": "h", "admin_port": 0}
+    answers = {
+        "/v1/nodes": [{"record": record, "connected": False, "replicas": replicas}],
+        "/v1/ring/plan": {"job": 0, "undecided": "", "steps": []},
+    }
+    monkeypatch.setattr(job_module, "ask_cluster", lambda admin, path, **_: answers[path])
+    assert dispatch(["job", "wait", "--admin", "127.0.0.1:0"]) == 0
+    assert told in capsys.readouterr().out
