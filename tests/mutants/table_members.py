@@ -52,8 +52,8 @@ MEMBER_MUTANTS = [
         function="_remove_empty",
         old="if state.splits or state.merges:",
         new="seen.empty.update(dict.fromkeys(going, True))\n    if False:",
-        checks="EXPECT, HOME",
-        scenario="split-while-leaving",
+        checks="test",
+        test="tests/unit/cluster/test_on_nodes.py::test_a_node_that_leaves_during_a_split_is_not_removed_with_the_new_shard",
     ),
     Mutant(
         id="xN5",
