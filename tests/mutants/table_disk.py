@@ -1214,22 +1214,11 @@ DISK_MUTANTS = [
         what="a salvaged replica begins again with slots that another shard has by now",
         module=_SALVAGE,
         function="_drop_copies",
-        old="if waits else",
+        old="if state.epoch else",
         new="if False else",
         checks="test",
         test="tests/unit/node/test_salvage_and_slots.py::"
         + "test_the_repair_of_a_parent_leaves_its_childs_data_alone",
-    ),
-    Mutant(
-        id="xGft5",
-        what="a salvaged replica takes slots again that its child has by now",
-        module=_SALVAGE,
-        function="_has_first_slots",
-        old="giver < shards",
-        new="False",
-        checks="test",
-        test="tests/unit/node/test_salvage_and_slots.py::"
-        "test_a_shard_that_had_more_slots_for_a_while_does_not_begin_again",
     ),
     Mutant(
         id="xRpl3",

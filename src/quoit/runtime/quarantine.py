@@ -251,7 +251,6 @@ class Quarantine:
                         marks_of(number),
                         knows_ends=self._knows_ends,
                         recovery=recovery,
-                        shards=shards,
                     )
                     if older is not None:
                         shutil.rmtree(older, ignore_errors=True)

@@ -27,7 +27,6 @@ from typing import TypeVar
 import structlog
 
 from quoit.base.errors import DiskFault, EngineDamaged
-from quoit.base.limits import SLOTS
 from quoit.base.seams import Disk
 from quoit.base.slots import META_SHARD
 from quoit.data.effects import index_keys
@@ -154,12 +153,10 @@ def salvage(
     *,
     knows_ends: bool = True,
     recovery: Recovery | None = None,
-    shards: int = 0,
 ) -> tuple[list[Gap], bool]:
     """Copy the engine in `data` into a new one in `fresh`. `marks` is the prefix of the loss (see lost.py).
     `knows_ends` is False if the expiry index may have outdated entries. Then lost keys do not expire.
     `recovery` is what the log has, which shows how the members have changed since the last flush.
-    `shards` is the number of shards with which the cluster began, or 0 if that is unknown.
 
     Returns the gaps in data of which `node` has the only copy, and whether it has to get other data from its
     peers. Raises EngineDamaged if nothing can be read, and DiskFault."""
@@ -179,7 +176,7 @@ def salvage(
             _restore_own(data, target, gaps)
             if _overlap(gaps, [INDEX_RANGE]):
                 _index_again(target)
-            rebuilt = _drop_copies(target, gaps, node, recovery, shards)
+            rebuilt = _drop_copies(target, gaps, node, recovery)
             _report_outcomes(target, gaps)
             parts = [
                 (max(low, start), min(high, end))
@@ -574,9 +571,7 @@ def _voters(key: bytes, state: ShardState, recovery: Recovery | None) -> tuple[i
     return None if members is None else members.voters
 
 
-def _drop_copies(
-    target: Engine, gaps: list[Gap], node: int, recovery: Recovery | None, shards: int = 0
-) -> bool:
+def _drop_copies(target: Engine, gaps: list[Gap], node: int, recovery: Recovery | None) -> bool:
     """Delete the incomplete data of shards that other nodes have as well. They send them again. Removes these
     shards from `gaps`, and returns whether there are any."""
     dropped = False
@@ -591,19 +586,10 @@ def _drop_copies(
         # Without a record, the replica begins again with its first slots, and its log may be enough for that.
         # But if its slots have changed, it would overwrite the data of the shard that has them now.
         state.incomplete = True
-        waits = state.epoch and not _has_first_slots(shard, state, shards)
-        target.write([(ranges, {key: encode_state(state) if waits else None})])
+        target.write([(ranges, {key: encode_state(state) if state.epoch else None})])
         for low, high in ranges:
             gaps[:] = [part for gap in gaps for part in without(gap, low, high)]
     return dropped
-
-
-def _has_first_slots(shard: int, state: ShardState, shards: int) -> bool:
-    """Whether this is one of the first `shards`, has all slots that ShardMap.create gave it, and never had
-    others. Its epoch may have risen because it has refused a merge, or has taken its children back."""
-    if shard >= shards or any(giver < shards for giver in state.taken):
-        return False
-    return state.slot_high + 1 == (shard + 1) * SLOTS // shards
 
 
 def _gift(giver: ShardState, states: Iterable[ShardState]) -> list[Gap]:

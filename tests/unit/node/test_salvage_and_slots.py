@@ -4,7 +4,6 @@ import pytest
 
 from quoit.data.keys import physical_key
 from quoit.node.services.splitting import Splitting
-from quoit.quorum.agreement import GIVE
 from quoit.runtime.lost import Loss, LossyEngine, marks_of
 from quoit.runtime.salvage import _drop_copies
 from quoit.shard.receipts import receipts_range
@@ -27,7 +26,7 @@ def salvage(cluster, key, node=1):
     cluster.stop(node)
     engine, gaps = cluster.engines[node], [(key, key + b"\0")]
     engine.write([([], {key: None})])
-    _drop_copies(engine, gaps, node, None, cluster.settings["shards"])
+    _drop_copies(engine, gaps, node, None)
     states = engine.scan(state_key(0), state_key(100))
     engine.write([([], {marks_of(1) + name: state for name, state in states})])
     cluster.engines[node] = LossyEngine(engine, 0, 1 << 20, [Loss(1, gaps, None)])
@@ -96,37 +95,27 @@ def test_the_repair_of_a_giver_leaves_a_later_gift_alone(monkeypatch):
     assert Client(cluster, 2).ask("GET", "a") == VALUE
 
 
-@pytest.mark.parametrize("past", ["refused merge", "child taken back"])
-def test_the_logs_repair_all_replicas_of_a_shard_that_has_its_first_slots(past):
-    cluster = Cluster()
+def test_the_repair_of_a_shard_that_has_its_first_slots_again_leaves_its_childs_data_alone():
+    """Its log has old values for the slots of shard 1, although it has only taken those of shard 2."""
+    cluster = Cluster(shards=2)
+    Client(cluster, 1).ask("SET", "a", "old")
+    split(cluster, at=HALF // 2, child=2)
+    for giver, taker in (1, 2), (2, 0):
+        give(cluster, giver, taker)
+        cluster.pass_ms(300)
+        end(cluster, giver)
+    split(cluster, child=3)
     Client(cluster, 1).ask("SET", "a", "v")
-    if past == "refused merge":
-        cluster.nodes[cluster.leader()].replicas[0].core.propose(b"0", cluster.clock.us, GIVE)
-    else:
-        split(cluster)
-        give(cluster, 1, 0)
-    cluster.pass_ms(300)
-    end(cluster, 1)
+    cluster.pass_ms(100)
     for node, engine in cluster.engines.items():
         cluster.stop(node)
-        assert _drop_copies(engine, [(UPPER, UPPER + b"\0")], node, None, 1)
+        assert _drop_copies(engine, [(LOWER, LOWER + b"\0")], node, None)
     for node in cluster.engines:
         cluster.start(node)
-    for _ in range(5):
+    for _ in range(10):
         cluster.pass_s(1)
-        end(cluster, 1)
+        end(cluster, 1, 2)
     assert Client(cluster, 1).ask("GET", "a") == VALUE
-
-
-def test_a_shard_that_had_more_slots_for_a_while_does_not_begin_again():
-    cluster = Cluster(shards=2)
-    give(cluster, 1, 0)
-    cluster.pass_ms(300)
-    end(cluster, 1)
-    split(cluster, child=2)
-    engine = cluster.engines[1]
-    assert _drop_copies(engine, [(LOWER, LOWER + b"\0")], 1, None, 2)
-    assert engine.get(state_key(0))
 
 
 # Limits that docs/explanation/storage-and-damage.md states
