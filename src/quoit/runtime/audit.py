@@ -251,10 +251,14 @@ class Audit:
             older = [one for one in self.files() if one < name]
             if dropped := older[: 1 - _FILES]:
                 first = int(older[len(dropped)][6:-4])
-                # The check needs the last hash that is dropped for the first line that is kept.
-                follows = self.read(dropped[-1])[-35:-3].decode(errors="replace")
-                note = {"what": DROPPED, "by": "quoit", "first_kept": first, "follows": follows}
-                events = [note, *events]
+                try:
+                    # The check needs the last hash that is dropped for the first line that is kept.
+                    follows = self.read(dropped[-1])[-35:-3].decode(errors="replace")
+                except OSError:
+                    dropped = []  # The next rotation deletes this file without reading it.
+                else:
+                    note = {"what": DROPPED, "by": "quoit", "first_kept": first, "follows": follows}
+                    events = [note, *events]
         data = b""
         for event in events:
             number += 1

@@ -135,6 +135,20 @@ def test_a_file_that_cannot_be_deleted_leaves_no_gap_and_goes_later(tmp_path, mo
     assert len(log.files()) == 8
 
 
+def test_an_oldest_file_that_cannot_be_read_refuses_no_change_and_goes_later(tmp_path, monkeypatch):
+    log = Log(tmp_path / "n1", 400).fill(1)
+    (bad,), read = log.files(), log.read
+
+    def read_others(name):
+        if name == bad:
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return read(name)
+
+    monkeypatch.setattr(log, "read", read_others)
+    assert not problems(log.fill(40))
+    assert len(log.files()) == 8
+
+
 def test_a_full_disk_refuses_records_and_keeps_sums_for_later(tmp_path, monkeypatch):
     log, write = Log(tmp_path / "n1").fill(1), os.pwrite
 
