@@ -60,7 +60,7 @@ def main(directory: Path, idle_s: float) -> int:
             run_process(_serve(options, lock, idle_s, output))
     except (QuoitError, OSError) as error:
         with contextlib.suppress(OSError):
-            os.write(_STDOUT, REASON_MARK + str(error).encode())
+            os.write(_STDOUT, REASON_MARK + str(error).encode(errors="backslashreplace"))
         return 1
     finally:
         output.finish()

@@ -178,6 +178,15 @@ def test_the_server_of_a_directory_does_not_wait_for_a_voter_that_has_left(
     assert "no shard can serve the keys in slots 0 to 16383" in capfd.readouterr().out
 
 
+def test_the_server_gives_its_reason_if_the_name_of_the_directory_is_not_utf_8(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(directory_server.structlog, "configure", lambda **settings: None)
+    monkeypatch.setattr(directory_server, "is_sealed", lambda directory: True)
+    assert directory_server.main(tmp_path / "caf\udce9", 1.0) == 1
+    assert "it is encrypted" in capfd.readouterr().out
+
+
 @pytest.mark.parametrize("whole", [True, False])
 def test_a_server_that_cannot_serve_yet_can_be_stopped(
     whole: bool, monkeypatch: pytest.MonkeyPatch
