@@ -21,6 +21,7 @@ _VALID_S = 397 * _DAY_S
 _RENEW_S = 30 * _DAY_S
 _EARLIEST_S = 1_767_225_600
 """A clock that says a time before 2026 is wrong, and must not make a certificate that has expired."""
+_MFD_CLOEXEC = 1
 
 
 class Sources(NamedTuple):
@@ -102,7 +103,7 @@ class Certificates:
         if self.ca:
             context.load_verify_locations(cadata=self.ca)
         # OpenSSL wants a file, but the key should never be on a disk.
-        descriptor = os.memfd_create("quoit-certificate")
+        descriptor = _file_in_memory("quoit-certificate")
         try:
             path = Path(f"/proc/self/fd/{descriptor}")
             path.write_bytes(chain)
@@ -110,3 +111,16 @@ class Certificates:
         finally:
             os.close(descriptor)
         return context
+
+
+def _file_in_memory(name: str) -> int:
+    """`os.memfd_create`. A Python that was built for an old C library lacks it, such as conda-forge's."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(name)
+    import ctypes  # Other builds lack this.
+
+    descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(name.encode(), _MFD_CLOEXEC)
+    if descriptor < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return descriptor

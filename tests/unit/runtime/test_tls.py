@@ -690,3 +690,10 @@ async def test_the_overview_says_when_a_company_certificate_expires(tmp_path, ha
         frame = msgspec.json.decode((await overview.handler(Mock(query={}))).body)
         expires_s = driver.encryption.status().expires_s
         assert frame["certificate_expires_s"] == (expires_s if has_file else 0)
+
+
+def test_a_python_without_memfd_create_can_load_certificates(tmp_path, monkeypatch):
+    monkeypatch.delattr("os.memfd_create", raising=False)
+    made = secured(tmp_path)
+    contexts = Certificates(made, made.tls, Sources(SECRET), int(time.time()))
+    assert contexts.accepting is not None
