@@ -4,6 +4,7 @@ with it."""
 import asyncio
 import inspect
 import socket
+import ssl
 import sys
 import threading
 import time
@@ -12,7 +13,7 @@ import uuid
 import warnings
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -24,9 +25,12 @@ from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
 import quoit
+from quoit.cli import clients
 from quoit.client import nodes
 from quoit.client.simulated import SimulatedCluster
+from quoit.runtime.authority import Authority
 from quoit.runtime.directory import listening_socket
+from quoit.runtime.tls import ANY_NODE
 from tests.client.fake import HANG_UP, SILENCE, FakeNode, shorten_time_out
 from tests.real.nodes import PATIENCE_S
 
@@ -346,3 +350,25 @@ def test_an_idle_monitor_outlasts_only_the_default_time_out(
             assert monitor.next_command()["command"] == "PING"
         with pytest.raises(redis.TimeoutError):
             monitor.next_command()
+
+
+@pytest.mark.parametrize("opener", [clients.connect_url, clients.connect_carefully])
+@pytest.mark.parametrize("signer", ["given", "system"])
+def test_commands_trust_only_the_given_authority(
+    opener: Callable[[str], Any], signer: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    authorities = {name: Authority(b"s" * 32, name) for name in ("given", "system")}
+    (tmp_path / "system.pem").write_text(authorities["system"].certificate)
+    (tmp_path / "node.pem").write_bytes(authorities[signer].for_server([ANY_NODE], 2**33))
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "system.pem"))
+    monkeypatch.setattr(clients.known, "ca", authorities["given"].certificate)
+    monkeypatch.setattr(clients, "look_here", lambda admin: None)
+    monkeypatch.setattr(clients, "_accepts", lambda host, port: True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "node.pem")
+    with socket.create_server(("127.0.0.1", 0)) as node, ThreadPoolExecutor() as threads:
+        node.settimeout(PATIENCE_S)
+        threads.submit(lambda: context.wrap_socket(node.accept()[0], server_side=True).close())
+        db = opener(f"rediss://127.0.0.1:{node.getsockname()[1]}?socket_timeout={PATIENCE_S}")
+        with nullcontext() if signer == "given" else pytest.raises(ssl.SSLCertVerificationError):
+            db.connection_pool.make_connection()._connect().close()

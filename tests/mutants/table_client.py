@@ -837,4 +837,14 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_frozen.py::test_a_subscriber_leaves_only_a_silent_node",
     ),
+    Mutant(
+        id="xCauthority",
+        what="a command trusts the system's authorities besides the given one",
+        module="quoit.cli.clients",
+        function="_Verified._connect",
+        old="if self.certfile:",
+        new="if context.load_default_certs() or self.certfile:",
+        checks="test",
+        test="tests/client/test_versions.py::test_commands_trust_only_the_given_authority",
+    ),
 ]

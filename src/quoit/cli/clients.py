@@ -172,11 +172,14 @@ def _needs_tls(host: str, port: int) -> bool:
 class _Verified(redis.SSLConnection):
     """A connection that trusts the authorities of credentials.py."""
 
-    def _wrap_socket_with_ssl(self, sock: socket.socket) -> socket.socket:
-        context, name = known.context(self.host)
-        if self.certfile:
-            context.load_cert_chain(self.certfile, self.keyfile)
-        return context.wrap_socket(sock, server_hostname=name)
+    def _connect(self) -> socket.socket:
+        # redis-py 5.0 has no method for the handshake alone. `wrap_socket` detaches the plain socket, so
+        # `with` closes it only after an error.
+        with redis.Connection._connect(self) as sock:  # type: ignore[no-untyped-call]
+            context, name = known.context(self.host)
+            if self.certfile:
+                context.load_cert_chain(self.certfile, self.keyfile)
+            return context.wrap_socket(sock, server_hostname=name)
 
 
 class _VerifiedNode(TlsNodeConnection, _Verified):
