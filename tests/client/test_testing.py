@@ -1,6 +1,7 @@
 """The pytest plugin."""
 
 import asyncio
+import runpy
 import signal
 import subprocess
 import sys
@@ -609,3 +610,11 @@ def test_a_long_run_skips_the_time_after_the_last_planned_fault(
     assert quoit_cluster.now == pytest.approx(before + 60)
     assert quoit_cluster._skipped_s > 30
     quoit_cluster.restart(1)
+
+
+@pytest.mark.parametrize("package", ["client", "cli"])
+def test_pytest_6_can_load_the_plugin(package: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It lacks some classes. An error would stop even the tests that do not use quoit."""
+    monkeypatch.delattr(pytest, "Parser")
+    monkeypatch.delattr(pytest, "Config")
+    runpy.run_path(f"{quoit.__path__[0]}/{package}/testing.py")

@@ -50,7 +50,7 @@ class MemoryStore:
         return quoit.connect_async(self.url, **options)
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: "pytest.Parser") -> None:
     """Add the option --quoit-seed. pytest calls this."""
     group = parser.getgroup("quoit")
     group.addoption(
@@ -62,7 +62,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
-def pytest_configure(config: pytest.Config) -> None:
+def pytest_configure(config: "pytest.Config") -> None:
     """Declare the marker `quoit`. pytest calls this."""
     config.addinivalue_line(
         "markers",
