@@ -522,3 +522,12 @@ assert cache["LOCATION"] and not connection.validation.check(), warning.hint
 @pytest.mark.slow
 def test_a_cache_that_follows_the_hint_of_djangos_warning_is_safe() -> None:
     _run(_DJANGO_HINT)
+
+
+def test_the_last_option_counts_even_before_sqlalchemy_2_0_11(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.delattr(sqlalchemy.URL, "normalized_query")
+    address = make_url("quoit:///shop?store=memory:&timeout=10&timeout=20")
+    args, options = Dialect().create_connect_args(address)
+    assert (args, options["timeout"]) == (["memory:", "shop"], 20)

@@ -43,7 +43,8 @@ class Dialect(SQLiteDialect_pysqlite):
         return pool.QueuePool
 
     def create_connect_args(self, url: URL) -> tuple[list[Any], dict[str, Any]]:
-        query = {name: given[-1] for name, given in url.normalized_query.items()}
+        # `url.normalized_query` raises AttributeError in SQLAlchemy 2.0.0 to 2.0.10.
+        query = {name: one if isinstance(one, str) else one[-1] for name, one in url.query.items()}
         options = {name: kind(query.pop(name)) for name, kind in _OPTIONS.items() if name in query}
         self._transaction_mode = query.pop("transaction_mode", "").upper()
         if self._transaction_mode not in ("", "DEFERRED", "IMMEDIATE"):
