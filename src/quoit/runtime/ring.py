@@ -4,15 +4,23 @@ No thread of this process takes part. No library for io_uring is well kept, but 
 Kernels before 5.6 do not have what is needed, and many containers forbid it.
 """
 
-import ctypes
 import mmap
 import os
 import struct
 import sys
+from contextlib import suppress
 from threading import Lock
 from typing import Any, NamedTuple, Self
 
 __all__ = ["FIRST", "SECOND", "FileWrite", "Ring"]
+
+_syscall: Any = None
+with suppress(ImportError):  # A Python that was built without libffi has no ctypes.
+    import ctypes
+
+    # PyDLL keeps the interpreter's lock, because these calls do not wait for anything.
+    _syscall = ctypes.PyDLL(None, use_errno=True).syscall
+    _syscall.restype = ctypes.c_long
 
 _SETUP, _ENTER = 425, 426
 """The numbers of the system calls, which are the same on x86-64 and ARM."""
@@ -73,8 +81,8 @@ class Ring:
 
     @classmethod
     def open(cls) -> Self | None:
-        """A new ring, or None if the kernel does not offer or allow one."""
-        if sys.platform != "linux" or struct.calcsize("P") != 8:
+        """A new ring, or None if Python or the kernel does not offer or allow one."""
+        if _syscall is None or sys.platform != "linux" or struct.calcsize("P") != 8:
             return None
         params = ctypes.create_string_buffer(_PARAMS_BYTES)
         descriptor = _call(ctypes.c_long(_SETUP), ctypes.c_long(_ENTRIES), params)
@@ -158,8 +166,3 @@ class Ring:
 
 def _call(*numbers: Any) -> int:
     return int(_syscall(*numbers))
-
-
-# PyDLL keeps the interpreter's lock, because these calls do not wait for anything.
-_syscall = ctypes.PyDLL(None, use_errno=True).syscall
-_syscall.restype = ctypes.c_long

@@ -6,7 +6,9 @@ import errno
 import fcntl
 import os
 import resource
+import runpy
 import struct
+import sys
 import threading
 
 import pytest
@@ -267,3 +269,8 @@ def test_results_are_read_only_after_the_processor_knows_that_there_are_any():
     ring._under_way = {FIRST: b"", SECOND: b""}
     assert ring.results() == [(FIRST, 7), (SECOND, 9)]
     ring.descriptor = -1
+
+
+def test_a_python_without_ctypes_has_no_ring(monkeypatch):
+    monkeypatch.setitem(sys.modules, "ctypes", None)
+    assert runpy.run_path(sys.modules[Ring.__module__].__file__)["Ring"].open() is None
