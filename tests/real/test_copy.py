@@ -850,3 +850,11 @@ def test_a_replica_that_has_lost_its_master_is_copied_with_a_warning(unusual, ne
         unusual.call("REPLICAOF", *silent.getsockname())
         assert dispatch(["copy", unusual.url, new.url]) == 0
     assert "not connected to its master" in capsys.readouterr().err
+
+
+def test_a_user_without_a_home_is_told_how_to_place_the_state_file(tmp_path, monkeypatch, capsys):
+    monkeypatch.delenv("XDG_STATE_HOME")
+    monkeypatch.delenv("HOME", raising=False)
+    monkeypatch.setattr("pwd.getpwuid", {}.__getitem__)
+    assert copy(f"file:{tmp_path}/old", f"file:{tmp_path}/new") == 2
+    assert "XDG_STATE_HOME" in capsys.readouterr().err

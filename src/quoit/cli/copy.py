@@ -134,7 +134,7 @@ def copy(
         fail(shared.USAGE, "USAGE", message, as_json=json)
     options = Options(None if keys is None else os.fsencode(keys), replace, delete)
     operator = _Operator(until_idle, json)
-    state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "quoit"
+    state = _state_directory(json)
     with (
         _errors(json),
         _signals(operator),
@@ -144,6 +144,16 @@ def copy(
     ):
         tally = move(old, new, options, operator, state, follow=follow, only_check=check)
     _report(tally, json, only_check=check)
+
+
+def _state_directory(as_json: bool) -> Path:
+    try:
+        return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "quoit"
+    except RuntimeError:  # A container's user may have only a number.
+        message = "there is no home directory for the state file"
+        fail(
+            shared.USAGE, "USAGE", message, "XDG_STATE_HOME chooses another place", as_json=as_json
+        )
 
 
 def _store(url: str, role: str, as_json: bool, *, must_exist: bool) -> Store:
