@@ -1,7 +1,8 @@
 """`has-password` in a data directory: an empty file that says that the node last ran with a password.
 
 The server that `file:` starts for a stopped node lacks that node's settings. Without this file, it would
-store the user `default` without a password, and the node would then let everybody in.
+store the user `default` with an undecided password. Builds up to 6c6ca3e6 take that for `nopass`, so the node
+would let everybody in after going back. The server of 6c6ca3e6 needs the file, too, or it stores `nopass`.
 """
 
 from contextlib import suppress
