@@ -1,8 +1,11 @@
 """Exceptions of quoit's clients. They derive from those of redis-py."""
 
+import contextlib
+from collections.abc import Iterator
+
 import redis
 
-__all__ = ["ChangesGone", "DirectoryUnusable", "OutcomeUnknown"]
+__all__ = ["ChangesGone", "DirectoryUnusable", "OutcomeUnknown", "explaining_options"]
 
 
 class OutcomeUnknown(redis.ConnectionError):
@@ -16,3 +19,18 @@ class DirectoryUnusable(redis.ConnectionError):
 
 class ChangesGone(redis.ResponseError):
     """The store no longer has the changes behind a consumer's offset, or it is another store."""
+
+
+@contextlib.contextmanager
+def explaining_options() -> Iterator[None]:
+    """Add advice to the TypeError that a new connection raises for an unknown option. That happens in the
+    first command, so the traceback does not show where the option came from."""
+    try:
+        yield
+    except TypeError as error:
+        if "unexpected keyword argument" not in str(error):
+            raise
+        raise TypeError(
+            f"{error}; check the options in the store's address and those of the client. Besides those of "
+            "redis-py, there are wait, max_age and, for a directory, idle_s"
+        ) from error

@@ -15,6 +15,7 @@ import redis
 import redis.asyncio
 
 from quoit.client import place as places
+from quoit.client.errors import explaining_options
 from quoit.client.max_age import milliseconds
 from quoit.client.place import Place
 from quoit.client.quick import QuickPool, forget_lost
@@ -101,6 +102,11 @@ class AsyncPool(AsyncPoolBase):
         cls, url: str, *, single_connection_client: bool = False, **options: Any
     ) -> redis.asyncio.Redis:
         return async_client_of(cls.from_url(url, **options), single=single_connection_client)
+
+    def make_connection(self) -> Any:
+        """Create a connection. Raises TypeError if it does not accept one of the options."""
+        with explaining_options():
+            return super().make_connection()
 
     def get_available_connection(self) -> Any:
         """Take a connection that may not be open yet."""

@@ -14,6 +14,7 @@ import threading
 from typing import Any
 from weakref import ref
 
+from quoit.client.errors import explaining_options
 from quoit.client.versions import PoolBase
 
 __all__ = ["QuickPool", "forget_lost"]
@@ -68,7 +69,8 @@ class QuickPool(PoolBase):
         """Create a connection. redis-py holds the lock."""
         if self._created_connections >= self.max_connections:
             self._find_lost()
-        made: Any = super().make_connection()
+        with explaining_options():
+            made: Any = super().make_connection()
         if self.cache is not None:
             from quoit.client.caching import Caching
 

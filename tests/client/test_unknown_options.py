@@ -1,0 +1,15 @@
+"""The error for a misspelled option says which options exist."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quoit.client import AsyncPool, Pool
+
+
+@pytest.mark.parametrize("pool", [Pool, AsyncPool])
+@pytest.mark.parametrize("url", ["memory:", "file:{}", "redis://127.0.0.1"])
+def test_an_unknown_option_is_explained(pool: Any, url: str, tmp_path: Path) -> None:
+    with pytest.raises(TypeError, match=r"'idle'.*address.*idle_s"):
+        pool.from_url(f"{url.format(tmp_path)}?idle=1").make_connection()
