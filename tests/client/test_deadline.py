@@ -1,7 +1,6 @@
 """With `wait`, no login and no attempt begins so late that the command could take longer."""
 
 from collections.abc import Callable, Iterator
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -47,7 +46,7 @@ class Clock:
 def clock(monkeypatch: pytest.MonkeyPatch) -> Iterator[Clock]:
     found = Clock()
     for module in (careful, careful_async, deadline):
-        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=found.monotonic))
+        monkeypatch.setattr(module, "real_s", found.monotonic)
     monkeypatch.setattr(deadline, "_LOGIN_S_MAX", WAIT_S)
     yield found
     for node in found.nodes:

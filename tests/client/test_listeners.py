@@ -6,7 +6,6 @@ import os
 import uuid
 from collections.abc import Callable
 from contextlib import closing
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -194,8 +193,7 @@ def test_a_listener_without_channels_outlasts_several_breaks(
             connection.read_response = read
             assert (await subscriber.get_message(timeout=None))["type"] == "subscribe"
 
-    clock = SimpleNamespace(monotonic=itertools.count(step=2).__next__)
-    monkeypatch.setattr("quoit.client.retries.time", clock)
+    monkeypatch.setattr("quoit.client.retries.real_s", itertools.count(step=2).__next__)
     monkeypatch.setattr("quoit.client.retries._PAUSE_MAX_S", 0)
     with closing(FakeNode()) as node:
         asyncio.run(main(quoit.connect_async(f"redis://{node.address}{query}")))

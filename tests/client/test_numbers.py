@@ -346,6 +346,7 @@ def test_a_command_that_waits_for_long_survives_the_restart_of_one_node_after_th
     node.once = b":1\r\n"
     # It waits for 1,000 seconds each time.
     monkeypatch.setattr(numbers.time, "monotonic", lambda: monotonic() + 1000 * len(node.asked))
+    monkeypatch.setattr("quoit.client.retries.real_s", numbers.time.monotonic)
     assert list(connect(f"redis://{node.address}").blpop(["q"], 0)) == [b"q", b"a"]
     ages_ms = [int(words[-1]) for words in node.greetings if b"AGAIN" in words]
     assert len(ages_ms) == 3

@@ -33,13 +33,13 @@ The decisions are in rule.py, synchronous connections are here, and those for as
 import contextlib
 import copy
 import os
-import time
 from typing import Any
 
 import redis
 import redis.retry
 
 from quoit.client.careful_async import AsyncCareful
+from quoit.client.clock import real_s
 from quoit.client.duplex import while_reading
 from quoit.client.interrupts import raise_own
 from quoit.client.kinds import READS, Sent, effective_name, kind_of, name_of, state_words
@@ -114,7 +114,7 @@ class Careful(Rule, ConnectionBase):
             self._bound = self._multi = False
         # If `is_open` raises, it must do so here. Inside, redis-py would try again until its patience ends.
         if not self.is_open():
-            since_s = time.monotonic()
+            since_s = real_s()
             super().connect()
             self._opened(since_s)
 

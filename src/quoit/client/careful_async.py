@@ -4,12 +4,12 @@ import asyncio
 import contextlib
 import copy
 import math
-import time
 from typing import Any
 
 import redis
 import redis.asyncio.retry
 
+from quoit.client.clock import real_s
 from quoit.client.duplex import send_in_parts
 from quoit.client.frozen import Check
 from quoit.client.interrupts import raise_own
@@ -183,7 +183,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self._start_anew()
             self._bound = self._multi = False
         if not self.is_connected:
-            since_s = time.monotonic()
+            since_s = real_s()
             self._opening = opening = _Opening()
             try:
                 await super().connect()

@@ -13,10 +13,11 @@ nothing was changed.
 """
 
 import math
-import time
 
 import redis
 from redis.backoff import AbstractBackoff
+
+from quoit.client.clock import real_s
 
 __all__ = ["Deadline", "Pauses", "TooLate"]
 
@@ -66,7 +67,7 @@ class Deadline:
 
     def begin(self) -> None:
         """A command begins, or a pool opens the connection for one."""
-        now_s = time.monotonic()
+        now_s = real_s()
         since_s, open_s = self._opened
         self._began_s = since_s if now_s - open_s < self.wait_s * _AT_ONCE else now_s
         self._opened = (0.0, -math.inf)
@@ -78,11 +79,11 @@ class Deadline:
 
     def opened(self, since_s: float) -> None:
         """A pool began to open the connection at `since_s`. That time counts for the next command."""
-        self._opened = (since_s, time.monotonic())
+        self._opened = (since_s, real_s())
 
     def blocks(self, seconds: float) -> None:
         """A command was sent that may block for so long."""
-        self._blocks_s, self._sent_s = seconds, time.monotonic()
+        self._blocks_s, self._sent_s = seconds, real_s()
 
     def listen(self) -> None:
         """A subscriber waits for a message, even if it has no channels yet."""
@@ -123,13 +124,13 @@ class Deadline:
 
     def _excuse_wait(self) -> None:
         """The time for which the program wanted to wait does not count."""
-        waited_s = time.monotonic() - self._sent_s
+        waited_s = real_s() - self._sent_s
         if waited_s > self.reply_s:
             self._began_s += min(waited_s, self._blocks_s)
             self._blocks_s = 0.0
 
     def _until(self, part: float) -> float:
-        return self._began_s + self.wait_s * part - time.monotonic()
+        return self._began_s + self.wait_s * part - real_s()
 
 
 class Pauses(AbstractBackoff):

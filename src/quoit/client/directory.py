@@ -22,6 +22,7 @@ from redis.asyncio.connection import UnixDomainSocketConnection as AsyncUnixConn
 from redis.connection import UnixDomainSocketConnection
 
 from quoit.client.careful import AsyncCareful, Careful, async_retry, sync_retry
+from quoit.client.clock import real_s
 from quoit.client.deadline import Deadline
 from quoit.client.errors import DirectoryUnusable
 from quoit.client.owner import Owner, other_owner
@@ -49,7 +50,7 @@ def _reach(
     """Connect to the directory's server, which this starts if there is none. Yields whenever the caller
     should wait for a moment, and returns the socket. Raises DirectoryUnusable."""
     patience_s = _START_S if deadline is None else deadline.wait_s
-    end = time.monotonic() + (patience_s if deadline is None else deadline.left_s())
+    end = real_s() + (patience_s if deadline is None else deadline.left_s())
     start: _Start | None = None
     try:
         while True:
@@ -57,7 +58,7 @@ def _reach(
                 return connected_socket(directory)
             start = start or _Start(directory, idle_s)
             must_wait = start.go_on()
-            if time.monotonic() > end:
+            if real_s() > end:
                 raise _unusable(directory, f"no server answered within {patience_s:g} seconds")
             if must_wait:
                 yield
@@ -142,7 +143,7 @@ class _Start:
         with a short time limit started another one, they would slow each other down more and more."""
         if self.process is not None and self.reason >= 0:
             reason, self.reason = self.reason, -1
-            _left[os.getpid(), self.directory] = reason, time.monotonic() + _START_S
+            _left[os.getpid(), self.directory] = reason, real_s() + _START_S
 
     def close(self) -> None:
         """Let other clients start a server again."""
@@ -161,7 +162,7 @@ class _Start:
             # If it has failed, the cause may be gone by now. The next server will tell.
             self._read_reason(reason)
         except BlockingIOError:
-            if time.monotonic() < until_s:
+            if real_s() < until_s:
                 return True
         del _left[key]
         os.close(reason)

@@ -2,13 +2,13 @@
 
 import asyncio
 import math
-import time
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 import redis
 from redis.backoff import AbstractBackoff
 
+from quoit.client.clock import real_s
 from quoit.client.deadline import Deadline, Pauses, TooLate
 from quoit.client.errors import DirectoryUnusable, OutcomeUnknown
 from quoit.client.interrupts import is_failed_login, is_own
@@ -236,7 +236,7 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
     """A function that decides after each error whether to try again. It serves a single call, because it
     counts the failures and watches the clock."""
     patience_s, numbers, deadline = policy.patience_s, policy.numbers, policy.deadline
-    until_s = time.monotonic() + patience_s
+    until_s = real_s() + patience_s
     failures = 0
 
     def should_retry(error: Exception) -> bool:
@@ -245,7 +245,7 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
         has_waited = numbers is not None and numbers.waited_s > patience_s
         if failures == 1 or has_waited:
             # A blocking command may have waited for long before.
-            until_s = time.monotonic() + patience_s
+            until_s = real_s() + patience_s
         if numbers is not None:
             numbers.waited_s = 0.0
         if _is_final(policy, error):
@@ -254,7 +254,7 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
         if deadline is not None and deadline.is_running():
             if not deadline.failed(error):
                 return False
-        elif failures > 1 and time.monotonic() > until_s:
+        elif failures > 1 and real_s() > until_s:
             return False
         return is_retryable is None or is_retryable(error)
 
