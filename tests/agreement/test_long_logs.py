@@ -2,6 +2,9 @@
 
 import pytest
 
+from quoit.base import limits
+from quoit.paxos.messages import Ask
+
 from .cluster import Cluster, T
 
 ENTRIES = 100
@@ -106,3 +109,19 @@ def test_only_entries_that_a_follower_lacks_fill_the_cache(protocol):
     assert cluster.core(2).log.cache_bytes <= 1_000
     write(1, 2)
     assert leader.log.cache_bytes <= 8_000
+
+
+@pytest.mark.parametrize(("cache", "room"), [(8_000, 20_000), (8_000, 5_000), (200, 5_000)])
+def test_an_acceptor_reads_no_entries_to_say_that_it_would_promise(monkeypatch, cache, room):
+    """Reading blocks the node, and the candidate asks again meanwhile. But the entries have to fit."""
+    cluster = Cluster(3, protocol="paxos", cache_bytes_max=cache)
+    cluster.elect(1)
+    for _ in range(ENTRIES):
+        cluster.propose(1, b"x" * 50)
+        cluster.settle(1, 2)
+    monkeypatch.setattr(limits, "FRAME_BYTES_MAX", limits.FRAME_HEAD_BYTES_MAX + room)
+    acceptor, fits = cluster.core(2), room > 50 * ENTRIES
+    if fits:
+        acceptor.log.reader = None
+    acceptor.step(3, Ask(cluster.core(3).next_ballot(), 1, 1, acceptor.term), cluster.now_us + T)
+    assert acceptor.after[-1][1].granted == fits

@@ -127,6 +127,12 @@ class EntryLog:
         known = len(self.cache) + len(self.evicted)
         return (self.cache_bytes + self.evicted_bytes) * len(self.terms) // known if known else 0
 
+    def surely_fits(self, low: Index, bytes_max: int) -> bool:
+        """Whether the sizes in memory prove that the entries from `low` on take at most `bytes_max`."""
+        known = len(self.cache) + len(self.evicted)
+        size = self.cache_bytes + self.evicted_bytes + known * ENTRY_HEAD_BYTES
+        return low > self.last_index - known and size <= bytes_max
+
     @property
     def may_evict(self) -> bool:
         """Whether the cache is larger than it needs to be while no follower lags."""
