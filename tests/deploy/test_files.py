@@ -43,6 +43,11 @@ def test_commands_in_a_pod_have_a_place_for_temporary_files() -> None:
     assert f"mountPath: {place}}}" in text
 
 
+def test_the_image_has_the_tested_version_of_the_package_for_the_sql_shell() -> None:
+    (pin,) = re.findall(r"^apsw==\S+", (DEPLOY.parent / "requirements-dev.txt").read_text(), re.M)
+    assert pin in (DEPLOY / "Containerfile").read_text().split()
+
+
 def test_the_image_is_built_from_files_that_exist() -> None:
     lines = re.findall(r"^COPY (?!--from)(.*) \S+$", (DEPLOY / "Containerfile").read_text(), re.M)
     assert lines
