@@ -48,6 +48,12 @@ def test_the_image_has_the_tested_version_of_the_package_for_the_sql_shell() -> 
     assert pin in (DEPLOY / "Containerfile").read_text().split()
 
 
+def test_the_image_keeps_the_state_of_a_copy_on_its_volume() -> None:
+    text = (DEPLOY / "Containerfile").read_text()
+    (place,) = re.findall(r"XDG_STATE_HOME=(\S+)", text)
+    assert f"VOLUME {Path(place).parent}\n" in text
+
+
 def test_the_image_is_built_from_files_that_exist() -> None:
     lines = re.findall(r"^COPY (?!--from)(.*) \S+$", (DEPLOY / "Containerfile").read_text(), re.M)
     assert lines
