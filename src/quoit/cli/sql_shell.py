@@ -46,11 +46,22 @@ class SqlShell(Shell):
             for statements in given:
                 self.process_complete_line(statements)  # type: ignore[no-untyped-call]
             if not given:
-                self.cmdloop(f"{self.dbfilename}: .help lists the commands\n")  # type: ignore[no-untyped-call]
+                self._run_standard_input()
         finally:
             # This closes the file of `.output`, whose buffer would be lost at the end of the process.
             with suppress(BrokenPipeError):  # It is no failure if the reader is done.
                 self.command_output(["stdout"])
+
+    def _run_standard_input(self) -> None:
+        try:
+            self.cmdloop(f"{self.dbfilename}: .help lists the commands\n")  # type: ignore[no-untyped-call]
+        except OSError as error:
+            if self.bail:
+                raise
+            # Without `bail`, the loop handles its own errors. This one comes from saving the history at
+            # the end, for example in a container without a writable home directory.
+            if isinstance(error.__context__, SystemExit):
+                raise error.__context__ from None
 
     def get_complete_line(self) -> str | None:
         """The next statement or command, or None at the end."""

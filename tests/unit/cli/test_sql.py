@@ -413,3 +413,16 @@ def test_the_shell_takes_both_spellings_that_its_help_gives_for_headers(sql, cap
     pytest.importorskip("apsw")
     assert sql("shop", ".mode csv", ".headers on", "select 1 a", ".header off", "select 2") == 0
     assert capsys.readouterr().out.splitlines() == ["a", "1", "2"]
+
+
+@pytest.mark.parametrize(("typed", "code"), [("", 0), (".quit", 0), (".exit 3", 3), ("begin;", 1)])
+def test_the_shell_ends_as_usual_if_it_cannot_save_its_history(
+    sql, typed, code, capsys, monkeypatch, tmp_path
+):
+    pytest.importorskip("apsw")
+    monkeypatch.setenv("HOME", str(tmp_path / "missing"))
+    monkeypatch.setattr(sys, "stdin", io.StringIO(typed + "\n"))
+    for stream in (sys.stdin, sys.stdout):
+        monkeypatch.setattr(stream, "isatty", lambda: True)
+    assert sql("shop") == code
+    assert ("was rolled back" in capsys.readouterr().err) == (code == 1)
