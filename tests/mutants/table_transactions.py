@@ -352,6 +352,16 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_spanning_far.py::test_a_repetition_is_not_committed_long_after_its_reply",
     ),
     Mutant(
+        id="xSP6c",
+        what="in a crowd, each transaction gets its locks too late",
+        module=_PARTICIPANT,
+        function="Participant.tick",
+        old="locks.take_stale(now_us)",
+        new="()",
+        checks="test",
+        test="tests/unit/node/test_crowded_locks.py::test_a_crowd_of_transactions_makes_progress",
+    ),
+    Mutant(
         id="xSP7",
         what="the end of its time lets a blocking pop go on that was unblocked",
         module="quoit.node.services.waiting",

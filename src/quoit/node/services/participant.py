@@ -325,6 +325,10 @@ class Participant(Service):
             locks = replica.locks
             if not locks.active:
                 continue
+            for item in locks.take_stale(now_us):
+                # Its coordinator hears nothing, and begins again when its time is over.
+                self.commands.answer(shard, item, b"")
+                replica.wake()
             for transaction, grant in list(locks.grants.items()):
                 if now_us >= grant.since_us + _GRANT_US or self._is_over(transaction):
                     self._abort(replica, transaction)
