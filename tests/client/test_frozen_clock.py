@@ -1,6 +1,7 @@
 """A client gives up in time even if a program's test has stopped `time.monotonic`, as freezegun does."""
 
 import contextlib
+import re
 import socket
 import threading
 import time
@@ -11,6 +12,7 @@ import redis
 
 import quoit
 from quoit.client import directory, retries
+from quoit.client.max_age import Answers
 from quoit.runtime.directory import StartLock
 
 LIMIT_S = 0.05
@@ -48,3 +50,18 @@ def test_a_command_ends_if_the_server_of_a_directory_does_not_start(tmp_path: Pa
         assert lock.take()
         with pytest.raises(redis.RedisError, match="no server answered"):
             db.ping()
+
+
+def test_the_age_of_an_answer_is_not_negative_after_the_clock_was_set_back(monkeypatch):
+    """A node would refuse the login."""
+    first, second = ("127.0.0.1", 1), ("127.0.0.1", 2)
+    answers = Answers((first, second))
+    answers.note(first)
+    monkeypatch.setattr(time, "monotonic", lambda: 0.0)
+    assert answers.readonly(second, 1000)[2] >= 0
+
+
+def test_no_code_in_the_program_of_a_user_reads_the_stopped_clock():
+    reads = re.compile(r"\b(monotonic|perf_counter)(_ns)?\(")
+    files = Path(directory.__file__).parent.rglob("*.py")
+    assert [one.name for one in files if reads.search(one.read_text())] == ["directory_server.py"]

@@ -317,7 +317,7 @@ def test_a_pipeline_does_not_grow_too_old_between_its_login_and_its_commands(
 ) -> None:
     """The node would refuse it with a reply that nobody expects."""
     now_s = 0.0
-    monkeypatch.setattr(numbers.time, "monotonic", lambda: now_s)
+    monkeypatch.setattr(numbers, "real_s", lambda: now_s)
     mine = Numbers()
     mine.known = True
     mine.begin(2, 2, watched=False)
@@ -341,12 +341,12 @@ def test_a_command_that_waits_for_long_survives_the_restart_of_one_node_after_th
     connect: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its reply would have come at once, so its receipt would be young."""
-    monotonic = numbers.time.monotonic
+    monotonic = numbers.real_s
     node = FakeNode(HANG_UP, HANG_UP, HANG_UP, b"*2\r\n$1\r\nq\r\n$1\r\na\r\n")
     node.once = b":1\r\n"
     # It waits for 1,000 seconds each time.
-    monkeypatch.setattr(numbers.time, "monotonic", lambda: monotonic() + 1000 * len(node.asked))
-    monkeypatch.setattr("quoit.client.retries.real_s", numbers.time.monotonic)
+    monkeypatch.setattr(numbers, "real_s", lambda: monotonic() + 1000 * len(node.asked))
+    monkeypatch.setattr("quoit.client.retries.real_s", numbers.real_s)
     assert list(connect(f"redis://{node.address}").blpop(["q"], 0)) == [b"q", b"a"]
     ages_ms = [int(words[-1]) for words in node.greetings if b"AGAIN" in words]
     assert len(ages_ms) == 3

@@ -18,8 +18,8 @@ class _TimeLimit(BaseException):
 
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Any:
-    clock: Any = SimpleNamespace(now_s=0.0, monotonic=lambda: clock.now_s)
-    monkeypatch.setattr("quoit.client.nodes.time", clock)
+    clock: Any = SimpleNamespace(now_s=0.0)
+    monkeypatch.setattr("quoit.client.nodes.real_s", lambda: clock.now_s)
     return clock
 
 

@@ -7,10 +7,10 @@ import random
 import sqlite3
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import suppress
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -35,6 +35,15 @@ def fill(con: Connection, pages: int) -> None:
     con.execute("create table if not exists big(id, data)")
     con.execute(_FILL, (pages,))
     con.commit()
+
+
+def test_a_second_writer_gives_up_while_freezegun_stops_the_clock(con, url, monkeypatch):
+    con.execute("insert into t values(1)")
+    monotonic, thaws_s = time.monotonic, time.monotonic() + 30
+    monkeypatch.setattr(time, "monotonic", lambda: max(monotonic(), thaws_s))
+    with pytest.raises(**_LOCKED):
+        quoit.sql.connect(url, "shop", 0.01).execute("insert into t values(2)")
+    assert monotonic() < thaws_s
 
 
 def test_a_second_writer_waits_and_a_reader_does_not(con: Connection, process: Connect) -> None:
@@ -227,7 +236,7 @@ def test_sqlite_drops_its_cache_after_a_shared_commit_has_failed(
         lose_lock(con)
         # The file's counter becomes the one that the third thread has cached.
         process().executemany("insert into t values(?)", [(7,), (8,), (9,)])
-        monkeypatch.setattr("quoit.client.sql.session.time", SimpleNamespace(monotonic=late))
+        monkeypatch.setattr("quoit.client.sql.session.real_s", late)
 
     def late() -> float:
         """There is no time to run the statements again."""

@@ -1,4 +1,4 @@
-"""The clock that decides when a command gives up."""
+"""The clock with which clients measure waits and ages."""
 
 import time
 

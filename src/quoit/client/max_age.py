@@ -6,8 +6,9 @@ answer from elsewhere. The node then uses only data that are newer.
 """
 
 import math
-import time
 from typing import Any
+
+from quoit.client.clock import real_s
 
 __all__ = ["WITHOUT_DATA", "Answers", "milliseconds"]
 
@@ -37,7 +38,7 @@ class Answers:
 
     def note(self, host: Host) -> None:
         """This node has just answered."""
-        self._last_s[host] = time.monotonic()
+        self._last_s[host] = real_s()
 
     def elsewhere_s(self, host: Host) -> float:
         """When another node than this one answered last; -inf if none has."""
@@ -48,4 +49,4 @@ class Answers:
         last_s = self.elsewhere_s(host)
         if last_s == -math.inf:
             return ("READONLY", age_ms)
-        return ("READONLY", age_ms, int((time.monotonic() - last_s) * 1000))
+        return ("READONLY", age_ms, int((real_s() - last_s) * 1000))

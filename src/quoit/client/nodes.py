@@ -7,7 +7,6 @@ the nodes, so when one of them finds that a node has failed, the others avoid th
 import logging
 import os
 import socket
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from copy import copy
@@ -21,6 +20,7 @@ from redis.connection import Connection, SSLConnection
 
 from quoit.client import frozen
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
+from quoit.client.clock import real_s
 from quoit.client.interrupts import is_own, raise_own
 from quoit.client.kinds import Sent, name_of
 from quoit.client.max_age import WITHOUT_DATA, Answers, milliseconds
@@ -80,12 +80,12 @@ class Hosts:
         order = self._order
         if order[0] == host:
             self._order = (*order[1:], host)
-            self._moved_s = time.monotonic()
+            self._moved_s = real_s()
 
     def interrupted(self, host: tuple[str, int], since_s: float, limit_s: float | None) -> None:
         """A login that began at `since_s` was interrupted. Prefer the next node when such logins have waited
         for `limit_s` together. Otherwise a program with a shorter time limit would never leave a dead one."""
-        now_s = time.monotonic()
+        now_s = real_s()
         waited_s, ended_s = self._silences.get(host, (0.0, since_s))
         waited_s += now_s - max(since_s, ended_s)
         self._silences[host] = waited_s, now_s
@@ -95,7 +95,7 @@ class Hosts:
 
     def nearest(self) -> tuple[str, int]:
         """The preferred address. Some time after a failure, that is again the first one that was given."""
-        if self._order[0] != self._given[0] and time.monotonic() >= self._moved_s + _RETURN_S:
+        if self._order[0] != self._given[0] and real_s() >= self._moved_s + _RETURN_S:
             self._order = self._given
         return self._order[0]
 
@@ -153,7 +153,7 @@ class _Node:
     def preferences(self) -> tuple[Any, ...]:
         if not self._age_ms:
             return ()
-        self._told_s = time.monotonic()
+        self._told_s = real_s()
         return self.hosts.answers.readonly((self.host, self.port), self._age_ms)
 
     def note_answer(self) -> None:
@@ -261,7 +261,7 @@ class NodeConnection(_Node, Careful, Connection):
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
                 self._stalls = self.hosts.stalls[host]
-                since_s = time.monotonic()
+                since_s = real_s()
                 try:
                     super().connect_check_health(check_health, retry_socket_connect=False)
                     self.hosts.reached(host)
@@ -328,7 +328,7 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
             for host in self.hosts:
                 self.host, self.port = host
                 self._failures = self.hosts.failures[host]
-                since_s = time.monotonic()
+                since_s = real_s()
                 try:
                     await super().connect_check_health(check_health, retry_socket_connect=False)
                     self.hosts.reached(host)

@@ -15,6 +15,8 @@ import os
 import time
 from typing import Any
 
+from quoit.client.clock import real_s
+
 __all__ = ["BATCH_MAX", "Numbers"]
 
 BATCH_MAX = 65_535
@@ -106,11 +108,11 @@ class Numbers:
             self._count = count
             self._depth = depth
             self._watched = watched
-            self._began_s = time.monotonic()
+            self._began_s = real_s()
             self._lead_s = _wall_s() - self._began_s
 
     def _skip(self) -> None:
-        now_s = time.monotonic()
+        now_s = real_s()
         self._left = {rest: until_s for rest, until_s in self._left.items() if now_s < until_s}
         while self._next % _BLOCKING_COUNT in self._left:
             self.skips = True
@@ -122,16 +124,14 @@ class Numbers:
             rest = self._first % _BLOCKING_COUNT
             others = [pair for pair in self._left.items() if pair[0] != rest]
             # One remainder has to stay free.
-            self._left = dict(
-                [*others[2 - _BLOCKING_COUNT :], (rest, time.monotonic() + _RETURN_S)]
-            )
+            self._left = dict([*others[2 - _BLOCKING_COUNT :], (rest, real_s() + _RETURN_S)])
 
     def stop_waiting(self) -> None:
         """The connection broke, or the node gave up. If a blocking command has taken something, it did so
         just now, because its reply would have come at once."""
         self.leave()
         if self.waits:
-            now_s = time.monotonic()
+            now_s = real_s()
             self.waited_s, self._began_s = now_s - self._began_s, now_s
 
     def can_repeat(self) -> bool:
@@ -143,7 +143,7 @@ class Numbers:
         """The command that tells a node where the numbers begin."""
         self.owed = self.doubt is not None
         number = self._first if self.owed else self._next
-        now_s = time.monotonic()
+        now_s = real_s()
         # The monotonic clock stands still while this machine sleeps, but the nodes forget their receipts.
         slept_s = max(0.0, _wall_s() - now_s - self._lead_s)
         self._age_ms = int((now_s - self._began_s + slept_s) * 1000)
@@ -156,12 +156,12 @@ class Numbers:
         self.known = isinstance(reply, int)
         self._due_s = math.inf
         if "have been upgraded" in str(reply):
-            self._due_s = time.monotonic() + self._pause_s
+            self._due_s = real_s() + self._pause_s
             self._pause_s = min(2 * self._pause_s, _ASK_AGAIN_MAX_S)
 
     def is_due(self) -> bool:
         """Whether the cluster was not ready to count some time ago, and may be so now."""
-        return not self.known and time.monotonic() > self._due_s
+        return not self.known and real_s() > self._due_s
 
     def batch(self) -> tuple[Any, ...] | None:
         """The command to send before a pipeline, if the node has to recognize several of its commands, or

@@ -2,11 +2,13 @@
 it has reached the level for SQL (cluster/levels.py), a moment after it has begun to take other writes."""
 
 from collections.abc import Callable
-from time import monotonic, sleep
+from time import sleep
 from typing import Any, TypeVar
 
 import redis
 from redis.exceptions import TryAgainError
+
+from quoit.client.clock import real_s
 
 __all__ = ["patiently"]
 
@@ -26,7 +28,7 @@ def patiently(call: Callable[..., _Reply], *args: Any) -> _Reply:
         except redis.ResponseError as error:
             if not (isinstance(error, TryAgainError) or str(error).startswith("TRYAGAIN")):
                 raise
-            until_s = until_s or monotonic() + _PATIENCE_S
-            if monotonic() > until_s:
+            until_s = until_s or real_s() + _PATIENCE_S
+            if real_s() > until_s:
                 raise
         sleep(_PAUSE_S)

@@ -10,7 +10,6 @@ statement but ROLLBACK raises an error. Otherwise a second COMMIT would report s
 import os
 import sqlite3
 import threading
-import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from functools import partial
@@ -19,6 +18,7 @@ from typing import Any, NamedTuple, TypeVar, cast
 import apsw
 import redis
 
+from quoit.client.clock import real_s
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.sql import text
 from quoit.client.sql.cache import Conflict, Snapshot
@@ -192,7 +192,7 @@ class Session:
             self._failure = None
             self._give_back()
             return Result((), [], 0, self.sqlite.last_insert_rowid())
-        until_s = time.monotonic() + self.timeout_s
+        until_s = real_s() + self.timeout_s
         if word == "CREATE" and text.creates_temporary(sql):
             self._has_temporary = True
         alone = not (self._explicit or word in _CONTROL or self._has_temporary)
@@ -213,7 +213,7 @@ class Session:
                 break
             except Conflict:
                 # Nobody has seen anything of a statement that commits by itself, so it can run again.
-                if not alone or time.monotonic() >= until_s:
+                if not alone or real_s() >= until_s:
                     raise
                 # Behind another commit of this process, it would lose again while other processes wait.
                 shares = self._committing = False
@@ -329,7 +329,7 @@ class Session:
             raise self._fail_statement(self._failure())
         if self._writer is None:
             try:
-                self._begin_writing(time.monotonic() + self.timeout_s, alone=False)
+                self._begin_writing(real_s() + self.timeout_s, alone=False)
             except _Locked:
                 raise self._fail_statement(_locked()) from None
         else:

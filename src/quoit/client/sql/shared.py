@@ -14,7 +14,6 @@ An exception of the program can come between any two steps. `leave` cleans up af
 import contextlib
 import os
 import threading
-import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
@@ -23,6 +22,7 @@ from queue import Empty, SimpleQueue
 
 import redis
 
+from quoit.client.clock import real_s
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.place import absolute
 from quoit.client.pool import Pool
@@ -116,8 +116,8 @@ class Shared:
                 writer.parent, writer.old_length = pending[-1], pending[-1].length
                 writer.below = _merged(pending)
                 return True
-        while not self._ask(min(_ASK_S, until_s - time.monotonic())):
-            if time.monotonic() >= until_s:
+        while not self._ask(min(_ASK_S, until_s - real_s())):
+            if real_s() >= until_s:
                 # The next thread takes over the process's place. It may have too little time for a new one.
                 self._pass_turn(writer)
                 return False
@@ -127,7 +127,7 @@ class Shared:
 
     def prolong(self) -> None:
         """Keep the writer's lock from ending while its holder works."""
-        if time.monotonic() - self._asked_s > _ASK_S:
+        if real_s() - self._asked_s > _ASK_S:
             self._ask(0.0)
 
     def page(self, writer: Writer, snapshot: Snapshot, number: int) -> bytes:
@@ -187,7 +187,7 @@ class Shared:
             self.remote.end()
 
     def _ask(self, wait_s: float) -> bool:
-        self._asked_s = time.monotonic()
+        self._asked_s = real_s()
         return self.cache.refresh(wait_s)
 
     def _send(self, batch: list[Writer]) -> None:
@@ -269,7 +269,7 @@ class Shared:
                         return True
                     if sleeper not in self._sleepers:
                         self._sleepers.append(sleeper)
-                left_s = until_s - time.monotonic()
+                left_s = until_s - real_s()
                 if left_s <= 0:
                     return False
                 with contextlib.suppress(Empty):
