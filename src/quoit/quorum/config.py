@@ -31,7 +31,7 @@ class CoreConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The most data that one message to a follower carries; a larger entry is sent alone."""
     inflight_appends_max: int = 64
     """How many messages with entries may be unanswered per follower."""
-    cache_bytes_max: int = limits.LOG_CACHE_BYTES_MAX
+    cache_bytes_max: int = msgspec.field(default_factory=lambda: limits.LOG_CACHE_BYTES_MAX)
     """How much of the newest entries stays in memory for slow followers, once durable and applied."""
     committed_bytes_max: int = 4 * limits.BATCH_BYTES_MAX
     """The most data that one Ready hands out to be applied, except for a leader's own entries."""

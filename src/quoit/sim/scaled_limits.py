@@ -1,6 +1,6 @@
 """Smaller limits for messages and queues.
 
-Simulated values are small, so with the normal limits no entry, frame or queue would ever be full.
+Simulated values are small, so with the normal limits no entry, frame, queue or cache would ever be full.
 """
 
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ __all__ = ["scaled_limits"]
 _SCALED = (
     "BATCH_BYTES_MAX", "ENTRY_BYTES_MAX", "FRAME_BYTES_MAX", "FRAME_BYTES_SOFT", "REPLIES_BYTES_MAX",
     "REPLIES_TURN_BYTES_MAX", "FORWARDED_REPLY_BYTES_MAX", "APPEND_BYTES_MAX", "SNAPSHOT_CHUNK_BYTES",
-    "LENT_BYTES_MAX",
+    "LENT_BYTES_MAX", "LOG_CACHE_BYTES_MAX",
 )  # fmt: skip
 _COMMANDS = ("BATCH_COMMANDS_MAX", "RELEASED_COMMANDS_MAX", "TURN_COMMANDS_MAX")
 _QUEUE_DIVISOR_MAX = 1024
