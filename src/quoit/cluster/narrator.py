@@ -65,6 +65,7 @@ _SEEN = {
 
 class Narrator:
     """_last      the previous frame, or None
+    _began     the time of the first frame
     _mapped    the last frame in which the shard of each slot was known
     _settings  the cluster's settings at that time; None until there is a record
     _leaders   shard -> its last leader that was not 0
@@ -76,6 +77,7 @@ class Narrator:
 
     def __init__(self) -> None:
         self._last: Frame | None = None
+        self._began = 0.0
         self._mapped: Frame | None = None
         self._settings: Settings | None = None
         self._leaders: dict[int, int] = {}
@@ -88,6 +90,8 @@ class Narrator:
     def tell(self, frame: Frame, state: ClusterState) -> list[Event]:
         """The events since the last call. The first call tells who leads, and what is wrong already."""
         last, self._t = self._last, frame.t
+        if last is None:
+            self._began = frame.t
         self._names.update((node.id, node.name) for node in frame.nodes)
         events = [*self._nodes(last, frame), *self._disks(frame)]
         if all(shard.id >= 0 for shard in frame.shards):
@@ -233,7 +237,11 @@ class Narrator:
             text = f"{lost} of {count(len(frame.shards), 'shard')} {have} no leader"
             yield self._event("note", "bad", text)
         elif most and not lost:
-            took = f"{count(most, 'shard')} had none for up to {max(1, round(frame.t - since))} s"
+            name, seconds = self._name(frame.asked), max(1, round(frame.t - since))
+            if since == self._began:
+                took = f"{name} started during the outage and saw its last {seconds} s"
+            else:
+                took = f"{count(most, 'shard')} had none for up to {seconds} s"
             yield self._event("note", "good", f"all shards have a leader again; {took}")
         self._lost = (since, max(most, lost)) if lost else None
         if frame.record != (last is None or last.record):

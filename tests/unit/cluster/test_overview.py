@@ -109,6 +109,21 @@ def test_the_events_tell_an_election_a_lost_quorum_and_its_end(cluster: Cluster)
     assert "all shards have a leader again; 1 shard had none for up to 2 s" in texts
 
 
+def test_a_node_that_starts_during_an_outage_does_not_claim_to_know_its_length() -> None:
+    narrator, well = Narrator(), large_frame(3, 1)
+    down = msgspec.structs.replace(well, shards=[msgspec.structs.replace(well.shards[0], leader=0)])
+    texts = [
+        event.text
+        for t, frame in ((100, down), (103, down), (107, well), (110, down), (112, well))
+        for event in narrator.tell(msgspec.structs.replace(frame, t=t, asked=1), ClusterState())
+        if event.level == "good"
+    ]
+    assert texts == [
+        "all shards have a leader again; n1 started during the outage and saw its last 7 s",
+        "all shards have a leader again; 1 shard had none for up to 2 s",
+    ]
+
+
 def test_a_move_is_data_while_it_runs(cluster: Cluster) -> None:
     source = next(one for one in (1, 2, 3) if one != cluster.leader())
     cluster.held.add(4)
