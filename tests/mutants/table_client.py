@@ -62,7 +62,7 @@ CLIENT_MUTANTS = [
         module=_RULE,
         function="Rule._keep_doubt",
         old="raise unknown(error) from None",
-        new="pass",
+        new="self.numbers.doubt = None",
         checks="test",
         test=_TEST_NUMBERS + "test_a_write_stays_in_doubt_if_the_next_login_is_refused",
     ),

@@ -634,8 +634,8 @@ ONCE_MUTANTS = [
         what="a push is taken for a release, so another push follows",
         module="quoit.node.services.returning",
         function="Return.deliver",
-        old="self._is_transaction",
-        new="not self._pops",
+        old='self.releases and reply[:1] == b"*"',
+        new="self.first_key is not None and not self._pops",
         checks="test",
         test="tests/unit/node/test_waiting.py::"
         + "test_an_element_goes_back_once_if_its_contract_needs_too_much_for_a_moment",
