@@ -56,7 +56,7 @@ class SqlShell(Shell):
         try:
             self.cmdloop(f"{self.dbfilename}: .help lists the commands\n")  # type: ignore[no-untyped-call]
         except OSError as error:
-            if self.bail:
+            if self.bail or not self.interactive:
                 raise
             # Without `bail`, the loop handles its own errors. This one comes from saving the history at
             # the end, for example in a container without a writable home directory.

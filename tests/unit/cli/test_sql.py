@@ -426,3 +426,17 @@ def test_the_shell_ends_as_usual_if_it_cannot_save_its_history(
         monkeypatch.setattr(stream, "isatty", lambda: True)
     assert sql("shop") == code
     assert ("was rolled back" in capsys.readouterr().err) == (code == 1)
+
+
+def test_a_script_fails_if_it_ends_because_an_error_cannot_be_printed(sql, monkeypatch):
+    pytest.importorskip("apsw")
+
+    class Full(io.StringIO):
+        def write(self, text):
+            if "nope" in text:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            return super().write(text)
+
+    monkeypatch.setattr(sys, "stdin", io.StringIO(".bail off\nselect nope;\nselect 1;\n"))
+    monkeypatch.setattr(sys, "stderr", Full())
+    assert sql("shop") == 1
