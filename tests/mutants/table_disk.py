@@ -1241,4 +1241,15 @@ DISK_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_merging.py::test_a_taker_does_not_wait_for_a_giver_that_cannot_replay_the_merge",
     ),
+    Mutant(
+        id="xPin1",
+        what="the spare copy of the manifest names tables that a compaction has deleted",
+        module="quoit.storage.engine",
+        function="RocksEngine._pin",
+        old="if self._closed:",
+        new="if True:",
+        checks="test",
+        test="tests/unit/runtime/test_spares.py::"
+        + "test_a_bad_manifest_costs_nothing_after_a_crash_that_follows_a_compaction",
+    ),
 ]

@@ -13,6 +13,8 @@ named like its original:
 
     crc32 u32 of all that follows | offset u64 in the original | bytes
 
+A copy of the manifest is of no use without the tables that it names. So merged tables stay until the next copy.
+
 Other files need no copies. CURRENT names the newest manifest. `OPTIONS-*` and `rocksdict-config.json` repeat
 the options, which the node sets itself, so it deletes both before it opens the engine.
 """
@@ -121,10 +123,11 @@ class SparedEngine(RocksEngine):
     def keep(self) -> None:
         """Copy what is new since the last call. Blocks. If that fails, the next call tries it again."""
         failure = ""
-        try:
-            self._keep()
-        except (OSError, DiskFault) as error:
-            failure = survived(error)
+        with self.pinning_tables():
+            try:
+                self._keep()
+            except (OSError, DiskFault) as error:
+                failure = survived(error)
         if failure and not self._failure:
             logger.warning("no_spare_copies", reason=failure)
         self._failure = failure

@@ -12,6 +12,7 @@ node. A key behind all data would do as well, but then each merge would write un
 
 This adapter relies on the following facts. Tests check each of them:
   - A cursor from `iter()` sees the data as they were when it was created, even after later seeks.
+    Its tables stay on the disk for as long as it exists.
   - A cursor ends at a damaged block without an error. Only `status()` reports the damage.
   - Every read of a damaged block raises, and reads that need no damaged block succeed. If compaction
     finds the damage, the next write or flush raises, and so does every later one.
@@ -121,6 +122,7 @@ class RocksEngine:
     _lacked   how much space the disk had when the last compaction had too little, or 0
     _holds    whether RocksDB may neither flush nor compact by itself, because the disk is nearly full. None
               until RocksDB has been told
+    _pins     cursors that only keep their tables on the disk, while it has _pins_room free bytes
     """
 
     def __init__(
@@ -196,6 +198,8 @@ class RocksEngine:
         self._reserve_max = room // _RESERVE_SHARE
         self._reserve = self._step = self._backlog = 0
         self._crowded = False
+        self._pins: list[Any] = []
+        self._pins_room = 0
         if not read_only:
             self._look_ahead()
             # Otherwise the blocks of tables that compaction has replaced stay in the cache, and even a small
@@ -364,7 +368,25 @@ class RocksEngine:
         )
 
     def _table_bytes(self) -> int:
-        return self._db.property_int_value("rocksdb.total-sst-files-size") or 0
+        return self._db.property_int_value("rocksdb.live-sst-files-size") or 0
+
+    @contextlib.contextmanager
+    def pinning_tables(self) -> Iterator[None]:
+        """Keep the tables that the engine has at the beginning and at the end of this block on the disk
+        until the next such block has ended, even if they are merged. On a nearly full disk this does nothing,
+        because each step of a compaction needs the room that the previous one has made."""
+        before = self._pin()
+        yield
+        self._pins = before + self._pin()
+
+    def _pin(self) -> list[Any]:
+        if self._closed:
+            return []
+        self._pins_room = _SCARCE_BYTES + 2 * max(self._step, min(self._table_bytes(), _STEP_BYTES))
+        try:
+            return [self._db.iter()] if self._free_bytes() >= self._pins_room else []
+        except DiskFault:
+            return []  # The next write reports it.
 
     def compact(self) -> None:
         """See Engine. RocksDB first writes what is left of some tables and then removes the old ones. So on a
@@ -492,6 +514,8 @@ class RocksEngine:
         the next compaction."""
         margin = size + max(min(_MEMTABLE_BYTES, 2 * self._step_bytes), self._step)
         free = self._free_bytes()
+        if free < self._pins_room:
+            self._pins = []
         holds = free < self._written - self._flushed + margin and free < self._unflushed() + margin
         if holds == self._holds:
             return
@@ -539,6 +563,7 @@ class RocksEngine:
         """See Engine. Raises EngineDamaged if compaction has found damage and nothing has noticed it yet."""
         if not self._closed:
             self._closed = True
+            self._pins = []  # Otherwise the directory stays locked.
             try:
                 self._db.close()
             except Exception as error:

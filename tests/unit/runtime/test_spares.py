@@ -1,12 +1,16 @@
 """The spare copies of the engine's files."""
 
+import shutil
+import time
 from contextlib import closing
 
 import pytest
 
 from quoit.base.errors import DiskFault
 from quoit.runtime.disk import RealDisk
-from quoit.runtime.spares import SparedEngine
+from quoit.runtime.lost import marks_of
+from quoit.runtime.salvage import salvage
+from quoit.runtime.spares import SparedEngine, read_copy
 
 
 def tables(folder):
@@ -36,3 +40,57 @@ def test_an_old_copy_is_removed_although_that_has_failed_before(
             old.unlink()
         engine.keep()
         assert tables(old.parent) == tables(tmp_path)
+
+
+def wait_until(is_done):
+    """RocksDB deletes tables in another thread."""
+    end = time.monotonic() + 30
+    while not is_done():
+        assert time.monotonic() < end
+        time.sleep(0.005)
+
+
+def merge(engine):
+    """Flushes two tables, merges them, and returns their names."""
+    for items in ({b"ma": b"old", b"mb": b"deleted", b"mc": b"kept"}, {b"ma": b"new", b"mb": None}):
+        engine.write([([], items)])
+        engine.flush()
+    old = set(engine.levels())
+    engine.erase()
+    assert len(old) == 2
+    assert old.isdisjoint(engine.levels())
+    return old
+
+
+@pytest.mark.parametrize("damage", ["all", "end"])
+def test_a_bad_manifest_costs_nothing_after_a_crash_that_follows_a_compaction(tmp_path, damage):
+    data, crashed = tmp_path / "data", tmp_path / "crashed"
+    with closing(SparedEngine(str(data))) as engine:
+        merge(engine)
+        shutil.copytree(data, crashed)
+    (manifest,) = crashed.glob("MANIFEST-*")
+    intact = b"" if damage == "all" else read_copy(crashed, manifest.name)
+    manifest.write_bytes(intact.ljust(manifest.stat().st_size, b"\0"))
+    gaps, _ = salvage(crashed, tmp_path / "new", 1, marks_of(1))
+    assert not gaps
+    with closing(SparedEngine(str(tmp_path / "new"))) as engine:
+        assert dict(engine.scan(b"m", b"n")) == {b"ma": b"new", b"mc": b"kept"}
+
+
+@pytest.mark.parametrize("then", ["copy", "failed copy", "full disk", "close"])
+def test_merged_tables_do_not_stay(tmp_path, monkeypatch, then):
+    free = 1 << 40
+    with closing(SparedEngine(str(tmp_path), lambda: free)) as engine:
+        old = merge(engine)
+        assert old < tables(tmp_path)
+        if then == "failed copy":
+            monkeypatch.setattr(RealDisk, "rename", fail)
+        if then == "full disk":
+            free = 100_000_000
+            assert not engine.wants_compaction
+        elif then == "close":
+            engine.close()
+            SparedEngine(str(tmp_path)).close()
+        else:
+            engine.keep()
+        wait_until(lambda: old.isdisjoint(tables(tmp_path)))
