@@ -147,6 +147,10 @@ LONG_WORK_US = 10_000_000
 COMMAND_US = 5_500_000
 # How long the commands of a MULTI may run together. Nobody else is served meanwhile.
 TRANSACTION_US = 5_000_000
+# A transaction over several shards that is not prepared after this time is aborted, so that a shard without a
+# leader does not keep the others' keys locked. Then it is tried again. With more time, a repetition could be
+# committed later than the second for which clients are told to wait after UNKNOWN.
+PREPARE_US = 1_000_000
 
 # Lua scripts. A node does nothing else while one runs, so NodeConfig.script_us_max limits its time.
 SCRIPT_BYTES_MAX = 1024 * 1024

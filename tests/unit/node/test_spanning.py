@@ -318,7 +318,7 @@ def test_a_write_does_not_overtake_one_of_its_connection_that_waits_for_a_lock()
 
 def test_a_lock_that_comes_after_its_transaction_has_given_up_ends_at_once(monkeypatch):
     """The request for it waited in a queue, behind a slow write."""
-    monkeypatch.setattr(coordinator, "_GIVE_UP_US", 200_000)
+    monkeypatch.setattr(limits, "PREPARE_US", 200_000)
     cluster = Cluster(shards=2, pipelined_commands_min=4)
     a, b = key_in(cluster, 0), key_in(cluster, 1)
     client = Client(cluster, cluster.leader(1))
