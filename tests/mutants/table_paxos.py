@@ -316,4 +316,15 @@ PAXOS_MUTANTS = [
         test="tests/agreement/test_paxos.py"
         "::test_with_write_all_a_damaged_voter_that_lags_lets_nobody_heal_without_chosen_entries",
     ),
+    Mutant(
+        id="xFit1",
+        what="an acceptor encourages a candidate to which it cannot send the missing entries",
+        module="quoit.quorum.entry_log",
+        function="EntryLog.surely_fits",
+        old="low > self.last_index - known and size <= bytes_max",
+        new="size <= bytes_max",
+        checks="test",
+        test="tests/agreement/test_long_logs.py"
+        "::test_an_acceptor_reads_no_entries_to_say_that_it_would_promise",
+    ),
 ]
