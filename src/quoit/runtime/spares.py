@@ -13,7 +13,7 @@ named like its original:
 
     crc32 u32 of all that follows | offset u64 in the original | bytes
 
-A copy of the manifest is of no use without the tables that it names. So merged tables stay until the next copy.
+A copy of the manifest needs the tables that it names, so merged tables stay until the next copy.
 
 Other files need no copies. CURRENT names the newest manifest. `OPTIONS-*` and `rocksdict-config.json` repeat
 the options, which the node sets itself, so it deletes both before it opens the engine.

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.base.slots import slot_of
 from quoit.node.services import coordinator
 from quoit.node.services.participant import Vote
