@@ -13,3 +13,10 @@ from quoit.client import AsyncPool, Pool
 def test_an_unknown_option_is_explained(pool: Any, url: str, tmp_path: Path) -> None:
     with pytest.raises(TypeError, match=r"'idle'.*address.*idle_s"):
         pool.from_url(f"{url.format(tmp_path)}?idle=1").make_connection()
+
+
+@pytest.mark.parametrize("pool", [Pool, AsyncPool])
+@pytest.mark.parametrize("option", ["wait", "idle_s", "max_age"])
+def test_a_time_with_a_unit_is_explained(pool: Any, option: str, tmp_path: Path) -> None:
+    with pytest.raises(ValueError, match=f"{option} must be a number of seconds.*'3s'"):
+        pool.from_url(f"file:{tmp_path}?{option}=3s").make_connection()

@@ -24,7 +24,7 @@ from redis.connection import UnixDomainSocketConnection
 from quoit.client.careful import AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.clock import real_s
 from quoit.client.deadline import Deadline
-from quoit.client.errors import DirectoryUnusable
+from quoit.client.errors import DirectoryUnusable, in_seconds
 from quoit.client.owner import Owner, other_owner
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.server_log import REASON_MARK, open_log
@@ -283,7 +283,7 @@ class _Directory:
     def _open(self, directory: str, idle_s: float | str) -> str:
         # The path must be absolute, because the process may change its working directory later.
         self.directory = Path(os.path.abspath(directory))
-        self.idle_s = float(idle_s)
+        self.idle_s = in_seconds("idle_s", idle_s)
         self.host = str(self.directory)
         self.port = 0
         # Some releases of redis-py ignore what is assigned to `host`.

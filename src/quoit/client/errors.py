@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import redis
 
-__all__ = ["ChangesGone", "DirectoryUnusable", "OutcomeUnknown", "explaining_options"]
+__all__ = ["ChangesGone", "DirectoryUnusable", "OutcomeUnknown", "explaining_options", "in_seconds"]
 
 
 class OutcomeUnknown(redis.ConnectionError):
@@ -34,3 +34,11 @@ def explaining_options() -> Iterator[None]:
             f"{error}; check the options in the store's address and those of the client. Besides those of "
             "redis-py, there are wait, max_age and, for a directory, idle_s"
         ) from error
+
+
+def in_seconds(option: str, value: float | str) -> float:
+    """The value of an option as a number. Raises a ValueError that names the option."""
+    try:
+        return float(value)
+    except ValueError:
+        raise ValueError(f"{option} must be a number of seconds, not {value!r}") from None

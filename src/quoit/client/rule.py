@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 import redis
 
 from quoit.client.deadline import Deadline
-from quoit.client.errors import OutcomeUnknown
+from quoit.client.errors import OutcomeUnknown, in_seconds
 from quoit.client.kinds import (
     HARMLESS,
     LISTENING,
@@ -158,7 +158,7 @@ class Rule(_Connection):
         """`wait` is the time in seconds after which each command has ended."""
         self._born = os.getpid()
         self.numbers = Numbers()
-        if wait_s := float(wait or 0):
+        if wait_s := in_seconds("wait", wait or 0):
             self._deadline = deadline = Deadline(wait_s)
             options["socket_timeout"] = deadline.reply_s
             options["socket_connect_timeout"] = deadline.login_s
