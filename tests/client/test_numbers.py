@@ -427,7 +427,10 @@ def test_a_write_is_not_repeated_after_its_machine_has_slept(
     """The monotonic clock stands still meanwhile, and the cluster forgets the receipt."""
     db, other = quoit_cluster.client(), quoit_cluster.client()
     db.rpush("a", 1, 2)
-    wait, wall = _Channel.wait, numbers.time.time_ns
+    wait, clock = _Channel.wait, numbers.time.clock_gettime
+
+    def afterwards(kind: int) -> float:
+        return clock(kind) + (150 if kind == numbers.time.CLOCK_REALTIME else 0)
 
     def sleep(channel: _Channel, seconds: float | None) -> bytes:
         monkeypatch.setattr(_Channel, "wait", wait)
@@ -435,13 +438,34 @@ def test_a_write_is_not_repeated_after_its_machine_has_slept(
         for _ in range(15):
             quoit_cluster.run(10)
             other.incr("others")
-        monkeypatch.setattr(numbers.time, "time_ns", lambda: wall() + 150 * 10**9)
+        monkeypatch.setattr(numbers.time, "clock_gettime", afterwards)
         channel.pipe.closed = True
         return b""
 
     monkeypatch.setattr(_Channel, "wait", sleep)
     with pytest.raises(quoit.OutcomeUnknown):
         db.execute_command(*command.split())
+    assert db.lrange("b", 0, -1) == [b"1"]
+
+
+@pytest.mark.quoit(nodes=1)
+@pytest.mark.parametrize("command", ["LMOVE a b LEFT LEFT", "BLMOVE a b LEFT LEFT 0"])
+def test_a_write_is_repeated_after_freezegun_has_moved_the_clock(
+    quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    db = quoit_cluster.client()
+    db.rpush("a", 1, 2)
+    wait, later_ns = _Channel.wait, numbers.time.time_ns() + 3600 * 10**9
+
+    def jump(channel: _Channel, seconds: float | None) -> bytes:
+        monkeypatch.setattr(_Channel, "wait", wait)
+        wait(channel, seconds)
+        monkeypatch.setattr(numbers.time, "time_ns", lambda: later_ns)
+        channel.pipe.closed = True
+        return b""
+
+    monkeypatch.setattr(_Channel, "wait", jump)
+    assert db.execute_command(*command.split()) == b"1"
     assert db.lrange("b", 0, -1) == [b"1"]
 
 

@@ -32,8 +32,9 @@ _RETURN_S = 70.0
 
 
 def _wall_s() -> float:
-    """The wall clock. The tests of programs often replace `time.time` by a mock that must not be called."""
-    return time.time_ns() / 1e9
+    """The wall clock. The tests of programs often replace `time.time` and `time.time_ns`, as freezegun does.
+    A jump of those would count as sleep, so nodes would refuse a repeated write as too old."""
+    return time.clock_gettime(time.CLOCK_REALTIME)
 
 
 class Numbers:
