@@ -618,3 +618,27 @@ def test_pytest_6_can_load_the_plugin(package: str, monkeypatch: pytest.MonkeyPa
     monkeypatch.delattr(pytest, "Parser")
     monkeypatch.delattr(pytest, "Config")
     runpy.run_path(f"{quoit.__path__[0]}/{package}/testing.py")
+
+
+def test_a_write_counts_once_if_minutes_pass_before_it_is_repeated():
+    async def main():
+        cluster = SimulatedCluster()
+        follower = cluster.leader("n") % 3 + 1
+        other = cluster.client(follower % 3 + 1)
+        async with cluster.async_client(follower) as db:
+            await db.set("n", 0)
+            cluster.after(0.001, cluster.partition, follower)
+            write, end = asyncio.create_task(db.incr("n")), cluster.now + 0.1
+            while cluster.now < end:
+                assert not write.done()
+                await asyncio.sleep(0)
+            assert other.get("n") == b"1"
+            for _ in range(4):
+                cluster.run(50)
+                other.incr("other")
+            cluster.heal()
+            cluster.run(2)
+            assert await write == 1
+        assert other.get("n") == b"1"
+
+    asyncio.run(main())

@@ -486,6 +486,9 @@ class _Wires(Observer):
         self.served = served
 
     def turned(self, machine: Machine) -> None:
+        if machine.member is not None:
+            for replica in machine.member.shards.replicas.values():
+                replica.receipts.keep_for_ever()
         self.served[machine.id].flush()
 
     def died(self, machine: Machine) -> None:

@@ -126,6 +126,7 @@ class Receipts:
                holders do not need it
     _omitted   session's name -> its latest read that has got no receipt because the disk is full, the newest
                at the end. Only the leader knows them
+    _forgets   whether old receipts are deleted
     _next_ms   when to look for old receipts again
     _marks     (the node's monotonic clock, the shard's time) at some moments when this node led. Receipts up
                to that time are at least as old. The shard's time can jump, for instance when another node
@@ -133,12 +134,13 @@ class Receipts:
     """
 
     __slots__ = (
-        "_applied", "_got", "_large", "_large_bytes", "_marks", "_newest", "_next_ms", "_omitted",
-        "_prefix",
+        "_applied", "_forgets", "_got", "_large", "_large_bytes", "_marks", "_newest", "_next_ms",
+        "_omitted", "_prefix",
     )  # fmt: skip
 
     def __init__(self, engine: Engine, shard: int) -> None:
         self._prefix = receipts_range(shard)[0]
+        self._forgets = True
         self.load(engine.scan(*receipts_range(shard)))
 
     def load(self, records: Iterable[tuple[bytes, bytes]]) -> None:
@@ -359,7 +361,7 @@ class Receipts:
         old: Kept = {}
         if max(self._large_bytes) > LARGE_BYTES_MAX:
             self._drop_large(old, set().union(*below))
-        if now_ms >= self._next_ms:
+        if now_ms >= self._next_ms and self._forgets:
             self._next_ms = now_ms + 1000
             before_ms = self._forget_before(now_ms, now_us)
             in_flight, most = set().union(*below), len(old) + _FORGOTTEN_MAX
@@ -403,6 +405,11 @@ class Receipts:
         while len(marks) > 1 and marks[1][0] <= old_us:
             marks.popleft()
         return marks[0][1] if marks[0][0] <= old_us else -1
+
+    def keep_for_ever(self) -> None:
+        """Delete no receipts because of their age. This is for nodes whose time passes faster than that of
+        their clients, who would understate the age of a repetition."""
+        self._forgets = False
 
     def stop_forgetting(self, stamp_ms: int) -> None:
         """This node does not lead the shard any more. Other leaders' receipts may be younger than the times
