@@ -86,6 +86,16 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_rebalancer.py::test_busy_shards_do_not_merge_in_a_short_lull",
     ),
     Mutant(
+        id="xN7b",
+        what="a calm shard gives its slots to one whose disks are full",
+        module="quoit.cluster.splits",
+        function="_needed_merge",
+        old="seen.connected - seen.blocked",
+        new="seen.connected",
+        checks="test",
+        test="tests/unit/cluster/test_splits.py::test_no_calm_shard_is_merged_into_one_that_may_not_store_it",
+    ),
+    Mutant(
         id="xN8",
         what="a healthy replica is removed although the quorum then needs one whose disk hangs",
         module="quoit.cluster.membership",

@@ -12,7 +12,7 @@ import msgspec
 from quoit.base import limits
 from quoit.cluster.changes import BeginMerge, BeginSplit, EndMerge, EndSplit, PinMerge
 from quoit.cluster.messages import ShardReport
-from quoit.cluster.observed import Observed
+from quoit.cluster.observed import Observed, members_now
 from quoit.cluster.state import ClusterState, holders
 from quoit.placement.shard_map import ShardRange
 
@@ -102,8 +102,13 @@ def _needed_merge(state: ClusterState, seen: Observed) -> BeginMerge | None:
     """Two small shards that have had little to do for long become one, if every node can still lead one."""
     if seen.quiet_us < _CALM_US or len(state.shards) <= _shards_min(state):
         return None
-    calm = (shard for shard in state.shards if seen.calm_us.get(shard.id, 0) >= _CALM_US)
-    return next((BeginMerge(shard.id) for shard in calm), None)
+    storing = seen.connected - seen.blocked
+    for taker, shard in pairwise(state.shards):
+        is_calm = seen.calm_us.get(shard.id, 0) >= _CALM_US
+        # Nobody serves the slots that a shard has given away until the taker has stored their data.
+        if is_calm and storing.issuperset(members_now(state, taker, seen).voters):
+            return BeginMerge(shard.id)
+    return None
 
 
 def calm_pairs(

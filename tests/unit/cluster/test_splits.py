@@ -1,9 +1,11 @@
 """What the record learns from the reports of shards that split or merge."""
 
-from quoit.cluster.changes import EndMerge
-from quoit.cluster.messages import ShardReport
-from quoit.cluster.observed import Observed
-from quoit.cluster.splits import next_change
+import pytest
+
+from quoit.cluster.changes import BeginMerge, EndMerge
+from quoit.cluster.messages import Load, ShardReport
+from quoit.cluster.observed import HANGS_US, Observed
+from quoit.cluster.splits import needed_change, next_change
 from quoit.cluster.state import ClusterState
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.members import Members
@@ -21,3 +23,28 @@ def test_only_a_report_from_after_the_merge_ends_it():
     assert change((0, 16383), 0) is None
     assert change((0, 8191), 1) is None
     assert change((0, 16383), 3) == EndMerge(1)
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        {"loads": {2: Load(is_full=True)}},
+        {"loads": {2: Load(sync_us=2 * HANGS_US)}},
+        {"connected": frozenset({1, 3})},
+    ],
+    ids=["full", "hanging", "away"],
+)
+def test_no_calm_shard_is_merged_into_one_that_may_not_store_it(fault):
+    shards = (
+        ShardRange(0, 0, 99, (1, 2)),
+        ShardRange(1, 100, 199, (1, 3)),
+        ShardRange(2, 200, 16383, (1, 3)),
+    )
+    state, day_us = ClusterState(shards=shards), 86_400_000_000
+    calm = {
+        "quiet_us": day_us,
+        "calm_us": {1: day_us, 2: day_us},
+        "connected": frozenset({1, 2, 3}),
+    }
+    assert needed_change(state, Observed(**calm)) == BeginMerge(1)
+    assert needed_change(state, Observed(**calm | fault)) == BeginMerge(2)
