@@ -1,7 +1,10 @@
 """More transactions want the same keys of several shards than can have them within their second."""
 
+import pytest
+
+from quoit.node.services.participant import Prepare
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.held_letters import key_in
+from tests.unit.node.held_letters import HeldLetters, key_in
 
 
 def test_a_crowd_of_transactions_makes_progress():
@@ -22,4 +25,27 @@ def test_a_crowd_of_transactions_makes_progress():
     cluster.pass_s(2)
     assert all(one.replies for one in clients)
     assert clients[0].ask("GET", a) == clients[0].ask("GET", b)
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize(
+    ("behind", "keeps_place"),
+    [("SET {busy} 1", True), ("SET {quiet} 1", False), ("EVAL return 1 {busy}", False)],
+)
+def test_an_old_request_for_locks_keeps_its_place_if_it_holds_up_nobody(behind, keeps_place):
+    cluster = Cluster(shards=2)
+    quiet, busy, far = key_in(cluster, 0, "quiet"), key_in(cluster, 0, "busy"), key_in(cluster, 1)
+    first, old, last, *crowd = [Client(cluster, cluster.leader(0)) for _ in range(13)]
+    held = HeldLetters(cluster, Prepare)
+    first.send("MSET", quiet, "1", busy, "1", far, "1")
+    ticket = old.send("MSET", quiet, "2", far, "2")
+    cluster.pass_ms(400)
+    for client in crowd:
+        client.send("MSET", busy, "3", far, "3")
+    last.send(*behind.format(quiet=quiet, busy=busy).split())
+    cluster.pass_ms(450)
+    held.release()
+    assert (ticket in old.replies) == keeps_place
+    cluster.pass_s(1)
+    assert old.replies[ticket] == b"+OK\r\n"
     assert cluster.idle()
