@@ -1252,4 +1252,15 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_spares.py::"
         + "test_a_bad_manifest_costs_nothing_after_a_crash_that_follows_a_compaction",
     ),
+    Mutant(
+        id="xPin2",
+        what="a cut manifest passes while a merged table is deleted and its spare copy is not",
+        module="quoit.runtime.spares",
+        function="has_all_tables",
+        old="one == newest or exists(one)",
+        new="True",
+        checks="test",
+        test="tests/unit/runtime/test_spares.py::"
+        + "test_a_cut_manifest_is_found_while_deleted_tables_still_have_copies",
+    ),
 ]

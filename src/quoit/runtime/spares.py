@@ -248,11 +248,17 @@ def has_copy(data: Path, name: str) -> bool:
 
 
 def has_all_tables(data: Path) -> bool:
-    """Whether each table of which there is a copy exists and is complete."""
+    """Whether the newest table of which there is a copy exists, and none of them is incomplete. Older ones
+    may be missing, because a merged table is deleted before its copy."""
     tables = [data / copy.name for copy in (data / _DIRECTORY).glob(f"*{_TABLE}")]
+    newest = max(tables, key=lambda one: (len(one.name), one.name), default=None)
     try:
         return patiently(
-            lambda: all(_start_of_end(one, one.stat().st_size) is not None for one in tables)
+            lambda: all(
+                _start_of_end(one, one.stat().st_size) is not None
+                for one in tables
+                if one == newest or exists(one)
+            )
         )
     except OSError:
         return False

@@ -6,9 +6,10 @@ from contextlib import closing
 
 import pytest
 
-from quoit.base.errors import DiskFault
+from quoit.base.errors import DiskFault, EngineDamaged
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.lost import marks_of
+from quoit.runtime.manifest import check_manifest
 from quoit.runtime.salvage import salvage
 from quoit.runtime.spares import SparedEngine, read_copy
 
@@ -75,6 +76,21 @@ def test_a_bad_manifest_costs_nothing_after_a_crash_that_follows_a_compaction(tm
     assert not gaps
     with closing(SparedEngine(str(tmp_path / "new"))) as engine:
         assert dict(engine.scan(b"m", b"n")) == {b"ma": b"new", b"mc": b"kept"}
+
+
+def test_a_cut_manifest_is_found_while_deleted_tables_still_have_copies(tmp_path):
+    with closing(SparedEngine(str(tmp_path / "data"))) as engine:
+        old = merge(engine)
+        (manifest,) = (tmp_path / "data").glob("MANIFEST-*")
+        before = manifest.read_bytes()
+        engine.write([([], {b"ma": b"newest"})])
+        engine.flush()
+        wait_until(lambda: tables(manifest.parent) == set(engine.levels()))
+        crashed = shutil.copytree(manifest.parent, tmp_path / "crashed")
+    assert old < tables(crashed / "spare")
+    (crashed / manifest.name).write_bytes(before)
+    with pytest.raises(EngineDamaged, match=f"at byte {len(before)}"):
+        check_manifest(crashed)
 
 
 @pytest.mark.parametrize("then", ["copy", "failed copy", "full disk", "close"])
