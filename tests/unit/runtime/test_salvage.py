@@ -443,6 +443,7 @@ def test_copies_leave_the_last_room_and_give_theirs_back(
         engine.flush()
     copies = set(os.listdir(tmp_path / "spare"))
     free[0] = 100_000_000  # So little that the engine merges its tables, and enough for that.
+    assert not engine.wants_compaction  # This makes the engine look at the free space.
     monkeypatch.setattr(RealDisk, "free_bytes", lambda _: 1_000_000)
     engine.compact()
     engine.keep()
