@@ -183,6 +183,26 @@ def test_addresses_of_version_6_work(connect: Connect, closed_port: int) -> None
     assert connect(f"redis://127.0.0.1:{closed_port},{node.address}").set("k", "v") is True
 
 
+@pytest.mark.usefixtures("few_attempts")
+@pytest.mark.parametrize(
+    ("option", "value", "shown"),
+    [
+        ("ssl_ca_certs", "missing.pem", " missing.pem"),
+        ("ssl_certfile", "missing.pem", " missing.pem"),
+        ("ssl_certfile", ".", " ."),
+        ("ssl_certfile", "-----BEGIN a key instead of its file", ""),
+    ],
+)
+def test_an_unreadable_certificate_file_is_named(
+    connect: Connect, closed_port: int, option: str, value: str, shown: str
+) -> None:
+    listener, port = silent_port()
+    url = f"rediss://127.0.0.1:{closed_port},127.0.0.1:{port}"
+    with listener, pytest.raises(redis.ConnectionError) as raised:
+        connect(url, **{option: value}).get("k")
+    assert str(raised.value).startswith(f"cannot read the TLS file{shown} ({option})")
+
+
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl for a certificate")
 @pytest.mark.usefixtures("few_attempts")

@@ -17,6 +17,7 @@ QuoitError
 """
 
 __all__ = [
+    "UNREADABLE_TLS_FILE",
     "BadRequest",
     "ClusterState",
     "Corruption",
@@ -32,6 +33,9 @@ __all__ = [
     "QuoitError",
     "WorldFault",
 ]
+
+UNREADABLE_TLS_FILE = "cannot read the TLS file"
+"""The beginning of a client's error about its own files. The command line recognizes the error by it."""
 
 
 class QuoitError(Exception):

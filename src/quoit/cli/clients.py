@@ -17,7 +17,7 @@ from redis.retry import Retry
 from quoit.cli.admin_client import is_here, look_here
 from quoit.cli.credentials import HOW_TO_TRUST, known
 from quoit.cli.password import password_from_environment, user_from_environment
-from quoit.client.nodes import TlsNodeConnection
+from quoit.client.nodes import TlsFiles, TlsNodeConnection
 from quoit.client.place import NODES, PORT, parse
 from quoit.client.pool import Pool
 from quoit.runtime.tls import NEEDS_TLS
@@ -78,8 +78,8 @@ def connect_url(url: str) -> redis.Redis:
     # Only `quoit.connect` knows `wait`.
     for name in ("wait", *_OF_PROGRAMS):
         found.connection_pool.connection_kwargs.pop(name, None)
-    if verified:
-        found.connection_pool.connection_class = _Verified
+    if parts.scheme == "rediss":
+        found.connection_pool.connection_class = _Verified if verified else _Tls
     return found
 
 
@@ -169,7 +169,11 @@ def _needs_tls(host: str, port: int) -> bool:
         return False
 
 
-class _Verified(redis.SSLConnection):
+class _Tls(TlsFiles, redis.SSLConnection):
+    """A connection that trusts the authorities of its URL and of the system."""
+
+
+class _Verified(_Tls):
     """A connection that trusts the authorities of credentials.py."""
 
     def _connect(self) -> socket.socket:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from quoit.base.errors import BadRequest
+from quoit.base.errors import UNREADABLE_TLS_FILE, BadRequest
 from quoit.cli.password import password_from_environment, user_from_environment
 from quoit.gateways.admin.keys import key_of
 from quoit.runtime import pem
@@ -117,7 +117,9 @@ def _own_file(place: int, name: str) -> str:
 
 
 def certificate_advice(error: Exception, how_to_trust: str = HOW_TO_TRUST) -> str:
-    """What to do if `error` is about a server's certificate, or "". redis-py keeps only OpenSSL's text."""
+    """What to do if `error` is about a certificate, or "". redis-py keeps only OpenSSL's text."""
+    if UNREADABLE_TLS_FILE in str(error):
+        return "check the file's path and permissions"
     _, refused, reason = str(error).partition("CERTIFICATE_VERIFY_FAILED")
     if "has expired" in reason or "not yet valid" in reason:
         return "replace the certificate (a node's tls_cert_file), or correct this machine's clock"

@@ -13,6 +13,7 @@ import redis
 import typer
 
 import quoit
+from quoit.base.errors import UNREADABLE_TLS_FILE
 from quoit.cli.clients import as_typed, call, connect_carefully, connect_url, is_verified
 from quoit.cli.credentials import certificate_advice, known
 from quoit.cli.password import HOW_TO_GIVE, without_password
@@ -132,6 +133,8 @@ class Server:
                 fail(CONNECT, "MAYBE_APPLIED", message,
                      "the change may have been applied; check before you repeat it",
                      as_json=self.as_json)  # fmt: skip
+            if str(error).startswith(UNREADABLE_TLS_FILE):
+                message = str(error)
             fail(CONNECT, "CANNOT_CONNECT", message,
                  certificate_advice(error)
                  or "give --url redis://HOST:PORT/DB or set QUOIT_URL; `quoit serve` starts a node",

@@ -18,6 +18,7 @@ from redis.asyncio.connection import Connection as AsyncConnection
 from redis.asyncio.connection import SSLConnection as AsyncSSLConnection
 from redis.connection import Connection, SSLConnection
 
+from quoit.base.errors import UNREADABLE_TLS_FILE
 from quoit.client import frozen
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.clock import real_s
@@ -28,7 +29,7 @@ from quoit.client.numbers import Numbers
 from quoit.client.patience import TIMEOUT_S
 from quoit.client.place import Place
 
-__all__ = ["Hosts", "arguments", "async_arguments"]
+__all__ = ["Hosts", "TlsFiles", "arguments", "async_arguments"]
 
 _logger = logging.getLogger("quoit")
 _CONNECT_S = 1.0
@@ -198,6 +199,21 @@ class _Node:
         return self.hosts.failures[self.host, self.port] != self._failures
 
 
+class TlsFiles:
+    """Makes a TLS connection of redis-py name a file that it cannot open. The errors of `ssl` do not."""
+
+    def _error_message(self, exception: BaseException) -> str:
+        if isinstance(exception, FileNotFoundError | PermissionError | IsADirectoryError):
+            for option in ("certfile", "keyfile", "ca_certs"):
+                path = getattr(self, option)
+                # This does not open the file, because a pipe can be read only once.
+                if path and (os.path.isdir(path) or not os.access(path, os.R_OK)):
+                    # A key that was given instead of its file must stay out of logs.
+                    name = "" if "-----BEGIN" in str(path) else f" {path}"
+                    return f"{UNREADABLE_TLS_FILE}{name} (ssl_{option}): {exception.strerror}"
+        return str(super()._error_message(exception))  # type: ignore[misc]
+
+
 def _probes() -> dict[int, int]:
     """The options of `_KEEPALIVE` that this system has."""
     return {
@@ -209,6 +225,9 @@ def _all_failed(errors: list[Exception]) -> Exception:
     """The exception to raise when no node could be reached."""
     if len(errors) == 1:
         return errors[0]
+    for error in errors:
+        if str(error).startswith(UNREADABLE_TLS_FILE):
+            return redis.ConnectionError(str(error))
     return redis.ConnectionError("none of the nodes answers: " + " ".join(map(str, errors)))
 
 
@@ -285,7 +304,7 @@ class NodeConnection(_Node, Careful, Connection):
             raise
 
 
-class TlsNodeConnection(NodeConnection, SSLConnection):
+class TlsNodeConnection(TlsFiles, NodeConnection, SSLConnection):
     """Like NodeConnection, with TLS."""
 
 
@@ -346,7 +365,7 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
             self.socket_timeout = patience
 
 
-class AsyncTlsNodeConnection(AsyncNodeConnection, AsyncSSLConnection):
+class AsyncTlsNodeConnection(TlsFiles, AsyncNodeConnection, AsyncSSLConnection):
     """Like AsyncNodeConnection, with TLS.
 
     _loaded  the inode, size and time of each certificate file when it was read; None before that

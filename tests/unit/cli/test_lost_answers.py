@@ -9,6 +9,7 @@ import redis
 
 import quoit
 from quoit.cli import clients, server
+from quoit.cli.credentials import unverified
 from quoit.cli.main import dispatch
 
 
@@ -52,3 +53,16 @@ def test_a_change_of_a_user_without_an_answer_is_in_doubt(words, loss, monkeypat
 
     monkeypatch.setattr(server, "connect_url", lambda url: Mock(execute_command=answer))
     assert verdict(f"user {words}", capsys) == ("MAYBE_APPLIED", False)
+
+
+@pytest.mark.parametrize("option", ["ssl_ca_certs", "ssl_certfile"])
+def test_a_missing_certificate_file_is_not_blamed_on_the_node(option, monkeypatch, capsys):
+    monkeypatch.setattr(clients, "look_here", lambda admin: None)
+    known = Mock(login=lambda: "", context=lambda host: (unverified(), host))
+    monkeypatch.setattr(clients, "known", known)
+    with socket.create_server(("127.0.0.1", 0)) as node:
+        url = f"rediss://127.0.0.1:{node.getsockname()[1]}?{option}=missing.pem"
+        assert dispatch(["kv", "put", "a", "b", "--url", url]) == 3
+    said = capsys.readouterr().err
+    assert said.startswith(f"quoit: cannot read the TLS file missing.pem ({option})")
+    assert "quoit serve" not in said
