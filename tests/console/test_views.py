@@ -184,3 +184,12 @@ def test_find_and_the_way_back_to_all_keys_stay_in_the_chosen_database(window, c
         page.get_by_role("combobox").fill("k")
         window.press("Enter")
         assert page.url.endswith(f"/data/{db}.aw")
+
+
+def test_a_queue_that_the_user_may_not_read_is_not_called_empty(window, cluster):
+    queue = {"system": "rq", "name": "mail", "key": "rq:queue:mail", "waiting": None}
+    answer = {"queues": [queue], "complete": True}
+    window.page.route("**/v1/queues*", lambda route: route.fulfill(json=answer))
+    window.open(cluster.nodes[0], "queues")
+    window.says("mail", "th")
+    assert window.page.inner_text("h1") == "1 queue cannot be read."
