@@ -213,8 +213,9 @@ class Trust:
             return self._no_authority()
         if not self.fingerprint(request):
             text = (
-                "a node makes certificates only after a log-in with TLS; with the cluster's secret you can "
-                "make one yourself: quoit cert client NAME --secret-file FILE"
+                "a node makes certificates only after a log-in with TLS, and never if its admin_host is a "
+                "loopback address; with the cluster's secret you can make one yourself: "
+                "quoit cert client NAME --secret-file FILE"
             )
             return error(403, "LOGIN_NEEDED", text)
         if not 0 < len(body.user) <= _USER_CHARACTERS_MAX:
