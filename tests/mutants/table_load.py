@@ -263,26 +263,4 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_killed_pipeline.py"
         "::test_the_waiting_writes_of_a_killed_client_do_not_run",
     ),
-    Mutant(
-        id="xSlow1",
-        what="followers replace a leader whose large frame is still arriving",
-        module="quoit.node.services.long_work",
-        function="LongWork.receiving",
-        old="self._wait_for(peer, now_us)",
-        new="pass",
-        checks="test",
-        test="tests/unit/node/test_long_work.py"
-        "::test_a_leader_stays_for_a_while_if_its_heartbeats_wait_behind_a_large_frame",
-    ),
-    Mutant(
-        id="xSlow2",
-        what="a leader steps down while its followers receive a large frame",
-        module="quoit.node.services.long_work",
-        function="LongWork.receiving",
-        old='self._say(peer, b"")',
-        new="pass",
-        checks="test",
-        test="tests/unit/node/test_long_work.py"
-        "::test_a_leader_stays_for_a_while_if_its_heartbeats_wait_behind_a_large_frame",
-    ),
 ]

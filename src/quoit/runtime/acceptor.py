@@ -19,9 +19,6 @@ from quoit.wire.frames import FrameReader, frame
 __all__ = ["Accepted", "Acceptor"]
 
 _TLS_START = b"\x16\x03"
-_SLOW_S = 0.08
-"""A frame is slow if it takes longer than this to arrive. Even after the pause between the heartbeats of an
-idle node, that is well within an election time-out."""
 _encode = msgspec.msgpack.Encoder().encode
 
 
@@ -50,10 +47,7 @@ class Accepted:
 
 
 class Acceptor(asyncio.Protocol):
-    """The receiving end of a connection that a peer has dialed.
-
-    slow_s  when to report next that the incomplete frame in `reader` is slow
-    """
+    """The receiving end of a connection that a peer has dialed."""
 
     def __init__(self, events: PeerEvents, accepted: Accepted) -> None:
         self.events = events
@@ -64,7 +58,6 @@ class Acceptor(asyncio.Protocol):
         self.nonce = b""
         self.secret = b""
         self.protocol = 0
-        self.slow_s = 0.0
         self.reader = FrameReader(handshake.HELLO_BYTES_MAX)
         self.transport: asyncio.Transport | None = None
         self.timer: asyncio.TimerHandle | None = None
@@ -101,8 +94,6 @@ class Acceptor(asyncio.Protocol):
                 self._shake(first[0])
             for payload in self.reader.feed(data):
                 self.events.peer_frame(self.peer, payload)
-            if self.reader.buffer:
-                self._time_frame(is_new=len(self.reader.buffer) <= len(data) or not data)
             self.events.peer_turn()
         except PeerFault as error:
             if self.transport is not None:
@@ -110,14 +101,6 @@ class Acceptor(asyncio.Protocol):
                 host = (self.transport.get_extra_info("peername") or ("",))[0]
                 self.events.peer_rejected(host, self._tls_mismatch() or str(error))
                 self.transport.abort()
-
-    def _time_frame(self, *, is_new: bool) -> None:
-        """A part of a frame has arrived. Report now and then that it is slow."""
-        now_s = asyncio.get_running_loop().time()
-        if is_new or now_s >= self.slow_s:
-            self.slow_s = now_s + _SLOW_S
-            if not is_new:
-                self.events.peer_slow(self.peer)
 
     def _tls_mismatch(self) -> str:
         """What is wrong if the peer has sent the beginning of TLS in place of a hello; otherwise ""."""

@@ -237,11 +237,6 @@ class PeerConnections:
         except Exception as error:
             self._runner.failed(error)
 
-    def peer_slow(self, peer: int) -> None:
-        """Tell the node that messages of `peer` wait behind a large frame."""
-        if not (self._runner.ended or self._turns.wake()):
-            self._runner.run(self._member.long_work.receiving, peer, self._member.clock.now_us())
-
     def peer_turn(self) -> None:
         """Run a turn after all frames of one read."""
         self._turns.kick()

@@ -197,20 +197,3 @@ def test_a_leader_that_has_restarted_is_replaced_although_it_says_hello():
             cluster.disconnect(leader, follower)
             cluster.connect(leader, follower)
     assert cluster.leader()
-
-
-def test_a_leader_stays_for_a_while_if_its_heartbeats_wait_behind_a_large_frame():
-    cluster = Cluster()
-    leader, followers = cluster.leader(), cluster.followers()
-    cluster.cut = {(leader, follower) for follower in followers}
-
-    def receive(times):
-        for _ in range(times):
-            cluster.pass_ms(80)
-            for follower in followers:
-                cluster.members[follower].long_work.receiving(leader, cluster.clock.us)
-
-    receive(10)
-    assert [node.replicas[0].core.leader for node in cluster.nodes.values()] == [leader] * 3
-    receive(25)
-    assert cluster.leader() in followers

@@ -6,9 +6,6 @@ against the node meanwhile, and wait longer for its replies. The message extends
 acknowledgement. Afterwards the node itself may have heard nobody for seconds, which says nothing about the
 others.
 
-A large frame on a slow link holds up heartbeats in the same way. While its bytes keep arriving, the receiver
-acts as if it had got STILL_WORKING, and sends that message back, because it cannot answer the heartbeats.
-
 All this patience ends after `limits.LONG_WORK_US`, or a busy cluster would never replace a dead leader. A
 command waits no longer than `limits.COMMAND_US`, because its client gives up at last.
 
@@ -58,7 +55,9 @@ class LongWork(Service):
 
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         if not payload:
-            self._wait_for(peer, now_us)
+            for replica in self.shards.replicas.values():
+                replica.works(peer, now_us)
+            self.commands.forwarder.works(now_us)
         if peer not in self.patient:
             self.patient.add(peer)
             self._limit_scripts()
@@ -66,17 +65,6 @@ class LongWork(Service):
             # It has connected again, and no longer waits for replies to what it sent before.
             self.commands.give_up(peer)
             self._say(peer, _ANSWER)
-
-    def receiving(self, peer: int, now_us: int) -> None:
-        """A frame from `peer` takes long, but more of it has just arrived."""
-        if peer in self.patient:
-            self._wait_for(peer, now_us)
-            self._say(peer, b"")
-
-    def _wait_for(self, peer: int, now_us: int) -> None:
-        for replica in self.shards.replicas.values():
-            replica.works(peer, now_us)
-        self.commands.forwarder.works(now_us)
 
     def _say(self, peer: int, payload: bytes) -> None:
         self.links.outgoing(peer).services.append((self.number, payload))
