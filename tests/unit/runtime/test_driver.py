@@ -415,6 +415,18 @@ async def _rest(reader):
         return b""
 
 
+def test_a_removed_node_names_its_directory_apart_from_the_command_that_it_advises(tmp_path):
+    async def main():
+        made = options(tmp_path, ports=(0, 0, 0), meta_shard=True)
+        nodes = (NodeRecord(id=1, name="n1", state=REMOVED), NodeRecord(id=2, name="n2"))
+        write_record(RealDisk(made.data_dir), ClusterState(version=7, nodes=nodes))
+        with pytest.raises(BadRequest, match=r"quoit node recommission NODE$") as refusal:
+            await Driver(made).start()
+        assert str(made.data_dir) in str(refusal.value)
+
+    run(main)
+
+
 def test_a_node_whose_record_may_be_old_stops_no_other_node_for_good(tmp_path):
     """The cluster may have taken node 2 back while this node was away."""
 
