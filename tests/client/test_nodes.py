@@ -191,6 +191,7 @@ def test_addresses_of_version_6_work(connect: Connect, closed_port: int) -> None
         ("ssl_certfile", "missing.pem", " missing.pem"),
         ("ssl_certfile", ".", " ."),
         ("ssl_certfile", "-----BEGIN a key instead of its file", ""),
+        ("ssl_certfile", "a+key/in+base64/" * 4, ""),
     ],
 )
 def test_an_unreadable_certificate_file_is_named(

@@ -847,4 +847,14 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_versions.py::test_commands_trust_only_the_given_authority",
     ),
+    Mutant(
+        id="xCkeyshown",
+        what="an error shows a key that was given instead of its file",
+        module="quoit.client.nodes",
+        function="_may_be_key",
+        old="{64}",
+        new="{65}",
+        checks="test",
+        test="tests/client/test_nodes.py::test_an_unreadable_certificate_file_is_named",
+    ),
 ]

@@ -6,6 +6,7 @@ the nodes, so when one of them finds that a node has failed, the others avoid th
 
 import logging
 import os
+import re
 import socket
 from collections.abc import Iterator
 from contextlib import suppress
@@ -209,9 +210,15 @@ class TlsFiles:
                 # This does not open the file, because a pipe can be read only once.
                 if path and (os.path.isdir(path) or not os.access(path, os.R_OK)):
                     # A key that was given instead of its file must stay out of logs.
-                    name = "" if "-----BEGIN" in str(path) else f" {path}"
+                    name = "" if _may_be_key(str(path)) else f" {path}"
                     return f"{UNREADABLE_TLS_FILE}{name} (ssl_{option}): {exception.strerror}"
         return str(super()._error_message(exception))  # type: ignore[misc]
+
+
+def _may_be_key(text: str) -> bool:
+    """Whether this looks like PEM or bare base64."""
+    # The shortest key has 64 characters, and a URL turns `+` into a space.
+    return re.search(r"-----BEGIN|[A-Za-z0-9+/ ]{64}", text) is not None
 
 
 def _probes() -> dict[int, int]:
