@@ -96,7 +96,8 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     ] = False
     """All nodes have [the same settings](../how-to/run-a-cluster.md#start-all-nodes-at-once), except `host`.
     A node whose `host` is in `peers` has the number of that entry. Any other node joins with the secret
-    alone, and so does one that has lost its disk. A new cluster accepts only TLS, unless you set `plain`."""
+    alone, and so does one that has lost its disk. A new cluster accepts only TLS, unless you set `plain` or
+    its nodes listen only on loopback addresses."""
     observer: Annotated[bool, Option(help="Join as a node that has all data but never votes.")] = (
         False
     )
