@@ -115,7 +115,7 @@ class Network(Protocol):
         ...
 
 
-class Sent(msgspec.Struct, gc=False):
+class Sent(msgspec.Struct):
     """A command that was sent to another node and has no reply so far."""
 
     peer: int
