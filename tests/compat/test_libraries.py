@@ -48,6 +48,11 @@ def test_it_works_with_the_client_of_quoit(cluster: LocalCluster, name: str) -> 
     run(cluster, name, f"redis://{nodes}/0", QUOIT="1")
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="the recipe uses TCP options of Linux")
+def test_celery_works_with_the_documented_recipe_for_all_nodes(cluster: LocalCluster) -> None:
+    run(cluster, "celery_jobs", ";".join(f"sentinel://{node['resp']}" for node in cluster.nodes))
+
+
 def run(cluster: LocalCluster, name: str, url: str, **environment: str) -> None:
     """Run the program on the empty cluster."""
     if importlib.util.find_spec(PROGRAMS[name]) is None:

@@ -1,13 +1,21 @@
 """Celery: results, retries, delays, chains, chords and revoked jobs."""
 
+import re
 import time
+from pathlib import Path
 
 from celery import Celery, chain, chord, group
 from celery.exceptions import TaskRevokedError
 
 from tests.compat.programs.worker import STORE, worker
 
-app = Celery("celery_jobs", broker=STORE, backend=STORE)
+if STORE.startswith("sentinel:"):
+    # The documented recipe defines `app`. It runs as it is printed, but with our addresses.
+    page = (Path(__file__).parents[3] / "docs/reference/compatibility.md").read_text()
+    (recipe,) = re.findall(r"```python\n([^`]*app = Celery[^`]*)```", page)
+    exec(re.sub(r'"sentinel://.*"', "STORE", recipe))
+else:
+    app = Celery("celery_jobs", broker=STORE, backend=STORE)
 app.conf.update(
     broker_connection_retry_on_startup=True, task_default_queue="celery", result_expires=3600
 )
@@ -37,6 +45,10 @@ def fail() -> None:
 
 
 def main() -> None:
+    if STORE.startswith("sentinel:"):
+        with app.connection() as broker:
+            for client in (broker.default_channel.client, app.backend.client):
+                assert client.get_connection_kwargs().get("socket_keepalive_options")
     with worker("celery", "-A", __name__, "worker", "--concurrency=2", "--loglevel=WARNING"):
         assert add.delay(1, 2).get(timeout=120) == 3
         assert group(add.s(n, n) for n in range(20))().get(timeout=60) == [2 * n for n in range(20)]
