@@ -11,6 +11,7 @@ import pytest
 import redis
 
 from quoit.cli.cluster import LocalCluster
+from tests.real.test_command import Serving
 
 pytestmark = [pytest.mark.long, pytest.mark.real]
 ROOT = Path(__file__).resolve().parents[2]
@@ -53,16 +54,29 @@ def test_celery_works_with_the_documented_recipe_for_all_nodes(cluster: LocalClu
     run(cluster, "celery_jobs", ";".join(f"sentinel://{node['resp']}" for node in cluster.nodes))
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="the recipe uses TCP options of Linux")
+def test_celery_works_with_the_recipe_for_tls_and_shows_no_password(tmp_path: Path) -> None:
+    password = "not-for-dashboards"
+    secured = {"QUOIT_SECRET": "s" * 32, "QUOIT_TLS_NAMES": "127.0.0.1", "QUOIT_PASSWORD": password}
+    with Serving(tmp_path, **secured) as node:
+        url = ";".join([f"sentinel://:{password}@127.0.0.1:{node.resp}"] * 3)
+        run_at(url, "celery_jobs", STORE_PASSWORD=password, STORE_CA=str(node.data / "ca.pem"))
+
+
 def run(cluster: LocalCluster, name: str, url: str, **environment: str) -> None:
     """Run the program on the empty cluster."""
-    if importlib.util.find_spec(PROGRAMS[name]) is None:
-        pytest.skip(f"{PROGRAMS[name]} is not installed; `make compat` installs it")
     with redis.Redis.from_url(f"redis://{cluster.nodes[0]['resp']}") as client:
         client.flushall()
+    run_at(url, name, ADMIN=cluster.nodes[0]["admin"], **environment)
+
+
+def run_at(url: str, name: str, **environment: str) -> None:
+    if importlib.util.find_spec(PROGRAMS[name]) is None:
+        pytest.skip(f"{PROGRAMS[name]} is not installed; `make compat` installs it")
     done = subprocess.run(
         [sys.executable, "-m", "tests.compat.programs", name, url],
         cwd=ROOT,
-        env={**os.environ, "ADMIN": cluster.nodes[0]["admin"], **environment},
+        env={**os.environ, **environment},
         capture_output=True,
         text=True,
         timeout=600,

@@ -1,5 +1,6 @@
 """Celery: results, retries, delays, chains, chords and revoked jobs."""
 
+import os
 import re
 import time
 from pathlib import Path
@@ -9,11 +10,15 @@ from celery.exceptions import TaskRevokedError
 
 from tests.compat.programs.worker import STORE, worker
 
+PASSWORD = os.environ.get("STORE_PASSWORD")
 if STORE.startswith("sentinel:"):
     # The documented recipe defines `app`. It runs as it is printed, but with our addresses.
     page = (Path(__file__).parents[3] / "docs/reference/compatibility.md").read_text()
     (recipe,) = re.findall(r"```python\n([^`]*app = Celery[^`]*)```", page)
     exec(re.sub(r'"sentinel://.*"', "STORE", recipe))
+    if PASSWORD:
+        (recipe,) = re.findall(r"```python\n([^`]*broker_use_ssl[^`]*)```", page)
+        exec(recipe.replace("PASSWORD", PASSWORD).replace("ca.pem", os.environ["STORE_CA"]))
 else:
     app = Celery("celery_jobs", broker=STORE, backend=STORE)
 app.conf.update(
@@ -68,4 +73,7 @@ def main() -> None:
         except TaskRevokedError:
             pass
         assert app.control.ping(timeout=5), "the worker does not answer"
-        assert app.control.inspect(timeout=5).stats()
+        inspect = app.control.inspect(timeout=5)
+        for shown in (inspect.stats(), inspect.conf(), inspect.report()):
+            assert shown and "error" not in next(iter(shown.values())), shown
+            assert not PASSWORD or PASSWORD not in str(shown), shown
