@@ -68,7 +68,7 @@ class Host:
 class Cluster:
     """Three nodes. `spent` has the processor time of each in seconds, and `kicked` those that need a turn."""
 
-    def __init__(self, place: Path) -> None:
+    def __init__(self, place: Path, consensus: str = "raft") -> None:
         peers = tuple(PeerAddress(number, f"n{number}") for number in (1, 2, 3))
         self.members: dict[int, Member] = {}
         self.spent = dict.fromkeys((1, 2, 3), 0.0)
@@ -79,7 +79,7 @@ class Cluster:
             config = NodeConfig(
                 node_id=number, cluster_id="bench", nodes=peers, shards=1, disk_hang_us=1 << 40,
                 election_timeout_us=3_000_000, heartbeat_us=600_000, give_back_after_us=1 << 40,
-                pending_commands_min=1 << 30, sealed=PROTOCOL,
+                pending_commands_min=1 << 30, sealed=PROTOCOL, consensus=consensus,
             )  # fmt: skip
             self.members[number] = Member(
                 config, RealClock(), random.Random(number), engine, log, recovery, _quiet

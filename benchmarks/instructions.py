@@ -1,12 +1,13 @@
 """Counts the machine instructions that three nodes execute for a command. Unlike times, the counts are the
 same on a busy machine, so they show differences of one percent. It needs valgrind.
 
-    PYTHONPATH=src python benchmarks/instructions.py
+    PYTHONPATH=src python benchmarks/instructions.py [--consensus paxos]
     PYTHONPATH=OTHER-CHECKOUT/src python benchmarks/instructions.py
 
 The nodes are those of bench_node.py, without sockets. The counts include making up the commands.
 """
 
+import argparse
 import os
 import re
 import subprocess
@@ -25,9 +26,9 @@ ROWS = {
 """Name -> (command, depth of the pipelines, rounds, clients)."""
 
 
-def work(place: Path) -> None:
+def work(place: Path, consensus: str) -> None:
     """Run the rows under valgrind, which writes a file at each call of `getppid`."""
-    load = Load(Cluster(place))
+    load = Load(Cluster(place, consensus))
     load.run(load.set, 16, 5)
     subprocess.run(
         ["callgrind_control", "-i", "on", str(os.getpid())], capture_output=True, check=True
@@ -38,7 +39,7 @@ def work(place: Path) -> None:
         os.getppid()
 
 
-def main() -> None:
+def count(consensus: str) -> None:
     """Print a line for each row."""
     with tempfile.TemporaryDirectory() as place:
         options = [
@@ -46,8 +47,9 @@ def main() -> None:
             "--dump-before=getppid",
             f"--callgrind-out-file={place}/out",
         ]
+        program = [sys.executable, __file__, "--consensus", consensus, "--work-in", place]
         subprocess.run(
-            ["valgrind", "-q", "--tool=callgrind", *options, sys.executable, __file__, place],
+            ["valgrind", "-q", "--tool=callgrind", *options, *program],
             env={**os.environ, "PYTHONHASHSEED": "0"},
             check=True,
         )
@@ -58,5 +60,16 @@ def main() -> None:
             print(f"{name:16} {int(total) // (depth * rounds * clients):9,} instructions")
 
 
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Count the machine instructions per command.")
+    parser.add_argument("--consensus", choices=("raft", "paxos"), default="raft")
+    parser.add_argument("--work-in", type=Path, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.work_in:
+        work(options.work_in, options.consensus)
+    else:
+        count(options.consensus)
+
+
 if __name__ == "__main__":
-    work(Path(sys.argv[1])) if len(sys.argv) > 1 else main()
+    main()
