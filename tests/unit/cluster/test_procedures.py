@@ -75,6 +75,16 @@ def test_a_refused_removal_recommends_only_what_can_work():
         assert "decommission" not in str(refused.value) and "add a node" not in str(refused.value)
 
 
+def test_nobody_is_told_to_add_a_node_while_the_majority_is_connected_but_silent():
+    site = Site()
+    site.wait(2)
+    site.cluster.slow = {(one, other) for one in (2, 3) for other in (1, 2, 3)}
+    site.wait(3)
+    for action in ("remove", "decommission"):
+        with pytest.raises(Refused, match=r"1 of 3 voters and needs 2; restart the nodes"):
+            site.command(action, "n3")
+
+
 @pytest.mark.parametrize(
     ("action", "new_node_first"),
     [

@@ -1,6 +1,8 @@
 """Checks before a node is drained, decommissioned or removed. They use the cluster's record and the view of
 the node that received the request: a voter counts if it is connected to that node."""
 
+import msgspec
+
 from quoit.base.slots import META_SHARD
 from quoit.base.words import count, shard_text
 from quoit.cluster.member import Member
@@ -95,7 +97,10 @@ def _too_few(member: Member, state: ClusterState, record: NodeRecord) -> str:
 
 def _no_quorum(member: Member) -> str:
     """Which shard has no quorum, and what to do about it; "" if all have one. A new node would not help."""
-    short = next(iter(losses(member.status()).values()), "")
+    status = member.status()
+    # A node that is frozen or cut off keeps its connections.
+    answering = [peer for peer in status.peers if peer.state == "live" or peer.returned]
+    short = next(iter(losses(msgspec.structs.replace(status, peers=answering)).values()), "")
     return short and f"{short}; {_how_to_recover(member)}"
 
 
