@@ -13,7 +13,7 @@ from redis.cache import CacheEntryStatus, CacheKey
 from redis.connection import CacheProxyConnection
 
 from quoit.client.interrupts import raise_own
-from quoit.client.versions import NEWS, cache_options, subscriber_behind
+from quoit.client.versions import NEWS, cache_options, cache_words, subscriber_behind
 
 __all__ = ["Caching"]
 
@@ -147,6 +147,7 @@ class Caching(CacheProxyConnection):
             if self._cache.is_cachable(CacheKey(command=args[0], redis_keys=())):
                 options["keys"] = keys = tuple(options["keys"])
                 if _can_follow(args, keys, self._conn.encoder):
+                    args = cache_words(args)
                     super().send_command(*args, **cache_options(args, options))
                     return
             self._process_pending_invalidations()

@@ -51,6 +51,7 @@ __all__ = [
     "PoolBase",
     "RetryBase",
     "cache_options",
+    "cache_words",
     "converted",
     "growing_pause",
     "subscriber_behind",
@@ -178,8 +179,17 @@ with the value of another field."""
 _CACHE_NEEDS_TEXT = redis.VERSION < (8, 2)
 """Whether the cache misses the changes of keys that were given as numbers. Releases such as 7.1 also miss
 those of keys that were given as bytes."""
+_CACHE_CONFUSES_NUMBERS = redis.VERSION < (8, 2) or redis.__version__.startswith("8.2.0")
+"""Whether the cache takes 1 and 1.0 for the same argument."""
 NEWS = object()
 """What a parser returns after it has given the cache a message. None could be a reply."""
+
+
+def cache_words(words: tuple[Any, ...]) -> tuple[Any, ...]:
+    """The same command, in a form that the cache takes for no other one."""
+    if not _CACHE_CONFUSES_NUMBERS:
+        return words
+    return tuple(repr(word).encode() if isinstance(word, float) else word for word in words)
 
 
 def cache_options(words: tuple[Any, ...], options: dict[str, Any]) -> dict[str, Any]:
