@@ -74,6 +74,10 @@ class Notes:
             self._due_s = now_s + _EVERY_S
             self.record()
 
+    def keep_soon(self) -> None:
+        """Update the spare copies at the next tick, because merged tables keep their space until then."""
+        self._keep_s = 0.0
+
     def peers(self) -> None:
         """Write at once how far the peers' logs are."""
 

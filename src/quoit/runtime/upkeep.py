@@ -25,6 +25,7 @@ class Upkeep:
     """flushed  is called with the token of each flush that has succeeded
     lacks_room  is called if a flush has to wait for room on the disk
     fail     is called with a message and the error if the engine can no longer be used
+    compacted  is called after each compaction
     _compacting  the newest compaction
     _compacts_again  whether something was deleted since it began
     _lock    is held while the engine is being compacted
@@ -38,10 +39,12 @@ class Upkeep:
         flushed: Callable[[int], None],
         lacks_room: Callable[[], None],
         fail: Callable[[str, BaseException], None],
+        compacted: Callable[[], None] = lambda: None,
     ) -> None:
         self.flushed = flushed
         self.lacks_room = lacks_room
         self.fail = fail
+        self.compacted = compacted
         self._engine = engine
         self._executor = executor
         self._runner = runner
@@ -84,7 +87,9 @@ class Upkeep:
         error = result.exception()
         if error is not None:
             self.fail(f"the engine could not make room: {error}", error)
-        elif self._compacts_again:
+            return
+        self.compacted()
+        if self._compacts_again:
             self.compact()
 
     async def erase(self) -> None:

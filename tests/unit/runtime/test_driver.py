@@ -980,3 +980,23 @@ def test_a_busy_node_runs_no_command_of_clients_that_came_and_went_meanwhile(
         assert reply == b":1\r\n"
 
     run(main)
+
+
+@pytest.mark.slow
+def test_a_compaction_frees_its_space_before_the_next_regular_spare_copy(tmp_path, monkeypatch):
+    monkeypatch.setattr(notes, "_KEEP_S", 3600)
+
+    async def main():
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        assert await Client(driver).ask("SET", "a", "1") == OK
+        await driver.stop()
+        driver = Driver(options(tmp_path, engine="rocks"))
+        await driver.start()
+        old = list(tmp_path.glob("n1/data/*.sst"))
+        assert old
+        assert await Client(driver).ask("FLUSHALL") == OK
+        await until(lambda: not any(table.exists() for table in old))
+        await driver.stop()
+
+    run(main)
