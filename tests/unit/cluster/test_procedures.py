@@ -6,6 +6,7 @@ import pytest
 from quoit.cluster import membership
 from quoit.cluster.membership import Request
 from quoit.cluster.messages import KEEPING_UP
+from quoit.cluster.state import REMOVED
 from quoit.quorum.core import SharedCore
 from tests.unit.cluster.site import Refused, Site
 
@@ -73,6 +74,20 @@ def test_a_refused_removal_recommends_only_what_can_work():
         with pytest.raises(Refused, match=r"1 of 3 voters.*restore a backup") as refused:
             site.command(action, "n3")
         assert "decommission" not in str(refused.value) and "add a node" not in str(refused.value)
+
+
+def test_a_decommission_that_needs_a_frozen_node_waits_and_keeps_all_copies():
+    site = Site(founders=(1, 2, 3, 4), shards=4)
+    site.wait(2)
+    site.cluster.slow = {link for other in (1, 2, 3) for link in ((4, other), (other, 4))}
+    site.wait(8)
+    site.command("decommission", "n3")
+    site.wait(10)
+    assert site.state.node(3).state != REMOVED
+    assert all(len(site.members_of(shard.id)) >= 3 for shard in site.state.shards)
+    site.cluster.release()
+    site.check_whole()
+    assert site.state.node(3).state == REMOVED
 
 
 def test_nobody_is_told_to_add_a_node_while_the_majority_is_connected_but_silent():
