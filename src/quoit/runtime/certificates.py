@@ -84,6 +84,7 @@ class Certificates:
             derived = self._context(own, verify)
 
             def choose(connection: Any, name: str | None, _: Any) -> None:
+                connection.quoit_host = name  # For `Tls`, because `ssl` does not keep it.
                 if name == ANY_NODE:
                     connection.context = derived
 

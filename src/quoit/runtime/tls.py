@@ -37,7 +37,8 @@ class Tls(asyncio.Protocol, asyncio.Transport):
     after the handshake, so it hears nothing of a connection whose handshake fails.
 
     `get_extra_info` also answers "ssl_object", and "quoit_user" with the name in a verified certificate of a
-    user, or None.
+    user, or None. If the node has both an authority and a company's certificate, "quoit_host" is the server
+    name that the client has asked for, or None.
 
     failure  why the handshake failed; "" if it has not, or if the other side merely hung up
     _ended   whether the other side has said that it sends no more
@@ -216,6 +217,8 @@ class Tls(asyncio.Protocol, asyncio.Transport):
             return self._tls.context
         if name == "quoit_user":
             return self.certified("user")
+        if name == "quoit_host":
+            return getattr(self._tls, "quoit_host", None)
         return self._transport.get_extra_info(name, default)
 
 

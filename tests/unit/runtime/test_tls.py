@@ -313,6 +313,32 @@ async def test_a_changed_company_certificate_is_used_once_its_key_fits(tmp_path)
         assert (await ping(driver.port, own, ANY_NODE))[0] == b"+PONG\r\n"
 
 
+@pytest.mark.parametrize(
+    ("host", "named"), [("localhost", "localhost"), ("127.0.0.1", "127.0.0.1")]
+)
+@in_loop
+async def test_sentinel_names_the_host_by_which_a_client_asked_for_a_company_certificate(
+    tmp_path, host, named
+):
+    """The client compares the answer with the certificate, which seldom has IP addresses."""
+    both = tmp_path / "company"
+    both.write_bytes(b"".join(company(5)))
+    made = secured(tmp_path, cert_file=str(both))
+    peer = msgspec.structs.replace(made.node.own, host=host)
+    made.node = msgspec.structs.replace(made.node, nodes=(peer,))
+
+    def ask(port):
+        with redis.Redis(
+            "localhost", port, ssl=True, ssl_ca_certs=both, socket_timeout=PATIENCE_S
+        ) as db:
+            db.set("has", "a leader")
+            return db.sentinel_masters()["quoit"]
+
+    async with running(made) as (driver,):
+        master = await asyncio.to_thread(ask, driver.port)
+        assert (master["ip"], master["port"]) == (named, driver.port)
+
+
 @pytest.mark.parametrize("unfit", ["secret", "company"])
 @in_loop
 async def test_an_unfit_file_does_not_hold_up_the_change_of_another(tmp_path, unfit):

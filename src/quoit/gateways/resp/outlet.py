@@ -323,6 +323,10 @@ class Outlet:
             return self._transport.addresses[which]
         return address(self._transport, which)
 
+    def asked_for(self, host: str) -> bool:
+        """Whether the client is known to have named this host in its TLS handshake."""
+        return bool(self._transport.get_extra_info("quoit_host") == host)
+
     def socket(self) -> Any:
         """The socket, or None if there is none."""
         return self._transport.get_extra_info("socket")

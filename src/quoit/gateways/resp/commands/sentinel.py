@@ -59,6 +59,9 @@ def _place(
     if master.id != status.node_id:
         return master.host.encode(), b"%d" % master.resp_port
     host, _, port = connection.address("sockname").rpartition(":")
+    if connection.asked_for(master.host):
+        # The client compares the answer with a company's certificate, which seldom has IP addresses.
+        host = master.host
     if connection.session.led_only:
         # The client has come to the port for clients of Redis Cluster.
         port = str(master.resp_port)
