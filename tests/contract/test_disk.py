@@ -10,6 +10,7 @@ import pytest
 from quoit.base.errors import DiskFault
 from quoit.base.seams import Disk
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.machine import measure
 from quoit.sim.disk import SimDisk
 
 
@@ -132,6 +133,7 @@ def test_a_disk_on_which_no_more_files_can_be_created_is_full(
         told = os.statvfs_result((*found[:2], 1000, 1000, 1000, 5000, left, left, *found[8:]))
         monkeypatch.setattr(os, "statvfs", lambda path, told=told: told)
         assert (disk.free_bytes() == 0) == is_full
+        assert (measure(0, None).free == 0) == is_full, "the console and the alerts must see it"
 
 
 def test_a_directory_that_was_deleted_is_named(tmp_path: Path) -> None:

@@ -12,7 +12,16 @@ from typing import TypeVar
 
 from quoit.base.errors import DiskFault, DiskFull, QuoitError
 
-__all__ = ["PatientDisk", "RealDisk", "RealFile", "fault", "is_io_error", "patiently", "survived"]
+__all__ = [
+    "PatientDisk",
+    "RealDisk",
+    "RealFile",
+    "fault",
+    "is_io_error",
+    "patiently",
+    "survived",
+    "usable_bytes",
+]
 
 _T = TypeVar("_T")
 _READ_PAUSES_S = (0.05, 0.25, 0.7)
@@ -129,7 +138,7 @@ class RealFile:
         """Reserve space, so that a full disk is noticed here and not in the middle of a record."""
         with _translated(f"reserving {size} bytes for {self._name}"):
             # Some file systems would first take what is left, and others may need just that.
-            free = _free_bytes(os.fstatvfs(self._fd))
+            free = usable_bytes(os.fstatvfs(self._fd))
             if size - os.fstat(self._fd).st_blocks * 512 > free:
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             waiting = _unclosed.copy()
@@ -196,7 +205,7 @@ class RealDisk:
             kept = -1
             with contextlib.suppress(OSError):
                 is_large = os.stat(path).st_size >= _LARGE_BYTES
-                if is_large and _free_bytes(os.statvfs(path)) >= _PLENTY_BYTES:
+                if is_large and usable_bytes(os.statvfs(path)) >= _PLENTY_BYTES:
                     kept = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             try:
                 os.remove(path)
@@ -218,7 +227,7 @@ class RealDisk:
         """The free space for a process without special rights."""
         try:
             with _translated(f"looking at {self._path}"):
-                return _free_bytes(os.statvfs(self._path))
+                return usable_bytes(os.statvfs(self._path))
         except FileNotFoundError:
             raise DiskFault(f"{self._path} was deleted while the node used it") from None
 
@@ -300,7 +309,7 @@ def _close_later(descriptor: int) -> None:
         os.close(descriptor)
 
 
-def _free_bytes(found: os.statvfs_result) -> int:
+def usable_bytes(found: os.statvfs_result) -> int:
     """The free space for a process without special rights. A file system that does not tell its size, such as
     a tmpfs without a limit, counts as endless."""
     if found.f_files and found.f_favail < _FILES_MIN:

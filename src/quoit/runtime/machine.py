@@ -5,6 +5,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from quoit.cluster.vitals import Machine
+from quoit.runtime.disk import usable_bytes
 
 __all__ = ["measure", "used_bytes"]
 
@@ -29,7 +30,7 @@ def measure(directory: int, used: int | None) -> Machine:
     with suppress(OSError):
         found = os.statvfs(directory)
         if found.f_blocks:
-            disk, free = found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize
+            disk, free = found.f_blocks * found.f_frsize, usable_bytes(found)
     with suppress(OSError):
         memory = int(Path("/proc/self/statm").read_bytes().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     return Machine(used, disk, free, memory)
