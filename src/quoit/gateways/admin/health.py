@@ -13,6 +13,7 @@ __all__ = [
     "RECORD_CHECK",
     "find_node",
     "leaderless",
+    "led_without_room",
     "losses",
     "readiness",
     "unserved",
@@ -51,6 +52,16 @@ def leaderless(status: NodeStatus) -> dict[int, str]:
         shard.id: f"{shard_text(shard.id)} has no leader"
         for shard in status.every_shard
         if not shard.leader
+    }
+
+
+def led_without_room(status: NodeStatus) -> dict[int, str]:
+    """The shards whose leaders answer writes with DISKFULL, each with a message."""
+    full = {peer.id: peer.name for peer in status.peers if peer.full}
+    return {
+        shard.id: f"{shard_text(shard.id)} is led by {full[shard.leader]}, whose disk is full"
+        for shard in status.shards
+        if shard.leader in full
     }
 
 

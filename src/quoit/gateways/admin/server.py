@@ -26,7 +26,14 @@ from quoit.gateways.admin.data import data_routes
 from quoit.gateways.admin.data_client import Connect, DataClients
 from quoit.gateways.admin.described import described_routes
 from quoit.gateways.admin.guard import Guard
-from quoit.gateways.admin.health import find_node, leaderless, losses, readiness, unserved
+from quoit.gateways.admin.health import (
+    find_node,
+    leaderless,
+    led_without_room,
+    losses,
+    readiness,
+    unserved,
+)
 from quoit.gateways.admin.metrics import StatusCollector
 from quoit.gateways.admin.nodes import node_routes
 from quoit.gateways.admin.overview import AT, NOT_KEPT, overview_routes, past_status
@@ -289,7 +296,9 @@ class _Routes:
             return _error(
                 400, "NO_SUCH_NODE", f"there is no node {name!r}; the cluster has {known}"
             )
-        lost = {**unserved(status), **leaderless(status), **losses(status, node)}
+        # Full disks must not hold up the restart that gives a node more room.
+        full = {} if name else led_without_room(status)
+        lost = {**full, **unserved(status), **leaderless(status), **losses(status, node)}
         if not lost:
             return web.Response(text="ok\n")
         what = f"without {name} these would accept no writes" if name else "these accept no writes"

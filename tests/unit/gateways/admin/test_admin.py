@@ -353,6 +353,26 @@ def test_every_counter_of_a_node_is_a_metric() -> None:
         assert f'"{key}"' in source, f"the node has no counter {key}"
 
 
+def test_a_shard_whose_leader_has_a_full_disk_is_not_healthy_but_its_nodes_may_restart() -> None:
+    async def questions(driver: FakeDriver, get: Client) -> None:
+        peers = [
+            PeerStatus(number, f"n{number}", "127.0.0.1", 0, 0, 0, True, 0) for number in (1, 2, 3)
+        ]
+        driver.member.now.peers[:] = peers
+        for shard in driver.member.now.shards:
+            shard.replicas, shard.leader = [1, 2, 3], 1
+        peers[2].full = True
+        assert (await get("/healthz/cluster"))[0] == 200
+        peers[0].full = peers[1].full = True
+        status, text, _ = await get("/healthz/cluster")
+        assert status == 503
+        assert "shard 0 is led by n1, whose disk is full" in text
+        for name in ("n1", "n2"):
+            assert (await get(f"/healthz/cluster?maintenance={name}"))[0] == 200
+
+    ask(questions)
+
+
 def test_the_cluster_is_whole_or_would_not_be_without_a_node() -> None:
     async def questions(driver: FakeDriver, get: Client) -> None:
         peers = [
