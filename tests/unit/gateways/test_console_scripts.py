@@ -254,6 +254,14 @@ def test_no_shard_can_lose_a_replica_while_another_one_has_a_full_disk(tab):
     assert tab(script, [healthy, full]) == ["good", "warn"]
 
 
+def test_writes_do_not_count_as_possible_while_all_disks_are_full(tab):
+    frame = large_frame(4, 2)
+    for node in frame.nodes:
+        node.disk, node.free = 10**10, 0
+    [(_, level, why)] = tab("say(promises(prepare(given)).at(-1));", frame)
+    assert level == "warn" and "disk" in why
+
+
 def test_slots_whose_new_shard_is_not_known_yet_are_no_outage_while_all_nodes_answer(tab):
     """A node sees this just after a split."""
     frame = frame_at(60)

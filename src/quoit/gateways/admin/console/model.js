@@ -21,6 +21,8 @@ export function list(items, last = 'and') {
 }
 const names = (nodes, last) => list(nodes.map((n) => n.name), last);
 export const noAnswer = (nodes) => `${names(nodes)} ${verb(nodes.length, 'does', 'do')} not answer.`;
+/** The limit is that of `is_almost_full` in cluster/disks.py. */
+const isAlmostFull = (n) => n.free != null && n.disk && n.free < Math.max(n.disk / 20, 2 ** 25);
 /** A word as a shell needs it. */
 export const quoted = (word) => (/^[\w.:@/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
 
@@ -165,8 +167,7 @@ function truth(f) {
   const usual = f.shards.map((s) => s.ops).sort((a, b) => a - b)[f.shards.length >> 1];
   f.hot = f.shards.find((s) => s.ops > Math.max(500, 3.5 * usual));
   const risk = safe.length < voters.length && !single;
-  // The limit is that of `is_almost_full` in cluster/disks.py.
-  const full = up.filter((n) => n.free != null && n.disk && n.free < Math.max(n.disk / 20, 2 ** 25));
+  const full = up.filter(isAlmostFull);
   const tight = full.length ? ` ${names(full)} ${verb(full.length, 'has', 'have')} little disk space left.` : '';
   const removed = f.shards.some((s) => s.gone.some(isRemoved)) ? ' Replicas of a removed node have not been replaced yet.' : '';
   return {
@@ -185,16 +186,18 @@ export function promises(f) {
   const stuck = f.shards.filter((s) => s.stuck).length, tight = f.shards.filter((s) => s.tight).length;
   const one = f.shards.every((s) => s.voters.length === 1);
   const needed = f.nodes.filter((n) => n.up && !n.may_stop);
+  const full = f.nodes.filter((n) => n.up && n.leads && isAlmostFull(n));
   return [
     ['No acknowledged write is lost', f.has_lost ? 'bad' : 'good', f.has_lost ? 'a disk was damaged' : stuck ? 'shards stop rather than guess'
       : `each is on ${one ? 'the one disk' : `the disks of ${f.all ? 'all replicas' : 'a majority'}`} before the reply`],
     ['Reads see the newest write', 'good', 'where that cannot be proved, they are refused, unless the client allows old data'],
     !one && ['Replicas are equal', f.differed ? 'bad' : 'good',
       f.digests ? `${count(f.digests, 'comparison')}, ${f.differed || 'none'} differed` : 'they apply the same log; not compared yet'],
-    ['Every key can be read and written', stuck || f.has_lost || f.has_unserved ? 'bad' : tight || needed.length ? 'warn' : 'good',
+    ['Every key can be read and written', stuck || f.has_lost || f.has_unserved ? 'bad' : full.length || tight || needed.length ? 'warn' : 'good',
       stuck ? `not those of ${count(stuck, 'shard')}` : f.has_lost ? 'lost keys cannot be read' : f.has_unserved ? 'no shard serves some slots'
-        : tight ? `${count(tight, 'shard')} would stop with the next loss`
-          : needed.length ? `writes would stop without ${names(needed, 'or')}` : 'each shard can lose a replica'],
+        : full.length ? `${names(full)} may refuse writes for lack of disk space`
+          : tight ? `${count(tight, 'shard')} would stop with the next loss`
+            : needed.length ? `writes would stop without ${names(needed, 'or')}` : 'each shard can lose a replica'],
   ].filter(Boolean);
 }
 
