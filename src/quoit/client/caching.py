@@ -13,7 +13,13 @@ from redis.cache import CacheEntryStatus, CacheKey
 from redis.connection import CacheProxyConnection
 
 from quoit.client.interrupts import raise_own
-from quoit.client.versions import NEWS, cache_options, cache_words, subscriber_behind
+from quoit.client.versions import (
+    NEWS,
+    cache_can_return,
+    cache_options,
+    cache_words,
+    subscriber_behind,
+)
 
 __all__ = ["Caching"]
 
@@ -79,6 +85,9 @@ class _View:
     def set(self, entry: Any) -> Any:
         if entry.status is CacheEntryStatus.IN_PROGRESS:
             self.is_reading = True
+        elif not cache_can_return(entry.cache_value):
+            self.cache.delete_by_cache_keys([entry.cache_key])
+            return False
         else:
             # The program gets the same object, and may change it.
             entry.cache_value = _copied(entry.cache_value)

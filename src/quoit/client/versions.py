@@ -50,6 +50,7 @@ __all__ = [
     "ConnectionBase",
     "PoolBase",
     "RetryBase",
+    "cache_can_return",
     "cache_options",
     "cache_words",
     "converted",
@@ -181,8 +182,15 @@ _CACHE_NEEDS_TEXT = redis.VERSION < (8, 2)
 those of keys that were given as bytes."""
 _CACHE_CONFUSES_NUMBERS = redis.VERSION < (8, 2) or redis.__version__.startswith("8.2.0")
 """Whether the cache takes 1 and 1.0 for the same argument."""
+_CACHE_MEASURES_REPLIES = (7, 2) <= redis.VERSION < (8,)
+"""Whether the cache takes the length of each reply that it returns."""
 NEWS = object()
 """What a parser returns after it has given the cache a message. None could be a reply."""
+
+
+def cache_can_return(reply: Any) -> bool:
+    """False if the cache would raise TypeError at the next read."""
+    return not (_CACHE_MEASURES_REPLIES and isinstance(reply, (int, float)))
 
 
 def cache_words(words: tuple[Any, ...]) -> tuple[Any, ...]:
