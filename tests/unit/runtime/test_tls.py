@@ -314,7 +314,8 @@ async def test_a_changed_company_certificate_is_used_once_its_key_fits(tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("host", "named"), [("localhost", "localhost"), ("127.0.0.1", "127.0.0.1")]
+    ("host", "named"),
+    [("localhost", "localhost"), ("LocalHost", "LocalHost"), ("127.0.0.1", "127.0.0.1")],
 )
 @in_loop
 async def test_sentinel_names_the_host_by_which_a_client_asked_for_a_company_certificate(

@@ -325,7 +325,8 @@ class Outlet:
 
     def asked_for(self, host: str) -> bool:
         """Whether the client is known to have named this host in its TLS handshake."""
-        return bool(self._transport.get_extra_info("quoit_host") == host)
+        named: str | None = self._transport.get_extra_info("quoit_host")
+        return named is not None and named.lower() == host.lower()
 
     def socket(self) -> Any:
         """The socket, or None if there is none."""
