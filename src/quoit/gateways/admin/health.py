@@ -65,13 +65,13 @@ def led_without_room(status: NodeStatus) -> dict[int, str]:
     }
 
 
-def losses(status: NodeStatus, without: int = 0) -> dict[int, str]:
+def losses(status: NodeStatus, without: int = 0, *, needs_room: bool = False) -> dict[int, str]:
     """The shards that have too few voters to accept writes, each with the reason, optionally as if node
-    `without` had stopped."""
+    `without` had stopped. With `needs_room`, a voter whose disk is full never counts."""
     live = {peer.id for peer in status.peers if peer.connected and peer.id != without}
     # A node with a full disk will soon fall behind. Such a one may stop itself, so that it can get room.
     is_needed = any(one.id == without and one.connected and not one.full for one in status.peers)
-    full = {one.id: one.name for one in status.peers if one.full and is_needed}
+    full = {one.id: one.name for one in status.peers if one.full and (is_needed or needs_room)}
     live.difference_update(full)
     mode = "all" if status.consensus.endswith("/all") else "majority"
     found = {}

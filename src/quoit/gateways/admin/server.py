@@ -298,7 +298,8 @@ class _Routes:
             )
         # Full disks must not hold up the restart that gives a node more room.
         full = {} if name else led_without_room(status)
-        lost = {**full, **unserved(status), **leaderless(status), **losses(status, node)}
+        short = losses(status, node, needs_room=not name)
+        lost = {**unserved(status), **leaderless(status), **short, **full}
         if not lost:
             return web.Response(text="ok\n")
         what = f"without {name} these would accept no writes" if name else "these accept no writes"

@@ -353,7 +353,7 @@ def test_every_counter_of_a_node_is_a_metric() -> None:
         assert f'"{key}"' in source, f"the node has no counter {key}"
 
 
-def test_a_shard_whose_leader_has_a_full_disk_is_not_healthy_but_its_nodes_may_restart() -> None:
+def test_a_shard_that_depends_on_a_full_disk_is_not_healthy_but_its_nodes_may_restart() -> None:
     async def questions(driver: FakeDriver, get: Client) -> None:
         peers = [
             PeerStatus(number, f"n{number}", "127.0.0.1", 0, 0, 0, True, 0) for number in (1, 2, 3)
@@ -363,7 +363,12 @@ def test_a_shard_whose_leader_has_a_full_disk_is_not_healthy_but_its_nodes_may_r
             shard.replicas, shard.leader = [1, 2, 3], 1
         peers[2].full = True
         assert (await get("/healthz/cluster"))[0] == 200
-        peers[0].full = peers[1].full = True
+        peers[1].full = True
+        status, text, _ = await get("/healthz/cluster")
+        assert status == 503
+        assert "shard 0 has 1 of 3 voters and needs 2 (disk full: n2, n3)" in text
+        assert (await get("/healthz/cluster?maintenance=n2"))[0] == 200
+        peers[0].full = True
         status, text, _ = await get("/healthz/cluster")
         assert status == 503
         assert "shard 0 is led by n1, whose disk is full" in text
