@@ -32,11 +32,11 @@ groups:
         annotations:
           summary: "Clients of {{ $labels.instance }} did not learn whether their writes were applied."
       - alert: QuoitDiskAlmostFull
-        expr: quoit_disk_free_bytes / quoit_disk_size_bytes < 0.05
+        expr: quoit_disk_free_bytes / quoit_disk_size_bytes < 0.05 or quoit_disk_is_full == 1
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "The disk of {{ $labels.instance }} is almost full, so writes may soon be refused."
+          summary: "The disk of {{ $labels.instance }} is almost full, so writes may be refused."
       - alert: QuoitNodeIsolated
         expr: quoit_isolated == 1
         for: 1m

@@ -293,3 +293,8 @@ def _liveness(status: NodeStatus) -> Iterator[Metric]:
     )
     isolated.add_metric([], int(status.isolated))
     yield isolated
+    yield GaugeMetricFamily(
+        "quoit_disk_is_full",
+        "1 if the node has no room for new writes; it keeps some free space for itself",
+        int(any(peer.full for peer in status.peers if peer.id == status.node_id)),
+    )

@@ -332,6 +332,15 @@ def test_metrics_tell_what_the_status_tells() -> None:
     assert samples["quoit_log_bytes_total", ""] == make_status().counters["log_bytes"]
 
 
+def test_a_metric_tells_whether_this_node_refuses_writes_for_its_full_disk() -> None:
+    status, registry = make_status(), CollectorRegistry()
+    registry.register(StatusCollector(lambda: status))
+    status.peers[1].full = True
+    assert registry.get_sample_value("quoit_disk_is_full") == 0
+    status.peers[0].full = True
+    assert registry.get_sample_value("quoit_disk_is_full") == 1
+
+
 def test_metric_names_follow_the_rules() -> None:
     for name, _ in _samples():
         assert name.startswith("quoit_")
