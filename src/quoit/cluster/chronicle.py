@@ -60,6 +60,8 @@ class Scene(msgspec.Struct, frozen=True, array_like=True, gc=False):
             name: _WITHHELD for name in ("rebuilding", "lost", "mended") if getattr(status, name)
         }
         status = msgspec.structs.replace(status, **texts)
+        # The status already says which disks are full, also in the scenes of older releases.
+        frame = msgspec.structs.replace(frame, full=msgspec.UNSET)
         return cls(
             frame.t, *(zlib.compress(msgspec.json.encode(one), 1) for one in (frame, status))
         )
@@ -195,6 +197,8 @@ class Chronicle:
             return None
         frame = msgspec.json.decode(zlib.decompress(scene.frame), type=Frame)
         frame.oldest = self._scenes[0].t
+        peers = msgspec.json.decode(zlib.decompress(scene.status))["peers"]
+        frame.full = [peer["id"] for peer in peers if peer.get("full")]
         return frame
 
     def status_at(self, t: float) -> bytes | None:

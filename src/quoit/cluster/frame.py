@@ -158,6 +158,7 @@ class Frame(msgspec.Struct, kw_only=True):
     differed  Replicas that differed in them.
     has_lost  Whether damage to that node's disk has taken keys of which no other node had a copy.
     has_unserved  Whether some slots will never be served; `unserved` in that node's status says which.
+    full      The nodes that refuse writes because their disks are full.
     missing_founders  The nodes that it has to meet before a new cluster begins.
     rejected  The nodes that it reaches, but whose secret seems to differ. Empty in frames of the past.
     certificate_expires_s  When its `tls_cert_file` expires. 0 without one, and in frames of the past.
@@ -174,6 +175,7 @@ class Frame(msgspec.Struct, kw_only=True):
     differed: int
     has_lost: bool = False
     has_unserved: bool = False
+    full: list[int] | msgspec.UnsetType = msgspec.UNSET
     missing_founders: list[str] = []
     rejected: list[str] = []
     certificate_expires_s: int = 0

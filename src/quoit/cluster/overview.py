@@ -71,6 +71,7 @@ class _Merge:
             differed=sum(one.figures.digests[1] for one in self.heard.values()),
             has_lost=bool(status.lost),
             has_unserved=bool(status.unserved_shards),
+            full=[peer.id for peer in status.peers if peer.full],
             missing_founders=status.missing_founders,
             rates=totals if rates else Totals(),
             nodes=nodes,

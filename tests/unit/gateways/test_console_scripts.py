@@ -4,10 +4,12 @@ import gzip
 import json
 import shutil
 import subprocess
+import zlib
 
 import msgspec
 import pytest
 
+from quoit.cluster.chronicle import Chronicle, Scene
 from quoit.cluster.overview import frame_of
 from quoit.gateways.admin.overview import _KINDS
 from quoit.gateways.admin.page import compressed_files
@@ -260,6 +262,20 @@ def test_writes_do_not_count_as_possible_while_all_disks_are_full(tab):
         node.disk, node.free = 10**10, 0
     [(_, level, why)] = tab("say(promises(prepare(given)).at(-1));", frame)
     assert level == "warn" and "disk" in why
+
+
+def test_nodes_that_refuse_writes_are_shown_as_full_whatever_space_they_report(tab):
+    member, chronicle = large_member(4, 2), Chronicle()
+    member.room.full.update((1, 2, 3))
+    frame = frame_of(member, member.status())
+    chronicle.add(scene := Scene.of(frame, member.status()))
+    assert b'"full"' not in zlib.decompress(scene.frame)
+    script = "for (const f of given) say([prepare(f).truth, promises(f).at(-1)[1]]);"
+    now, past = tab(script, [frame, chronicle.frame_at(frame.t)])
+    assert now == past
+    truth, promise = now
+    assert (truth["level"], promise) == ("warn", "bad")
+    assert "No node can be spared. n1, n2 and n3 have no room for writes." in truth["rest"]
 
 
 def test_slots_whose_new_shard_is_not_known_yet_are_no_outage_while_all_nodes_answer(tab):

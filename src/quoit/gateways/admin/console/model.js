@@ -45,6 +45,7 @@ export function prepare(f) {
   for (const n of f.nodes) {
     n.up = n.seen === 'live' && n.state !== 'dead';
     n.word = n.state === 'dead' || n.state === 'joining' || n.up ? n.state : n.seen;
+    n.full = f.full?.includes(n.id);
     n.shards = [];
     n.stops = 0;
   }
@@ -62,6 +63,8 @@ export function prepare(f) {
     for (const m of s.members) f.node(m.node).shards.push(s);
     const fit = s.voters.filter((m) => !m.behind && f.node(m.node).up);
     s.tight = fit.length <= s.needs;
+    const full = fit.filter((m) => f.node(m.node).full).length;
+    s.lacksRoom = full > 0 && fit.length - full < s.needs;
     if (s.tight && !s.stuck) for (const m of fit) f.node(m.node).stops++;
   }
   f.here = f.nodes.filter((n) => n.state !== 'joining' && (n.state !== 'dead' || n.shards.length));
@@ -157,7 +160,8 @@ function truth(f) {
     return { level: 'bad', say: 'Replicas of a shard have differed.', advice: 'Read the logs of the nodes.',
       rest: `${whole(f.differed)} of ${count(f.digests, 'comparison')} found a difference. ${away}${say}` };
   }
-  const safe = voters.filter((n) => n.may_stop);
+  // A full node may stop in order to get room, even if the cluster cannot spare it.
+  const safe = f.shards.some((s) => s.lacksRoom) ? [] : voters.filter((n) => n.may_stop);
   const live = away || (up.length === 1 ? `${me} is the only node. ` : `${up.length} of ${up.length} nodes are live. `);
   const single = f.shards.every((s) => s.needs === s.voters.length);
   const may = safe.length === voters.length ? `You can lose any ${away ? 'one other' : 'one of them'}.`
@@ -167,8 +171,9 @@ function truth(f) {
   const usual = f.shards.map((s) => s.ops).sort((a, b) => a - b)[f.shards.length >> 1];
   f.hot = f.shards.find((s) => s.ops > Math.max(500, 3.5 * usual));
   const risk = safe.length < voters.length && !single;
-  const full = up.filter(isAlmostFull);
-  const tight = full.length ? ` ${names(full)} ${verb(full.length, 'has', 'have')} little disk space left.` : '';
+  const full = up.filter((n) => n.full || isAlmostFull(n));
+  const have = (nodes, what) => (nodes.length ? ` ${names(nodes)} ${verb(nodes.length, 'has', 'have')} ${what}.` : '');
+  const tight = have(full.filter((n) => n.full), 'no room for writes') + have(full.filter((n) => !n.full), 'little disk space left');
   const removed = f.shards.some((s) => s.gone.some(isRemoved)) ? ' Replicas of a removed node have not been replaced yet.' : '';
   return {
     level: away || risk || tight || removed || !f.record ? 'warn' : 'ok', say,
@@ -186,16 +191,17 @@ export function promises(f) {
   const stuck = f.shards.filter((s) => s.stuck).length, tight = f.shards.filter((s) => s.tight).length;
   const one = f.shards.every((s) => s.voters.length === 1);
   const needed = f.nodes.filter((n) => n.up && !n.may_stop);
-  const full = f.nodes.filter((n) => n.up && n.leads && isAlmostFull(n));
+  const full = f.nodes.filter((n) => n.up && n.leads && (n.full || isAlmostFull(n)));
+  const noRoom = f.shards.filter((s) => s.lacksRoom).length;
   return [
     ['No acknowledged write is lost', f.has_lost ? 'bad' : 'good', f.has_lost ? 'a disk was damaged' : stuck ? 'shards stop rather than guess'
       : `each is on ${one ? 'the one disk' : `the disks of ${f.all ? 'all replicas' : 'a majority'}`} before the reply`],
     ['Reads see the newest write', 'good', 'where that cannot be proved, they are refused, unless the client allows old data'],
     !one && ['Replicas are equal', f.differed ? 'bad' : 'good',
       f.digests ? `${count(f.digests, 'comparison')}, ${f.differed || 'none'} differed` : 'they apply the same log; not compared yet'],
-    ['Every key can be read and written', stuck || f.has_lost || f.has_unserved ? 'bad' : full.length || tight || needed.length ? 'warn' : 'good',
+    ['Every key can be read and written', stuck || f.has_lost || f.has_unserved || noRoom ? 'bad' : full.length || tight || needed.length ? 'warn' : 'good',
       stuck ? `not those of ${count(stuck, 'shard')}` : f.has_lost ? 'lost keys cannot be read' : f.has_unserved ? 'no shard serves some slots'
-        : full.length ? `${names(full)} may refuse writes for lack of disk space`
+        : noRoom ? `too little disk space for writes to ${count(noRoom, 'shard')}` : full.length ? `${names(full)} may refuse writes for lack of disk space`
           : tight ? `${count(tight, 'shard')} would stop with the next loss`
             : needed.length ? `writes would stop without ${names(needed, 'or')}` : 'each shard can lose a replica'],
   ].filter(Boolean);
