@@ -278,6 +278,19 @@ def test_nodes_that_refuse_writes_are_shown_as_full_whatever_space_they_report(t
     assert "No node can be spared. n1, n2 and n3 have no room for writes." in truth["rest"]
 
 
+def test_writes_do_not_count_as_possible_if_they_need_a_full_node_that_is_behind(tab):
+    member = large_member(4, 1)
+    frame = frame_of(member, member.status())
+    [shard] = frame.shards
+    full, away = (one for one in shard.members if one.role == "follower")
+    frame.full, full.behind = [full.node], True
+    script = "say(promises(prepare(given)).at(-1)[1]);"
+    assert tab(script, frame) == ["warn"]
+    away.behind = True
+    next(one for one in frame.nodes if one.id == away.node).seen = "unreachable"
+    assert tab(script, frame) == ["bad"]
+
+
 def test_slots_whose_new_shard_is_not_known_yet_are_no_outage_while_all_nodes_answer(tab):
     """A node sees this just after a split."""
     frame = frame_at(60)

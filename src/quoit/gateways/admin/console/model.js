@@ -63,8 +63,8 @@ export function prepare(f) {
     for (const m of s.members) f.node(m.node).shards.push(s);
     const fit = s.voters.filter((m) => !m.behind && f.node(m.node).up);
     s.tight = fit.length <= s.needs;
-    const full = fit.filter((m) => f.node(m.node).full).length;
-    s.lacksRoom = full > 0 && fit.length - full < s.needs;
+    const isFull = (m) => f.node(m.node).full;
+    s.lacksRoom = s.voters.some(isFull) && fit.filter((m) => !isFull(m)).length < s.needs;
     if (s.tight && !s.stuck) for (const m of fit) f.node(m.node).stops++;
   }
   f.here = f.nodes.filter((n) => n.state !== 'joining' && (n.state !== 'dead' || n.shards.length));
