@@ -274,8 +274,9 @@ def test_nodes_that_refuse_writes_are_shown_as_full_whatever_space_they_report(t
     now, past = tab(script, [frame, chronicle.frame_at(frame.t)])
     assert now == past
     truth, promise = now
-    assert (truth["level"], promise) == ("warn", "bad")
-    assert "No node can be spared. n1, n2 and n3 have no room for writes." in truth["rest"]
+    assert (truth["level"], promise) == ("bad", "bad")
+    assert truth["say"].endswith("running out of disk space.")
+    assert "Writes fail, or will soon. n1, n2 and n3 have no room for writes." in truth["rest"]
 
 
 def test_writes_do_not_count_as_possible_if_they_need_a_full_node_that_is_behind(tab):

@@ -200,7 +200,7 @@ def all_routes(
               {"verbose": "list the checks", "exclude": "skip the check with this name"},
               answer="text/plain"),
         Route("GET", "/healthz/cluster", routes.cluster_health,
-              "Returns 200 if every shard and the cluster's record accept writes, else 503",
+              "Returns 200 if all shards and the cluster's record accept writes and have room, else 503",
               {"maintenance": "a node; returns 412 if one of them would not accept writes without it"},
               answer="text/plain"),
         Route("GET", "/metrics", routes.metrics, "Metrics in Prometheus' text format", answer="text/plain"),

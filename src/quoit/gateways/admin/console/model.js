@@ -160,8 +160,15 @@ function truth(f) {
     return { level: 'bad', say: 'Replicas of a shard have differed.', advice: 'Read the logs of the nodes.',
       rest: `${whole(f.differed)} of ${count(f.digests, 'comparison')} found a difference. ${away}${say}` };
   }
-  // A full node may stop in order to get room, even if the cluster cannot spare it.
-  const safe = f.shards.some((s) => s.lacksRoom) ? [] : voters.filter((n) => n.may_stop);
+  const full = up.filter((n) => n.full || isAlmostFull(n));
+  const have = (nodes, what) => (nodes.length ? ` ${names(nodes)} ${verb(nodes.length, 'has', 'have')} ${what}.` : '');
+  const tight = have(full.filter((n) => n.full), 'no room for writes') + have(full.filter((n) => !n.full), 'little disk space left');
+  const noRoom = f.shards.filter((s) => s.lacksRoom).length;
+  if (noRoom) {
+    return { level: 'bad', say: `${some(noRoom, f, 'is', 'are')} running out of disk space.`,
+      rest: `${away}Writes fail, or will soon.${tight}`, advice: `Free some disk space on ${names(f.nodes.filter((n) => n.full))}.` };
+  }
+  const safe = voters.filter((n) => n.may_stop);
   const live = away || (up.length === 1 ? `${me} is the only node. ` : `${up.length} of ${up.length} nodes are live. `);
   const single = f.shards.every((s) => s.needs === s.voters.length);
   const may = safe.length === voters.length ? `You can lose any ${away ? 'one other' : 'one of them'}.`
@@ -171,9 +178,6 @@ function truth(f) {
   const usual = f.shards.map((s) => s.ops).sort((a, b) => a - b)[f.shards.length >> 1];
   f.hot = f.shards.find((s) => s.ops > Math.max(500, 3.5 * usual));
   const risk = safe.length < voters.length && !single;
-  const full = up.filter((n) => n.full || isAlmostFull(n));
-  const have = (nodes, what) => (nodes.length ? ` ${names(nodes)} ${verb(nodes.length, 'has', 'have')} ${what}.` : '');
-  const tight = have(full.filter((n) => n.full), 'no room for writes') + have(full.filter((n) => !n.full), 'little disk space left');
   const removed = f.shards.some((s) => s.gone.some(isRemoved)) ? ' Replicas of a removed node have not been replaced yet.' : '';
   return {
     level: away || risk || tight || removed || !f.record ? 'warn' : 'ok', say,
