@@ -19,7 +19,7 @@ def client_of(shard: ShardStatus = SHARD, **changes: Any) -> Client:
     )
     place.host.commands.status = lambda: status  # type: ignore[method-assign]
     client = place.client()
-    client.transport.get_extra_info = lambda name: ("::1", 7379, 0, 0)  # type: ignore[method-assign]
+    client.transport.get_extra_info = {"sockname": ("::1", 7379, 0, 0)}.get  # type: ignore[method-assign]
     return client
 
 

@@ -28,7 +28,7 @@ def segment(tmp_path):
 
 
 def test_the_log_does_not_wait_until_the_blocks_of_a_large_file_are_free(segment, monkeypatch):
-    monkeypatch.setattr(disk, "_free_bytes", lambda found: 1 << 40)
+    monkeypatch.setattr(disk, "usable_bytes", lambda found: 1 << 40)
     with disk._freeing:
         disk.RealDisk(str(segment.parent)).remove(segment.name)
         assert not segment.exists()
@@ -37,7 +37,7 @@ def test_the_log_does_not_wait_until_the_blocks_of_a_large_file_are_free(segment
 
 
 def test_a_crowded_disk_gets_the_room_at_once(segment, monkeypatch):
-    monkeypatch.setattr(disk, "_free_bytes", lambda found: 1 << 20)
+    monkeypatch.setattr(disk, "usable_bytes", lambda found: 1 << 20)
     with disk._freeing:
         disk.RealDisk(str(segment.parent)).remove(segment.name)
         assert not segment.exists()
@@ -45,7 +45,7 @@ def test_a_crowded_disk_gets_the_room_at_once(segment, monkeypatch):
 
 
 def test_the_removal_of_a_long_history_does_not_use_up_the_descriptors(tmp_path, monkeypatch):
-    monkeypatch.setattr(disk, "_free_bytes", lambda found: 1 << 40)
+    monkeypatch.setattr(disk, "usable_bytes", lambda found: 1 << 40)
     monkeypatch.setattr(disk, "_FREE_PAUSE_S", 0)
     paths = [tmp_path / f"{number}.old" for number in range(40)]
     with disk._freeing:
@@ -64,7 +64,7 @@ def test_the_room_of_a_removed_file_can_be_reserved_at_once_under_a_quota(segmen
         if segment.exists() or is_open(segment):
             raise OSError(errno.EDQUOT, os.strerror(errno.EDQUOT))
 
-    monkeypatch.setattr(disk, "_free_bytes", lambda found: 1 << 40)
+    monkeypatch.setattr(disk, "usable_bytes", lambda found: 1 << 40)
     monkeypatch.setattr(os, "posix_fallocate", fallocate)
     directory = disk.RealDisk(str(segment.parent))
     with contextlib.closing(directory.open("2.log", create=True)) as file:
