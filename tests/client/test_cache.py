@@ -843,32 +843,3 @@ def test_a_key_that_the_cache_cannot_follow_is_read_from_the_store(
     db.set("plain", 1)
     db.get("plain")
     assert db.get_cache().size == 1
-
-
-@pytest.mark.parametrize(("one", "other"), [(1, 1.0), (0.0, -0.0)])
-def test_equal_numbers_that_are_written_differently_have_their_own_values(one, other) -> None:
-    db = quoit.connect("memory:", protocol=3, cache_config=cache.CacheConfig())
-    for round_ in (b"old", b"new"):
-        for name, value in ((one, b"one"), (other, round_)):
-            db.set(name, value)
-            db.hset("hash", name, value)
-        assert (db.get(one), db.get(other)) == (b"one", round_)
-        assert (db.hget("hash", one), db.hget("hash", other)) == (b"one", round_)
-
-
-@pytest.mark.parametrize(
-    "words",
-    [
-        ("exists", "z"),
-        ("zscore", "z", "a"),
-        ("zscore", "z", "none"),
-        ("type", "z"),
-        ("hgetall", "h"),
-    ],
-)
-def test_each_type_of_reply_can_be_read_again(words) -> None:
-    db = quoit.connect("memory:", protocol=3, cache_config=cache.CacheConfig())
-    db.zadd("z", {"a": 1.5})
-    db.hset("h", "a", 1)
-    read = getattr(db, words[0])
-    assert read(*words[1:]) == read(*words[1:]) == read(*words[1:])

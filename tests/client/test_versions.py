@@ -372,3 +372,37 @@ def test_commands_trust_only_the_given_authority(
         db = opener(f"rediss://127.0.0.1:{node.getsockname()[1]}?socket_timeout={PATIENCE_S}")
         with nullcontext() if signer == "given" else pytest.raises(ssl.SSLCertVerificationError):
             db.connection_pool.make_connection()._connect().close()
+
+
+def _caching_client():
+    cache = pytest.importorskip("redis.cache", reason="this redis-py has no cache")
+    return quoit.connect("memory:", protocol=3, cache_config=cache.CacheConfig())
+
+
+@pytest.mark.parametrize(("one", "other"), [(1, 1.0), (0.0, -0.0)])
+def test_the_cache_tells_equal_numbers_of_different_spelling_apart(one, other) -> None:
+    db = _caching_client()
+    for round_ in (b"old", b"new"):
+        for name, value in ((one, b"one"), (other, round_)):
+            db.set(name, value)
+            db.hset("hash", name, value)
+        assert (db.get(one), db.get(other)) == (b"one", round_)
+        assert (db.hget("hash", one), db.hget("hash", other)) == (b"one", round_)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("exists", "z"),
+        ("zscore", "z", "a"),
+        ("zscore", "z", "none"),
+        ("type", "z"),
+        ("hgetall", "h"),
+    ],
+)
+def test_the_cache_can_return_each_type_of_reply(words) -> None:
+    db = _caching_client()
+    db.zadd("z", {"a": 1.5})
+    db.hset("h", "a", 1)
+    read = getattr(db, words[0])
+    assert read(*words[1:]) == read(*words[1:]) == read(*words[1:])

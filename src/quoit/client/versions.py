@@ -194,7 +194,7 @@ def cache_can_return(reply: Any) -> bool:
 
 
 def cache_words(words: tuple[Any, ...]) -> tuple[Any, ...]:
-    """The same command, in a form that the cache takes for no other one."""
+    """The command with its floats encoded, if the cache would otherwise confuse 1.0 with 1."""
     if not _CACHE_CONFUSES_NUMBERS:
         return words
     return tuple(repr(word).encode() if isinstance(word, float) else word for word in words)
