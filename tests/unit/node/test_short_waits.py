@@ -1,0 +1,61 @@
+"""A pop whose time is over before a leader has looked at its keys."""
+
+import pytest
+
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_receipts import count
+from tests.unit.node.test_waiting import NIL, pair
+
+
+def cut_off(cluster):
+    """A client of a node that reaches no other. The list `q` has a job."""
+    client = Client(cluster, cluster.follower())
+    client.ask("RPUSH", "q", "job")
+    for other in cluster.nodes.keys() - {client.number}:
+        cluster.disconnect(client.number, other)
+    return client
+
+
+def reconnect(client):
+    for other in client.cluster.nodes.keys() - {client.number}:
+        client.cluster.connect(client.number, other)
+    client.cluster.pass_ms(500)
+
+
+@pytest.mark.parametrize("counts", [False, True])
+@pytest.mark.parametrize(("key", "reply"), [("q", pair("q", "job")), ("empty", NIL)])
+def test_a_short_pop_outlasts_an_election(counts, key, reply):
+    cluster = Cluster()
+    client = Client(cluster, cluster.follower())
+    client.ask("RPUSH", "q", "job")
+    if counts:
+        count(client, 1)
+    cluster.stop(cluster.leader())
+    ticket = client.send("BLPOP", key, "0.1")
+    cluster.pass_ms(900)
+    assert client.replies[ticket] == reply
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("time_out_ms", [100, 1000])
+def test_a_pop_without_a_leader_gets_nil_within_another_second_and_takes_nothing(time_out_ms):
+    client = cut_off(Cluster())
+    ticket = client.send("BLPOP", "q", str(time_out_ms / 1000))
+    client.cluster.pass_ms(time_out_ms + 1050)
+    assert client.replies[ticket] == NIL
+    assert client.ask("LPOP", "q") is None
+    client.cluster.pass_s(2)
+    assert client.replies[ticket + 1].startswith(b"-CLUSTERDOWN")
+    reconnect(client)
+    assert client.ask("LLEN", "q") == b":1\r\n"
+
+
+def test_a_pop_takes_nothing_if_its_client_hangs_up_during_that_second():
+    cluster = Cluster()
+    client = cut_off(cluster)
+    client.send("BLPOP", "q", "0.1")
+    cluster.pass_ms(300)
+    cluster.members[client.number].waiting.end_input(client.session)
+    reconnect(client)
+    assert Client(cluster, cluster.leader()).ask("LLEN", "q") == b":1\r\n"
+    assert cluster.idle()
