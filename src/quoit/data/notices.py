@@ -44,6 +44,8 @@ _PAIRS = {
 """Command on two keys -> the event of each."""
 _PUSH_FIRST = frozenset(("BLMOVE", "BRPOPLPUSH", "LMOVE", "RPOPLPUSH"))
 """Commands that tell what has happened to their second key first."""
+_LOOKING = frozenset(("XAUTOCLAIM", "XREADGROUP"))
+"""Commands that set `Context.only_looked`."""
 _ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 _TIMES = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
 _FIELD_TIMES = {"HEXPIRE": b"EX", "HPEXPIRE": b"PX", "HEXPIREAT": b"EXAT", "HPEXPIREAT": b"PXAT"}
@@ -97,6 +99,8 @@ def _observed(
         _remove_expired_fields(view, db, args[1])
     before = [view.version(db, key) for key in keys]
     reply = run(view, args, context)
+    if spec.name in _LOOKING and context.only_looked:
+        return reply  # A consumer that looks after each event would wake itself for ever.
     if spec.name == "COPY":
         if reply == resp.ONE:
             _tell(view, context, _target_db(args, db), args[2], "copy_to", "g")

@@ -108,6 +108,9 @@ class Context(msgspec.Struct):
     """The writers of the shard's SQLite databases; None in a transaction over several shards."""
     in_script: bool = False
     """Whether a script, a function or a contract has called the command."""
+    only_looked: bool = False
+    """Whether the latest XREADGROUP or XAUTOCLAIM has changed nothing but the time at which its consumer was
+    last seen. It then has no event (notices.py)."""
 
     def nothing(
         self,

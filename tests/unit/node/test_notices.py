@@ -355,3 +355,34 @@ def test_sortstore_is_an_event_of_lists(flags, wanted):
     shard.runner.notify(flags)
     shard.tell("RPUSH a 2 1")
     assert shard.tell("SORT a STORE b")[1] == wanted
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "XREADGROUP GROUP g c STREAMS a >",
+        "XREADGROUP GROUP g c STREAMS a 0",
+        "XREADGROUP GROUP g c STREAMS a b > >",
+        "XAUTOCLAIM a g c 0 0",
+    ],
+)
+def test_a_known_consumer_that_gets_nothing_causes_no_event(cluster, subscriber, line):
+    """Otherwise a program that looks after each event would wake itself for ever."""
+    client = Client(cluster, 3)
+    event = (line.split()[0].lower().encode(), b"a")
+
+    def look():
+        cluster.pass_ms(10)
+        events(subscriber)
+        client.ask(*line.split())
+        return events(subscriber)
+
+    for key in "ab":
+        client.ask("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")
+    assert event in look()  # It has created the consumer.
+    assert look() == []
+    client.transact(line, "XADD a 1-1 field value")
+    assert events(subscriber) == [(b"xadd", b"a")]
+    if ">" not in line:
+        client.ask("XREADGROUP", "GROUP", "g", "c", "STREAMS", "a", ">")
+    assert event in look()

@@ -128,6 +128,7 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
         else:
             again = _redeliver(stream, group, reading, after, context.proto)
             found.append((key, room.take(again)))
+    context.only_looked = is_known and all(part == b"*0\r\n" for _, part in found)
     waits = not found and reading.blocks
     if not (waits and context.may_wait and is_known):
         # Otherwise consumers that wait would wake one another by noting when they looked.
@@ -382,6 +383,7 @@ def xautoclaim(view: View, args: list[bytes], context: Context) -> bytes:
     group = stream.group(args[2])
     if group is None:
         raise _no_group(args[1:])
+    is_known = group.consumer(args[3]) is not None
     consumer = group.join(args[3])
     found: list[bytes] = []
     deleted: list[bytes] = []
@@ -400,6 +402,7 @@ def xautoclaim(view: View, args: list[bytes], context: Context) -> bytes:
             found.append(id_reply(id_) if only_ids else entry_reply((id_, fields)))
     group.save()
     stream.save()
+    context.only_looked = is_known and not (found or deleted)
     return resp.array([id_reply(following), resp.array(found), resp.array(deleted)])
 
 
