@@ -323,3 +323,29 @@ def test_an_element_goes_back_if_its_client_hangs_up_during_a_long_first_attempt
     worker.lost()
     assert other.run("LLEN", "jobs") == b":%d\r\n" % has_waited
     assert host.cluster.idle() and not host.member.waiting._gone
+
+
+@pytest.mark.parametrize("line", ["BLPOP jobs 0", "BLMOVE jobs taken LEFT LEFT 0"])
+def test_a_hang_up_behind_a_full_socket_costs_one_element_unless_it_is_moved(line: str) -> None:
+    """A documented limit: TCP sends the end of a connection only after all its data."""
+    host = Host()
+    client, other = host.client(), host.client()
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        theirs = socket.create_connection(server.getsockname())
+        ours, _ = server.accept()
+    with ours, theirs:
+        client.transport.socket = ours
+        client.raw(encode(*line.split()) + encode("GET", "a") * 30)
+        assert not client.transport.reading
+        theirs.setblocking(False)
+        with pytest.raises(BlockingIOError):
+            theirs.sendall(encode("GET", "a") * 2_000_000)
+        theirs.close()
+        host.wait()
+        host.wait()
+        other.run("RPUSH", "jobs", "first", "second")
+    client.lost()
+    host.wait()
+    assert other.run("LRANGE", "jobs", 0, -1) == encode("second")
+    assert other.run("LLEN", "taken") == b":%d\r\n" % line.startswith("BLMOVE")
+    assert host.cluster.idle()

@@ -26,3 +26,22 @@ def test_the_message_of_a_write_that_is_committed_late_is_lost_or_early(in_trans
     cluster.pass_s(2)
     assert writer.run("GET", "k") == b"$1\r\nv\r\n"
     assert not subscriber.taken() and not subscriber.transport.closed
+
+
+def test_a_subscriber_does_not_silently_miss_the_message_of_a_script_that_is_committed_late():
+    cluster = Cluster()
+    host = Host(cluster)
+    writer, subscriber = host.client(), host.client()
+    subscriber.run("SUBSCRIBE", "news")
+    cluster.held = set(cluster.nodes)
+    script = "redis.call('SET', KEYS[1], 'v') redis.call('PUBLISH', 'news', 'changed')"
+    writer.send(encode("EVAL", script, 1, "k"))
+    cluster.pass_s(6)
+    host.turn()
+    assert b"-UNKNOWN" in writer.taken()
+    assert not subscriber.taken()
+
+    cluster.held.clear()
+    cluster.pass_s(2)
+    assert writer.run("GET", "k") == b"$1\r\nv\r\n"
+    assert subscriber.transport.closed or b"changed" in subscriber.taken()
