@@ -124,7 +124,9 @@ class Model:
     def start(self, own):
         links = SimpleNamespace(connected={})
         shards = SimpleNamespace(serving={}, replicas={}, unborn={}, full=())
-        membership = SimpleNamespace(operations={}, changes=0)
+        membership = SimpleNamespace(
+            operations={}, changes=0, config=SimpleNamespace(quorum="majority")
+        )
         reports = Reports(
             SimpleNamespace(node_id=own, longest_tick_us=TICK_US),
             SimpleNamespace(take_slowest_us=lambda now_us: 0, has_room=True),
