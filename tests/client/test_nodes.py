@@ -204,6 +204,31 @@ def test_an_unreadable_certificate_file_is_named(
     assert str(raised.value).startswith(f"cannot read the TLS file{shown} ({option})")
 
 
+@pytest.mark.usefixtures("few_attempts")
+@pytest.mark.parametrize("text", ["", "-----BEGIN CERTIFICATE-----\ncut off"])
+@pytest.mark.parametrize("options", ["ssl_ca_certs", "ssl_certfile", "ssl_certfile ssl_keyfile"])
+def test_a_malformed_certificate_file_is_named(
+    connect: Connect, tmp_path: Path, options: str, text: str
+) -> None:
+    files = {option: str(tmp_path / option) for option in options.split()}
+    for path in files.values():
+        Path(path).write_text(text)
+    listener, port = silent_port()
+    with listener, pytest.raises(redis.ConnectionError) as raised:
+        connect(f"rediss://127.0.0.1:{port}", **files).get("k")
+    names = " or ".join(f"{path} ({option})" for option, path in files.items())
+    assert str(raised.value).startswith(f"cannot read the TLS file {names}: ")
+
+
+@pytest.mark.usefixtures("few_attempts")
+def test_the_error_about_a_malformed_certificate_shows_no_key(connect: Connect) -> None:
+    listener, port = silent_port()
+    files = {"ssl_certfile": __file__, "ssl_keyfile": "-----BEGIN a key instead of its file"}
+    with listener, pytest.raises(redis.ConnectionError, match="ssl_certfile") as raised:
+        connect(f"rediss://127.0.0.1:{port}", **files).get("k")
+    assert "BEGIN" not in str(raised.value)
+
+
 @pytest.mark.slow
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl for a certificate")
 @pytest.mark.usefixtures("few_attempts")

@@ -119,7 +119,7 @@ def _own_file(place: int, name: str) -> str:
 def certificate_advice(error: Exception, how_to_trust: str = HOW_TO_TRUST) -> str:
     """What to do if `error` is about a certificate, or "". redis-py keeps only OpenSSL's text."""
     if UNREADABLE_TLS_FILE in str(error):
-        return "check the file's path and permissions"
+        return "check the file's path, permissions and content"
     _, refused, reason = str(error).partition("CERTIFICATE_VERIFY_FAILED")
     if "has expired" in reason or "not yet valid" in reason:
         return "replace the certificate (a node's tls_cert_file), or correct this machine's clock"

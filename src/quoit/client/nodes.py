@@ -200,8 +200,23 @@ class _Node:
         return self.hosts.failures[self.host, self.port] != self._failures
 
 
+_MALFORMED = (
+    (
+        r"\[X509(\] PEM lib|: NO_CERTIFICATE_OR_CRL_FOUND)",
+        ["ca_certs"],
+        "expected certificates in PEM",
+    ),
+    (
+        r"\[SSL\] PEM lib|\[X509: KEY_VALUES_MISMATCH",
+        ["certfile", "keyfile"],
+        "expected a certificate and its own key in PEM",
+    ),
+)
+"""How an error of `ssl` about a file's content begins, the options that may name it, and what to say."""
+
+
 class TlsFiles:
-    """Makes a TLS connection of redis-py name a file that it cannot open. The errors of `ssl` do not."""
+    """Makes a TLS connection of redis-py name a file that it cannot use. The errors of `ssl` do not."""
 
     def _error_message(self, exception: BaseException) -> str:
         if isinstance(exception, FileNotFoundError | PermissionError | IsADirectoryError):
@@ -212,6 +227,16 @@ class TlsFiles:
                     # A key that was given instead of its file must stay out of logs.
                     name = "" if _may_be_key(str(path)) else f" {path}"
                     return f"{UNREADABLE_TLS_FILE}{name} (ssl_{option}): {exception.strerror}"
+        for sign, options, reason in _MALFORMED:
+            if re.match(sign, str(exception)):
+                files: dict[str, str] = {}
+                for option in options:
+                    # A value that is no file may be the key itself.
+                    if (path := getattr(self, option)) and os.path.exists(path):
+                        files.setdefault(path, option)
+                names = [f"{path} (ssl_{option})" for path, option in files.items()]
+                if names:
+                    return f"{UNREADABLE_TLS_FILE} {' or '.join(names)}: {reason}"
         return str(super()._error_message(exception))  # type: ignore[misc]
 
 
