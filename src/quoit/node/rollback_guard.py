@@ -89,8 +89,9 @@ def _lost(last: int, known: int) -> str:
 def _refusal(peer: int, what: str) -> str:
     return (
         f"node {peer}'s data directory {what}. It may have lost writes that it acknowledged, so the node is "
-        "refused. Start a new node instead (quoit serve --join ANY_NODE, with an empty "
-        f"directory), then give it node {peer}'s replicas (quoit node decommission {peer}). That needs a "
+        "refused. Start a new node instead (quoit settings rebalance off; quoit serve --join ANY_NODE, "
+        f"with an empty directory), then give it node {peer}'s replicas (quoit node decommission {peer}; "
+        "quoit settings rebalance on). That needs a "
         "majority of the nodes with their data. Without one, bring back a lost disk, or begin a new cluster "
         "from the remaining data (quoit rescue) or from a backup (quoit backup restore)"
     )

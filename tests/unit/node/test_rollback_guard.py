@@ -153,6 +153,7 @@ def test_an_old_copy_is_refused_however_often_its_node_started_without_its_peers
     cluster.start(follower)
     refusal = guard.refusal(follower, cluster.nodes[follower].links.guard.own)
     assert "restored from an older copy" in refusal
+    assert refusal.index("rebalance off") < refusal.index("--join") < refusal.index("rebalance on")
 
 
 def test_a_node_may_return_as_often_as_it_likes() -> None:
