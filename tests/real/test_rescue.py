@@ -2,16 +2,22 @@
 
 import json
 import os
+import re
 import resource
 import shutil
-from contextlib import closing
+import subprocess
+import sys
+from contextlib import closing, contextmanager
+from pathlib import Path
 
 import pytest
+import redis
 from msgspec.structs import replace
 
 import quoit
 from quoit.backup.new_store import build_store
 from quoit.cli.main import dispatch
+from quoit.cli.ports import choose
 from quoit.cluster.state import ClusterState
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.record_file import read_record, write_record
@@ -19,6 +25,8 @@ from tests.real.nodes import Cluster, port_of, sure, until
 from tests.real.test_backup import LIBRARY
 
 pytestmark = pytest.mark.slow
+
+HOST = "127.0.0.1"
 
 
 @pytest.fixture
@@ -94,3 +102,49 @@ def test_an_encrypted_directory_is_rescued_once_it_is_open(tmp_path, rescue, inn
 def test_a_directory_without_a_node_is_refused_and_not_created(tmp_path, rescue):
     assert rescue(tmp_path / "typo")[0] == 4
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("current", ["first", "second"])
+def test_the_recipe_for_kubernetes_brings_back_the_users(tmp_path, rescue, current):
+    with (
+        serving(tmp_path / "old", "first") as port,
+        redis.Redis(HOST, port, password="first") as db,
+    ):
+        rules = ["on", ">own", "~a:*", "+get", "(~b:* +set)"]
+        sure(lambda: db.execute_command("ACL", "SETUSER", "shop", *rules))
+        if current != "first":
+            db.execute_command("ACL", "SETUSER", "default", "resetpass", f">{current}")
+        before = db.acl_list()
+    assert rescue(tmp_path / "old")[0] == 0
+    assert "dead_after_s" in json.loads((tmp_path / "new/record.json").read_text())["settings"]
+    page = (Path(__file__).parents[2] / "docs/how-to/kubernetes.md").read_text()
+    recipe = page.split("```python")[1].split("```")[0].replace("./rescued", f"{tmp_path}/new")
+    with serving(tmp_path / "pod", "first") as port:
+        names = {}
+        exec(re.sub(r'rediss://[^"]*', f"redis://:first@{HOST}:{port}", recipe), names)
+        names["old"].close()
+        names["new"].close()
+        with redis.Redis(HOST, port, password=current) as db:
+            assert db.acl_list() == before
+            (wrong,) = {"first", "second"} - {current}
+            assert db.auth("own", "shop")
+            with pytest.raises(redis.AuthenticationError):
+                db.auth(wrong)
+
+
+@contextmanager
+def serving(directory, password):
+    """Run a single node, and yield its Redis port."""
+    resp, admin, peer = choose(1, 0)[0]
+    ready = directory.with_suffix(".ready")
+    words = [
+        sys.executable, "-m", "quoit", "serve", f"--data-dir={directory}", f"--ready-file={ready}",
+        f"--resp-port={resp}", f"--admin-port={admin}", f"--peer-port={peer}",
+    ]  # fmt: skip
+    with subprocess.Popen(words, env={**os.environ, "QUOIT_PASSWORD": password}) as node:
+        try:
+            until(ready.exists)
+            yield resp
+        finally:
+            node.terminate()
