@@ -59,6 +59,24 @@ def test_a_restore_to_a_time_after_the_newest_backup_says_to_back_up_first(tmp_p
     assert backup("restore", place, then, "--at", moment)[1]["keys"] == 1
 
 
+@pytest.mark.long
+def test_a_key_that_has_expired_since_the_backup_is_counted_but_gone(tmp_path, backup):
+    place, url = tmp_path / "backups", f"file:{tmp_path}/data"
+    with closing(quoit.connect(url)) as db:
+        db.set("lasting", "v")
+        backup("create", place, "--url", url)
+        for seconds in (1, 4, 16):  # A busy machine may need longer to take the moment.
+            db.set("passing", "v", ex=seconds)
+            moment = Source(db).mark(0).position.moment
+            if db.exists("passing"):
+                break
+        backup("create", place, "--url", url)
+        time.sleep(seconds)
+    assert backup("restore", place, tmp_path / "then", "--at", moment)[1]["keys"] == 2
+    with closing(quoit.connect(f"file:{tmp_path}/then")) as db:
+        assert db.keys() == [b"lasting"] and db.get("passing") is None
+
+
 def test_a_directory_is_backed_up_and_restored(tmp_path, backup, capsys):
     place, url = tmp_path / "backups", f"file:{tmp_path}/data"
     assert backup("create", place, "--url", url)[1]["code"] == "NO_SUCH_STORE"

@@ -246,3 +246,15 @@ def test_a_removed_worker_is_left_out_only_if_its_directory_is_gone(
     assert started(REMOVED) == ["n2"]
     has_run(tmp_path, 1, PeerAddress(1, "n1"), (1, 2))
     assert started(REMOVED) == ["n1", "n2"]  # It may have been taken back.
+
+
+def test_a_removed_worker_that_had_joined_is_replaced_only_with_join(tmp_path: Path) -> None:
+    resp, admin, peer = choose(20, 0)[0]
+    has_run(tmp_path, 1, PeerAddress(4, "n4", "127.0.0.1", peer, resp, admin), (1,))
+    remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=0, workers=2))
+    removed = NodeRecord(id=5, name="n5", state=REMOVED, host="127.0.0.1", peer_port=peer + 10)
+    write_record(RealDisk(str(tmp_path / "worker-1")), ClusterState(version=5, nodes=(removed,)))
+    values = {"data_dir": str(tmp_path), "workers": 2}
+    assert [one.name for one in workers_of({}, values)] == ["worker-1"]
+    _, new = workers_of({}, {**values, "join": f"127.0.0.1:{admin}"})
+    assert new.config.node_id == 0, "it asks for a new number"

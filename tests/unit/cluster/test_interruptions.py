@@ -187,3 +187,48 @@ def test_a_node_that_was_away_during_a_rebuild_gets_its_share_afterwards():
     site.cluster.start(5)
     site.until(lambda: has_replicas(site, 5), 20)
     site.check_whole()
+
+
+def test_the_same_command_finishes_a_move_that_both_new_leaders_do_not_know():
+    site = with_spare_node(shards=1)
+    source = site.cluster.leader(0)
+    wanted = move_leader(site, 0, 4)
+    site.wait(2)
+    leader = site.cluster.leader(META_SHARD)
+    site.cluster.stop(leader)
+    site.wait(1)
+    site.cluster.start(leader)
+    site.wait(15)
+    assert set(site.members_of(0)) == wanted | {source}
+    site.operate("move", 0, 4, source=source)
+    assert set(site.members_of(0)) == wanted
+    site.check_whole()
+
+
+@pytest.mark.parametrize("remedy", ["return", "death", "new plan"])
+def test_a_job_whose_new_node_has_stopped_can_go_on(remedy):
+    site = with_spare_node(size=5, shards=1)
+    site.settings(dead_after_s=600)
+    site.join(5)
+    site.wait(1)
+    site.cluster.held = {4, 5}
+    site.insist("decommission", "n3")
+    site.until(lambda: site.state.running())
+    target = site.state.running().steps[0].add
+    site.cluster.stop(target)
+    site.cluster.held = set()
+    site.wait(10)
+    assert has_replicas(site, 3) and site.state.running()
+    if remedy == "return":
+        site.cluster.start(target)
+    elif remedy == "death":
+        site.settings(dead_after_s=8)
+    else:
+        cancel(site)
+        leader = site.cluster.members[site.cluster.leader(META_SHARD)]
+        seen = leader.rebalancer.observed(site.cluster.clock.us)
+        leader.cluster.propose(begin_plan(site.state, seen), lambda outcome: None)
+    site.until(lambda: site.state.node(3).state == "removed", 60)
+    if remedy == "new plan":
+        site.cluster.start(target)
+    site.check_whole()

@@ -5,6 +5,8 @@ import pytest
 from quoit.cluster.state import ClusterState
 from tests.unit.node.harness import Client, Cluster
 
+ONE = b"$1\r\n1\r\n"
+
 
 @pytest.mark.parametrize("fault", ["dies", "freezes"])
 @pytest.mark.parametrize("reason", ["preferred", "lead_zones"])
@@ -28,3 +30,37 @@ def test_a_leader_keeps_its_shard_while_a_voter_is_away(reason, fault, monkeypat
         cluster.start(away)
     cluster.pass_s(4)
     assert cluster.leader() == heir
+
+
+def test_only_a_node_without_a_replica_needs_the_leader_for_reads():
+    cluster = Cluster(size=4, consensus="paxos", quorum="all")
+    outsider = next(number for number, node in cluster.nodes.items() if not node.replicas)
+    leader = stop_leader_after_a_write(cluster)
+    assert read(cluster, outsider).startswith(b"-CLUSTERDOWN")
+    assert {read(cluster, number) for number in cluster.nodes if number != outsider} == {ONE}
+    cluster.start(leader)
+    assert read(cluster, outsider) == ONE
+
+
+def test_all_nodes_read_without_the_leader_if_each_has_a_replica():
+    cluster = Cluster(size=4, consensus="paxos", quorum="all", replication_factor=4)
+    stop_leader_after_a_write(cluster)
+    assert {read(cluster, number) for number in cluster.nodes} == {ONE}
+
+
+def stop_leader_after_a_write(cluster):
+    leader = cluster.leader()
+    assert Client(cluster, leader).ask("SET", "a", "1") == b"+OK\r\n"
+    cluster.pass_ms(200)
+    cluster.stop(leader)
+    cluster.pass_s(2)
+    return leader
+
+
+def read(cluster, number):
+    client = Client(cluster, number)
+    ticket = client.send("GET", "a")
+    for _ in range(10):
+        if ticket not in client.replies:
+            cluster.pass_s(1)
+    return client.replies[ticket]
