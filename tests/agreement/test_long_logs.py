@@ -125,3 +125,26 @@ def test_an_acceptor_reads_no_entries_to_say_that_it_would_promise(monkeypatch, 
         acceptor.log.reader = None
     acceptor.step(3, Ask(cluster.core(3).next_ballot(), 1, 1, acceptor.term), cluster.now_us + T)
     assert acceptor.after[-1][1].granted == fits
+
+
+@pytest.mark.parametrize("fits", [True, False])
+def test_an_acceptor_measures_a_backlog_only_once(monkeypatch, fits):
+    """It has too few sizes in memory, as after a restart."""
+    cluster, _ = with_a_long_log("paxos")
+    room = 20_000 if fits else 5_000
+    monkeypatch.setattr(limits, "FRAME_BYTES_MAX", limits.FRAME_HEAD_BYTES_MAX + room)
+    acceptor = cluster.core(2)
+
+    def would_promise(commit):
+        ask = Ask(cluster.core(3).next_ballot(), commit, commit, acceptor.term)
+        acceptor.step(3, ask, cluster.now_us + T)
+        return acceptor.after[-1][1].granted
+
+    assert would_promise(1) == fits
+    with monkeypatch.context() as patch:
+        patch.setattr(acceptor.log, "reader", None)
+        assert would_promise(1) == fits
+    assert would_promise(ENTRIES // 2), "the candidate lacks less now"
+    cluster.propose(1, b"x" * room)
+    cluster.settle(1, 2)
+    assert not would_promise(ENTRIES // 2), "the log has grown"

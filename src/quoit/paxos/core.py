@@ -25,6 +25,8 @@ class Core(SharedCore):
     promised_us     when the replica promised `term`
     round_seen      the greatest known round; this replica's next ballot is above it
     keeps_promises  while `damaged`: the replica lacks entries, but has forgotten no promise
+    backlogs        candidate -> (its commit index, last index here, that entry's term), and whether the
+                    entries in between fit into a promise. Only the pre-phase relies on it
 
     Members (as of the newest change that was handed out to be applied)
     groups          (voters, quorums) for each list of members that has to agree. There are two while the
@@ -55,9 +57,10 @@ class Core(SharedCore):
     """
 
     __slots__ = (
-        "after_removal", "asked", "asked_us", "config_pending", "contact", "electors", "groups", "harmless",
-        "keeps_promises", "leaving", "looked_at", "members_promise", "now_us", "prepare", "promised_us",
-        "promises_durable", "promises_handed", "refused", "removal_us", "round_seen", "votes", "willing",
+        "after_removal", "asked", "asked_us", "backlogs", "config_pending", "contact", "electors", "groups",
+        "harmless", "keeps_promises", "leaving", "looked_at", "members_promise", "now_us", "prepare",
+        "promised_us", "promises_durable", "promises_handed", "refused", "removal_us", "round_seen",
+        "votes", "willing",
     )  # fmt: skip
 
     def begin(self, entries: list[Entry], now_us: int) -> None:
@@ -68,6 +71,7 @@ class Core(SharedCore):
         self.looked_at: tuple[Index, Index, Term] = (0, 0, 0)
         self.harmless = True
         self.keeps_promises = False
+        self.backlogs: dict[NodeId, tuple[tuple[Index, Index, Term], bool]] = {}
         self.asked_us = 0
         self.refused = False
         self.willing: dict[NodeId, None] = {}
