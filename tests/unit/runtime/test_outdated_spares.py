@@ -1,0 +1,194 @@
+"""A node without peers crashes, and its manifest is damaged in a part that the spare copy does not have."""
+
+import asyncio
+import shutil
+from contextlib import closing, contextmanager
+from functools import partial
+
+import pytest
+
+from quoit.base.errors import Corruption, DataLost, EngineDamaged
+from quoit.runtime import opening
+from quoit.runtime.driver import Driver
+from quoit.runtime.quarantine import Quarantine
+from quoit.runtime.spares import SparedEngine, read_copy
+from tests.unit.runtime.test_damage_alone import KEYS, fill, long, serve, short, value
+from tests.unit.runtime.test_driver import OK, Client, run
+from tests.unit.runtime.test_manifest import records
+from tests.unit.runtime.test_salvage import spoil
+from tests.unit.runtime.test_spares import tables
+
+pytestmark = pytest.mark.slow
+
+VALUES = [value(number) for number in range(KEYS)]
+
+
+@pytest.fixture
+def data(tmp_path, monkeypatch):
+    """An engine with one table. The log no longer has the first writes."""
+    monkeypatch.setattr(opening, "open_log", partial(opening.open_log, segment_bytes=1 << 20))
+    run(fill, short(tmp_path))
+    with closing(SparedEngine(str(tmp_path / "n1" / "data"))) as engine:
+        engine.erase()
+    # A start deletes the merged tables.
+    SparedEngine(str(tmp_path / "n1" / "data")).close()
+    return tmp_path / "n1" / "data"
+
+
+@contextmanager
+def no_new_copies(data, *, keeps_tables=True):
+    """Afterwards the spare copies are as they were before. Tables that came and went meanwhile are gone."""
+    before = shutil.copytree(data, data.parent.parent / "before")
+    yield
+    shutil.rmtree(data / "spare")
+    (before / "spare").rename(data / "spare")
+    for name in tables(before):
+        if keeps_tables:
+            (before / name).replace(data / name)
+        else:
+            (data / name).unlink(missing_ok=True)
+
+
+def merge_twice(data, **options):
+    """Returns the offsets of the manifest's records that its copy lacks."""
+    engine = SparedEngine(str(data))
+    engine.keep()
+    with no_new_copies(data, **options), closing(engine):
+        engine.erase()
+        between = set(engine.levels())
+        engine.erase()
+        assert between.isdisjoint(engine.levels())
+    for name in between:
+        (data / name).unlink(missing_ok=True)
+    (manifest,) = data.glob("MANIFEST-*")
+    copied = len(read_copy(data, manifest.name))
+    return [at for at in records(manifest.read_bytes()) if at >= copied]
+
+
+def zero(data, start=0, end=None):
+    (manifest,) = data.glob("MANIFEST-*")
+    content = bytearray(manifest.read_bytes())
+    content[start:end] = bytes(len(content[start:end]))
+    manifest.write_bytes(content)
+
+
+def overwrite(node, *, shortens_log=False):
+    async def main():
+        driver = Driver(node)
+        await driver.start()
+        client = Client(driver)
+        assert await client.ask("SET", "k0", "new") == OK
+        assert await client.ask("DEL", "k1") == b":1\r\n"
+        if shortens_log:
+            log = driver.node.replicas[0].core.log
+            written = log.last_index
+            while log.compacted_index < written:
+                await client.ask("SET", "filler", "x" * 5000)
+            await client.ask("DEL", "filler")
+        await driver.stop()
+
+    run(main)
+
+
+def read(tmp_path):
+    """Start the node. Returns the last line of the reply for each key, and the node's status."""
+
+    async def main():
+        client = Client(await serve(short(tmp_path)))
+        replies = [await client.ask("GET", f"k{number}") for number in range(KEYS)]
+        status = client.driver.member.status()
+        await client.driver.stop()
+        return [reply.decode().splitlines()[-1] for reply in replies], status
+
+    return asyncio.run(asyncio.wait_for(main(), 120))
+
+
+@pytest.mark.parametrize("record", ["first", "second merge"])
+def test_damage_to_some_records_behind_the_copy_costs_nothing(tmp_path, data, record):
+    new = merge_twice(data)
+    zero(data, *(new[:2] if record == "first" else [new[len(new) // 2]]))
+    values, status = read(tmp_path)
+    assert not status.lost
+    assert values == VALUES
+
+
+def test_a_new_manifest_without_a_copy_costs_nothing(tmp_path, data):
+    with no_new_copies(data):
+        overwrite(long(tmp_path))
+    zero(data)
+    values, status = read(tmp_path)
+    assert not status.lost
+    assert values == ["new", "$-1", *VALUES[2:]]
+
+
+@pytest.mark.parametrize("lacks", ["log", "table", "block"])
+def test_a_copy_replaces_the_manifest_only_if_nothing_is_missing(tmp_path, data, lacks):
+    (table,) = data.glob("*.sst")
+    with no_new_copies(data, keeps_tables=lacks != "table"):
+        overwrite((short if lacks == "log" else long)(tmp_path), shortens_log=lacks == "log")
+    if lacks == "block":
+        spoil(table, 3)
+    zero(data)
+    before = tables(data)
+    with pytest.raises(Corruption, match="backup"):
+        run(start_with_salvage, tmp_path)
+    assert before <= tables(data)
+
+
+async def start_with_salvage(tmp_path):
+    Quarantine(str(tmp_path / "n1"), alone=True).found(EngineDamaged("block 7"), 1000, alone=True)
+    driver = Driver(short(tmp_path))
+    await driver.start()
+    await driver.stop()
+
+
+# Limits that docs/explanation/storage-and-damage.md states
+
+
+def test_keys_are_reported_as_lost_if_the_disk_had_no_room_for_merged_tables(tmp_path, data):
+    merge_twice(data, keeps_tables=False)
+    zero(data)
+    before = tables(data)
+    values, status = read(tmp_path)
+    assert status.lost
+    assert all(
+        found == right or found.startswith("-LOST")
+        for found, right in zip(values, VALUES, strict=True)
+    )
+    assert before <= tables(data.with_name("data.damaged-1"))
+
+
+@pytest.mark.parametrize("damage", ["zeros after a failed copy", "unnoticed cut"])
+@pytest.mark.parametrize("has_segments", [True, False])
+def test_a_manifest_that_lacks_a_flush_serves_no_old_values(tmp_path, data, damage, has_segments):
+    """The log has given up the writes of that flush, but its old segments may still have them."""
+    old = {path: path.read_bytes() for path in (data / "CURRENT", *data.glob("MANIFEST-*"))}
+
+    async def write_until_the_segments_are_gone():
+        segments = list((data.parent / "log").glob("*.log"))
+        driver = Driver(short(tmp_path))
+        await driver.start()
+        client = Client(driver)
+        async with asyncio.timeout(60):
+            while any(path.exists() for path in segments):
+                assert await client.ask("SET", "filler", "x" * 5000) == OK
+        await driver.stop()
+
+    def start_and_read():
+        if damage != "unnoticed cut":
+            zero(data)
+            run(start_with_salvage, tmp_path)
+        return read(tmp_path)[0]
+
+    with no_new_copies(data):
+        overwrite(short(tmp_path), shortens_log=True)
+        if not has_segments:
+            run(write_until_the_segments_are_gone)
+    next(data.glob("MANIFEST-*")).unlink()
+    for path, content in old.items():
+        path.write_bytes(content)
+    if has_segments:
+        assert start_and_read() == ["new", "$-1", *VALUES[2:]]
+    else:
+        with pytest.raises(DataLost, match="missing"):
+            start_and_read()
