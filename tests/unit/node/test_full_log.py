@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.gateways.admin.health import losses
 from quoit.node.dispatcher import UNKNOWN
 from quoit.node.services.participant import run_step
 from quoit.shard.intents import ABORT, Change, Intent
@@ -271,3 +272,29 @@ def test_digests_leave_room_for_elections(monkeypatch):
     disk = cluster.nodes[1].disk
     assert disk.log.left_bytes > 1 << 11
     assert not disk.is_withheld
+
+
+@pytest.mark.slow
+def test_two_full_followers_stop_writes_only_until_one_has_room(monkeypatch):
+    """The errors do not name the full disks, but the cluster's health does."""
+    monkeypatch.setattr(Log, "scarce_bytes", 1 << 14)
+    cluster = Cluster(segment_bytes=1 << 15)
+    leader, followers = cluster.leader(), cluster.followers()
+    client = Client(cluster, leader)
+    client.ask("SET", "kept", "v")
+    fill(cluster, *followers)
+    assert "disk full" in losses(cluster.members[leader].status(), needs_room=True)[0]
+    acknowledged = 0
+    while client.ask("RPUSH", "list", "x" * 500):
+        acknowledged += 1
+        assert acknowledged < 1000
+    cluster.pass_s(12)
+    assert client.replies[max(client.replies)].startswith(b"-UNKNOWN")
+    ticket = client.send("DEL", "kept")
+    cluster.pass_s(5)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+    assert client.ask("GET", "kept") == b"$1\r\nv\r\n"
+    cluster.disks[followers[0]].full(False)
+    cluster.pass_s(5)
+    assert client.ask("LLEN", "list") == b":%d\r\n" % (acknowledged + 1)
+    assert client.ask("DEL", "kept") == b":1\r\n"

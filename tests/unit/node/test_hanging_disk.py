@@ -68,3 +68,51 @@ def test_a_new_leader_stays_if_no_other_disk_is_faster():
     cluster.held.clear()
     cluster.pass_ms(100)
     assert core.lease_valid(cluster.clock.us)
+
+
+# Limits that docs/explanation/what-acknowledged-means.md states
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("remedy", ["stop", "disk", "link"])
+def test_a_leader_whose_majority_needs_a_hanging_follower_loses_nothing(remedy):
+    """The three other followers reach one another, but one of them still gets heartbeats."""
+    cluster = Cluster(5, replication_factor=5)
+    leader, (hanging, near, *far) = cluster.leader(), cluster.followers()
+    client = Client(cluster, leader)
+    assert client.ask("INCR", "k") == b":1\r\n"
+    for number in far:
+        cluster.disconnect(leader, number)
+    cluster.held.add(hanging)
+    ticket = client.send("INCR", "k")
+    cluster.pass_s(15)
+    assert client.replies[ticket].startswith(b"-UNKNOWN")
+    if remedy == "stop":
+        cluster.stop(hanging)
+    elif remedy == "disk":
+        cluster.held.clear()
+    else:
+        cluster.connect(leader, far[0])
+    cluster.pass_s(4)
+    assert Client(cluster, near).ask("INCR", "k") == b":3\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.only("paxos")
+def test_stopping_a_leader_that_hangs_in_a_change_of_members_frees_its_shard():
+    cluster = Cluster(4, founders=(1, 2, 3))
+    leader = cluster.leader()
+    near, far = (number for number in (1, 2, 3) if number != leader)
+    client = Client(cluster, near)
+    assert client.ask("INCR", "k") == b":1\r\n"
+    cluster.disconnect(leader, far)
+    cluster.held.add(leader)
+    core = cluster.nodes[leader].replicas[0].core
+    core.change(core.members.with_learner(4), cluster.clock.us)
+    ticket = client.send("INCR", "k")
+    cluster.pass_s(15)
+    assert core.is_leader
+    assert b"nothing was changed" in client.replies[ticket]
+    cluster.stop(leader)
+    cluster.pass_s(4)
+    assert client.ask("INCR", "k") == b":2\r\n"

@@ -163,3 +163,22 @@ def test_an_engine_from_before_an_ended_shard_leaves_its_childs_slots_unserved()
     cluster.pass_ms(100)
     assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
     assert client.ask("GET", "b") == VALUE
+
+
+def test_a_merge_waits_if_all_replicas_have_dropped_the_gift(offers):
+    cluster = Cluster(shards=2)
+    Client(cluster, 1).ask("MSET", "a", "v", "{a}intact", "v", "b", "v")
+    give(cluster, 1, 0)
+    cluster.pass_ms(100)
+    for node, engine in cluster.engines.items():
+        cluster.stop(node)
+        assert _drop_copies(engine, [(UPPER, UPPER + b"\0")], node, None)
+    offers()
+    for node in cluster.engines:
+        cluster.start(node)
+    cluster.pass_s(3)
+    client = Client(cluster, 1)
+    ticket = client.send("GET", "{a}intact")
+    cluster.pass_s(10)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN"), "it does not count as missing"
+    assert client.ask("APPEND", "b", "w") == b":2\r\n"
