@@ -44,7 +44,7 @@ _PAIRS = {
 """Command on two keys -> the event of each."""
 _PUSH_FIRST = frozenset(("BLMOVE", "BRPOPLPUSH", "LMOVE", "RPOPLPUSH"))
 """Commands that tell what has happened to their second key first."""
-_LOOKING = frozenset(("XAUTOCLAIM", "XREADGROUP"))
+_LOOKING = frozenset(("XAUTOCLAIM", "XCLAIM", "XREADGROUP"))
 """Commands that set `Context.only_looked`."""
 _ZADD_OPTIONS = frozenset((b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"))
 _TIMES = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))

@@ -109,8 +109,8 @@ class Context(msgspec.Struct):
     in_script: bool = False
     """Whether a script, a function or a contract has called the command."""
     only_looked: bool = False
-    """Whether the latest XREADGROUP or XAUTOCLAIM has changed nothing but the time at which its consumer was
-    last seen. It then has no event (notices.py)."""
+    """Whether the latest XREADGROUP, XCLAIM or XAUTOCLAIM has changed nothing but the time at which its
+    consumer was last seen. It then has no event (notices.py)."""
 
     def nothing(
         self,

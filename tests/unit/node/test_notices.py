@@ -364,6 +364,7 @@ def test_sortstore_is_an_event_of_lists(flags, wanted):
         "XREADGROUP GROUP g c STREAMS a 0",
         "XREADGROUP GROUP g c STREAMS a b > >",
         "XAUTOCLAIM a g c 0 0",
+        "XCLAIM a g c 0 1-1",
     ],
 )
 def test_a_known_consumer_that_gets_nothing_causes_no_event(cluster, subscriber, line):
@@ -386,3 +387,13 @@ def test_a_known_consumer_that_gets_nothing_causes_no_event(cluster, subscriber,
     if ">" not in line:
         client.ask("XREADGROUP", "GROUP", "g", "c", "STREAMS", "a", ">")
     assert event in look()
+
+
+@pytest.mark.parametrize("rest", ["1-1", "2-2 LASTID 3-3"])
+def test_an_empty_xclaim_that_changes_its_group_causes_an_event(cluster, subscriber, rest):
+    client = Client(cluster, 3)
+    client.transact("XADD a 1-1 field value", "XGROUP CREATE a g 0")
+    client.transact("XREADGROUP GROUP g c STREAMS a >", "XDEL a 1-1")
+    events(subscriber)
+    assert client.ask(*f"XCLAIM a g c 0 {rest}".split()) == b"*0\r\n"
+    assert events(subscriber) == [(b"xclaim", b"a")]

@@ -322,6 +322,7 @@ def xclaim(view: View, args: list[bytes], context: Context) -> bytes:
             # This is the first option.
             break
     claim = _claim_options(args[5 + len(ids) :], view.now_ms)
+    has_changed = claim.last > group.last or group.consumer(args[3]) is None
     group.last = max(group.last, claim.last)
     consumer = group.join(args[3])
     found: list[bytes] = []
@@ -330,7 +331,7 @@ def xclaim(view: View, args: list[bytes], context: Context) -> bytes:
         pending = group.get(id_)
         fields = stream.get(id_)
         if fields is None:
-            group.acknowledge(id_)
+            has_changed |= group.acknowledge(id_)
             continue
         if pending is None:
             if not claim.force:
@@ -346,6 +347,7 @@ def xclaim(view: View, args: list[bytes], context: Context) -> bytes:
         found.append(id_reply(id_) if claim.only_ids else room.take(entry_reply((id_, fields))))
     group.save()
     stream.save()
+    context.only_looked = not (found or has_changed)
     return resp.array(found)
 
 
