@@ -101,11 +101,13 @@ def test_a_login_long_ago_does_not_count(clock: Clock) -> None:
         assert db.incr("n") == 1
 
 
+@pytest.mark.parametrize("breaks", [1, 3])
 @pytest.mark.parametrize("seconds", [0, 1000])
 def test_the_time_for_which_a_command_blocks_does_not_count(
-    connect: Callable[..., Any], clock: Clock, seconds: int
+    connect: Callable[..., Any], clock: Clock, seconds: int, breaks: int
 ) -> None:
-    db = connect(clock.url(FakeNode(HANG_UP, b"*2\r\n$1\r\nq\r\n$1\r\na\r\n")))
+    """Each attempt may have taken an element, so another one follows even if together they took too long."""
+    db = connect(clock.url(FakeNode(*[HANG_UP] * breaks, b"*2\r\n$1\r\nq\r\n$1\r\na\r\n")))
     blocks = Deadline.blocks
 
     def block(self: Deadline, seconds: float) -> None:

@@ -401,15 +401,5 @@ WAITING_MUTANTS = [
         checks="test",
         test="tests/unit/node/test_large_returns.py::test_more_than_an_entry_goes_back_in_order",
     ),
-    Mutant(
-        id="xW46e",
-        what="a short pop gets null from a full list during an election",
-        module=_WAITING,
-        function="Waiting._time_out",
-        old="now_us < last_us",
-        new="False",
-        checks="test",
-        test="tests/unit/node/test_short_waits.py::test_a_short_pop_outlasts_an_election",
-    ),
     *MESSAGE_MUTANTS,
 ]

@@ -3,8 +3,7 @@
 import pytest
 
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_receipts import count
-from tests.unit.node.test_waiting import NIL, pair
+from tests.unit.node.test_waiting import NIL
 
 
 def cut_off(cluster):
@@ -22,26 +21,12 @@ def reconnect(client):
     client.cluster.pass_ms(500)
 
 
-@pytest.mark.parametrize("counts", [False, True])
-@pytest.mark.parametrize(("key", "reply"), [("q", pair("q", "job")), ("empty", NIL)])
-def test_a_short_pop_outlasts_an_election(counts, key, reply):
-    cluster = Cluster()
-    client = Client(cluster, cluster.follower())
-    client.ask("RPUSH", "q", "job")
-    if counts:
-        count(client, 1)
-    cluster.stop(cluster.leader())
-    ticket = client.send("BLPOP", key, "0.1")
-    cluster.pass_ms(900)
-    assert client.replies[ticket] == reply
-    assert cluster.idle()
-
-
 @pytest.mark.parametrize("time_out_ms", [100, 1000])
-def test_a_pop_without_a_leader_gets_nil_within_another_second_and_takes_nothing(time_out_ms):
+def test_a_pop_without_a_leader_gets_nil_in_time_and_takes_nothing(time_out_ms):
+    """A later reply would come after the socket time-outs of some programs."""
     client = cut_off(Cluster())
     ticket = client.send("BLPOP", "q", str(time_out_ms / 1000))
-    client.cluster.pass_ms(time_out_ms + 1050)
+    client.cluster.pass_ms(time_out_ms + 250)
     assert client.replies[ticket] == NIL
     assert client.ask("LPOP", "q") is None
     client.cluster.pass_s(2)
@@ -50,7 +35,7 @@ def test_a_pop_without_a_leader_gets_nil_within_another_second_and_takes_nothing
     assert client.ask("LLEN", "q") == b":1\r\n"
 
 
-def test_a_pop_takes_nothing_if_its_client_hangs_up_during_that_second():
+def test_a_pop_takes_nothing_if_its_client_hangs_up_after_the_time_out():
     cluster = Cluster()
     client = cut_off(cluster)
     client.send("BLPOP", "q", "0.1")

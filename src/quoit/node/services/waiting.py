@@ -75,8 +75,7 @@ _GRACE_US = 200_000
 """How long an attempt may go on undisturbed although the command's time is over. Afterwards it is not sent
 to another leader, and a transaction over several shards does not begin again."""
 _OVERTIME_US = 1_000_000
-"""How long a command may stay in a moving line, or in its first attempt, after its time is over, and how long
-sealing may take."""
+"""How long a command may stay in a moving line after its time is over, and how long sealing may take."""
 _FORGET_US = 3 * _REPEAT_US
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
@@ -732,12 +731,7 @@ class Waiting(Service):
     def _time_out(self, wait: _Wait, now_us: int) -> None:
         """The command's time is over. If there may be something for it, it may stay until its turn."""
         takes_turns = wait.kind != _ALL
-        last_us = wait.deadline_us + min(_OVERTIME_US, wait.item.origin.wait_us)
-        if takes_turns and not (wait.has_waited or wait.is_repeated) and now_us < last_us:
-            # Its first attempt is under way, so null would say that keys are empty which nobody has seen.
-            wait.over = wait.over or wait.null
-            self._end_at(last_us, wait)
-        elif wait.trying and (takes_turns or wait.spans) and now_us < wait.tried_us + _GRACE_US:
+        if wait.trying and (takes_turns or wait.spans) and now_us < wait.tried_us + _GRACE_US:
             self._end_at(wait.tried_us + _GRACE_US, wait)
         elif (
             takes_turns
