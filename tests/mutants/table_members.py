@@ -96,16 +96,6 @@ MEMBER_MUTANTS = [
         test="tests/unit/cluster/test_splits.py::test_no_calm_shard_is_merged_into_one_that_may_not_store_it",
     ),
     Mutant(
-        id="xN7c",
-        what="a manual merge gives slots to a shard whose disks are full",
-        module="quoit.cluster.splits",
-        function="_can_be_stored",
-        old="seen.connected - seen.blocked",
-        new="seen.connected",
-        checks="test",
-        test="tests/unit/cluster/test_manual_merges.py::test_a_merge_waits_until_the_shard_below_has_room",
-    ),
-    Mutant(
         id="xN8",
         what="a healthy replica is removed although the quorum then needs one whose disk hangs",
         module="quoit.cluster.membership",

@@ -50,7 +50,6 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     may_cool     whether the last such change is long enough ago for another one
     empty        node -> whether it has said, knowing this version of the record, that it has no replica.
                  Nodes that cannot say it are missing: they are away, or run an older release
-    quorum       which voters a write needs: "majority" or "all"
     """
 
     complete: bool = False
@@ -72,7 +71,6 @@ class Observed(msgspec.Struct, frozen=True, kw_only=True):
     cooled: frozenset[int] = frozenset()
     may_cool: bool = False
     empty: dict[int, bool] = {}
-    quorum: str = "majority"
 
     @property
     def sizes(self) -> dict[int, int]:

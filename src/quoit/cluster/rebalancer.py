@@ -317,7 +317,6 @@ class Rebalancer(Service):
             ),
             may_cool=now_us >= self.next_cool_us,
             empty=self._empty(connected, state.version),
-            quorum=self.membership.config.quorum,
         )
 
     def _empty(self, connected: frozenset[int], version: int) -> dict[int, bool]:

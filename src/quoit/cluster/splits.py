@@ -15,7 +15,6 @@ from quoit.cluster.messages import ShardReport
 from quoit.cluster.observed import Observed, members_now
 from quoit.cluster.state import ClusterState, holders
 from quoit.placement.shard_map import ShardRange
-from quoit.quorum.members import quorums
 
 __all__ = [
     "MergeRequest", "Pair", "SplitRequest", "calm_pairs", "growth", "merges_to_request", "needed_change",
@@ -65,7 +64,7 @@ def next_change(state: ClusterState, seen: Observed) -> EndSplit | EndMerge | Pi
     for giver in state.merges:
         if giver not in state.merge_epochs:
             known = seen.shards.get(giver)
-            if known is not None and _can_be_stored(state, seen, giver):
+            if known is not None:
                 return PinMerge(giver, known.epoch)
             continue
         shard, taker = state.shard(giver), state.below(giver)
@@ -80,17 +79,6 @@ def next_change(state: ClusterState, seen: Observed) -> EndSplit | EndMerge | Pi
         if parent is not None and child is not None and parent.slots[1] < child.slots[0]:
             return EndSplit(split.shard, child.slots[0])
     return None
-
-
-def _can_be_stored(state: ClusterState, seen: Observed, giver: int) -> bool:
-    """Whether a write quorum of the shard below can store the giver's data. Until it has done so, nobody
-    serves the slots that were given away."""
-    taker = state.below(giver)
-    if taker is None:
-        return False
-    voters = members_now(state, taker, seen).voters
-    storing = (seen.connected - seen.blocked).intersection(voters)
-    return len(storing) >= quorums(seen.quorum, max(1, len(voters))).write
 
 
 def merges_to_request(state: ClusterState, seen: Observed) -> list[MergeRequest]:

@@ -124,9 +124,7 @@ class Model:
     def start(self, own):
         links = SimpleNamespace(connected={})
         shards = SimpleNamespace(serving={}, replicas={}, unborn={}, full=())
-        membership = SimpleNamespace(
-            operations={}, changes=0, config=SimpleNamespace(quorum="majority")
-        )
+        membership = SimpleNamespace(operations={}, changes=0)
         reports = Reports(
             SimpleNamespace(node_id=own, longest_tick_us=TICK_US),
             SimpleNamespace(take_slowest_us=lambda now_us: 0, has_room=True),

@@ -3,15 +3,16 @@
 import pytest
 
 from quoit.cluster.changes import BeginMerge
-from tests.unit.cluster.site import Site
+from quoit.node.services.splitting import Splitting
+from tests.unit.cluster.site import NotYet, Site
 from tests.unit.node.harness import Client
 
 pytestmark = pytest.mark.slow
 
 
-def apart(lower, **settings):
+def apart(lower, spare=0, **settings):
     """Shard 0 is on the nodes `lower`. Shard 1, which has the key `a`, and the record are on n1 to n3."""
-    site = Site(size=max(lower), **settings)
+    site = Site(size=max(lower) + spare, **settings)
     site.settings(rebalance=False, split=False)
     for new, old in zip(sorted(lower - {1, 2, 3}), sorted({1, 2, 3} - lower), strict=True):
         site.join(new)
@@ -27,33 +28,26 @@ def merge(site):
     site.wait(3)
 
 
-@pytest.mark.parametrize(
-    ("away", "settings"),
-    [((4, 5), {}), ((4,), {"consensus": "paxos", "quorum": "all"})],
-    ids=["majority", "all"],
-)
-def test_a_merge_waits_until_the_shard_below_has_its_quorum(away, settings):
-    site = apart({1, 4, 5}, **settings)
-    for number in away:
-        site.cluster.stop(number)
+def test_merged_keys_come_back_when_the_shard_below_can_write():
+    site = apart({1, 4, 5}, consensus="paxos", quorum="all")
+    site.cluster.stop(4)
+    merge(site)
+    client = Client(site.cluster, 1)
+    ticket = client.send("INCR", "a")
+    site.wait(6)
+    assert client.replies[ticket].startswith(b"-CLUSTERDOWN")
+    site.cluster.start(4)
+    site.until(lambda: len(site.state.shards) == 1, 20)
+    assert client.ask("INCR", "a") == b":2\r\n"
+    site.check_whole()
+
+
+def test_keys_stay_available_while_the_shard_below_has_no_leader():
+    site = apart({1, 4, 5})
+    site.cluster.stop(4)
+    site.cluster.stop(5)
     merge(site)
     assert Client(site.cluster, 1).ask("INCR", "a") == b":2\r\n"
-    for number in away:
-        site.cluster.start(number)
-    site.until(lambda: len(site.state.shards) == 1, 20)
-    site.check_whole()
-
-
-def test_a_merge_waits_until_the_shard_below_has_room():
-    site = apart({4, 5, 6})
-    for number in (4, 5, 6):
-        site.cluster.disks[number].full()
-    merge(site)
-    assert Client(site.cluster, 2).ask("INCR", "a") == b":2\r\n"
-    for disk in site.cluster.disks.values():
-        disk.full(False)
-    site.until(lambda: len(site.state.shards) == 1, 20)
-    site.check_whole()
 
 
 def test_a_merge_does_not_wait_for_a_minority():
@@ -61,3 +55,32 @@ def test_a_merge_does_not_wait_for_a_minority():
     site.cluster.stop(4)
     merge(site)
     assert len(site.state.shards) == 1
+
+
+@pytest.mark.parametrize(("action", "node"), [("decommission", 4), ("remove", 7)])
+def test_a_small_merge_into_full_disks_holds_up_no_removal(action, node):
+    site = apart({4, 5, 6}, spare=1)
+    site.join(7)
+    for number in (4, 5, 6):
+        site.cluster.disks[number].full()
+    merge(site)
+    site.command(action, f"n{node}")
+    site.until(lambda: site.state.node(node).state == "removed", 20)
+    for disk in site.cluster.disks.values():
+        disk.full(False)
+    site.until(lambda: len(site.state.shards) == 1, 20)
+    site.check_whole()
+
+
+def test_no_node_is_removed_once_a_merge_has_begun(monkeypatch):
+    site = apart({1, 2, 3}, spare=1)
+    site.join(4)
+    with monkeypatch.context() as patch:
+        patch.setattr(Splitting, "_take", lambda self, offer: None)
+        merge(site)
+        with pytest.raises(NotYet, match="being split or merged"):
+            site.command("remove", "n4")
+        site.command("decommission", "n4")
+        site.wait(3)
+        assert site.state.node(4).state == "decommissioning"
+    site.until(lambda: site.state.node(4).state == "removed", 20)
