@@ -229,12 +229,11 @@ def test_the_error_about_a_malformed_certificate_shows_no_key(connect: Connect) 
     assert "BEGIN" not in str(raised.value)
 
 
-@pytest.mark.slow
-@pytest.mark.skipif(shutil.which("openssl") is None, reason="needs openssl for a certificate")
-@pytest.mark.usefixtures("few_attempts")
-def test_nodes_with_tls_are_reached_if_their_certificate_is_right(
-    connect: Connect, tmp_path: Path, closed_port: int
-) -> None:
+@pytest.fixture
+def pair(tmp_path: Path) -> tuple[Path, Path]:
+    """The files of a key and of its certificate for 127.0.0.1."""
+    if shutil.which("openssl") is None:
+        pytest.skip("needs openssl for a certificate")
     key, certificate = tmp_path / "key.pem", tmp_path / "certificate.pem"
     subprocess.run(
         [
@@ -258,6 +257,33 @@ def test_nodes_with_tls_are_reached_if_their_certificate_is_right(
         check=True,
         capture_output=True,
     )
+    return key, certificate
+
+
+@pytest.mark.usefixtures("few_attempts")
+def test_a_bad_certificate_file_closes_no_open_connection(
+    connect: Connect, pair: tuple[Path, Path], closed_port: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    key, certificate = pair
+    node = FakeNode()
+    node.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    node.tls.load_cert_chain(certificate, key)
+    db = connect(f"rediss://{node.address},127.0.0.1:{closed_port}?ssl_ca_certs={certificate}")
+    with db.pipeline() as holder:
+        holder.watch("k")
+        certificate.write_text("")
+        with pytest.raises(redis.ConnectionError, match="cannot read the TLS file"):
+            db.set("k", "v")
+    assert db.set("k", "v") is True
+    assert f"{node.address} does not answer" not in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("few_attempts")
+def test_nodes_with_tls_are_reached_if_their_certificate_is_right(
+    connect: Connect, tmp_path: Path, pair: tuple[Path, Path], closed_port: int
+) -> None:
+    key, certificate = pair
     node = FakeNode()
     node.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     node.tls.load_cert_chain(certificate, key)

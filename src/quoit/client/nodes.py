@@ -253,13 +253,16 @@ def _probes() -> dict[int, int]:
     }
 
 
+def _is_about_file(error: Exception) -> bool:
+    """Whether one of the client's TLS files is at fault. Blaming a node would close its working connections,
+    which could not be opened again."""
+    return str(error).startswith(UNREADABLE_TLS_FILE)
+
+
 def _all_failed(errors: list[Exception]) -> Exception:
     """The exception to raise when no node could be reached."""
     if len(errors) == 1:
         return errors[0]
-    for error in errors:
-        if str(error).startswith(UNREADABLE_TLS_FILE):
-            return redis.ConnectionError(str(error))
     return redis.ConnectionError("none of the nodes answers: " + " ".join(map(str, errors)))
 
 
@@ -320,6 +323,8 @@ class NodeConnection(_Node, Careful, Connection):
                 except redis.AuthenticationError:
                     raise
                 except BROKEN as error:
+                    if _is_about_file(error):
+                        raise
                     errors.append(error)
                     self.avoid(is_stall=self._is_stall(error))
                 except BaseException as error:
@@ -387,6 +392,8 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
                 except redis.AuthenticationError:
                     raise
                 except BROKEN as error:
+                    if _is_about_file(error):
+                        raise
                     errors.append(error)
                     self.avoid(is_stall=self._is_stall(error))
                 except BaseException as error:
