@@ -261,6 +261,33 @@ def pair(tmp_path: Path) -> tuple[Path, Path]:
 
 
 @pytest.mark.usefixtures("few_attempts")
+@pytest.mark.parametrize("fault", ["cut chain", "other kind of key"])
+def test_the_files_are_named_even_if_the_first_certificate_is_sound(
+    connect: Connect, pair: tuple[Path, Path], fault: str
+) -> None:
+    key, certificate = pair
+    if fault == "cut chain":
+        certificate.write_text((certificate.read_text() * 2)[:-100])
+    else:
+        subprocess.run(["openssl", "genpkey", "-algorithm", "ed25519", "-out", key], check=True)
+    listener, port = silent_port()
+    with listener, pytest.raises(redis.ConnectionError, match=r"\(ssl_certfile\) or"):
+        connect(f"rediss://127.0.0.1:{port}?ssl_certfile={certificate}&ssl_keyfile={key}").get("k")
+
+
+@pytest.mark.usefixtures("few_attempts")
+def test_no_file_is_named_for_a_damaged_chain_that_is_given_as_text(
+    connect: Connect, pair: tuple[Path, Path]
+) -> None:
+    key, certificate = pair
+    listener, port = silent_port()
+    url = f"rediss://127.0.0.1:{port}?ssl_certfile={certificate}&ssl_keyfile={key}"
+    with listener, pytest.raises(redis.ConnectionError) as raised:
+        connect(url, ssl_ca_data=(certificate.read_text() * 2)[:-100]).get("k")
+    assert "TLS file" not in str(raised.value)
+
+
+@pytest.mark.usefixtures("few_attempts")
 def test_a_bad_certificate_file_closes_no_open_connection(
     connect: Connect, pair: tuple[Path, Path], closed_port: int, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -207,7 +207,7 @@ _MALFORMED = (
         "expected certificates in PEM",
     ),
     (
-        r"\[SSL\] PEM lib|\[X509: KEY_VALUES_MISMATCH",
+        r"\[SSL\] PEM lib|\[PEM|\[X509: KEY_VALUES_MISMATCH|\[SSL: NO_CERTIFICATE_ASSIGNED",
         ["certfile", "keyfile"],
         "expected a certificate and its own key in PEM",
     ),
@@ -227,8 +227,10 @@ class TlsFiles:
                     # A key that was given instead of its file must stay out of logs.
                     name = "" if _may_be_key(str(path)) else f" {path}"
                     return f"{UNREADABLE_TLS_FILE}{name} (ssl_{option}): {exception.strerror}"
+        # A damaged chain causes the same errors in `ssl_ca_data` as in `ssl_certfile`.
+        is_ambiguous = str(exception).startswith("[PEM") and getattr(self, "ca_data", None)
         for sign, options, reason in _MALFORMED:
-            if re.match(sign, str(exception)):
+            if re.match(sign, str(exception)) and not is_ambiguous:
                 files: dict[str, str] = {}
                 for option in options:
                     # A value that is no file may be the key itself.
