@@ -843,3 +843,24 @@ def test_a_key_that_the_cache_cannot_follow_is_read_from_the_store(
     db.set("plain", 1)
     db.get("plain")
     assert db.get_cache().size == 1
+
+
+@pytest.mark.slow
+def test_values_from_a_frozen_node_stay_until_a_command_times_out_there() -> None:
+    cluster = SimulatedCluster()
+    db = cluster.client(
+        protocol=3, cache_config=cache.CacheConfig(), health_check_interval=1e-9, socket_timeout=1
+    )
+    writer = cluster.client(2)
+    writer.set("key", "old")
+    # A node that begins to track keys may empty the cache once.
+    db.get("key")
+    cluster.run(1)
+    assert db.get("key") == b"old"
+    cluster.pause(1)
+    cluster.leader("key")
+    writer.set("key", "new")
+    cluster.run(1)
+    assert db.get("key") == b"old"
+    assert db.ping()
+    assert db.get("key") == b"new"

@@ -652,3 +652,38 @@ def test_the_error_has_the_reason_of_a_server_of_an_older_release(
     monkeypatch.setattr("quoit.client.directory._interpreter", lambda: str(python))
     with pytest.raises(DirectoryUnusable, match="a newer release has sealed it"):
         _client(tmp_path / "store").ping()
+
+
+@pytest.mark.slow
+def test_a_deleted_socket_keeps_new_clients_out_until_the_server_has_ended(directory: Path) -> None:
+    client = _client(directory)
+    server = _server(client)
+    try:
+        (directory / "sock").unlink()
+        with pytest.raises(DirectoryUnusable, match="the command was not run"):
+            _client(directory, wait=2).incr("n")
+        assert (client.incr("n"), _server(client)) == (1, server)
+    finally:
+        _kill(server)
+    assert _client(directory).get("n") == b"1"
+
+
+@pytest.mark.slow
+def test_a_stopped_loop_keeps_the_start_lock_until_its_task_is_cancelled(directory: Path) -> None:
+    async def begin() -> None:
+        while not (directory / "start").exists():
+            await asyncio.sleep(0)
+
+    with asyncio.Runner() as runner:
+        command = runner.get_loop().create_task(quoit.connect_async(f"file:{directory}").incr("n"))
+        runner.run(begin())
+        assert _client(directory).incr("n") == 1
+        server = server_of(directory)
+        _kill(server)
+        until(lambda: has_ended(server))
+        with contextlib.closing(StartLock(directory)) as lock:
+            assert not lock.take()
+        with pytest.raises(redis.ConnectionError):
+            _client(directory, wait=0.2).incr("n")
+    assert command.cancelled()
+    assert _client(directory).get("n") == b"1"

@@ -8,6 +8,8 @@ import redis
 import quoit
 from quoit.client.retries import sync_retry
 from quoit.client.simulated import SimulatedCluster
+from quoit.client.simulated_lines import _Channel
+from quoit.shard.receipts import Receipts
 
 
 @pytest.fixture
@@ -60,3 +62,40 @@ def test_a_pop_gets_its_element_if_its_only_node_is_back_in_time(
     assert list(db.blpop(["jobs"], 1)) == [b"jobs", b"first"]
     assert quoit_cluster.now - before >= away_s
     assert db.lrange("jobs", 0, -1) == [b"second"]
+
+
+@pytest.mark.slow
+@pytest.mark.quoit(nodes=1)
+@pytest.mark.parametrize(
+    ("stall_s", "taken", "left"), [(100, b"first", [b"second"]), (150, b"second", [])]
+)
+def test_a_pop_loses_its_element_only_if_the_program_stalls_for_over_two_minutes(
+    quoit_cluster: SimulatedCluster,
+    monkeypatch: pytest.MonkeyPatch,
+    stall_s: int,
+    taken: bytes,
+    left: list[bytes],
+) -> None:
+    """See "Writes that are sent again" in docs/reference/limits.md."""
+    # Simulated nodes usually keep their receipts, because their clients measure ages in real time.
+    monkeypatch.setattr(Receipts, "keep_for_ever", lambda _: None)
+    quoit_cluster.kill(1)
+    quoit_cluster.restart(1)
+    for clock in ("real_s", "_wall_s"):
+        monkeypatch.setattr(f"quoit.client.numbers.{clock}", lambda: quoit_cluster.now)
+    db, other = quoit_cluster.client(retry=sync_retry()), quoit_cluster.client()
+    db.rpush("jobs", "first", "second")
+    wait = _Channel.wait
+
+    def stall(channel: _Channel, seconds: float | None) -> bytes:
+        monkeypatch.setattr(_Channel, "wait", wait)
+        assert b"first" in wait(channel, seconds)
+        for _ in range(stall_s // 10):
+            quoit_cluster.run(10)
+            other.incr("others")
+        channel.pipe.closed = True
+        return b""
+
+    monkeypatch.setattr(_Channel, "wait", stall)
+    assert list(db.blpop(["jobs"], 0)) == [b"jobs", taken]
+    assert db.lrange("jobs", 0, -1) == left
