@@ -1263,37 +1263,4 @@ DISK_MUTANTS = [
         test="tests/unit/runtime/test_spares.py::"
         + "test_a_cut_manifest_is_found_while_deleted_tables_still_have_copies",
     ),
-    Mutant(
-        id="xPin3",
-        what="a salvage goes back to the spare manifest although the log does not go on from there",
-        module="quoit.runtime.salvage",
-        function="_as_last_copied",
-        old="if _log_has_rest(recovery, dict(engine.scan(*OWN_RANGES[0]))):",
-        new="if True:",
-        checks="test",
-        test="tests/unit/runtime/test_outdated_spares.py::"
-        + "test_a_copy_replaces_the_manifest_only_if_nothing_is_missing",
-    ),
-    Mutant(
-        id="xPin4",
-        what="a salvage goes back to the spare manifest although one of its tables is damaged",
-        module="quoit.runtime.salvage",
-        function="_as_last_copied",
-        old='engine.scan(b"", _END)',
-        new="()",
-        checks="test",
-        test="tests/unit/runtime/test_outdated_spares.py::"
-        + "test_a_copy_replaces_the_manifest_only_if_nothing_is_missing",
-    ),
-    Mutant(
-        id="xPin5",
-        what="a salvage goes back to the spare manifest although the log is older than the data",
-        module="quoit.runtime.salvage",
-        function="_as_last_copied",
-        old="is_behind(recovery, newest_own(data))",
-        new="False",
-        checks="test",
-        test="tests/unit/runtime/test_damage_alone.py::"
-        + "test_an_older_log_loses_no_newer_writes_in_silence",
-    ),
 ]

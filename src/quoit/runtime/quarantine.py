@@ -39,9 +39,9 @@ from quoit.runtime.lost import kept_at, marks_of, next_kept, note_loss
 from quoit.runtime.paths import exists, matching
 from quoit.runtime.salvage import (
     Gap,
-    find_older,
     is_behind,
     is_complete,
+    leave_out_newest,
     log_has_all,
     newest_own,
     salvage,
@@ -243,7 +243,7 @@ class Quarantine:
                 if from_log:
                     RealDisk(str(fresh))
                 else:
-                    older = find_older(data, recovery)
+                    older = leave_out_newest(data, recovery)
                     lost, rebuilt = salvage(
                         older or data,
                         fresh,

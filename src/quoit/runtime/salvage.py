@@ -10,8 +10,7 @@ compaction needs the block, and then no write succeeds any more.
 
 If the damage is only in the newest tables, and the log still has all that is in them, these tables are left
 out instead, and nothing is lost. After a power cut, disks that ignore syncs have such damage. If the log is
-older than the newest table, that is done only if the table is of no use any more. Likewise, the spare
-copy of the manifest replaces a newer original if its tables and the log together have everything.
+older than the newest table, that is done only if the table is of no use any more.
 
 The damaged files stay where they are, because they know which reads need a bad block (lost.py).
 """
@@ -36,8 +35,7 @@ from quoit.quorum.agreement import CONFIG
 from quoit.quorum.members import decode_members
 from quoit.runtime.disk import RealDisk, fault, is_io_error, patiently
 from quoit.runtime.manifest import check_manifest, cut_torn_tail, without_tables
-from quoit.runtime.paths import matching
-from quoit.runtime.spares import OWN_RANGES, forget_options, mend, outdated_manifest, read_own
+from quoit.runtime.spares import OWN_RANGES, forget_options, mend, read_own
 from quoit.runtime.table_end import find_sessions, renew_ends
 from quoit.shard.intents import transactions_range
 from quoit.shard.receipts import receipts_range
@@ -50,7 +48,6 @@ __all__ = [
     "INDEX_RANGE",
     "USER_RANGES",
     "Gap",
-    "find_older",
     "is_behind",
     "is_complete",
     "leave_out_newest",
@@ -209,41 +206,6 @@ def is_complete(fresh: Path, marks: bytes) -> bool:
         return False
 
 
-def find_older(data: Path, recovery: Recovery) -> Path | None:
-    """Like `leave_out_newest`, but if that does not help, try the spare copy of the manifest."""
-    try:
-        older = leave_out_newest(data, recovery)
-    except EngineDamaged as error:
-        older = None if is_io_error(error) else _as_last_copied(data, recovery)
-        if older is None:
-            raise
-    return older or _as_last_copied(data, recovery)
-
-
-def _as_last_copied(data: Path, recovery: Recovery) -> Path | None:
-    """A directory in `data` with the engine that the spare copy of the manifest describes. None unless all
-    of it can be read, and the log goes on from there. Raises DiskFault."""
-    older = data / "older"
-    try:
-        copy = outdated_manifest(data)
-        if copy is None or is_behind(recovery, newest_own(data)):
-            return None
-        shutil.rmtree(older, ignore_errors=True)
-        older.mkdir()
-        _link(data, [table.name for table in matching(data, "*.sst")], older)
-        with _opened_with(older, *copy) as engine:
-            if _log_has_rest(recovery, dict(engine.scan(*OWN_RANGES[0]))):
-                for _ in engine.scan(b"", _END):
-                    pass
-                return older
-    except (EngineDamaged, OSError) as error:
-        if isinstance(error, OSError) and is_io_error(error):
-            raise fault(f"filling {older}", error) from error
-        logger.warning("older_data_damaged", reason=str(error))
-    shutil.rmtree(older, ignore_errors=True)
-    return None
-
-
 def leave_out_newest(data: Path, recovery: Recovery) -> Path | None:
     """A directory in `data` with the same engine as it was before some of the last flushes. It has no damage,
     and the log goes on from there. None if there is no such state, or if the newest table still has changes
@@ -340,18 +302,19 @@ def _link(data: Path, tables: list[str], place: Path) -> None:
                 shutil.copyfile(data / name, place / name)
 
 
+@contextlib.contextmanager
 def _opened_without(
     data: Path, older: Path, names: list[str], levels: dict[str, int] | None = None
-) -> contextlib.closing[Engine]:
+) -> Iterator[Engine]:
     """The engine in `older`, which has the tables of `data` except for these. Raises EngineDamaged."""
-    return _opened_with(older, *without_tables(data, names, levels))
-
-
-def _opened_with(older: Path, manifest: str, content: bytes) -> contextlib.closing[Engine]:
-    """The engine in `older` with this manifest. Raises EngineDamaged."""
+    manifest, content = without_tables(data, names, levels)
     (older / manifest).write_bytes(content)
     (older / "CURRENT").write_text(f"{manifest}\n")
-    return contextlib.closing(_MendedEngine(older))
+    engine = _MendedEngine(older)
+    try:
+        yield engine
+    finally:
+        engine.close()
 
 
 def _log_has_rest(recovery: Recovery, own: dict[bytes, bytes]) -> bool:

@@ -48,7 +48,6 @@ __all__ = [
     "has_all_tables",
     "has_copy",
     "mend",
-    "outdated_manifest",
     "read_around",
     "read_copy",
     "read_own",
@@ -269,16 +268,6 @@ def read_copy(data: Path, name: str) -> bytes:
     """The bytes in the copy of this file. Empty if the copy is damaged or missing."""
     found = _read_spare(data / _DIRECTORY / name)
     return b"" if found is None else found[1]
-
-
-def outdated_manifest(data: Path) -> tuple[str, bytes] | None:
-    """The name and the bytes of the newest copy of a manifest, if RocksDB has added records or begun another
-    manifest since. Raises OSError."""
-    for path in reversed(matching(data / _DIRECTORY, f"{_MANIFEST}*")):
-        if copy := read_copy(data, path.name):
-            sizes = {one.name: one.stat().st_size for one in matching(data, f"{_MANIFEST}*")}
-            return None if sizes == {path.name: len(copy)} else (path.name, copy)
-    return None
 
 
 def read_own(data: Path) -> dict[bytes, bytes]:

@@ -103,38 +103,6 @@ def read(tmp_path):
     return asyncio.run(asyncio.wait_for(main(), 120))
 
 
-@pytest.mark.parametrize("record", ["first", "second merge"])
-def test_damage_to_some_records_behind_the_copy_costs_nothing(tmp_path, data, record):
-    new = merge_twice(data)
-    zero(data, *(new[:2] if record == "first" else [new[len(new) // 2]]))
-    values, status = read(tmp_path)
-    assert not status.lost
-    assert values == VALUES
-
-
-def test_a_new_manifest_without_a_copy_costs_nothing(tmp_path, data):
-    with no_new_copies(data):
-        overwrite(long(tmp_path))
-    zero(data)
-    values, status = read(tmp_path)
-    assert not status.lost
-    assert values == ["new", "$-1", *VALUES[2:]]
-
-
-@pytest.mark.parametrize("lacks", ["log", "table", "block"])
-def test_a_copy_replaces_the_manifest_only_if_nothing_is_missing(tmp_path, data, lacks):
-    (table,) = data.glob("*.sst")
-    with no_new_copies(data, keeps_tables=lacks != "table"):
-        overwrite((short if lacks == "log" else long)(tmp_path), shortens_log=lacks == "log")
-    if lacks == "block":
-        spoil(table, 3)
-    zero(data)
-    before = tables(data)
-    with pytest.raises(Corruption, match="backup"):
-        run(start_with_salvage, tmp_path)
-    assert before <= tables(data)
-
-
 async def start_with_salvage(tmp_path):
     Quarantine(str(tmp_path / "n1"), alone=True).found(EngineDamaged("block 7"), 1000, alone=True)
     driver = Driver(short(tmp_path))
@@ -142,19 +110,67 @@ async def start_with_salvage(tmp_path):
     await driver.stop()
 
 
+def assert_start_is_refused(tmp_path, data):
+    before = tables(data)
+    with pytest.raises(Corruption, match="backup"):
+        run(start_with_salvage, tmp_path)
+    assert before <= tables(data)
+
+
+def assert_right_or_lost(tmp_path, expected):
+    values, status = read(tmp_path)
+    for found, right in zip(values, expected, strict=True):
+        assert found == right or found.startswith("-LOST")
+    assert status.lost
+
+
+@pytest.mark.parametrize("damage", ["manifest", "merged table"])
+def test_an_older_log_and_older_copies_bring_back_no_old_values(tmp_path, data, damage):
+    """They fit each other, so a salvage that went back to the copies would not notice the later writes."""
+    log = data.with_name("log")
+    older = shutil.copytree(log, tmp_path / "older log")
+    with no_new_copies(data):
+        overwrite(long(tmp_path))
+        with closing(SparedEngine(str(data))) as engine:
+            engine.erase()
+            (merged,) = engine.levels()
+    shutil.rmtree(log)
+    older.rename(log)
+    if damage == "manifest":
+        zero(data)
+        assert_start_is_refused(tmp_path, data)
+    else:
+        spoil(data / merged, 0)
+        run(start_with_salvage, tmp_path)
+        assert_right_or_lost(tmp_path, ["new", "$-1", *VALUES[2:]])
+
+
 # Limits that docs/explanation/storage-and-damage.md states
+
+
+def test_damage_to_the_first_record_behind_the_copy_prevents_the_start(tmp_path, data):
+    zero(data, *merge_twice(data)[:2])
+    assert_start_is_refused(tmp_path, data)
+
+
+def test_keys_are_reported_as_lost_if_the_manifest_ends_between_two_merges(tmp_path, data):
+    new = merge_twice(data)
+    zero(data, new[len(new) // 2])
+    assert_right_or_lost(tmp_path, VALUES)
+
+
+def test_damage_to_a_new_manifest_without_a_copy_prevents_the_start(tmp_path, data):
+    with no_new_copies(data):
+        overwrite(long(tmp_path))
+    zero(data)
+    assert_start_is_refused(tmp_path, data)
 
 
 def test_keys_are_reported_as_lost_if_the_disk_had_no_room_for_merged_tables(tmp_path, data):
     merge_twice(data, keeps_tables=False)
     zero(data)
     before = tables(data)
-    values, status = read(tmp_path)
-    assert status.lost
-    assert all(
-        found == right or found.startswith("-LOST")
-        for found, right in zip(values, VALUES, strict=True)
-    )
+    assert_right_or_lost(tmp_path, VALUES)
     assert before <= tables(data.with_name("data.damaged-1"))
 
 
