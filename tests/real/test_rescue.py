@@ -118,11 +118,9 @@ def test_the_recipe_for_kubernetes_brings_back_the_users(tmp_path, rescue, curre
         before = db.acl_list()
     assert rescue(tmp_path / "old")[0] == 0
     assert "dead_after_s" in json.loads((tmp_path / "new/record.json").read_text())["settings"]
-    page = (Path(__file__).parents[2] / "docs/how-to/kubernetes.md").read_text()
-    recipe = page.split("```python")[1].split("```")[0].replace("./rescued", f"{tmp_path}/new")
     with serving(tmp_path / "pod", "first") as port:
         names = {}
-        exec(re.sub(r'rediss://[^"]*', f"redis://:first@{HOST}:{port}", recipe), names)
+        exec(recipe(tmp_path / "new", f"redis://:first@{HOST}:{port}"), names)
         names["old"].close()
         names["new"].close()
         with redis.Redis(HOST, port, password=current) as db:
@@ -131,6 +129,19 @@ def test_the_recipe_for_kubernetes_brings_back_the_users(tmp_path, rescue, curre
             assert db.auth("own", "shop")
             with pytest.raises(redis.AuthenticationError):
                 db.auth(wrong)
+
+
+def test_the_recipe_for_kubernetes_does_not_take_a_wrong_directory_for_an_empty_store(tmp_path):
+    with pytest.raises(FileNotFoundError):
+        exec(recipe(tmp_path / "typo", "memory:"), {})
+    assert not list(tmp_path.iterdir())
+
+
+def recipe(directory, url):
+    """The program in the guide for Kubernetes, with this old store and this new one."""
+    page = (Path(__file__).parents[2] / "docs/how-to/kubernetes.md").read_text()
+    program = page.split("```python")[1].split("```")[0].replace("./rescued", str(directory))
+    return re.sub(r'rediss://[^"]*', url, program)
 
 
 @contextmanager
