@@ -134,7 +134,9 @@ class Narrator:
             if old is not None:
                 yield from self._node(old, node)
         for gone in before.values():
-            text = f"{gone.name} was removed from the cluster"
+            # A node that has lost its directory can join again under its name, with a new id.
+            former = "the former " if any(node.name == gone.name for node in frame.nodes) else ""
+            text = f"{former}{gone.name} was removed from the cluster"
             yield self._event("removed", "info", text, node=gone.id)
 
     def _node(self, old: FrameNode, node: FrameNode) -> Iterator[Event]:

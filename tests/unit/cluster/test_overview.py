@@ -124,6 +124,17 @@ def test_a_node_that_starts_during_an_outage_does_not_claim_to_know_its_length()
     ]
 
 
+def test_a_node_that_returns_with_a_new_volume_is_not_told_as_removed() -> None:
+    narrator, frame = Narrator(), large_frame(3, 1)
+    narrator.tell(frame, ClusterState())
+    nodes = [frame.nodes[0], msgspec.structs.replace(frame.nodes[2], id=4)]
+    events = narrator.tell(msgspec.structs.replace(frame, nodes=nodes), ClusterState())
+    assert [one.text for one in events if one.kind == "removed"] == [
+        "n2 was removed from the cluster",
+        "the former n3 was removed from the cluster",
+    ]
+
+
 def test_a_move_is_data_while_it_runs(cluster: Cluster) -> None:
     source = next(one for one in (1, 2, 3) if one != cluster.leader())
     cluster.held.add(4)
