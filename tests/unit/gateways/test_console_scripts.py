@@ -276,7 +276,16 @@ def test_nodes_that_refuse_writes_are_shown_as_full_whatever_space_they_report(t
     truth, promise = now
     assert (truth["level"], promise) == ("bad", "bad")
     assert truth["say"].endswith("running out of disk space.")
-    assert "Writes fail, or will soon. n1, n2 and n3 have no room for writes." in truth["rest"]
+    assert "or about to fail. n1, n2 and n3 have no room for writes." in truth["rest"]
+
+
+def test_a_past_moment_with_full_disks_is_told_in_the_past_tense(tab):
+    frame = large_frame(3, 1)
+    frame.full = [1, 2]
+    script = "say((await import('./model.js')).inThePast(prepare(given).truth.rest));"
+    assert tab(script, frame) == [
+        "Writes were failing, or about to fail. n1 and n2 had no room for writes."
+    ]
 
 
 def test_writes_do_not_count_as_possible_if_they_need_a_full_node_that_is_behind(tab):

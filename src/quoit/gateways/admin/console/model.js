@@ -166,7 +166,7 @@ function truth(f) {
   const noRoom = f.shards.filter((s) => s.lacksRoom).length;
   if (noRoom) {
     return { level: 'bad', say: `${some(noRoom, f, 'is', 'are')} running out of disk space.`,
-      rest: `${away}Writes fail, or will soon.${tight}`, advice: `Free some disk space on ${names(f.nodes.filter((n) => n.full))}.` };
+      rest: `${away}Writes are failing, or about to fail.${tight}`, advice: `Free some disk space on ${names(f.nodes.filter((n) => n.full))}.` };
   }
   const safe = voters.filter((n) => n.may_stop);
   const live = away || (up.length === 1 ? `${me} is the only node. ` : `${up.length} of ${up.length} nodes are live. `);
