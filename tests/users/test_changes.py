@@ -75,6 +75,20 @@ def test_a_log_out_does_not_bring_the_changes_of_a_lost_key_back(cluster):
     assert keys_in(shop.take()) == [b"shop:{a}"]
 
 
+def test_an_xreadgroup_that_finds_nothing_is_a_change_unless_it_waits(cluster):
+    db, waiting = cluster.client(), cluster.line()
+    db.xgroup_create("jobs", "workers", mkstream=True)
+    db.xgroup_createconsumer("jobs", "workers", "ada")
+    changes = quoit.changes(db, "jobs", block=False)
+    assert list(changes)
+    cluster.run(0.1)
+    assert not db.xreadgroup("workers", "ada", {"jobs": ">"})
+    assert [change.key for change in changes] == [b"jobs"]
+    waiting.send("XREADGROUP GROUP workers ada BLOCK 0 STREAMS jobs >")
+    assert waiting.take(0.3) is ...
+    assert not list(changes)
+
+
 def test_it_waits_like_any_xread_and_a_key_takes_precedence(cluster):
     line, other = cluster.line(), cluster.line()
     number = str(line("CLIENT ID"))
