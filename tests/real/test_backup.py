@@ -59,6 +59,19 @@ def test_a_restore_to_a_time_after_the_newest_backup_says_to_back_up_first(tmp_p
     assert backup("restore", place, then, "--at", moment)[1]["keys"] == 1
 
 
+def test_a_restore_leaves_out_what_came_more_than_a_millisecond_after_its_time(tmp_path, backup):
+    place, url = tmp_path / "backups", f"file:{tmp_path}/data"
+    with closing(quoit.connect(url)) as db:
+        db.set("key", "v")
+        assert backup("create", place, "--url", url)[0] == 0
+        time.sleep(0.1)
+        noted_us = time.time_ns() // 1000
+        time.sleep(0.002)
+        db.flushall()
+        backup("create", place, "--url", url)
+    assert backup("restore", place, tmp_path / "then", "--at", noted_us)[1]["keys"] == 1
+
+
 @pytest.mark.long
 def test_a_key_that_has_expired_since_the_backup_is_counted_but_gone(tmp_path, backup):
     place, url = tmp_path / "backups", f"file:{tmp_path}/data"
