@@ -312,7 +312,8 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
             )
     return (
         f"{name} does not answer. Check its process, log and network, and start it with the same data. "
-        "If those are lost, run `quoit settings rebalance off`, join a new node (`quoit node token`) "
+        "If those are lost, replace it. With `auto_join`, just start it with an empty directory. "
+        "Otherwise run `quoit settings rebalance off`, join a new node (`quoit node token`) "
         f"unless you have one, and then {finish}"
     )
 
