@@ -214,4 +214,9 @@ USER_MUTANTS = [
         "is_undecided(user) and ", "",
         "tests/users/test_own_passwords.py::test_a_slow_change_does_not_bring_back_the_password_of_its_node",
     ),
+    _mutant(
+        40, "a script lists keys outside its user's prefixes", "data.rights:Rights.sees_matches",
+        "pattern.startswith(glob.pattern[:-1])", "True",
+        "tests/users/test_secrecy.py::test_a_script_cannot_list_what_may_include_other_keys",
+    ),
 ]  # fmt: skip

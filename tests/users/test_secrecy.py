@@ -20,6 +20,7 @@ OWN = [f"shop:{number}" for number in range(len(WRITES))]
 WORDS = (
     "0 1 2 -1 * f BY GET STORE STREAMS LEFT MIN bank:* WITHSCORES + - MATCH COUNT 1000 AND ALPHA"
 )
+LIST = "return redis.call('KEYS', ARGV[1])"
 ENDS_THE_TEST = {"AUTH", "CLIENT", "HELLO", "QUIT", "RESET", "SELECT", "MULTI", "WAIT", "WAITAOF"}
 
 
@@ -176,6 +177,30 @@ def test_a_script_has_the_rights_of_its_user_in_every_shard(cluster):
         )
         assert shop("EVAL", check, 0) == [1, None]
     assert cluster.line()("FCALL f 0 bank:0") == b"secret"
+
+
+def test_a_script_can_list_the_keys_below_a_prefix_of_its_user(cluster):
+    """dramatiq does so when it returns the jobs of a crashed worker to their queue."""
+    fill(cluster)
+    for node in (1, 2, 3):
+        shop = cluster.line(node, "shop")
+        assert sorted(shop("EVAL", LIST, 0, "shop:*")) == [key.encode() for key in OWN]
+        assert shop("EVAL_RO", LIST, 1, "shop:0", "shop:[1x]") == [b"shop:1"]
+
+
+@pytest.mark.parametrize(
+    ("rules", "patterns"),
+    [
+        (SHOP, ["*", "", "shop*", "shop?*", "*shop:*", "bank:*", "bank:0"]),
+        (f"{SHOP} -keys", ["shop:*"]),
+        ("+@all ~b?nk:0 ~b*:1 ~bank:2", ["b?nk:0*", "b*:*", "bank:*"]),
+    ],
+)
+def test_a_script_cannot_list_what_may_include_other_keys(cluster, rules, patterns):
+    cluster.add("shop", rules)
+    shop = cluster.line(1, "shop")
+    for pattern in patterns:
+        assert "ACL failure in script" in shop("EVAL", LIST, 0, pattern)
 
 
 @pytest.mark.parametrize("sort", ["SORT", "SORT_RO"])

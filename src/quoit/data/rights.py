@@ -24,7 +24,8 @@ __all__ = ["LISTS_KEYS", "Denial", "Rights", "decode_rights", "rights_of"]
 
 LISTS_KEYS = frozenset(("KEYS", "RANDOMKEY", "SCAN"))
 """The gateway removes the keys of others from the replies to these. In a transaction their handlers do,
-because a client can fetch the reply again from its receipt. Scripts may not call them."""
+because a client can fetch the reply again from its receipt. Scripts may only call KEYS, with a pattern
+that cannot match the keys of others."""
 
 _ACCESS = {
     name: kinds.split(" ")
@@ -229,6 +230,14 @@ class Rights:
     def sees(self, key: bytes) -> bool:
         """Whether the user may learn that this key exists or has changed."""
         return self.reads_all or any(selector.may_use(key, "") for selector in self._selectors)
+
+    def sees_matches(self, pattern: bytes) -> bool:
+        """Whether a rule such as `~shop:*` shows that the user sees every key which this glob can match."""
+        return any(
+            _PLAIN_PREFIX.fullmatch(glob.pattern) and pattern.startswith(glob.pattern[:-1])
+            for selector in self._selectors
+            for _, glob in selector.keys
+        )
 
     def may_follow(self, key: bytes) -> bool:
         """Whether the user gets the changes of this key from XREAD."""
