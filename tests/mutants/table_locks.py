@@ -61,6 +61,28 @@ LOCK_MUTANTS = [
         + "test_a_transaction_begins_again_if_a_shard_splits_while_patterns_are_read",
     ),
     Mutant(
+        id="xQ4p",
+        what="a script reads further patterns after its client was told that the outcome is unknown",
+        module="quoit.node.services.coordinator",
+        function="Coordinator._read_matching",
+        old="if item.origin.direct else",
+        new="if True else",
+        checks="test",
+        test="tests/unit/node/test_many_patterns.py::"
+        "test_a_script_with_ever_new_patterns_fails_while_its_client_still_waits",
+    ),
+    Mutant(
+        id="xQ4q",
+        what="a script misses keys because a pattern that is no prefix stands in for its own",
+        module="quoit.shard.patterns",
+        function="is_covered",
+        old=' and other == _prefix(other) + b"*"',
+        new="",
+        checks="test",
+        test="tests/unit/node/test_many_patterns.py::"
+        "test_what_was_read_includes_all_keys_of_a_covered_pattern",
+    ),
+    Mutant(
         id="xQ5",
         what="the end of a transaction is refused behind an overdue entry",
         module="quoit.shard.replica",

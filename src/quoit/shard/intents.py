@@ -208,9 +208,10 @@ def _show(view: View, args: list[bytes], context: Context) -> bytes:
 def _matching(view: View, args: list[bytes], context: Context) -> bytes:
     records: list[tuple[bytes, bytes]] = []
     size = 0
+    bytes_max = int(args[2]) if len(args) > 2 else limits.LENT_BYTES_MAX
     for physical, raw in view.lend_matching(context.db, Glob(args[1]).matches):
         size += len(physical) + len(raw)
-        if size > limits.LENT_BYTES_MAX:
+        if size > bytes_max:
             raise CommandError(TOO_MUCH_LENT)
         records.append((physical, raw))
     return _encode(Lent([], records, {}, view.now_ms))
@@ -353,8 +354,9 @@ SHOW = Spec(name="SHOW", arity=-2, last_key=-1, handler=_show)
 """An internal command. It returns the records of keys without locking them (node/moment.py)."""
 RECHECK = Spec(name="RECHECK", arity=-2, last_key=-1, handler=_recheck)
 """An internal command. It returns the versions of keys."""
-MATCHING = Spec(name="MATCHING", arity=2, first_key=0, handler=_matching)
-"""An internal command. It returns the records of all keys that match a pattern, without locking them."""
+MATCHING = Spec(name="MATCHING", arity=-2, first_key=0, handler=_matching)
+"""An internal command. It returns the records of all keys that match a pattern, without locking them.
+A second argument limits their size. Older releases ignore it."""
 HELD = Spec(name="HELD", arity=-2, last_key=-1, handler=_held)
 """An internal command. It returns the records of keys to the transaction that locks them."""
 INTERNAL[b"SHOW"] = SHOW
