@@ -27,7 +27,7 @@ def widened(patterns: list[Key], too_wide: Collection[Key]) -> list[Key]:
     groups = [[one for one in patterns if one[0] == db] for db in databases]
     while groups:
         group = groups.pop()
-        prefix = commonprefix([_prefix(pattern) for _, pattern in group]) or b""
+        prefix = commonprefix([_prefix(pattern) for _, pattern in group]) or b""  # noqa: RUF071
         wide = (group[0][0], prefix + b"*")
         if len(group) < _GROUP_MIN:
             found += group

@@ -32,7 +32,10 @@ def reads(monkeypatch):
 @pytest.mark.parametrize("node", [1, 2, 3])
 @pytest.mark.parametrize(
     "call",
-    ["#redis.call('KEYS', 'a:' .. i .. ':*')", "#redis.call('SCAN', 0, 'MATCH', 'a:' .. i .. ':*')[2]"],
+    [
+        "#redis.call('KEYS', 'a:' .. i .. ':*')",
+        "#redis.call('SCAN', 0, 'MATCH', 'a:' .. i .. ':*')[2]",
+    ],
     ids=["KEYS", "SCAN"],
 )
 def test_patterns_with_a_common_prefix_are_read_together(reads, node, call):
