@@ -276,15 +276,38 @@ def test_the_files_are_named_even_if_the_first_certificate_is_sound(
 
 
 @pytest.mark.usefixtures("few_attempts")
-def test_no_file_is_named_for_a_damaged_chain_that_is_given_as_text(
+@pytest.mark.parametrize("fault", ["cut chain", "cut DER", "key"])
+def test_malformed_ca_data_are_named_and_no_node_is_blamed(
+    connect: Connect, pair: tuple[Path, Path], caplog: pytest.LogCaptureFixture, fault: str
+) -> None:
+    key, certificate = pair
+    data = {
+        "cut chain": (certificate.read_text() * 2)[:-100],
+        "cut DER": ssl.PEM_cert_to_DER_cert(certificate.read_text())[:-100],
+        "key": key.read_text(),
+    }[fault]
+    (first, port), (second, other) = silent_port(), silent_port()
+    url = (
+        f"rediss://127.0.0.1:{port},127.0.0.1:{other}?ssl_certfile={certificate}&ssl_keyfile={key}"
+    )
+    with first, second, pytest.raises(redis.ConnectionError) as raised:
+        connect(url, ssl_ca_data=data).get("k")
+    assert str(raised.value).startswith("cannot read the TLS file content in ssl_ca_data: ")
+    assert "BEGIN" not in str(raised.value)
+    assert f":{port} does not answer" not in caplog.text
+
+
+@pytest.mark.usefixtures("few_attempts")
+def test_a_damaged_chain_in_a_file_is_named_beside_sound_ca_data(
     connect: Connect, pair: tuple[Path, Path]
 ) -> None:
     key, certificate = pair
+    sound = certificate.read_text()
+    certificate.write_text((sound * 2)[:-100])
     listener, port = silent_port()
     url = f"rediss://127.0.0.1:{port}?ssl_certfile={certificate}&ssl_keyfile={key}"
-    with listener, pytest.raises(redis.ConnectionError) as raised:
-        connect(url, ssl_ca_data=(certificate.read_text() * 2)[:-100]).get("k")
-    assert "TLS file" not in str(raised.value)
+    with listener, pytest.raises(redis.ConnectionError, match=r"\(ssl_certfile\) or"):
+        connect(url, ssl_ca_data=sound).get("k")
 
 
 @pytest.mark.usefixtures("few_attempts")

@@ -227,10 +227,11 @@ class TlsFiles:
                     # A key that was given instead of its file must stay out of logs.
                     name = "" if _may_be_key(str(path)) else f" {path}"
                     return f"{UNREADABLE_TLS_FILE}{name} (ssl_{option}): {exception.strerror}"
-        # A damaged chain causes the same errors in `ssl_ca_data` as in `ssl_certfile`.
-        is_ambiguous = str(exception).startswith("[PEM") and getattr(self, "ca_data", None)
+        if _is_about_ca_data(exception, getattr(self, "ca_data", None)):
+            reason = "expected certificates in PEM (str) or DER (bytes)"
+            return f"{UNREADABLE_TLS_FILE} content in ssl_ca_data: {reason}"
         for sign, options, reason in _MALFORMED:
-            if re.match(sign, str(exception)) and not is_ambiguous:
+            if re.match(sign, str(exception)):
                 files: dict[str, str] = {}
                 for option in options:
                     # A value that is no file may be the key itself.
@@ -240,6 +241,19 @@ class TlsFiles:
                 if names:
                     return f"{UNREADABLE_TLS_FILE} {' or '.join(names)}: {reason}"
         return str(super()._error_message(exception))  # type: ignore[misc]
+
+
+def _is_about_ca_data(exception: BaseException, data: str | bytes | None) -> bool:
+    """Whether `ssl_ca_data` is at fault. This loads it again, because a damaged chain causes the same errors
+    there as in `ssl_certfile`."""
+    import ssl  # A client without TLS also works in a Python that lacks this module.
+
+    if data and isinstance(exception, ssl.SSLError):
+        try:
+            ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=data)
+        except (ssl.SSLError, TypeError):
+            return True
+    return False
 
 
 def _may_be_key(text: str) -> bool:
