@@ -99,8 +99,6 @@ def _observed(
         _remove_expired_fields(view, db, args[1])
     before = [view.version(db, key) for key in keys]
     reply = run(view, args, context)
-    if spec.name in _LOOKING and context.only_looked:
-        return reply  # A consumer that looks after each event would wake itself for ever.
     if spec.name == "COPY":
         if reply == resp.ONE:
             _tell(view, context, _target_db(args, db), args[2], "copy_to", "g")
@@ -110,6 +108,8 @@ def _observed(
         now = view.written_version(db, key) if view.has_written(db, key) else version
         if now == version or version & now & ABSENT:
             continue
+        if spec.name in _LOOKING and key in context.only_looked:
+            continue  # A consumer that looks after each event would wake itself for ever.
         is_gone = bool(now & ABSENT)
         for event in _events(spec, args, place, is_gone, view.now_ms):
             _tell(view, context, db, key, event, _CLASSES.get(spec.group, "g"))

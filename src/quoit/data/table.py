@@ -5,7 +5,7 @@ sent it. Container commands such as OBJECT have their subcommand in `args[1]`. I
 CommandError, its caller undoes everything that it wrote to the view.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -108,9 +108,9 @@ class Context(msgspec.Struct):
     """The writers of the shard's SQLite databases; None in a transaction over several shards."""
     in_script: bool = False
     """Whether a script, a function or a contract has called the command."""
-    only_looked: bool = False
-    """Whether the latest XREADGROUP, XCLAIM or XAUTOCLAIM has changed nothing but the time at which its
-    consumer was last seen. It then has no event (notices.py)."""
+    only_looked: Container[bytes] = ()
+    """The streams in which the latest XREADGROUP, XCLAIM or XAUTOCLAIM has changed nothing but the time at
+    which its consumer was last seen. They get no event (notices.py)."""
 
     def nothing(
         self,

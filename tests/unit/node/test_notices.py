@@ -397,3 +397,25 @@ def test_an_empty_xclaim_that_changes_its_group_causes_an_event(cluster, subscri
     events(subscriber)
     assert client.ask(*f"XCLAIM a g c 0 {rest}".split()) == b"*0\r\n"
     assert events(subscriber) == [(b"xclaim", b"a")]
+
+
+@pytest.mark.parametrize("other", ["b", "{a}b"])
+@pytest.mark.parametrize("after", [">", "0"])
+def test_xreadgroup_causes_events_only_for_the_streams_that_it_changes(
+    cluster, subscriber, other, after
+):
+    client = Client(cluster, 3)
+
+    def read(streams):
+        cluster.pass_ms(10)
+        events(subscriber)
+        client.ask(*f"XREADGROUP GROUP g c STREAMS {streams}".split())
+        return events(subscriber)
+
+    for key in ("a", other):
+        client.ask("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")
+    client.ask("XGROUP", "CREATECONSUMER", other, "g", "c")
+    assert read(f"a {other} > {after}") == [(b"xreadgroup", b"a")]  # It has created the consumer.
+    for streams in (f"a {other} > {after}", f"{other} a {after} >", "a a > 9999999999999"):
+        client.ask("XADD", "a", "*", "field", "value")
+        assert read(streams) == [(b"xreadgroup", b"a")]

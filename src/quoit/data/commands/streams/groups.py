@@ -115,7 +115,7 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
             raise CommandError(_MEANINGLESS.format(text.decode()))
         afters.append(None if text == b">" else parse_id(text))
     found: list[tuple[bytes, bytes]] = []
-    is_known = all(group.consumer(reading.consumer) is not None for _, group in opened.values())
+    known = {key for key, (_, one) in opened.items() if one.consumer(reading.consumer) is not None}
     room = Room()
     for key, after in zip(reading.keys, afters, strict=True):
         view.spend(1)
@@ -128,9 +128,9 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
         else:
             again = _redeliver(stream, group, reading, after, context.proto)
             found.append((key, room.take(again)))
-    context.only_looked = is_known and all(part == b"*0\r\n" for _, part in found)
+    context.only_looked = known - {key for key, part in found if part != b"*0\r\n"}
     waits = not found and reading.blocks
-    if not (waits and context.may_wait and is_known):
+    if not (waits and context.may_wait and len(known) == len(opened)):
         # Otherwise consumers that wait would wake one another by noting when they looked.
         for stream, group in opened.values():
             group.save()
@@ -347,7 +347,7 @@ def xclaim(view: View, args: list[bytes], context: Context) -> bytes:
         found.append(id_reply(id_) if claim.only_ids else room.take(entry_reply((id_, fields))))
     group.save()
     stream.save()
-    context.only_looked = not (found or has_changed)
+    context.only_looked = () if found or has_changed else (args[1],)
     return resp.array(found)
 
 
@@ -404,7 +404,7 @@ def xautoclaim(view: View, args: list[bytes], context: Context) -> bytes:
             found.append(id_reply(id_) if only_ids else entry_reply((id_, fields)))
     group.save()
     stream.save()
-    context.only_looked = is_known and not (found or deleted)
+    context.only_looked = (args[1],) if is_known and not (found or deleted) else ()
     return resp.array([id_reply(following), resp.array(found), resp.array(deleted)])
 
 
