@@ -5,6 +5,7 @@ import json
 import pytest
 
 from quoit.base import limits
+from quoit.cli.audit import _text
 from quoit.runtime.audit import Audit
 
 
@@ -44,3 +45,19 @@ def test_names_and_rules_beyond_ascii_can_be_found_in_the_audit_log(cluster, adm
     added, deleted, denied = map(json.loads, audit.read(audit.files()[0]).splitlines())
     assert (added["user"], added["rules"]) == ("jörg", "on nopass ~größe:* +acl")
     assert (deleted["by"], deleted["users"], denied["by"]) == ("jörg", "bäcker ÿ", "jörg")
+
+
+@pytest.mark.parametrize(
+    ("line", "end"),
+    [("GET a", "key"), ("PUBLISH a b", "channel"), ("DEL a", "command command=del")],
+)
+def test_a_denial_is_printed_with_a_command_only_if_that_was_the_reason(admin, audit, line, end):
+    assert admin("ACL SETUSER shop on nopass resetchannels +get +publish") == b"OK"
+    assert admin("AUTH shop any") == b"OK"
+    assert "NOPERM" in admin(line)
+    audit.close()
+    _, denied = map(json.loads, audit.read(audit.files()[0]).splitlines())
+    words = _text(denied).split()
+    assert [
+        one for one in words if one.startswith(("reason", "command"))
+    ] == f"reason={end}".split()

@@ -99,6 +99,8 @@ def _newest(node: Place, most: int) -> list[dict[str, Any]]:
 
 def _text(event: dict[str, Any]) -> str:
     facts = {name: fact for name, fact in event.items() if name not in ("n", "hash")}
+    if facts.get("command") == "":  # A key or a channel was denied.
+        del facts["command"]
     try:
         when = f"{datetime.fromtimestamp(facts.pop('at'), UTC):%Y-%m-%d %H:%M:%S}"
     except (ValueError, OverflowError, OSError):
