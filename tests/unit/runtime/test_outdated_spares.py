@@ -2,7 +2,7 @@
 
 import asyncio
 import shutil
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from functools import partial
 
 import pytest
@@ -164,6 +164,27 @@ def test_damage_to_a_new_manifest_without_a_copy_prevents_the_start(tmp_path, da
         overwrite(long(tmp_path))
     zero(data)
     assert_start_is_refused(tmp_path, data)
+
+
+@pytest.mark.parametrize("intact", ["nothing", "log", "copies", "manifest"])
+def test_a_zeroed_end_of_the_manifest_loses_writes_only_with_an_older_log_and_older_copies(
+    tmp_path, data, intact
+):
+    """All three together look like a power cut during a flush of writes that the log still has."""
+    log = data.with_name("log")
+    older = shutil.copytree(log, tmp_path / "older log")
+    with nullcontext() if intact == "copies" else no_new_copies(data):
+        overwrite(long(tmp_path))
+    if intact != "log":
+        shutil.rmtree(log)
+        older.rename(log)
+    if intact != "manifest":
+        (manifest,) = data.glob("MANIFEST-*")
+        # A flush writes the record of its table, and then a short one.
+        zero(data, list(records(manifest.read_bytes()))[-2])
+    values, status = read(tmp_path)
+    assert values == (VALUES if intact == "nothing" else ["new", "$-1", *VALUES[2:]])
+    assert not status.lost
 
 
 def test_keys_are_reported_as_lost_if_the_disk_had_no_room_for_merged_tables(tmp_path, data):
