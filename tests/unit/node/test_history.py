@@ -22,6 +22,7 @@ from quoit.quorum.agreement import EFFECTS
 from quoit.shard.history_clock import HISTORY_LEVEL, HistoryClock
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.test_clock_errors import Cluster as SkewedCluster
 from tests.unit.node.test_splitting import keys, merge, split
 
 HOUR_MS = 3_600_000
@@ -128,6 +129,28 @@ def values(archive, moment):
 
 def restorable(archive):
     return survey(archive, reads_all=True).restores
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("slow", "restored"), [("leader", b"soon"), ("follower", b"before")])
+def test_a_restore_includes_later_writes_only_as_far_as_the_leaders_clock_is_behind(
+    archive, slow, restored
+):
+    """docs/how-to/back-up-and-restore.md advises to wait longer than the clocks differ."""
+    cluster = SkewedCluster()
+    cluster.clocks[getattr(cluster, slow)()].ahead_ms = -2_000
+    write(cluster, "before")
+    cluster.pass_ms(500)
+    back_up(cluster, archive)
+    cluster.pass_ms(3_000)
+    noted_us = cluster.clock.wall_ms() * 1000
+    cluster.pass_ms(1_900)
+    write(cluster, "soon")
+    cluster.pass_ms(200)
+    write(cluster, "after the wait")
+    last = back_up(cluster, archive)
+    assert values(archive, noted_us) == {restored}
+    assert values(archive, last.moment) == {b"after the wait"}
 
 
 def end(cluster, shard):
