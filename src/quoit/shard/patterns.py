@@ -7,7 +7,6 @@ pattern. So the keys with the common prefix also serve the patterns that are sti
 
 import re
 from collections.abc import Collection, Iterable
-from os.path import commonprefix
 
 from quoit.shard.intents import Key
 
@@ -27,7 +26,7 @@ def widened(patterns: list[Key], too_wide: Collection[Key]) -> list[Key]:
     groups = [[one for one in patterns if one[0] == db] for db in databases]
     while groups:
         group = groups.pop()
-        prefix = commonprefix([_prefix(pattern) for _, pattern in group]) or b""  # noqa: RUF071
+        prefix = _common([_prefix(pattern) for _, pattern in group])
         wide = (group[0][0], prefix + b"*")
         if len(group) < _GROUP_MIN:
             found += group
@@ -49,6 +48,12 @@ def is_covered(db: int, pattern: bytes, read: Iterable[Key]) -> bool:
         for other_db, other in read
         if other_db == db
     )
+
+
+def _common(prefixes: list[bytes]) -> bytes:
+    """What all of them begin with."""
+    first, last = min(prefixes), max(prefixes)
+    return next((first[:at] for at, byte in enumerate(first) if byte != last[at]), first)
 
 
 def _prefix(pattern: bytes) -> bytes:
