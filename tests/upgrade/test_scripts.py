@@ -4,6 +4,7 @@ import itertools
 
 import pytest
 
+from quoit.shard.patterns import WIDE_BYTES_MAX
 from tests.upgrade.releases import RELEASED, cluster_of
 
 pytestmark = pytest.mark.slow
@@ -52,6 +53,30 @@ def test_scripts_and_functions_work_in_a_mixed_cluster(old_commit, old, new, old
     else:
         assert ask(client, "EVAL", CLEAR, "0") == b":1\r\n"
         assert ask(client, "DBSIZE") == b":1\r\n"
+    cluster.check_replicas()
+
+
+@pytest.mark.parametrize("size", [1, WIDE_BYTES_MAX], ids=["small", "too wide"])
+def test_a_script_with_many_patterns_works_in_a_mixed_cluster(old_commit, old, new, size):
+    """Releases up to d4b7303a ignore the size limit of MATCHING. Each node coordinates once."""
+    if old_commit in LIMITED:
+        pytest.skip("scripts of this release have no KEYS")
+    cluster = cluster_of({1: new, 2: old, 3: new}, way_back_us=1 << 50, shards=3)
+    for shard in range(3):
+        cluster.lead(shard + 1, shard)
+    homes = {cluster.nodes[1].commands.router.shard(0, key): key for key in (b"a", b"b", b"c")}
+    assert len(homes) == 3
+    client = cluster.client(1)
+    client.ask("SET", f"n:{{{homes[1].decode()}}}", "v" * size)
+    script = (
+        "for i = 1, 8 do for _, k in ipairs(redis.call('KEYS', 'n:' .. i .. ':*')) do "
+        "redis.call('INCRBY', KEYS[1], redis.call('GETDEL', k)) end end return redis.call('GETDEL', KEYS[1])"
+    )
+    names = [f"n:{number}:{{{tag}}}" for number in range(1, 10) for tag in "abc"]
+    for home in homes.values():
+        client.ask("MSET", *[word for name in names for word in (name, "1")])
+        assert client.ask("EVAL", script, "1", home.decode()) == b"$2\r\n24\r\n"
+        assert client.ask("DBSIZE") == b":4\r\n"
     cluster.check_replicas()
 
 
