@@ -948,9 +948,15 @@ class View:
 
     # Iteration
 
-    def _merged(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def _stored(self, low: bytes, high: bytes, pattern: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """The engine's records in [low, high), at least those whose keys match `pattern`."""
+        return iter(self._engine_scan(low, high))
+
+    def _merged(
+        self, low: bytes, high: bytes, pattern: bytes = b"*"
+    ) -> Iterator[tuple[bytes, bytes]]:
         """(engine key, record) in [low, high), in order, including batches in flight and the overlay."""
-        pairs = iter(self._engine_scan(low, high))
+        pairs = self._stored(low, high, pattern)
         for effects in self._below:
             pairs = apply_overlay(pairs, effects.items, effects.ranges, low, high)
         if self._overlay or self._ranges:
@@ -985,7 +991,7 @@ class View:
         start = scan_start(db, position)
         now_ms = self.now_ms
         deadline = self.deadline
-        for physical, raw in self._merged(max(low, start), high):
+        for physical, raw in self._merged(max(low, start), high, pattern):
             if deadline is not None:
                 deadline.spend(1)
             if raw[0] & EXPIRES and now_ms > expiry_of(raw):

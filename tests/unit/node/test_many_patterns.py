@@ -48,6 +48,28 @@ def test_patterns_with_a_common_prefix_are_read_together(reads, node, call):
     assert settled(cluster)
 
 
+def test_a_repeated_pattern_does_not_look_through_the_whole_prefix_again(monkeypatch):
+    client = Client(Cluster(shards=2), 1)
+    client.ask("MSET", "a:1:x", "v", "a:other", "v")
+    subjects = []
+    matches = Glob.matches
+    monkeypatch.setattr(Glob, "matches", lambda *args: subjects.append(args[1]) or matches(*args))
+    call = "#redis.call('KEYS', 'a:' .. i % 5 .. ':*')"
+    assert client.ask("EVAL", COUNT.format(call), "0", "200") == b":40\r\n"
+    assert subjects.count(b"a:other") < 50
+
+
+def test_a_repeated_pattern_sees_the_writes_of_its_script():
+    client = Client(Cluster(shards=2), 1)
+    client.ask("MSET", "a:1", "v", "a:2", "v")
+    script = (
+        "local function n() return #redis.call('KEYS', 'a:*') end "
+        "return {n(), redis.call('DEL', 'a:1'), n(), redis.call('INCR', 'a:3'), n(), "
+        "redis.call('FLUSHDB'), n()}"
+    )
+    assert client.ask("EVAL", script, "0").split() == b"*7 :2 :1 :1 :1 :2 +OK :0".split()
+
+
 @pytest.mark.parametrize(("large", "most"), [("other", 40), ("a:large", 140)])
 def test_a_prefix_with_too_much_data_is_not_read(reads, large, most):
     cluster = Cluster(shards=2)
