@@ -58,7 +58,7 @@ def test_scripts_and_functions_work_in_a_mixed_cluster(old_commit, old, new, old
 
 @pytest.mark.parametrize("size", [1, WIDE_BYTES_MAX], ids=["small", "too wide"])
 def test_a_script_with_many_patterns_works_in_a_mixed_cluster(old_commit, old, new, size):
-    """Releases up to d4b7303a ignore the size limit of MATCHING. Each node coordinates once."""
+    """Releases up to d4b7303a refuse MATCHING_FEW. Each node coordinates once."""
     if old_commit in LIMITED:
         pytest.skip("scripts of this release have no KEYS")
     cluster = cluster_of({1: new, 2: old, 3: new}, way_back_us=1 << 50, shards=3)

@@ -46,7 +46,7 @@ from quoit.wire import resp
 
 __all__ = [
     "ABORT", "BORROWED_SEQ", "COMMIT", "CONFIRM", "DECIDE", "FORGET", "HELD", "LEND", "MATCHING",
-    "NEED_NO_VALUES", "PREPARE",
+    "MATCHING_FEW", "NEED_NO_VALUES", "PREPARE",
     "RECHECK", "SHOW", "Change", "Decide", "Forget", "Id", "Intent", "Key", "Lend", "Lent", "Step",
     "decision_key", "decode_decision", "decode_intent", "decode_lent", "intent_key", "is_intent", "mark",
     "split_key", "transactions_range",
@@ -354,12 +354,14 @@ SHOW = Spec(name="SHOW", arity=-2, last_key=-1, handler=_show)
 """An internal command. It returns the records of keys without locking them (node/moment.py)."""
 RECHECK = Spec(name="RECHECK", arity=-2, last_key=-1, handler=_recheck)
 """An internal command. It returns the versions of keys."""
-MATCHING = Spec(name="MATCHING", arity=-2, first_key=0, handler=_matching)
-"""An internal command. It returns the records of all keys that match a pattern, without locking them.
-A second argument limits their size. Older releases ignore it."""
+MATCHING = Spec(name="MATCHING", arity=2, first_key=0, handler=_matching)
+"""An internal command. It returns the records of all keys that match a pattern, without locking them."""
+MATCHING_FEW = Spec(name="MATCHING_FEW", arity=3, first_key=0, handler=_matching)
+"""Like MATCHING, with a limit for the size of the records. Releases up to d4b7303a refuse it."""
 HELD = Spec(name="HELD", arity=-2, last_key=-1, handler=_held)
 """An internal command. It returns the records of keys to the transaction that locks them."""
 INTERNAL[b"SHOW"] = SHOW
 INTERNAL[b"HELD"] = HELD
 INTERNAL[b"MATCHING"] = MATCHING
+INTERNAL[b"MATCHING_FEW"] = MATCHING_FEW
 INTERNAL[b"RECHECK"] = RECHECK

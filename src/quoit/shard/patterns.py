@@ -14,8 +14,8 @@ __all__ = ["WIDE_BYTES_MAX", "is_covered", "widened"]
 
 WIDE_BYTES_MAX = 512 * 1024
 """How much all shards together show for a prefix. The transaction may need only a small part of it."""
-_GROUP_MIN = 4
-"""So many patterns must have the prefix."""
+_UNRELATED_MIN = 4
+"""So many patterns without a common prefix are worth an attempt to read the whole database."""
 _SPECIAL = re.compile(rb"[*?\[\\]")
 
 
@@ -28,7 +28,7 @@ def widened(patterns: list[Key], too_wide: Collection[Key]) -> list[Key]:
         group = groups.pop()
         prefix = _common([_prefix(pattern) for _, pattern in group])
         wide = (group[0][0], prefix + b"*")
-        if len(group) < _GROUP_MIN:
+        if len(group) < (2 if prefix else _UNRELATED_MIN):
             found += group
         elif wide not in too_wide:
             found.append(wide)

@@ -44,7 +44,7 @@ def test_patterns_with_a_common_prefix_are_read_together(reads, node, call):
     client = Client(cluster, node)
     client.ask("MSET", *[word for i in range(1, 100, 2) for word in (f"a:{i}:x", "v")])
     assert client.ask("EVAL", COUNT.format(call), "0", "40") == b":20\r\n"
-    assert len(reads) < 10
+    assert len(reads) == 2
     assert settled(cluster)
 
 
