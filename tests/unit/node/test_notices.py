@@ -419,3 +419,17 @@ def test_xreadgroup_causes_events_only_for_the_streams_that_it_changes(
     for streams in (f"a {other} > {after}", f"{other} a {after} >", "a a > 9999999999999"):
         client.ask("XADD", "a", "*", "field", "value")
         assert read(streams) == [(b"xreadgroup", b"a")]
+
+
+def test_reading_only_deleted_pending_entries_causes_no_event(cluster, subscriber):
+    client = Client(cluster, 3)
+    client.ask("XGROUP", "CREATE", "a", "g", "$", "MKSTREAM")
+    for id_ in ("1", "2"):
+        client.ask("XADD", "a", id_, "field", "value")
+    client.ask("XREADGROUP", "GROUP", "g", "c", "STREAMS", "a", ">")
+    for id_, expected in (("2", [(b"xreadgroup", b"a")]), ("1", [])):
+        client.ask("XDEL", "a", id_)
+        cluster.pass_ms(10)
+        events(subscriber)
+        assert b"2-0" in client.ask("XREADGROUP", "GROUP", "g", "c", "STREAMS", "a", "0")
+        assert events(subscriber) == expected

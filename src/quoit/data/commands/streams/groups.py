@@ -116,6 +116,7 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
         afters.append(None if text == b">" else parse_id(text))
     found: list[tuple[bytes, bytes]] = []
     known = {key for key, (_, one) in opened.items() if one.consumer(reading.consumer) is not None}
+    delivered: set[bytes] = set()
     room = Room()
     for key, after in zip(reading.keys, afters, strict=True):
         view.spend(1)
@@ -124,11 +125,14 @@ def xreadgroup(view: View, args: list[bytes], context: Context) -> bytes:
         if after is None or after == MAX_ID:
             entries = _deliver_new(stream, group, reading)
             if entries:
+                delivered.add(key)
                 found.append((key, room.take(entries_reply(entries))))
         else:
-            again = _redeliver(stream, group, reading, after, context.proto)
+            again, has_delivered = _redeliver(stream, group, reading, after, context.proto)
+            if has_delivered:
+                delivered.add(key)
             found.append((key, room.take(again)))
-    context.only_looked = known - {key for key, part in found if part != b"*0\r\n"}
+    context.only_looked = known - delivered
     waits = not found and reading.blocks
     if not (waits and context.may_wait and len(known) == len(opened)):
         # Otherwise consumers that wait would wake one another by noting when they looked.
@@ -153,10 +157,14 @@ def _deliver_new(stream: Stream, group: Group, reading: Reading) -> list[tuple[b
     return entries
 
 
-def _redeliver(stream: Stream, group: Group, reading: Reading, after: bytes, proto: int) -> bytes:
-    """Deliver unacknowledged entries to their consumer again. Deleted entries have null instead of fields."""
+def _redeliver(
+    stream: Stream, group: Group, reading: Reading, after: bytes, proto: int
+) -> tuple[bytes, bool]:
+    """Deliver unacknowledged entries to their consumer again. Returns the reply, in which deleted entries
+    have null instead of fields, and whether it has any others."""
     mine = group.walk_own(reading.consumer, shift_id(after, 1))
     parts: list[bytes] = []
+    has_delivered = False
     for id_, pending in list(islice(mine, reading.count)):
         fields = stream.get(id_)
         if fields is None:
@@ -164,7 +172,8 @@ def _redeliver(stream: Stream, group: Group, reading: Reading, after: bytes, pro
         else:
             group.assign(id_, reading.consumer, stream.view.now_ms, pending.deliveries + 1)
             parts.append(entry_reply((id_, fields)))
-    return resp.array(parts)
+            has_delivered = True
+    return resp.array(parts), has_delivered
 
 
 @command(
