@@ -16,7 +16,7 @@ from typing import Any, NoReturn
 
 import structlog
 
-from quoit.base.errors import QuoitError
+from quoit.base.errors import DiskFault, QuoitError
 from quoit.cli.auto_join import removed_by, replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
@@ -134,7 +134,11 @@ class _Process:
         ends = [stopping, self.driver.failed]
         await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
         self._end_if_failed()
-        await stopping
+        try:
+            await stopping
+        except DiskFault as error:
+            reason = self.driver.directory.named(str(error))
+            self._end(f"the node could not stop cleanly: {reason}", lambda: False)
         with contextlib.suppress(Exception):
             await admin.cleanup()
         return OK

@@ -7,11 +7,11 @@ import signal
 import socket
 from pathlib import Path
 from typing import Any
-from unittest.mock import MagicMock
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
-from quoit.base.errors import EngineDamaged
+from quoit.base.errors import DiskFault, EngineDamaged
 from quoit.cli import process, workers
 from quoit.cli.config import ServeConfig
 from quoit.cli.ready import NOTIFY, say_ready
@@ -109,6 +109,22 @@ def test_a_failed_node_ends_at_once_although_it_cannot_start_again(
     monkeypatch.setattr(os, "_exit", MagicMock(side_effect=Ended))
     with pytest.raises(Ended):
         asyncio.run(node.run(MagicMock()))
+
+
+def test_a_node_whose_disk_fails_while_it_stops_gives_the_reason(
+    node: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def start(protection: Any) -> None:
+        node.driver.failed, node.driver.removed = asyncio.Future(), asyncio.Future()
+        node.stop.set()
+
+    node._start, node._serves_data = start, lambda: False
+    node.driver.stop = AsyncMock(side_effect=DiskFault("/proc/self/fd/9/data failed"))
+    node.driver.directory.named = lambda text: text.replace("/proc/self/fd/9", "n1")
+    monkeypatch.setattr(os, "_exit", MagicMock(side_effect=Ended))
+    with pytest.raises(Ended):
+        asyncio.run(node.run(MagicMock()))
+    node.output.write.assert_called_with("quoit: the node could not stop cleanly: n1/data failed\n")
 
 
 def test_the_file_of_a_killed_node_is_gone_before_the_next_run_reads_its_log(
