@@ -107,9 +107,13 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """At creation: the number of shards, up to 1024. Shards split by themselves, so there is seldom a reason
     to begin with more than one."""
     replication_factor: Annotated[
-        int, Option(help="Replicas of each shard in a new cluster. [default: 3]")
+        int,
+        Option(
+            help="Replicas of each shard in a new cluster. [default: 3; 1 with --workers and no --peers]"
+        ),
     ] = 3
-    """At creation: the [setting of the cluster](#settings-of-the-cluster) with this name."""
+    """At creation: the [setting of the cluster](#settings-of-the-cluster) with this name. With `workers` and
+    without `peers`, the default is 1, and it stays 1 when other machines join."""
     password: Annotated[str, Option(help="Password that clients need.")] = ""
     """The password that clients must send with AUTH."""
     password_file: Annotated[str, Option(help="File with that password.")] = ""

@@ -215,6 +215,14 @@ def test_the_supervisor_says_that_workers_wait_for_a_named_pipe(
     assert f"{pipe} is a pipe" in capsys.readouterr().err
 
 
+def test_workers_without_peers_create_a_cluster_with_one_copy(tmp_path: Path) -> None:
+    resp, admin, peer = choose(20, 0)[0]
+    values: dict[str, Any] = {
+        "data_dir": str(tmp_path), "workers": 2, "resp_port": resp, "admin_port": admin, "peer_port": peer,
+    }  # fmt: skip
+    assert [worker.config.replication_factor for worker in workers_of({}, values)] == [1, 1]
+
+
 @pytest.mark.parametrize("copies", [1, 2, 3])
 def test_workers_start_again_without_the_replication_factor_of_their_creation(
     copies: int, tmp_path: Path
