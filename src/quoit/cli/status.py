@@ -319,7 +319,7 @@ def _advice_about(silent: dict[str, Any], status: dict[str, Any]) -> str:
 
 
 def _missing_copies(admin: str, status: dict[str, Any]) -> list[str]:
-    """A line of advice if a shard has too few replicas only because `rebalance` is off."""
+    """A line of advice if a shard has too few replicas only because of a setting."""
     fewest = min((len(shard["replicas"]) for shard in status["shards"]), default=0)
     if status.get("job") or not 0 < fewest < sum(map(_answers, _voting(status))):
         return []
@@ -327,6 +327,11 @@ def _missing_copies(admin: str, status: dict[str, Any]) -> list[str]:
         settings = ask(admin, "/v1/settings")
     except (OSError, ValueError, AdminError):
         return []
+    if settings["replication_factor"] == 1 and len({peer["host"] for peer in _voting(status)}) > 1:
+        return [
+            "Each key has only one copy, so a lost disk loses data. Once the cluster has three machines, run "
+            "`quoit settings replication_factor 3`."
+        ]
     if settings["rebalance"] or fewest >= settings["replication_factor"]:
         return []
     return [

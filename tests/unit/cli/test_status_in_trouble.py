@@ -186,7 +186,18 @@ def test_status_warns_of_missing_copies_that_nobody_will_make(
     monkeypatch.setattr(status, "ask", lambda *_: settings)
     assert not status._missing_copies("n1:7400", found)
     found["shards"][0]["replicas"] = [1]
-    assert bool(status._missing_copies("n1:7400", found)) == warns
+    assert ("rebalance on" in "".join(status._missing_copies("n1:7400", found))) == warns
+
+
+@pytest.mark.parametrize(("hosts", "warns"), [("aaa", False), ("aab", True), ("abc", True)])
+def test_status_warns_of_a_single_copy_on_several_machines(hosts, warns, monkeypatch):
+    """The first machine had --workers, and the others joined it."""
+    found = _status("live", "live", "live")
+    found["shards"][0]["replicas"] = [1]
+    for peer, host in zip(found["peers"], hosts, strict=True):
+        peer["host"] = host
+    monkeypatch.setattr(status, "ask", lambda *_: {"rebalance": True, "replication_factor": 1})
+    assert ("replication_factor 3" in "".join(status._missing_copies("n1:7400", found))) == warns
 
 
 def test_without_a_majority_status_names_the_rescue() -> None:
