@@ -28,11 +28,25 @@ _MAYBE = "maybe applied"
 """The beginning of the errors for commands that were run, and whose reply is gone."""
 LOST = f"{_MAYBE}: the connection was closed before the reply"
 SILENT = "the store has sent nothing within the time-out"
+_PARSER_BYTES = 64 * 1024
+"""The parser gets no further replies while it has this much, because hiredis moves its unparsed bytes after
+each reply."""
 
 
 def is_news(message: PushNotification) -> bool:
     """Whether this is a message of CLIENT TRACKING, which comes between the replies."""
     return message[0] in _NEWS
+
+
+def _count_to_fill(writes: list[bytes], room: int) -> int:
+    """How many of the first writes it takes to fill `room` bytes, or all of them."""
+    count = 0
+    for data in writes:
+        if room <= 0:
+            break
+        room -= len(data)
+        count += 1
+    return count
 
 
 class Channel:
@@ -102,6 +116,9 @@ class Channel:
             self.store.check_process()
         replies = self.pipe.replies
         if count := len(replies):
+            if count > 1:
+                # Each write of the store consists of whole replies.
+                count = _count_to_fill(replies, _PARSER_BYTES - reader.len())
             # Other threads may append messages. A signal handler may raise after each call, so no call may
             # end while the bytes are in both places or in neither.
             data = b"".join(replies[:count])
