@@ -20,7 +20,7 @@ from redis.asyncio.connection import SSLConnection as AsyncSSLConnection
 from redis.connection import Connection, SSLConnection
 
 from quoit.base.errors import UNREADABLE_TLS_FILE
-from quoit.client import frozen
+from quoit.client import frozen, tls_contexts
 from quoit.client.careful import BROKEN, AsyncCareful, Careful, async_retry, sync_retry
 from quoit.client.clock import real_s
 from quoit.client.interrupts import is_own, raise_own
@@ -437,6 +437,7 @@ class AsyncTlsNodeConnection(TlsFiles, AsyncNodeConnection, AsyncSSLConnection):
         # If a file was deleted or is half written, the connection keeps what it has.
         with suppress(OSError):
             self._follow_files()
+        tls_contexts.load(self.ssl_context, self.hosts, self._loaded)
         await super()._connect()
 
     def tls_for_probes(self) -> Any:
@@ -455,7 +456,7 @@ class AsyncTlsNodeConnection(TlsFiles, AsyncNodeConnection, AsyncSSLConnection):
         if self._loaded not in (None, found):
             renewed = copy(self.ssl_context)
             renewed.context = None
-            renewed.get()
+            tls_contexts.load(renewed, self.hosts, found)
             self.ssl_context = renewed
         self._loaded = found
 
