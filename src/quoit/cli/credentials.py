@@ -120,6 +120,8 @@ def certificate_advice(error: Exception, how_to_trust: str = HOW_TO_TRUST) -> st
     """What to do if `error` is about a certificate, or "". redis-py keeps only OpenSSL's text."""
     if UNREADABLE_TLS_FILE in str(error):
         return "check the file's path, permissions and content"
+    if "ALERT_UNKNOWN_CA" in str(error):
+        return "the server does not trust ssl_certfile; `quoit cert client USER` makes a new certificate"
     _, refused, reason = str(error).partition("CERTIFICATE_VERIFY_FAILED")
     if "has expired" in reason or "not yet valid" in reason:
         return "replace the certificate (a node's tls_cert_file), or correct this machine's clock"

@@ -54,3 +54,10 @@ def test_a_copy_asks_for_an_authority_if_its_file_has_no_certificate(capsys):
     with pytest.raises(typer.Exit), copy._errors(False):
         raise copy.Unreachable("[X509: NO_CERTIFICATE_OR_CRL_FOUND] no certificate or crl found")
     assert "--ca FILE" in capsys.readouterr().err
+
+
+def test_a_client_whose_certificate_is_refused_is_told_to_make_a_new_one(capsys):
+    text = "Error while reading from db1:7379 : (1, '[SSL: TLSV1_ALERT_UNKNOWN_CA] tlsv1 alert unknown ca')"
+    with pytest.raises(typer.Exit), Server.failing(Mock(url="a node", as_json=False)):
+        raise redis.ConnectionError(text)
+    assert "quoit cert client" in capsys.readouterr().err
