@@ -232,7 +232,7 @@ class _Planner:
             raise Refused("the number does not fit into 64 bits")
         after = self._after(settings_change(self._trust, self._state, {name: value}))
         if after is self._state:
-            yield f"Nothing changes: {name} is {_text(value)} already."
+            yield f"Nothing changes: {name} is {_text(value) or 'empty'} already."
             return
         yield f"{name} changes from {_text(before) or 'nothing'} to {_text(value) or 'nothing'} on all nodes."
         if name == "plain" and not value:

@@ -235,3 +235,9 @@ def test_a_preview_warns_if_a_lost_node_would_not_be_replaced_for_days(served: S
         found = ask(served.admins[1], "/v1/preview", action)
         assert not found["refused"]
         assert found["sentences"][-1].endswith("only after 1,000 days.") == warns
+
+
+def test_a_preview_says_that_a_setting_is_empty_already(served: Served) -> None:
+    action = {"action": "set", "name": "lead_zones", "value": ""}
+    found = ask(served.admins[1], "/v1/preview", action)
+    assert found["sentences"] == ["Nothing changes: lead_zones is empty already."]
