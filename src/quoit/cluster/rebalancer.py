@@ -61,6 +61,8 @@ class Rebalancer(Service):
 
     reports       collects this node's report
     report_cause  what made the last report urgent; if it changes, the next one is sent at once
+    left_out      the shards with a running operation that the last report could not include. The next one is
+                  sent as soon as it can, or a quick move would end unseen, and nobody would finish it
     lost          node -> since when it has been unreachable, while this node could reach half of them
     job_us        when this node last saw a job running
 
@@ -112,6 +114,7 @@ class Rebalancer(Service):
         self.leading = False
         self.report_us = 0
         self.report_cause: tuple[int, ...] = ()
+        self.left_out: list[int] = []
         self.lost: dict[int, int] = {}
         self.job_us = 0
         self.epoch = 0
@@ -157,7 +160,13 @@ class Rebalancer(Service):
             self.report_us = now_us + EVERY_US
             self.reports.measure(now_us)
             self._watch_nodes(now_us)
-        if leader and (due or cause != self.report_cause):
+        has_news = cause != self.report_cause or any(map(self.reports.includes, self.left_out))
+        if leader and (due or has_news):
+            self.left_out = [
+                shard
+                for shard, operation in self.membership.operations.items()
+                if operation.state == "running" and not self.reports.includes(shard)
+            ]
             self.report_cause = cause
             self._send(leader, self.reports.report(self.cluster.state.version))
         if leads and now_us >= self.decide_us:

@@ -129,6 +129,11 @@ class Reports(Service):
         grown = sample.keys < RECORDS and _keys(replica) > 2 * sample.keys
         return grown or now_us - sample.at_us >= _SAMPLE_US
 
+    def includes(self, shard: int) -> bool:
+        """Whether a report would include the shard now."""
+        replica = self.shards.serving.get(shard)
+        return replica is not None and replica.core.members_durable and replica.core.is_leader
+
     def report(self, version: int) -> NodeReport:
         """The current report, for a node whose copy of the record has this version. Load and rates
         are those of the last second."""
@@ -136,7 +141,7 @@ class Reports(Service):
         shards = {
             shard: self.shard(replica)
             for shard, replica in self.shards.serving.items()
-            if replica.core.members_durable and replica.core.is_leader
+            if self.includes(shard)
         }
         here = len(self.shards.replicas.keys() | self.shards.unborn.keys())
         return NodeReport(

@@ -107,6 +107,17 @@ def test_the_move_of_a_leader_is_finished_although_nobody_asks_again():
     site.until(lambda: set(site.members_of(0)) == wanted, 20)
 
 
+@pytest.mark.parametrize("delay_s", [0, 0.3, 0.6])
+def test_a_move_between_two_regular_reports_is_finished(delay_s):
+    """The target answers before the leader's next tick. That tick changes the members, so its report leaves
+    the shard out."""
+    site = with_spare_node(shards=1)
+    site.wait(delay_s)
+    wanted = move_leader(site, 0, 4)
+    site.cluster.run()
+    site.until(lambda: set(site.members_of(0)) == wanted, 20)
+
+
 def test_both_halves_finish_a_move_during_which_the_shard_was_split():
     site = with_spare_node(shards=1)
     wanted = move_leader(site, 0, 4)
