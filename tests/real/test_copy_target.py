@@ -3,6 +3,7 @@
 import pytest
 import redis
 
+import quoit
 from quoit.copying import copier, guarding
 from quoit.copying.store import Store
 from tests.compare.real import FAR_S
@@ -116,6 +117,25 @@ def test_contracts_and_readers_of_changes_see_a_small_collection_only_under_its_
     ((_, changes),) = new.call("XREAD", "STREAMS", stream, start)
     # The copy's first write, which tests the target, has a name that ends with a colon.
     assert {fields[1] for _, fields in changes if fields[1][-1:] != b":"} == {b"key", b"index"}
+
+
+def test_keys_come_back_after_a_flush_without_effects_only_if_the_contracts_are_deleted(
+    new, tmp_path
+):
+    """docs/how-to/back-up-and-restore.md has this recipe."""
+    earlier = f"file:{tmp_path / 'then'}?idle_s=1"
+    with quoit.connect(earlier) as restored:
+        restored.mset({"stock:tea": 1, "counter": 7})
+        restored.function_load(CONTRACT)
+        sure(lambda: new.call("FUNCTION", "LOAD", "REPLACE", CONTRACT))
+        assert copy(earlier, new.url) == 0
+        assert new.call("GET", "writes") == b"1"
+
+        new.play("FLUSHALL | SET counter 1 | FUNCTION DELETE rules")
+        assert copy(earlier, new.url) == 5
+    assert new.call("MGET", "stock:tea", "writes") == [b"1", None]
+    with pytest.raises(redis.ResponseError, match="out of stock"):
+        new.client().set("stock:tea", -1)
 
 
 def limited(side, rights):
