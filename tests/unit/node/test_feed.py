@@ -9,7 +9,7 @@ import pytest
 from quoit.cluster.state import ClusterState
 from quoit.node.services import feed, feed_reader, history
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_history import end, state
+from tests.unit.node.test_history import end, lose_history, state
 from tests.unit.node.test_old_segments import old_files, restart, small
 from tests.unit.node.test_splitting import keys, merge, split
 
@@ -183,6 +183,17 @@ def test_an_id_from_before_the_log_is_gone():
     assert consumer.read()[:4] == "GONE"
     kept = Consumer(cluster).read_all()
     assert kept and kept == written[-len(kept) :]
+
+
+def test_a_time_finds_changes_that_only_followers_keep_and_zero_does_not():
+    """docs/how-to/react-to-changes.md states this limit."""
+    cluster = small()
+    cluster.pass_ms(10)
+    time_ms = str(cluster.clock.wall_ms() - 1)
+    written = [change for number in range(10) for change in write(cluster, f"{number:020}")]
+    lose_history(cluster, cluster.leader())
+    assert len(Consumer(cluster).read_all()) < len(written)
+    assert Consumer(cluster, after=time_ms).read_all() == written
 
 
 def test_a_shard_that_has_ended_is_not_left_out():
