@@ -6,10 +6,14 @@ from functools import partial
 import hiredis
 import pytest
 
+from quoit.backup.archive import Archive
+from quoit.backup.place import open_place
+from quoit.backup.restore import replayed
 from quoit.cluster.state import ClusterState
 from quoit.node.services import feed, feed_reader, history
+from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
-from tests.unit.node.test_history import end, lose_history, state
+from tests.unit.node.test_history import back_up, end, lose_history, state
 from tests.unit.node.test_old_segments import old_files, restart, small
 from tests.unit.node.test_splitting import keys, merge, split
 
@@ -194,6 +198,25 @@ def test_a_time_finds_changes_that_only_followers_keep_and_zero_does_not():
     lose_history(cluster, cluster.leader())
     assert len(Consumer(cluster).read_all()) < len(written)
     assert Consumer(cluster, after=time_ms).read_all() == written
+
+
+def test_a_flush_can_be_committed_before_its_first_entry_if_a_shard_has_no_keys(tmp_path):
+    """docs/how-to/back-up-and-restore.md advises to go back further if the restored store is empty."""
+    cluster, archive = Cluster(1, shards=3), Archive(open_place(str(tmp_path)))
+    client = Client(cluster, 1)
+    client.ask("SET", "a", "1")
+    back_up(cluster, archive)
+    cluster.pass_ms(200)
+    client.ask("FLUSHALL")
+    cluster.pass_ms(200)
+    consumer = Consumer(cluster, stream="__keyspace@0__:no-such-key")
+    assert consumer.read() == [{"type": "flush", "slots": "10922-16383"}]
+    moment, _ = feed._place(consumer.after.encode())
+    chain = archive.chain(back_up(cluster, archive).moment)
+    for earlier_us, count in ((1, 0), (100_000, 1)):
+        engine = MemoryEngine()
+        replayed(archive, chain, engine, moment - earlier_us)
+        assert len(list(engine.scan(b"m", b"n"))) == count
 
 
 def test_a_shard_that_has_ended_is_not_left_out():
