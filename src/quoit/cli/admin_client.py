@@ -190,7 +190,7 @@ def _exchange(
     except ssl.SSLCertVerificationError as error:
         raise PermissionError(
             f"the certificate of {admin} is not trusted ({error.verify_message}); "
-            f"{certificate_advice(error)}"
+            f"{certificate_advice(error, HOW_TO_TRUST)}"
         ) from None
     except (OSError, http.client.HTTPException) as error:
         if may_be_applied:

@@ -24,6 +24,7 @@ __all__ = ["HOW_TO_TRUST", "Credentials", "certificate_advice", "known", "unveri
 HOW_TO_TRUST = (
     "give --ca FILE or set QUOIT_CA; the file is ca.pem in the data directory of any node"
 )
+HOW_TO_TRUST_URL = f"{HOW_TO_TRUST}; if the URL has ssl_ca_certs, replace that file instead"
 _OF_QUOIT = (("organizationName", "quoit"),)
 
 
@@ -116,7 +117,7 @@ def _own_file(place: int, name: str) -> str:
         return file.read()
 
 
-def certificate_advice(error: Exception, how_to_trust: str = HOW_TO_TRUST) -> str:
+def certificate_advice(error: Exception, how_to_trust: str = HOW_TO_TRUST_URL) -> str:
     """What to do if `error` is about a certificate, or "". redis-py keeps only OpenSSL's text."""
     if UNREADABLE_TLS_FILE in str(error):
         return "check the file's path, permissions and content"

@@ -61,3 +61,9 @@ def test_a_client_whose_certificate_is_refused_is_told_to_make_a_new_one(capsys)
     with pytest.raises(typer.Exit), Server.failing(Mock(url="a node", as_json=False)):
         raise redis.ConnectionError(text)
     assert "quoit cert client" in capsys.readouterr().err
+
+
+def test_the_advice_about_an_authority_names_the_option_that_overrules_it(capsys):
+    with pytest.raises(typer.Exit), Server.failing(Mock(url="a node", as_json=False)):
+        raise redis.ConnectionError("[SSL: CERTIFICATE_VERIFY_FAILED] self-signed certificate")
+    assert "ssl_ca_certs" in capsys.readouterr().err
