@@ -59,6 +59,24 @@ def test_a_repeated_pattern_does_not_look_through_the_whole_prefix_again(monkeyp
     assert subjects.count(b"a:other") < 50
 
 
+@pytest.mark.parametrize(("pattern", "passes"), [("a:*", 1), ("a:1*", 2)])
+def test_a_search_for_further_keys_does_not_match_all_keys_in_each_round(
+    monkeypatch, pattern, passes
+):
+    client = Client(Cluster(shards=2), 1)
+    client.ask("MSET", *[word for i in range(200) for word in (f"a:{i}", "v")])
+    client.ask("MSET", "first", "second", "second", "third", "third", "last")
+    subjects = []
+    matches = Glob.matches
+    monkeypatch.setattr(Glob, "matches", lambda *args: subjects.append(args[1]) or matches(*args))
+    script = (
+        "for _, p in ipairs(ARGV) do redis.call('SCAN', 0, 'MATCH', p, 'COUNT', 1) end "
+        "local key = 'first' for i = 1, 3 do key = redis.call('GET', key) end return key"
+    )
+    assert client.ask("EVAL", script, "0", "a:*", pattern) == b"$4\r\nlast\r\n"
+    assert len(subjects) < 200 * (passes + 1)
+
+
 def test_a_repeated_pattern_sees_the_writes_of_its_script():
     client = Client(Cluster(shards=2), 1)
     client.ask("MSET", "a:1", "v", "a:2", "v")
