@@ -7,7 +7,7 @@ from pathlib import Path
 from quoit.base import words
 from quoit.base.version import VERSION
 from quoit.cli.config import ServeConfig, is_exposed
-from quoit.cli.securing import Protection, needs_password, plain_is_off
+from quoit.cli.securing import Protection, needs_password, plain_is_off, stored_record
 from quoit.gateways.admin.access import is_loopback
 from quoit.quorum.members import quorums
 from quoit.runtime.nodes_file import ClusterView
@@ -36,7 +36,8 @@ def banner(
         *_data_and_note(settings, protection, plain, needs_password(settings)),
         _next(settings, own.host, own.resp_port, protection, plain),
     ]
-    head = f"quoit {VERSION}  node {own.name} · cluster {view.cluster_id} · {_redundancy(view)}"
+    redundancy = _redundancy(view, settings.data_dir)
+    head = f"quoit {VERSION}  node {own.name} · cluster {view.cluster_id} · {redundancy}"
     return _block(head, rows)
 
 
@@ -63,16 +64,24 @@ def machine_banner(
     rows.append(_next(first, first.host, first.resp_port, protection, plain))
     head = (
         f"quoit {VERSION}  {words.count(len(workers), 'worker')} · cluster {view.cluster_id} · "
-        f"zone {first.zone} · {_redundancy(view)}"
+        f"zone {first.zone} · {_redundancy(view, first.data_dir)}"
     )
     return _block(head, rows)
 
 
-def _redundancy(view: ClusterView) -> str:
-    nodes = len(view.nodes)
-    copies = min(view.replication_factor, nodes)
+def _redundancy(view: ClusterView, data_dir: str) -> str:
+    nodes = words.count(len(view.nodes), "node")
+    record = stored_record(data_dir)
+    if record is not None and record.nodes:
+        factor = record.settings.replication_factor
+    elif not view.founders or view.own in view.founders:
+        factor = view.replication_factor
+    else:
+        # A node that has just joined knows only the factor at creation, which may have changed since.
+        return f"{nodes}, {view.consensus}"
+    copies = min(factor, len(view.nodes))
     return (
-        f"{nodes} node{'' if nodes == 1 else 's'}, {copies} cop{'y' if copies == 1 else 'ies'}, "
+        f"{nodes}, {words.count(copies, 'copy', 'copies')}, "
         f"quorum {quorums(view.quorum, copies).write}, {view.consensus}"
     )
 

@@ -40,7 +40,7 @@ from quoit.runtime.record_file import read_record
 from quoit.storage.small_file import replace_file
 from quoit.wire.handshake import STRONG_SECRET_BYTES
 
-__all__ = ["Protection", "needs_password", "plain_is_off", "protect"]
+__all__ = ["Protection", "needs_password", "plain_is_off", "protect", "stored_record"]
 
 _NAMES = ("secret", "password")
 _EVERYWHERE = ("0.0.0.0", "::")
@@ -177,20 +177,21 @@ def _stored(path: Path) -> str:
 def plain_is_off(data_dir: str | Path, *, at_first: bool = False) -> bool:
     """Whether the copy of the cluster's record in this directory has the setting `plain` off. `at_first` is
     the answer while there is none."""
-    record = _record(data_dir)
+    record = stored_record(data_dir)
     return at_first if record is None or record == ClusterState() else not record.settings.plain
 
 
 def needs_password(config: ServeConfig) -> bool:
     """Whether clients must log in. The node's copy of the cluster's record overrules its settings."""
-    record = _record(config.data_dir)
+    record = stored_record(config.data_dir)
     user = record.users.get(DEFAULT) if record is not None else None
     if user is None or (user.on and is_undecided(user)):
         return bool(config.password)
     return not (user.on and user.nopass)
 
 
-def _record(data_dir: str | Path) -> ClusterState | None:
+def stored_record(data_dir: str | Path) -> ClusterState | None:
+    """The copy of the cluster's record in this directory, or None if it has no readable one."""
     if view_file(data_dir) is None:
         return None
     with suppress(QuoitError):  # The node reports that when it opens the directory.

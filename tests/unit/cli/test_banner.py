@@ -8,7 +8,7 @@ import pytest
 from quoit.cli.banner import LINES_MAX, banner, human_bytes, machine_banner
 from quoit.cli.config import load, node_options
 from quoit.cli.securing import Protection
-from quoit.cluster.state import ClusterState
+from quoit.cluster.state import ClusterState, NodeRecord, Settings
 from quoit.data.users import User
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of
@@ -100,3 +100,36 @@ def test_secured_workers_say_that_their_cluster_accepts_plain_connections(tmp_pa
     assert "without TLS" not in machine_banner(view, [settings], settings, protection)
     write_record(RealDisk(str(tmp_path)), ClusterState(version=1))
     assert "without TLS are accepted" in machine_banner(view, [settings], settings, protection)
+
+
+def _heads(tmp_path: Path, factor: int, founders: tuple[int, ...]) -> list[str]:
+    """The first lines of both banners for the third of three nodes."""
+    peers = [f"{number}=127.0.0.{number}:7401" for number in (1, 2, 3)]
+    flags = {"node_id": 3, "host": "127.0.0.3", "peers": peers, "replication_factor": factor}
+    settings = load({"data_dir": str(tmp_path), **flags}, {})
+    config = node_options(settings).node
+    view = view_of(config, config.nodes)
+    view.founders = founders
+    texts = banner(view, settings), machine_banner(view, [settings], settings)
+    return [text.splitlines()[0] for text in texts]
+
+
+@pytest.mark.parametrize(
+    ("at_first", "now", "said"), [(1, 3, "3 copies, quorum 2"), (3, 1, "1 copy, quorum 1")]
+)
+def test_it_follows_a_changed_replication_factor(
+    tmp_path: Path, at_first: int, now: int, said: str
+) -> None:
+    (tmp_path / "nodes.json").touch()
+    nodes = (NodeRecord(id=1, name="n1"),)
+    record = ClusterState(version=1, nodes=nodes, settings=Settings(replication_factor=now))
+    write_record(RealDisk(str(tmp_path)), record)
+    for head in _heads(tmp_path, at_first, founders=(1,)):
+        assert head.endswith(f"3 nodes, {said}, raft")
+
+
+def test_only_a_founder_counts_copies_before_it_has_the_record(tmp_path: Path) -> None:
+    for head in _heads(tmp_path, 3, founders=(1,)):
+        assert head.endswith("3 nodes, raft")
+    for head in _heads(tmp_path, 3, founders=(1, 2, 3)):
+        assert head.endswith("3 nodes, 3 copies, quorum 2, raft")
