@@ -118,6 +118,24 @@ def test_a_move_between_two_regular_reports_is_finished(delay_s):
     site.until(lambda: set(site.members_of(0)) == wanted, 20)
 
 
+def test_a_move_that_overtakes_its_reports_must_be_requested_again():
+    """This is a documented limit: a report from an earlier term is ignored."""
+    site = with_spare_node(shards=3)
+    site.wait(2)
+    cluster = site.cluster
+    meta_leader = cluster.leader(META_SHARD)
+    shard = next(one for one in range(3) if cluster.leader(one) != meta_leader)
+    source = cluster.leader(shard)
+    cluster.slow.add((source, meta_leader))
+    wanted = move_leader(site, shard, 4)
+    cluster.pass_ms(300)
+    cluster.release()
+    site.wait(10)
+    assert set(site.members_of(shard)) == wanted | {source}
+    site.operate("move", shard, 4, source)
+    assert set(site.members_of(shard)) == wanted
+
+
 def test_both_halves_finish_a_move_during_which_the_shard_was_split():
     site = with_spare_node(shards=1)
     wanted = move_leader(site, 0, 4)
