@@ -203,7 +203,8 @@ def _errors(as_json: bool) -> Iterator[None]:
             hint += f"; this command ignores {unread[0]}, which does not say whose password it is"
         fail(shared.AUTH, "UNAUTHENTICATED", str(error), hint, as_json=as_json)
     except Unreachable as error:
-        hint = "--ca FILE names the authority to trust" if "CERTIFICATE" in str(error) else _AGAIN
+        trust = "--ca FILE names the authority to trust, unless the address has ssl_ca_certs"
+        hint = trust if "CERTIFICATE" in str(error) else _AGAIN
         hint = certificate_advice(error, hint) or hint
         fail(shared.CONNECT, "CANNOT_CONNECT", str(error), hint, as_json=as_json)
     except (QuoitError, sqlite3.Error) as error:

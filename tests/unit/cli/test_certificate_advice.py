@@ -67,3 +67,9 @@ def test_the_advice_about_an_authority_names_the_option_that_overrules_it(capsys
     with pytest.raises(typer.Exit), Server.failing(Mock(url="a node", as_json=False)):
         raise redis.ConnectionError("[SSL: CERTIFICATE_VERIFY_FAILED] self-signed certificate")
     assert "ssl_ca_certs" in capsys.readouterr().err
+
+
+def test_a_copy_names_the_option_that_overrules_its_authority(capsys):
+    with pytest.raises(typer.Exit), copy._errors(False):
+        raise copy.Unreachable(_text("self-signed certificate"))
+    assert "ssl_ca_certs" in capsys.readouterr().err
