@@ -138,3 +138,37 @@ def test_what_was_read_includes_all_keys_of_a_covered_pattern():
         assert all(is_covered(*one, read) for one in patterns)
         covered = [one for one in [draw() for _ in range(10)] if is_covered(*one, read)]
         assert matching(patterns + covered) <= matching(read)
+
+
+@pytest.mark.slow
+def test_a_script_that_is_sent_again_over_slow_links_writes_once_some_seconds_after_its_error():
+    """docs/how-to/errors.md names this exception to waiting a second."""
+    cluster = Cluster(shards=3)
+    home = cluster.nodes[1].commands.router.shard(0, b"n")
+    link = cluster.leader(home), cluster.follower(home)
+    client = Client(cluster, link[1])
+    client.ask("SET", "large", "v" * WIDE_BYTES_MAX)
+
+    def pass_slowly(milliseconds):
+        for _ in range(0, milliseconds, 50):
+            cluster.clock.us += 50_000
+            for node in cluster.nodes.values():
+                node.tick()
+            cluster.step()
+
+    def commits():
+        return sum(node.commands.counters["transactions"] for node in cluster.nodes.values())
+
+    ticket = client.send("EVAL", COUNT.format("#redis.call('KEYS', '*' .. i) + 1"), "1", "n", "7")
+    pass_slowly(1000)
+    cluster.disconnect(*link)
+    pass_slowly(3600)
+    cluster.connect(*link)
+    pass_slowly(600)
+    assert client.replies[ticket].startswith(b"-UNKNOWN")
+    pass_slowly(1000)
+    assert commits() == 0
+    pass_slowly(3000)
+    assert commits() == 1
+    assert client.ask("GET", "n") == b"$1\r\n7\r\n"
+    assert settled(cluster)
