@@ -72,8 +72,9 @@ def machine_banner(
 def _redundancy(view: ClusterView, data_dir: str) -> str:
     nodes = words.count(len(view.nodes), "node")
     record = stored_record(data_dir)
-    if record is not None and record.nodes:
-        factor = record.settings.replication_factor
+    if record is not None and record.shards:
+        # With observers, or while `rebalance` is off, shards can have fewer voters than the setting asks for.
+        factor = min(len(shard.replicas) for shard in record.shards)
     elif not view.founders or view.own in view.founders:
         factor = view.replication_factor
     else:

@@ -10,6 +10,7 @@ from quoit.cli.config import load, node_options
 from quoit.cli.securing import Protection
 from quoit.cluster.state import ClusterState, NodeRecord, Settings
 from quoit.data.users import User
+from quoit.placement.shard_map import ShardRange
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of
 from quoit.runtime.record_file import write_record
@@ -114,18 +115,33 @@ def _heads(tmp_path: Path, factor: int, founders: tuple[int, ...]) -> list[str]:
     return [text.splitlines()[0] for text in texts]
 
 
+def _store_record(tmp_path: Path, factor: int, replicas: tuple[int, ...]) -> None:
+    (tmp_path / "nodes.json").touch()
+    record = ClusterState(
+        version=1,
+        nodes=tuple(NodeRecord(id=number, name=f"n{number}") for number in (1, 2, 3)),
+        shards=(ShardRange(0, 0, 16383, replicas),),
+        settings=Settings(replication_factor=factor),
+    )
+    write_record(RealDisk(str(tmp_path)), record)
+
+
 @pytest.mark.parametrize(
     ("at_first", "now", "said"), [(1, 3, "3 copies, quorum 2"), (3, 1, "1 copy, quorum 1")]
 )
 def test_it_follows_a_changed_replication_factor(
     tmp_path: Path, at_first: int, now: int, said: str
 ) -> None:
-    (tmp_path / "nodes.json").touch()
-    nodes = (NodeRecord(id=1, name="n1"),)
-    record = ClusterState(version=1, nodes=nodes, settings=Settings(replication_factor=now))
-    write_record(RealDisk(str(tmp_path)), record)
+    _store_record(tmp_path, factor=now, replicas=(1, 2, 3)[:now])
     for head in _heads(tmp_path, at_first, founders=(1,)):
         assert head.endswith(f"3 nodes, {said}, raft")
+
+
+def test_it_counts_only_nodes_with_a_voting_replica(tmp_path: Path) -> None:
+    """The other two are observers, or have joined while `rebalance` was off."""
+    _store_record(tmp_path, factor=3, replicas=(1,))
+    for head in _heads(tmp_path, 3, founders=(1,)):
+        assert head.endswith("3 nodes, 1 copy, quorum 1, raft")
 
 
 def test_only_a_founder_counts_copies_before_it_has_the_record(tmp_path: Path) -> None:
