@@ -87,7 +87,9 @@ def test_a_damaged_log_is_a_reason_to_start_again_and_leaves_the_engine_alone(tm
 def test_nothing_is_set_aside_without_peers(tmp_path):
     fill(tmp_path)
     assert opened(tmp_path, alone=True).found(EngineDamaged("block 7"), 1000)
-    with pytest.raises(Corruption, match="Nothing was removed"):
+    with pytest.raises(
+        Corruption, match=r"knows of no other copy. Nothing was removed.*replace this node"
+    ):
         opened(tmp_path, alone=True).repair(lambda: Recovery({}), 1)
     assert (tmp_path / "data" / "table").exists()
 
