@@ -138,6 +138,23 @@ def test_a_turn_follows_a_message(place: Place, listener: Client) -> None:
     assert turns == [PUSHED % b"a"]
 
 
+def test_subscribers_that_leave_together_share_a_turn(place: Place) -> None:
+    """Each turn sends a frame to all other nodes, so thousands of them would take seconds."""
+    clients = [place.client() for _ in range(6)]
+    for client in clients:
+        client.run("SUBSCRIBE", "news")
+    passes: list[Callable[[], None]] = []
+    place.gateway.intake.soon = passes.append
+    for crowd in (clients[:3], clients[3:]):
+        kicks = place.host.kicks
+        for client in crowd:
+            client.connection.connection_lost(None)
+        assert place.host.kicks == kicks
+        while passes:
+            passes.pop(0)()
+        assert place.host.kicks == kicks + 1
+
+
 def test_a_long_pattern_is_the_fault_of_the_client(place: Place) -> None:
     """It once stopped the node, and then the next one to which the client connected."""
     client = place.client()

@@ -919,6 +919,9 @@ class RespConnection(Outlet):
         for which this connection is not ready, and would not see what the present command does."""
         if self._running:
             self._wants_turn = True
+        elif self._phase == CLOSED:
+            # Thousands of subscribers may leave together, and each turn sends a frame to all peers.
+            self.gateway.intake.once(self.host.kick)
         else:
             self.host.kick()
 

@@ -26,12 +26,27 @@ _Soon = Callable[[Callable[[], None]], object]
 
 
 class Intake:
-    """soon  calls a function in the next pass of the event loop; None if there is no loop"""
+    """soon  calls a function in the next pass of the event loop; None if there is no loop
+    _due  the functions that `once` has left for the next pass
+    """
 
     def __init__(self) -> None:
         self.soon: _Soon | None = None
         self._pipelines = _Share()
         self._messages = _Share()
+        self._due: set[Callable[[], None]] = set()
+
+    def once(self, call: Callable[[], None]) -> None:
+        """Call this in the next pass, but only once for all who ask until then."""
+        if self.soon is None:
+            call()
+        elif call not in self._due:
+            self._due.add(call)
+            self.soon(partial(self._call_due, call))
+
+    def _call_due(self, call: Callable[[], None]) -> None:
+        self._due.remove(call)
+        call()
 
     def must_wait(self, go_on: Callable[[], None]) -> bool:
         """Whether a connection has to keep its input until `go_on` is called."""
