@@ -62,7 +62,7 @@ _STAYS = (
 _HOPELESS = (
     ". Nothing in it can be read, and this node knows of no other copy. Nothing was removed, so a backup of "
     "the damaged files, or a repaired disk, can still bring the data back. If `quoit status` on another node "
-    "shows a leader for every shard, you can replace this node instead"
+    "shows a leader for every shard and for `record`, you can replace this node instead"
 )
 _MAY_PASS = "; nothing was removed: check the disk, then start the node again"
 _GIVEN_UP = (

@@ -88,7 +88,8 @@ def test_nothing_is_set_aside_without_peers(tmp_path):
     fill(tmp_path)
     assert opened(tmp_path, alone=True).found(EngineDamaged("block 7"), 1000)
     with pytest.raises(
-        Corruption, match=r"knows of no other copy. Nothing was removed.*replace this node"
+        Corruption,
+        match=r"knows of no other copy. Nothing was removed.*for `record`.*replace this node",
     ):
         opened(tmp_path, alone=True).repair(lambda: Recovery({}), 1)
     assert (tmp_path / "data" / "table").exists()
