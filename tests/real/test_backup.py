@@ -22,10 +22,12 @@ from quoit.backup.source import Source
 from quoit.backup.verify import survey
 from quoit.cli.cluster import LocalCluster
 from quoit.cli.main import dispatch
+from quoit.cli.securing import stored_record
 from quoit.data.keys import physical_key
 from quoit.data.record import decode_record
 from quoit.runtime.upkeep import Upkeep
 from quoit.storage.memory import MemoryEngine
+from tests.real.nodes import Cluster
 
 pytestmark = pytest.mark.slow
 
@@ -139,6 +141,22 @@ def test_a_directory_is_backed_up_and_restored(tmp_path, backup, capsys):
     assert all(last < moment for _, last in found["restores"])
     assert backup("restore", place, other)[1]["code"] == "DAMAGED"
     assert sorted(path.name for path in tmp_path.iterdir()) == ["backups", "bare", "data", "then"]
+
+
+@pytest.mark.real
+def test_a_restored_store_keeps_one_copy_if_the_old_one_did(tmp_path, backup):
+    class OneCopy(Cluster):
+        def command(self, node):
+            return [*super().command(node), "--replication-factor", "1"]
+
+    place, then = tmp_path / "backups", tmp_path / "then"
+    with OneCopy(tmp_path / "old").started(nodes=1) as old:
+        assert backup("create", place, "--url", f"redis://{old.nodes[0]['resp']}")[0] == 0
+    assert backup("restore", place, then)[0] == 0
+    with closing(quoit.connect(f"file:{then}")) as db:
+        assert Source(db).record().settings.replication_factor == 1
+    # The banner of a starting node counts these.
+    assert [shard.replicas for shard in stored_record(then).shards] == [(1,)]
 
 
 HANGS_UP = """
