@@ -80,7 +80,7 @@ Where it deviates from Redis 7.2, on purpose:
   - CONFIG SET notify-keyspace-events changes all nodes, until all of them have been restarted. The events for
     new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
     changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
-    It sends none for a stream in which it finds nothing and only marks a consumer as seen.
+    A command sends no event for a stream in which it finds nothing and only marks a consumer as seen.
     An LTRIM that removes nothing sends no event, and MSET sends only one for a key that it names twice.
   - INFO does not wait while a shard has no leader, as for a moment during a split. It leaves out the section
     `keyspace`, and `INFO keyspace` answers CLUSTERDOWN.
