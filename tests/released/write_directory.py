@@ -9,6 +9,7 @@ prepared.
 import os
 import sys
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +18,7 @@ from quoit.client import directory_server
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.node.services.coordinator import Coordinator
 from quoit.node.services.participant import End
+from quoit.runtime.directory import connected_socket
 from quoit.runtime.options import NodeOptions
 from quoit.storage.log import Log
 
@@ -89,9 +91,19 @@ def fill(db: Any, name: str) -> None:
     ask("DEL", f"{name}:deleted")
 
 
+def wait_for_server(directory: Path) -> None:
+    """An early client would start a second server, which could take the directory after this one's death."""
+    while True:
+        try:
+            return connected_socket(directory).close()
+        except OSError:
+            time.sleep(0.01)
+
+
 def write(directory: Path) -> None:
     """Be the client. The process ends in `die_with_transactions`."""
     try:
+        wait_for_server(directory)
         url = f"file:{directory}"
         db: Any = quoit.connect(url)
         db.execute_command("FUNCTION", "LOAD", LIBRARY)
