@@ -25,7 +25,11 @@ __all__ = [
 
 _T = TypeVar("_T")
 _READ_PAUSES_S = (0.05, 0.25, 0.7)
-_NO_ROOM = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
+_NO_ROOM = {
+    errno.ENOSPC: "the disk is full; make room",
+    errno.EDQUOT: "the disk quota is used up; make room or raise it",
+    errno.EFBIG: "the file may not grow any more; raise the limit (ulimit -f)",
+}
 _STOPS = "; the node stops because it cannot know what is on the disk: check the disk, then start it again"
 _AGAIN = ", then start the node again"
 _UNKNOWN_BYTES = 1 << 62
@@ -57,7 +61,7 @@ def _translated(what: str) -> Iterator[None]:
 def fault(what: str, error: OSError) -> DiskFault:
     """The error for people, after `error` while doing `what`."""
     if error.errno in _NO_ROOM:
-        return DiskFull(f"{what}: the disk is full; make room{_AGAIN}")
+        return DiskFull(f"{what}: {_NO_ROOM[error.errno]}{_AGAIN}")
     if error.errno == errno.EROFS:
         return DiskFault(
             f"{what}: the file system is read-only; the system makes it so after errors: check the "
