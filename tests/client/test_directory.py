@@ -687,3 +687,33 @@ def test_a_stopped_loop_keeps_the_start_lock_until_its_task_is_cancelled(directo
             _client(directory, wait=0.2).incr("n")
     assert command.cancelled()
     assert _client(directory).get("n") == b"1"
+
+
+FAILS_TO_FLUSH = """
+import sys
+from pathlib import Path
+from quoit.base.errors import DiskFault
+from quoit.client.directory_server import main
+from quoit.runtime.upkeep import Upkeep
+
+def close(*_):
+    raise DiskFault("a flush failed: Disk quota exceeded")
+
+Upkeep.close = close
+sys.exit(main(Path(sys.argv[1]), 1000))
+"""
+
+
+@pytest.mark.slow
+def test_a_server_logs_an_error_of_its_last_flush(directory: Path) -> None:
+    command = [sys.executable, "-c", FAILS_TO_FLUSH, str(directory)]
+    with subprocess.Popen(command, stderr=subprocess.PIPE) as server:
+        try:
+            until((directory / "sock").exists)
+            client = _client(directory)
+            client.set("key", "value")
+        finally:
+            server.terminate()
+        assert b"Disk quota exceeded" in server.stderr.read()
+    assert server.returncode == 1
+    assert client.get("key") == b"value"

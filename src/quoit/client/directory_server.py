@@ -183,7 +183,12 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
         os._exit(1)
     # This closes the socket at once. A client that has just connected still waits for the reply to its HELLO,
     # so it has not sent a write and can safely try again.
-    await driver.stop()
+    try:
+        await driver.stop()
+    except (QuoitError, OSError) as error:
+        # No client reads the standard output any more.
+        output.write(f"the server could not end cleanly: {error}\n")
+        raise
 
 
 def _leave_client() -> None:
