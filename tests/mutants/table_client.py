@@ -57,6 +57,16 @@ CLIENT_MUTANTS = [
         test=_TEST_CAREFUL + "test_a_script_that_returns_an_error_is_not_retried",
     ),
     Mutant(
+        id="xTLSC1",
+        what="a thread gets a TLS context that was made from other options or files",
+        module="quoit.client.tls_contexts",
+        function="for_threads",
+        old="other.source == source",
+        new="True",
+        checks="test",
+        test="tests/client/test_tls_threads.py::test_the_next_connection_reads_a_changed_file",
+    ),
+    Mutant(
         id="xJC2",
         what="a refused login looks like the refusal of a write that may have been applied",
         module=_RULE,

@@ -360,6 +360,18 @@ class NodeConnection(_Node, Careful, Connection):
 class TlsNodeConnection(TlsFiles, NodeConnection, SSLConnection):
     """Like NodeConnection, with TLS."""
 
+    def _wrap_socket_with_ssl(self, sock: socket.socket) -> Any:
+        context = tls_contexts.for_threads(self, self.hosts, self._new_context)
+        if context is None:
+            return super()._wrap_socket_with_ssl(sock)
+        return context.wrap_socket(sock, server_hostname=self.host)
+
+    def _new_context(self) -> Any:
+        # redis-py up to 8.1 builds a context only to wrap a socket. An unconnected one has no handshake, so
+        # other threads do not wait for this one's node.
+        with socket.socket() as plain, super()._wrap_socket_with_ssl(plain) as wrapped:
+            return wrapped.context
+
 
 class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
     """A connection for redis.asyncio.Redis."""

@@ -1,0 +1,122 @@
+"""Threads that connect together build one TLS context."""
+
+import os
+import ssl
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
+
+import pytest
+import redis
+
+import quoit
+from quoit.client import tls_contexts
+from quoit.client.nodes import Hosts
+from tests.client.fake import FakeNode
+from tests.client.test_nodes import pair
+
+__all__ = ["pair"]
+
+pytestmark = pytest.mark.skipif(
+    not hasattr(redis.SSLConnection, "_wrap_socket_with_ssl"), reason="this redis-py is too old"
+)
+
+
+@pytest.fixture(autouse=True)
+def long_times(monkeypatch):
+    monkeypatch.setattr(tls_contexts, "_SHARED_S", 600)
+    monkeypatch.setattr(tls_contexts, "_BUILD_S", 30)
+
+
+@pytest.fixture
+def pool(pair):
+    key, certificate = pair
+    node = FakeNode()
+    node.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    node.tls.load_cert_chain(certificate, key)
+    url = f"rediss://{node.address}?ssl_ca_certs={certificate}&socket_connect_timeout=30"
+    yield quoit.connect(url).connection_pool
+    node.close()
+
+
+def _log_in(pool):
+    connection = pool.make_connection()
+    connection.connect_check_health()
+    connection.disconnect()
+
+
+def test_threads_wait_for_the_context_that_one_of_them_builds(pool, monkeypatch):
+    begun, create = threading.Event(), ssl.create_default_context
+
+    def slowly():
+        begun.set()
+        time.sleep(0.2)
+        return create()
+
+    monkeypatch.setattr(ssl, "create_default_context", build := Mock(side_effect=slowly))
+    with ThreadPoolExecutor(6) as threads:
+        first = threads.submit(_log_in, pool)
+        assert begun.wait(30)
+        list(threads.map(_log_in, [pool] * 5))
+        first.result()
+    assert build.call_count == 1
+
+
+def test_the_next_connection_reads_a_changed_file(pool, pair):
+    _log_in(pool)
+    sound = pair[1].read_text()
+    pair[1].write_text("")
+    with pytest.raises(redis.ConnectionError, match="cannot read the TLS file"):
+        _log_in(pool)
+    pair[1].write_text(sound)
+    _log_in(pool)
+
+
+def test_a_connection_that_verifies_does_not_get_the_context_of_one_that_does_not(pool):
+    pool.connection_kwargs.update(ssl_ca_certs=None, ssl_check_hostname=False, ssl_cert_reqs="none")
+    _log_in(pool)
+    pool.connection_kwargs.update(ssl_cert_reqs="required")
+    with pytest.raises(redis.ConnectionError):
+        _log_in(pool)
+
+
+@pytest.mark.parametrize("other", ["nothing", "pool", "process", "time"])
+def test_a_context_stays_in_its_pool_and_process_for_a_while(monkeypatch, other):
+    connection, hosts = redis.SSLConnection(), Hosts(())
+    if other == "time":
+        monkeypatch.setattr(tls_contexts, "_SHARED_S", 0)
+    first = tls_contexts.for_threads(connection, hosts, object)
+    if other == "process":
+        monkeypatch.setattr(os, "getpid", lambda: 0)
+    second = tls_contexts.for_threads(connection, Hosts(()) if other == "pool" else hosts, object)
+    assert (first is second) == (other == "nothing")
+
+
+def test_nobody_waits_for_an_interrupted_thread(monkeypatch):
+    connection, hosts = redis.SSLConnection(), Hosts(())
+    with pytest.raises(KeyboardInterrupt):
+        tls_contexts.for_threads(connection, hosts, Mock(side_effect=KeyboardInterrupt))
+    monkeypatch.setattr(tls_contexts, "time", None)
+    assert tls_contexts.for_threads(connection, hosts, object)
+
+
+def test_a_signal_handler_can_connect_while_its_thread_builds(monkeypatch):
+    monkeypatch.setattr(tls_contexts, "_BUILD_S", 0.05)
+    connection, hosts = redis.SSLConnection(), Hosts(())
+    assert tls_contexts.for_threads(
+        connection, hosts, lambda: tls_contexts.for_threads(connection, hosts, object)
+    )
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"ssl_validate_ocsp": True}, {"ssl_validate_ocsp_stapled": True}, {"ssl_keyfile": os.devnull}],
+)
+def test_ocsp_and_special_files_are_left_to_redis_py(options):
+    assert tls_contexts.for_threads(redis.SSLConnection(**options), Hosts(()), object) is None
+
+
+def test_the_contexts_of_other_libraries_are_left_to_redis_py(monkeypatch):
+    monkeypatch.setattr(ssl, "SSLContext", Mock)
+    assert tls_contexts.for_threads(redis.SSLConnection(), Hosts(()), object) is None
