@@ -46,6 +46,9 @@ _REFUSALS = {
 }
 _BROKEN = re.compile(r"(?:Timeout|while) (?:reading|writing)|closed by server")
 """Only the text of redis-py's error tells a connection that has failed from one that was never made."""
+_REFUSED_CERTIFICATE = re.compile(r"_ALERT_(?:UNKNOWN_CA|\w*CERTIFICATE)")
+"""A node sends these alerts only in the handshake, so it has read no command. With TLS 1.3, the client sees
+them only when it waits for its first reply."""
 
 
 def _node_in(directory: str) -> str:
@@ -129,7 +132,8 @@ class Server:
             self._refused(error)
         except redis.RedisError as error:
             message = f"no answer from {without_password(self.url)}: {error}"
-            if isinstance(error, quoit.OutcomeUnknown) or (writes and _BROKEN.search(str(error))):
+            broke = _BROKEN.search(str(error)) and not _REFUSED_CERTIFICATE.search(str(error))
+            if isinstance(error, quoit.OutcomeUnknown) or (writes and broke):
                 fail(CONNECT, "MAYBE_APPLIED", message,
                      "the change may have been applied; check before you repeat it",
                      as_json=self.as_json)  # fmt: skip

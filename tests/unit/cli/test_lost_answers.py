@@ -66,3 +66,21 @@ def test_a_missing_certificate_file_is_not_blamed_on_the_node(option, monkeypatc
     said = capsys.readouterr().err
     assert said.startswith(f"quoit: cannot read the TLS file missing.pem ({option})")
     assert "quoit serve" not in said
+
+
+@pytest.mark.parametrize(
+    ("kind", "alert", "expected"),
+    [
+        (redis.ConnectionError, "TLSV1_ALERT_UNKNOWN_CA", "CANNOT_CONNECT"),
+        (redis.ConnectionError, "SSLV3_ALERT_CERTIFICATE_EXPIRED", "CANNOT_CONNECT"),
+        (redis.ConnectionError, "SSLV3_ALERT_BAD_CERTIFICATE", "CANNOT_CONNECT"),
+        (redis.ConnectionError, "SSLV3_ALERT_BAD_RECORD_MAC", "MAYBE_APPLIED"),
+        (quoit.OutcomeUnknown, "TLSV1_ALERT_UNKNOWN_CA", "MAYBE_APPLIED"),
+    ],
+)
+def test_a_refused_certificate_leaves_no_doubt_about_a_first_attempt(
+    kind, alert, expected, monkeypatch, capsys
+):
+    answer = Mock(side_effect=kind(f"Error while reading from db1:7379 : (1, '[SSL: {alert}]')"))
+    monkeypatch.setattr(server, "connect_url", lambda url: Mock(execute_command=answer))
+    assert verdict("kv put a b", capsys)[0] == expected
