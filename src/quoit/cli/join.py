@@ -45,6 +45,7 @@ __all__ = [
     "must_refuse_plain",
     "say_if_spare",
     "spare_text",
+    "warn_of_one_copy",
 ]
 
 _PATIENCE_S = 15.0
@@ -188,6 +189,22 @@ async def _is_foreign(admin: str, status: dict[str, Any], member: Member) -> boo
     except (AdminError, OSError, ValueError):
         return False
     return sorted(view["founders"]) != sorted(member.config.founders)
+
+
+async def warn_of_one_copy(member: Member) -> None:
+    """Log a warning if the cluster has several machines, but keeps one copy. This waits for the cluster's
+    record, because the node's own settings have only the factor at creation."""
+    cluster = member.cluster
+    while not cluster.is_heard or cluster.state.node(member.config.node_id) is None:
+        await asyncio.sleep(_ASK_AGAIN_S)
+    voters = [node for node in cluster.state.nodes if node.state != REMOVED and not node.observer]
+    machines = {(node.host, node.zone) for node in voters}
+    if cluster.state.settings.replication_factor == 1 and len(machines) > 1:
+        logger.warning(
+            "only_one_copy",
+            hint="The cluster keeps only one copy of each key, so a lost disk loses data. Once it has three "
+            "machines, run `quoit settings replication_factor 3` and `quoit job wait`.",
+        )
 
 
 async def say_if_spare(driver: Driver) -> None:

@@ -20,7 +20,7 @@ from quoit.base.errors import DiskFault, QuoitError
 from quoit.cli.auto_join import removed_by, replaces_lost_disk
 from quoit.cli.banner import banner
 from quoit.cli.config import WORKER, ServeConfig
-from quoit.cli.join import find_others, say_if_spare
+from quoit.cli.join import find_others, say_if_spare, warn_of_one_copy
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
@@ -246,6 +246,7 @@ class _Process:
     async def _find_others(self) -> None:
         if self.settings.join:
             await find_others(self.driver, self.settings.join)
+            await warn_of_one_copy(self.driver.member)
             if self.driver.sockets:  # Only a new node has open sockets.
                 await say_if_spare(self.driver)
 

@@ -4,6 +4,7 @@ import asyncio
 from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -15,7 +16,7 @@ from quoit.cli.join import spare_text
 from quoit.cluster.changes import Join, NodeSeen, PlaceShards
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.rules import change_cluster
-from quoit.cluster.state import ClusterState, NodeRecord
+from quoit.cluster.state import ClusterState, NodeRecord, Settings
 from quoit.wire.handshake import join_proof
 from tests.unit.cluster.test_decide import record
 
@@ -100,3 +101,31 @@ def test_a_node_joins_while_the_secret_is_changed(own, accepted, joins, tmp_path
     config = ServeConfig(data_dir=str(tmp_path), secret=text(own))
     with nullcontext() if joins else pytest.raises(AdminError):
         assert join._register(config, "c", 0) == {"id": 4}
+
+
+@pytest.mark.parametrize(
+    ("factor", "own", "warns"),
+    [
+        (1, {"host": "db2"}, True),
+        (1, {"zone": "other"}, True),
+        (3, {"host": "db2"}, False),
+        (1, {}, False),
+        (1, {"host": "db2", "observer": True}, False),
+    ],
+)
+def test_another_machine_warns_if_the_cluster_keeps_one_copy(monkeypatch, factor, own, warns):
+    nodes = NodeRecord(id=1, name="n1"), NodeRecord(id=2, name="n2", **own)
+    old = ClusterState(nodes=nodes, settings=Settings(replication_factor=1))
+    cluster = SimpleNamespace(state=ClusterState(), is_heard=True)
+    copies = [
+        (old, False),
+        (ClusterState(nodes=nodes, settings=Settings(replication_factor=factor)), True),
+    ]
+
+    async def hear(_):
+        cluster.state, cluster.is_heard = copies.pop(0)
+
+    monkeypatch.setattr(join, "asyncio", SimpleNamespace(sleep=hear))
+    monkeypatch.setattr(join, "logger", logger := Mock())
+    asyncio.run(join.warn_of_one_copy(Mock(cluster=cluster, config=Mock(node_id=2))))
+    assert ("quoit settings replication_factor 3" in str(logger.warning.call_args)) == warns
