@@ -120,7 +120,7 @@ def test_contracts_and_readers_of_changes_see_a_small_collection_only_under_its_
 
 
 def test_keys_come_back_after_a_flush_without_effects_only_if_the_contracts_are_deleted(
-    new, tmp_path
+    new, tmp_path, capsys
 ):
     """docs/how-to/back-up-and-restore.md has this recipe."""
     earlier = f"file:{tmp_path / 'then'}?idle_s=1"
@@ -130,9 +130,15 @@ def test_keys_come_back_after_a_flush_without_effects_only_if_the_contracts_are_
         sure(lambda: new.call("FUNCTION", "LOAD", "REPLACE", CONTRACT))
         assert copy(earlier, new.url) == 0
         assert new.call("GET", "writes") == b"1"
+        said = capsys.readouterr().err
+        assert said.index("warning: the target has contracts (libraries: rules)") < said.index(
+            "copied:"
+        )
+        copy(earlier, new.url, "--check")
 
         new.play("FLUSHALL | SET counter 1 | FUNCTION DELETE rules")
         assert copy(earlier, new.url) == 5
+    assert "contracts" not in capsys.readouterr().err
     assert new.call("MGET", "stock:tea", "writes") == [b"1", None]
     with pytest.raises(redis.ResponseError, match="out of stock"):
         new.client().set("stock:tea", -1)
@@ -276,3 +282,8 @@ def test_a_refused_copy_says_that_it_ignores_the_usual_password(
     assert copy(unusual.url, new.url) == 7
     said = capsys.readouterr().err
     assert "QUOIT_SOURCE_PASSWORD" in said and f"ignores {variable}," in said
+
+
+def test_a_user_who_may_not_list_the_contracts_can_copy_keys(old, new):
+    old.play("SET key 1")
+    assert copy(old.url, limited(new, "~* -function"), "--keys", "*") == 0

@@ -168,14 +168,17 @@ class Copier:
         if self._options.pattern is None:
             patiently(partial(self._libraries, tally, with_contracts))
 
+    def target_contract_libraries(self) -> list[bytes]:
+        """The names of the target's libraries with contracts. Raises Denied if its user may not list them."""
+        if not self._target.is_quoit:
+            return []
+        libraries = patiently(partial(_libraries_of, self._target))
+        return sorted(name for name, code in libraries.items() if _has_contracts(code))
+
     def target_has_contracts(self) -> bool:
         """Whether a write to the target may change other keys there."""
-        if not self._target.is_quoit:
-            return False
         try:
-            return any(
-                map(_has_contracts, patiently(partial(_libraries_of, self._target)).values())
-            )
+            return bool(self.target_contract_libraries())
         except Denied:
             return True
 

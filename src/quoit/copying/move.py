@@ -73,6 +73,7 @@ def move(
         if options.delete:
             patiently(partial(_check_direction, source, target))
         _resume(source, ledger, operator)
+        _warn_of_contracts(copier, operator)
         if follow:
             with _changes(source, copier, ledger, operator) as changes:
                 tally = work.follow(changes)
@@ -95,6 +96,19 @@ def _with_losses(tally: Tally, source: Store, operator: Operator) -> Tally:
             "lack the master's latest writes"
         )
     return tally
+
+
+def _warn_of_contracts(copier: Copier, operator: Operator) -> None:
+    try:
+        names = b", ".join(copier.target_contract_libraries()).decode(errors="replace")
+    except (Denied, Refused):
+        return  # A copy with --keys needs no access to libraries.
+    if names:
+        operator.say(
+            f"warning: the target has contracts (libraries: {names}). They run for each matching key that "
+            "is written, and may repeat effects that the source already has. To avoid that, remove them "
+            "with FUNCTION DELETE before you copy"
+        )
 
 
 def _itself(source: Store, target: Store) -> Unsuitable:
