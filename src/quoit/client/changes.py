@@ -389,7 +389,7 @@ def changes(
     """The changes of the keys that match `pattern`, for `for` or, with a client for asyncio, `async for`.
 
     name   lets changes commit. The consumer goes on behind the last change that was committed with this name
-    start  where to begin otherwise: `0` at the leaders' oldest change, `$` with new ones, or behind an ID
+    start  where to begin otherwise: `0` at the oldest change that is kept, `$` with new ones, or behind an ID
     block  whether to wait for more changes. If not, the loop ends when it has had all
 
     The loop raises ChangesGone if the store no longer has the changes that would come next."""

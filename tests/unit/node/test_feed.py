@@ -1,5 +1,6 @@
 """The change feed of clusters in one process, where the test decides what happens between two reads."""
 
+import itertools
 import random
 from functools import partial
 
@@ -10,6 +11,7 @@ from quoit.backup.archive import Archive
 from quoit.backup.place import open_place
 from quoit.backup.restore import replayed
 from quoit.cluster.state import ClusterState
+from quoit.node.frames import Frame
 from quoit.node.services import feed, feed_reader, history
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
@@ -189,15 +191,95 @@ def test_an_id_from_before_the_log_is_gone():
     assert kept and kept == written[-len(kept) :]
 
 
-def test_a_time_finds_changes_that_only_followers_keep_and_zero_does_not():
-    """docs/how-to/react-to-changes.md states this limit."""
+def write_much(cluster):
+    return [change for number in range(10) for change in write(cluster, f"{number:020}")]
+
+
+def freeze(cluster, node):
+    """The node stays connected, but nothing reaches it or comes from it."""
+    cluster.cut |= {pair for other in cluster.nodes for pair in ((node, other), (other, node))}
+
+
+@pytest.mark.parametrize("which", [0, 1])
+def test_zero_and_a_time_find_changes_that_only_one_follower_keeps(which):
     cluster = small()
     cluster.pass_ms(10)
     time_ms = str(cluster.clock.wall_ms() - 1)
-    written = [change for number in range(10) for change in write(cluster, f"{number:020}")]
+    written = write_much(cluster)
+    lose_history(cluster, cluster.followers()[which])
+    written += write_much(cluster)
     lose_history(cluster, cluster.leader())
-    assert len(Consumer(cluster).read_all()) < len(written)
+    assert Consumer(cluster).read_all() == written
     assert Consumer(cluster, after=time_ms).read_all() == written
+
+
+@pytest.mark.parametrize("fail", [freeze, Cluster.stop])
+@pytest.mark.parametrize("which", [0, 1])
+def test_zero_reads_from_one_follower_while_the_other_is_dead(fail, which):
+    cluster = small()
+    written = write_much(cluster)
+    lose_history(cluster, cluster.leader())
+    fail(cluster, cluster.followers()[which])
+    consumer = Consumer(cluster, cluster.leader())
+    consumer.send()
+    assert isinstance(consumer.take(1500), list)
+    assert consumer.read_all() == written
+
+
+@pytest.mark.parametrize("fail", [freeze, Cluster.stop])
+@pytest.mark.parametrize("answers", range(4))
+def test_zero_begins_later_if_the_node_with_the_oldest_changes_dies(fail, answers):
+    cluster = small()
+    leader, (keeper, other) = cluster.leader(), cluster.followers()
+    write_much(cluster)
+    lose_history(cluster, keeper)
+    written = write_much(cluster)
+    lose_history(cluster, leader, other)
+    written += write(cluster, "new")
+    service, asked = cluster.members[keeper].history, itertools.count()
+    answer = service.received
+    service.received = lambda *message: next(asked) < answers and answer(*message)
+    consumer = Consumer(cluster, leader)
+    consumer.send()
+    fail(cluster, keeper)
+    assert isinstance(consumer.take(), list)
+    kept = consumer.read_all()
+    assert len(kept) >= 8 and kept == written[-len(kept) :]
+
+
+def test_zero_does_not_begin_on_a_follower_whose_log_ends_before_a_gap():
+    cluster = small()
+    leader, (stale, other) = cluster.leader(), cluster.followers()
+    write(cluster, "before the gap")
+
+    def only_history(source, target, frame):
+        if stale not in (source, target):
+            return frame
+        return Frame(services=[one for one in frame.services if one[0] == history.History.number])
+
+    cluster.edit = only_history
+    cluster.pass_s(5)
+    written = write_much(cluster)
+    lose_history(cluster, leader, other)
+    written += write(cluster, "new")
+    kept = Consumer(cluster, leader).read_all()
+    assert len(kept) >= 8 and kept == written[-len(kept) :]
+
+
+def test_zero_does_not_wait_for_a_frozen_node_if_the_others_lack_an_ended_shard():
+    cluster = small()
+    split(cluster)
+    write_much(cluster)
+    merge(cluster)
+    end(cluster, 1)
+    written = write_much(cluster)
+    lose_history(cluster, cluster.leader())
+    frozen, keeper = cluster.followers()
+    service = cluster.members[keeper].history
+    look = service._look
+    service._look = lambda asked, done: done(b"-GONE\r\n") if asked.shard else look(asked, done)
+    freeze(cluster, frozen)
+    assert Consumer(cluster, cluster.leader()).read_all()[-len(written) :] == written
 
 
 def test_a_flush_can_be_committed_before_its_first_entry_if_a_shard_has_no_keys(tmp_path):

@@ -22,7 +22,16 @@ from quoit.base.limits import SLOTS
 from quoit.data.effects import Effects
 from quoit.data.keys import HEAD_BYTES, MAIN
 from quoit.data.record import STRING, TYPE, TYPE_NAMES, decode_record
-from quoit.node.services.history import LOG, PASS, SEEK, Head, LogPart, Question, Start
+from quoit.node.services.history import (
+    LOG,
+    PASS,
+    SEEK,
+    Head,
+    LogPart,
+    Question,
+    Start,
+    is_unanswered,
+)
 from quoit.shard.merging import Take
 from quoit.shard.replay import Position, steps
 from quoit.wire import resp
@@ -156,6 +165,21 @@ class FeedReader:
 
     def read(self, count: int, wall_us: int) -> Asking[list[Change]]:
         """The next changes, at most `count`. Raises Gone and Stalled."""
+        if self.cursors or self.after[0]:
+            return (yield from self._next(count, wall_us))
+        try:
+            return (yield from self._next(count, wall_us))
+        except Gone:
+            if self.missed:
+                raise
+            self.missed = True
+        except Stalled:
+            pass
+        # The node with the oldest changes may have failed. The client has none yet, so it can begin later.
+        self.cursors, self.found, self.size, self.after = {}, [], 0, self.told
+        raise Stalled
+
+    def _next(self, count: int, wall_us: int) -> Asking[list[Change]]:
         if not self.cursors:
             yield from self._begin()
         try:
@@ -234,7 +258,9 @@ class FeedReader:
             asked, shards = shards, []
             replies = yield [Question(SEEK, shard, moment) for shard in asked]
             for shard, reply in zip(asked, replies, strict=True):
-                if not moment and shard in takers and reply.startswith(b"-GONE"):
+                # A client without an ID does not wait for a frozen node that might have an ended shard.
+                skips = not self.told[0] and is_unanswered(shard, reply)
+                if not moment and shard in takers and (skips or reply.startswith(b"-GONE")):
                     taker = takers[shard]
                     last = yield from _last_moment(shard, taker, starts[taker].after)
                     starts[shard] = Start(0, last, [])

@@ -12,6 +12,9 @@ If the leader no longer has the entries for LOG or SEEK, neither in its log nor 
 it asks the other nodes, one after the other. For a shard that has ended, the node that was asked does that.
 GONE means that no connected node has them.
 
+For SEEK with 0, the other replicas may have older entries than the node that has answered. They are asked
+all at once, and the oldest start that arrives within a second is the answer.
+
 Questions may be lost, and whoever asks repeats them after TRYAGAIN.
 """
 
@@ -50,6 +53,7 @@ __all__ = [
     "LogPart",
     "Question",
     "Start",
+    "is_unanswered",
 ]
 
 PASS, LOG, BASE, SEEK = range(4)
@@ -63,6 +67,8 @@ _READS_MAX = 256
 _COPY_US = 60_000_000
 """A base ends if nobody asks for its next part in this time, because it keeps old files of the engine."""
 _ANSWER_US = 3_000_000
+_OLDER_US = 1_000_000
+"""How long SEEK with 0 waits for older starts. The node that has asked gives up after _ANSWER_US."""
 _BUFFERED_BYTES = 1024 * 1024
 """A scan first empties the engine's buffer, all at once. If that may have more, a base waits for a flush."""
 _FLUSH_US = 1_000_000
@@ -150,10 +156,11 @@ class Copy(msgspec.Struct):
 class History(Service):
     """See the module's docstring.
 
-    asked     number -> (until when to wait, shard, who gets the reply) for the questions of this node
+    asked     number -> (until when to wait, shard, who gets the reply, asked node) for each open question
     copies    number -> base that is being read from this node
     flushing  number -> (until when to wait, shard, who gets the reply) for bases that wait for a flush
     reading   how many questions wait for old segments
+    silent    the nodes that have not answered their latest question in time. A search asks them last
     run_aside  calls a function that reads files, and gives its result to another one. The driver replaces it,
               so that the first one runs in a thread
     """
@@ -172,7 +179,8 @@ class History(Service):
         self.run_aside: Callable[[Callable[[], bytes], Done], None] = lambda read, done: done(
             read()
         )
-        self.asked: dict[int, tuple[int, int, Done]] = {}
+        self.asked: dict[int, tuple[int, int, Done, int]] = {}
+        self.silent: set[int] = set()
         self.copies: dict[int, Copy] = {}
         self.flushing: dict[int, tuple[int, int, Done]] = {}
         self._last_number = links.guard.own.life
@@ -202,11 +210,11 @@ class History(Service):
         else:
             self._ask_node(node, question, done)
 
-    def _ask_node(self, node: int, question: Question, done: Done) -> None:
+    def _ask_node(self, node: int, question: Question, done: Done, until_us: int = 0) -> None:
         shard, links = question.shard, self.links
         if node == links.own or node in links.connected:
             number = self._next_number()
-            self.asked[number] = (self.clock.now_us() + _ANSWER_US, shard, done)
+            self.asked[number] = (until_us or self.clock.now_us() + _ANSWER_US, shard, done, node)
             links.send(node, self.number, Ask(number, question))
         else:
             done((_COPY_ENDED if question.cursor else _NO_LEADER) % shard)
@@ -221,12 +229,14 @@ class History(Service):
             else:
                 self._answer(question, done)
         elif message.number in self.asked:
+            self.silent.discard(peer)
             self.asked.pop(message.number)[2](message.reply)
 
     def tick(self, now_us: int) -> None:
-        for number, (until_us, shard, done) in list(self.asked.items()):
+        for number, (until_us, shard, done, node) in list(self.asked.items()):
             if now_us >= until_us:
                 del self.asked[number]
+                self.silent.add(node)
                 done(_NO_LEADER % shard)
         for number, (until_us, _, _) in list(self.flushing.items()):
             if now_us >= until_us:
@@ -294,6 +304,8 @@ class History(Service):
     def _search(self, question: Question, takes: int, done: Done) -> None:
         """Look here, and then on the other nodes until one has the entries."""
         question = msgspec.structs.replace(question, takes=takes)
+        if question.kind == SEEK and not question.after:
+            done = partial(self._seek_older, question, done)
         failure = _COMPACTED % question.shard
         self._look(question, partial(self._searched, question, done, None, failure))
 
@@ -313,13 +325,43 @@ class History(Service):
             # The last one is asked first. An observer may be far away or frozen.
             far = self.links.observers
             others = sorted(
-                self.links.connected, key=lambda peer: (peer not in far, peer in members, peer)
+                self.links.connected,
+                key=lambda peer: (peer not in self.silent, peer not in far, peer in members, peer),
             )
         if others:
             answered = partial(self._searched, question, done, others, failure)
             self._ask_node(others.pop(), question, answered)
         else:
             done(failure)
+
+    def _seek_older(self, question: Question, done: Done, first: bytes) -> None:
+        """Give `done` the oldest start of any node. `first` is one node's reply to SEEK with 0."""
+        replica = self.shards.serving.get(question.shard)
+        peers = [
+            peer
+            for peer in sorted(self.links.connected)
+            if replica is None or peer in replica.core.members.everyone
+        ]
+        if first.startswith(b"-") or _moment(first) <= 0 or not peers:
+            done(first)
+            return
+        until_us, replies = self.clock.now_us() + _OLDER_US, [first]
+
+        def collect(reply: bytes) -> None:
+            replies.append(reply)
+            if len(replies) > len(peers):
+                done(min((one for one in replies if not one.startswith(b"-")), key=_moment))
+
+        def probed(peer: int, reply: bytes) -> None:
+            if reply.startswith(b"-"):
+                collect(reply)
+            else:
+                self._ask_node(peer, question, collect, until_us)
+
+        # A follower that lags may have older entries with a gap after them. It refuses this question.
+        probe = msgspec.structs.replace(question, after=_moment(first) - 1)
+        for peer in peers:
+            self._ask_node(peer, probe, partial(probed, peer), until_us)
 
     def _look(self, question: Question, done: Done) -> None:
         """Answer LOG or SEEK from what this node has."""
@@ -400,6 +442,15 @@ class History(Service):
             del self.copies[number]
         copy.part, copy.reply = part, _bulk(BasePart(copy.head, records, cursor))
         return copy.reply
+
+
+def is_unanswered(shard: int, reply: bytes) -> bool:
+    """Whether this reply says that a node has not answered a question about the shard."""
+    return reply == _NO_LEADER % shard
+
+
+def _moment(reply: bytes) -> int:
+    return msgspec.msgpack.decode(reply[reply.index(b"\n") + 1 : -2], type=Start).moment
 
 
 def _bulk(answer: msgspec.Struct) -> bytes:
