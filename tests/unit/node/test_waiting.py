@@ -256,6 +256,23 @@ def test_readers_of_a_stream_all_get_an_entry(cluster):
     assert all(b"1-1" in client.replies[one] for client, one in zip(clients, tickets, strict=True))
 
 
+@pytest.mark.parametrize(
+    ("read", "change"),
+    [
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "XGROUP SETID s g 0"),
+        ("XREAD BLOCK 0 STREAMS s s 9 1", "XADD s 2 field value"),
+    ],
+)
+def test_a_reader_that_waits_gets_what_a_new_one_would_get(cluster, read, change):
+    """Redis 7.0 lets these readers wait on."""
+    reader, other = Client(cluster, 1), Client(cluster, 2)
+    other.ask("XADD", "s", "1", "field", "value")
+    other.ask("XGROUP", "CREATE", "s", "g", "$")
+    assert reader.ask(*read.split()) is None
+    other.ask(*change.split())
+    assert b"value" in reader.replies[reader.ticket]
+
+
 def test_consumers_of_a_group_share_the_entries(cluster):
     other = Client(cluster, cluster.leader())
     other.ask("XGROUP", "CREATE", "s", "g", "$", "MKSTREAM")
