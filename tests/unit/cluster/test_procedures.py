@@ -9,6 +9,7 @@ from quoit.cluster.messages import KEEPING_UP
 from quoit.cluster.state import REMOVED
 from quoit.quorum.core import SharedCore
 from tests.unit.cluster.site import Refused, Site
+from tests.unit.node.harness import Client
 
 pytestmark = pytest.mark.slow
 
@@ -58,6 +59,38 @@ def test_a_dead_node_that_nobody_has_declared_dead_is_decommissioned():
     lead_elsewhere(site)
     site.check_whole()
     assert states(site)["n3"] == "removed"
+
+
+@pytest.mark.parametrize("keys", [0, 120])
+def test_a_new_node_gets_the_shards_of_a_dead_one_in_turn_and_in_the_stated_time(keys):
+    shards, size, rate = 6, 600, 20_000
+    site = Site(shards=shards, snapshot_chunk_records=4)
+    cluster = site.cluster
+    client = Client(cluster, 1)
+    for key in range(keys):
+        assert client.ask("SET", f"k{key}", "x" * size) == b"+OK\r\n"
+    site.settings(rebalance=False, rebalance_moves=8, rebalance_bytes_per_s=rate)
+    cluster.stop(3)
+    site.join(4)
+    site.insist("decommission", "n3")
+    site.until(lambda: site.state.running(), 30)
+    senders = set()
+
+    def has_ended():
+        sending = [
+            number
+            for number, member in cluster.members.items()
+            for shard, operation in member.membership.operations.items()
+            if shard < shards and operation.state == "running"
+        ]
+        assert len(sending) <= 1
+        senders.update(sending)
+        return not site.state.running()
+
+    site.until(has_ended, shards + 2 * keys * (size + 400) / rate)
+    assert senders == {1, 2}
+    assert all(set(site.members_of(shard)) == {1, 2, 4} for shard in range(shards))
+    site.check_whole()
 
 
 def test_a_refused_removal_recommends_only_what_can_work():
