@@ -194,6 +194,39 @@ def test_a_worker_that_cannot_join_stops_the_others_unless_it_follows_a_removed_
     assert (supervisor.code, len(supervisor._members)) == ((0, 1) if goes_on else (USAGE, 2))
 
 
+def test_a_worker_that_is_being_taken_back_starts_but_the_machine_does_not_wait_for_it(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(workers, "_POLL_S", 0.001)
+    node = NodeConfig(node_id=1, cluster_id="c", nodes=(PeerAddress(1, "n1"),), founders=(1, 2))
+    config = ServeConfig(name="n1", data_dir=str(tmp_path / "1"))
+    write_view(RealDisk(config.data_dir), view_of(node, node.nodes))
+    machine = [Worker(config=config, words=[]), removed_worker(tmp_path / "2")]
+    supervisor = workers._Supervisor(machine, config, Output(io.StringIO()))
+    machine_is_ready = asyncio.Event()
+    named = []
+
+    async def runs(process: Any, log_format: str) -> int:
+        if process.name == "n2":
+            await machine_is_ready.wait()
+            supervisor.stop.set()
+        process.up.set()
+        await supervisor.stop.wait()
+        return 0
+
+    def banner(view: Any, configs: list[ServeConfig], *rest: Any) -> str:
+        named.extend(one.name for one in configs)
+        return ""
+
+    monkeypatch.setattr(workers._Process, "run", runs)
+    monkeypatch.setattr(workers._Process, "ready", property(lambda one: one.up.is_set()))
+    monkeypatch.setattr(workers, "machine_banner", banner)
+    monkeypatch.setattr(workers, "say_ready", lambda file: machine_is_ready.set())
+    assert asyncio.run(asyncio.wait_for(supervisor.run(), 120)) == 0
+    assert named == ["n1"]
+    assert all(process.up.is_set() for process in supervisor.processes)
+
+
 def test_a_worker_that_was_taken_back_counts_although_an_older_record_has_it_as_removed(
     tmp_path: Path,
 ) -> None:
