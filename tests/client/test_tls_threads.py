@@ -101,8 +101,8 @@ def test_nobody_waits_for_an_interrupted_thread(monkeypatch):
     assert tls_contexts.for_threads(connection, hosts, object)
 
 
-def test_a_signal_handler_can_connect_while_its_thread_builds(monkeypatch):
-    monkeypatch.setattr(tls_contexts, "_BUILD_S", 0.05)
+def test_a_signal_handler_does_not_wait_for_its_own_thread(monkeypatch):
+    monkeypatch.setattr(tls_contexts, "time", None)
     connection, hosts = redis.SSLConnection(), Hosts(())
     assert tls_contexts.for_threads(
         connection, hosts, lambda: tls_contexts.for_threads(connection, hosts, object)

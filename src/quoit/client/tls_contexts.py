@@ -6,6 +6,7 @@ threads that begin together all miss it.
 """
 
 import os
+import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -53,11 +54,13 @@ class _Build:
 
     source   what it is made from, which may include a password
     until_s  until when others wait for it or, once it is there, use it
+    thread   the thread that builds it
     context  None until it is built
     """
 
     source: list[Any]
     until_s: float
+    thread: int
     context: Any = None
 
 
@@ -77,8 +80,10 @@ def for_threads(connection: SSLConnection, pool: object, build: Callable[[], Any
     while other is not None and other.source == source and real_s() < other.until_s:
         if other.context is not None:
             return other.context
+        if other.thread == threading.get_ident():
+            break  # A signal handler has interrupted the build, which cannot go on meanwhile.
         time.sleep(_POLL_S)
-    own = _Build(source, real_s() + _BUILD_S)
+    own = _Build(source, real_s() + _BUILD_S, threading.get_ident())
     try:
         _builds[pool] = own
         own.context = build()
