@@ -262,12 +262,12 @@ FEED_MUTANTS = [
     ),
     Mutant(
         id="xFZ5",
-        what="the ID 0 waits for a frozen node that might have an ended shard",
+        what="the ID 0 skips the changes before a merge during an election",
         module=_READER,
         function="FeedReader._seek",
-        old="is_unanswered(shard, reply)",
-        new="False",
+        old='b"-GONE"',
+        new='b"-"',
         checks="test",
-        test=_TESTS + "test_zero_does_not_wait_for_a_frozen_node_if_the_others_lack_an_ended_shard",
+        test=_TESTS + "test_zero_waits_for_a_merged_shard_that_does_not_answer",
     ),
 ]

@@ -266,20 +266,14 @@ def test_zero_does_not_begin_on_a_follower_whose_log_ends_before_a_gap():
     assert len(kept) >= 8 and kept == written[-len(kept) :]
 
 
-def test_zero_does_not_wait_for_a_frozen_node_if_the_others_lack_an_ended_shard():
+def test_zero_waits_for_a_merged_shard_that_does_not_answer():
     cluster = small()
     split(cluster)
-    write_much(cluster)
-    merge(cluster)
-    end(cluster, 1)
     written = write_much(cluster)
-    lose_history(cluster, cluster.leader())
-    frozen, keeper = cluster.followers()
-    service = cluster.members[keeper].history
-    look = service._look
-    service._look = lambda asked, done: done(b"-GONE\r\n") if asked.shard else look(asked, done)
-    freeze(cluster, frozen)
-    assert Consumer(cluster, cluster.leader()).read_all()[-len(written) :] == written
+    merge(cluster)
+    consumer = Consumer(cluster, cluster.follower(1))
+    cluster.stop(cluster.leader(1))
+    assert consumer.read_all() == written
 
 
 def test_a_flush_can_be_committed_before_its_first_entry_if_a_shard_has_no_keys(tmp_path):

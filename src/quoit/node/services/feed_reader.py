@@ -22,16 +22,7 @@ from quoit.base.limits import SLOTS
 from quoit.data.effects import Effects
 from quoit.data.keys import HEAD_BYTES, MAIN
 from quoit.data.record import STRING, TYPE, TYPE_NAMES, decode_record
-from quoit.node.services.history import (
-    LOG,
-    PASS,
-    SEEK,
-    Head,
-    LogPart,
-    Question,
-    Start,
-    is_unanswered,
-)
+from quoit.node.services.history import LOG, PASS, SEEK, Head, LogPart, Question, Start
 from quoit.shard.merging import Take
 from quoit.shard.replay import Position, steps
 from quoit.wire import resp
@@ -258,9 +249,7 @@ class FeedReader:
             asked, shards = shards, []
             replies = yield [Question(SEEK, shard, moment) for shard in asked]
             for shard, reply in zip(asked, replies, strict=True):
-                # A client without an ID does not wait for a frozen node that might have an ended shard.
-                skips = not self.told[0] and is_unanswered(shard, reply)
-                if not moment and shard in takers and (skips or reply.startswith(b"-GONE")):
+                if not moment and shard in takers and reply.startswith(b"-GONE"):
                     taker = takers[shard]
                     last = yield from _last_moment(shard, taker, starts[taker].after)
                     starts[shard] = Start(0, last, [])

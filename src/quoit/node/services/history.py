@@ -53,7 +53,6 @@ __all__ = [
     "LogPart",
     "Question",
     "Start",
-    "is_unanswered",
 ]
 
 PASS, LOG, BASE, SEEK = range(4)
@@ -442,11 +441,6 @@ class History(Service):
             del self.copies[number]
         copy.part, copy.reply = part, _bulk(BasePart(copy.head, records, cursor))
         return copy.reply
-
-
-def is_unanswered(shard: int, reply: bytes) -> bool:
-    """Whether this reply says that a node has not answered a question about the shard."""
-    return reply == _NO_LEADER % shard
 
 
 def _moment(reply: bytes) -> int:
