@@ -28,7 +28,7 @@ _BUILD_S = 2.0
 """How long threads wait for the one that builds their context."""
 _POLL_S = 0.02
 _OPTIONS = ("ssl_", "ca_", "cert", "keyfile", "check_hostname")
-"""How the attributes begin in which a synchronous connection keeps its TLS options."""
+"""The prefixes of the attributes that hold a synchronous connection's TLS options."""
 
 _latest: WeakKeyDictionary[object, tuple[list[Any], float, Any]] = WeakKeyDictionary()
 """Pool -> what its latest context was made from, until when it is shared, and the context."""
@@ -65,11 +65,11 @@ class _Build:
 
 
 _builds: WeakKeyDictionary[object, _Build] = WeakKeyDictionary()
-"""The latest of each pool."""
+"""The latest build of each pool."""
 
 
 def for_threads(connection: SSLConnection, pool: object, build: Callable[[], Any]) -> Any:
-    """The context that `build` has made for this connection or a like one, or None if it must not share one.
+    """The pool's shared context, made with `build` if needed. None if this connection must not share one.
 
     This takes no lock, which a fork or a signal handler could leave locked. A race only costs another build.
     """

@@ -106,8 +106,8 @@ def _warn_of_contracts(copier: Copier, operator: Operator) -> None:
     if names:
         operator.say(
             f"warning: the target has contracts (libraries: {names}). They run for each matching key that "
-            "is written, and may repeat effects that the source already has. To avoid that, remove them "
-            "with FUNCTION DELETE before you copy"
+            "is written, and may repeat effects that the source already has. To avoid that, save their code "
+            "(FUNCTION LIST WITHCODE), delete them before you copy, and load them again afterwards"
         )
 
 
