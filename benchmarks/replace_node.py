@@ -129,8 +129,8 @@ def _command(*words: bytes) -> bytes:
 
 
 def longest_s(keys: int, value_bytes: int, bytes_per_s: int) -> float:
-    """How long the replacement may take according to docs/how-to/change-a-cluster.md."""
-    return 30 + 2 * keys * (value_bytes + RECORD_COST) / bytes_per_s
+    """How long the replacement of one shard may take according to docs/how-to/change-a-cluster.md."""
+    return 30 + 1 + 2 * keys * (value_bytes + RECORD_COST) / bytes_per_s
 
 
 def memory_mib(node: dict[str, Any]) -> int:
