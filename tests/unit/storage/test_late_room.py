@@ -1,0 +1,61 @@
+"""When the room of deleted data comes back late (docs/explanation/storage-and-damage.md, "Deleted data")."""
+
+import os
+from contextlib import closing
+
+from quoit.data.keys import generation_prefix, physical_key
+from quoit.storage.buffered import BufferedEngine
+from quoit.storage.engine import RocksEngine
+
+KEYS = [b"m%d" % number for number in range(25_000)]
+
+
+def opened(place):
+    return closing(BufferedEngine(RocksEngine(str(place)), 1 << 20, 1 << 26))
+
+
+def flush(engine):
+    while not engine.settle(len(KEYS)):
+        pass
+    engine.flush()
+
+
+def test_after_a_restart_the_room_of_a_deleted_range_waits_for_erasure(tmp_path):
+    with opened(tmp_path) as engine:
+        engine.write([([], {key: os.urandom(1_000) for key in KEYS[:100]})])
+        flush(engine)
+        engine.write([([(b"m", b"n")], {})])
+        flush(engine)
+        assert engine.wants_compaction
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        assert not list(engine.scan(b"m", b"n"))
+        assert not engine.wants_compaction
+        assert engine.bytes_used() > 100_000
+        engine.erase()
+        assert not engine.tables()
+
+
+def test_the_newest_deletions_count_only_after_the_next_flush(tmp_path):
+    with opened(tmp_path) as engine:
+        engine.write([([], dict.fromkeys(KEYS, b"v"))])
+        flush(engine)
+        engine.write([([], dict.fromkeys(KEYS[:15_000]))])
+        assert engine.wants_compaction, "so the node flushes while a client is still deleting"
+        flush(engine)
+        engine.write([([], dict.fromkeys(KEYS[15_000:]))])
+        assert not engine.wants_compaction
+        flush(engine)
+        assert engine.wants_compaction
+
+
+def test_the_room_of_one_large_value_waits_for_erasure(tmp_path):
+    prefix = generation_prefix(physical_key(0, b"large"), 1)
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        engine.write([([], {prefix + key: b"page" for key in KEYS})])
+        engine.flush()
+        engine.write([([], {prefix: None})])
+        engine.flush()
+        assert engine.tables()
+        assert not engine.wants_compaction
+        engine.erase()
+        assert not engine.tables()
