@@ -30,6 +30,9 @@ Where it deviates from Redis 7.2, on purpose:
     A zero byte does not end a number. SORT takes a number such as 1e-999 for 0, where Redis refuses it.
   - Where Redis leaves the order of SORT open, it may differ: with ALPHA and equal weights, and for a set with
     `BY nosort`.
+  - SORT with ALPHA and Lua's `<` compare bytes, so `B` comes before `a`. Redis uses the locale of its server.
+  - In a pattern, a range such as `[a-z]` compares unsigned bytes. Redis on x86 puts those above 127 first.
+    The pattern `**` also matches an empty name.
   - While a watched key does not exist, EXEC also fails if another key of its slot was deleted since WATCH.
     In databases 1 to 15, one in 16,384 other keys has this effect. EXEC may also fail if the key had just
     expired or been deleted when WATCH ran, after FLUSHDB of another database, and after a merge of shards.

@@ -2,7 +2,7 @@
 
     *  any bytes      ?  any one byte      [abc] [a-z] [^a]  one byte of a class      \\x  x itself
 
-Unusual patterns have the same meaning as in Redis: an unclosed class ends with the pattern, `[]` matches
+Most unusual patterns mean the same as in Redis: an unclosed class ends with the pattern, `[]` matches
 nothing, a backslash at the end matches itself, and `[z-a]` is `[a-z]`.
 
 The stars divide the pattern into segments. The first and the last segment must match at the ends of the

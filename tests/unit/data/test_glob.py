@@ -38,6 +38,10 @@ CASES = [
     (b"*?[bc]?*", b"xb", False),
     (b"*[ab]c*[ab]", b"acb", True),
     (b"\xff*", b"\xff\x00", True),
+    # Redis answers the opposite to these (docs/reference/commands.md).
+    (b"[a-\xff]", b"z", True),
+    (b"[a-\xff]", b"0", False),
+    (b"**", b"", True),
 ]
 
 
