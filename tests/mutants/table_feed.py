@@ -270,4 +270,14 @@ FEED_MUTANTS = [
         checks="test",
         test=_TESTS + "test_zero_waits_for_a_merged_shard_that_does_not_answer",
     ),
+    Mutant(
+        id="xFZ6",
+        what="a time skips writes that have no moment",
+        module=_READER,
+        function="FeedReader._was_empty",
+        old="start.after <= 1",
+        new="True",
+        checks="test",
+        test=_TESTS + "test_a_time_does_not_skip_writes_from_below_the_level",
+    ),
 ]

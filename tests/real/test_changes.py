@@ -47,12 +47,16 @@ def test_a_directory_has_changes_and_a_restored_one_has_none_from_before(tmp_pat
         db.set("second", 2)
         first, second = quoit.changes(db, block=False)
         assert (first.key, second.value) == (b"first", b"2")
+        earlier_ms = str(int(first.id.split("-")[0]) - 1)
+        assert list(quoit.changes(db, start=earlier_ms, block=False)) == [first, second]
         create(Source(db), archive)
     restore(archive, tmp_path / "then")
     with closing(quoit.connect(f"file:{tmp_path}/then")) as db:
+        opened_ms = str(time.time_ns() // 1_000_000 - 1)
         for number in range(2):
-            with pytest.raises(quoit.ChangesGone):
-                next(quoit.changes(db, start=second.id, block=False))
+            for start in (second.id, earlier_ms, opened_ms):
+                with pytest.raises(quoit.ChangesGone):
+                    next(quoit.changes(db, start=start, block=False))
             db.set("new", number)
         assert [change.value for change in quoit.changes(db, block=False)] == [b"0", b"1"]
 

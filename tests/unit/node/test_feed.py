@@ -13,6 +13,7 @@ from quoit.backup.restore import replayed
 from quoit.cluster.state import ClusterState
 from quoit.node.frames import Frame
 from quoit.node.services import feed, feed_reader, history
+from quoit.shard.history_clock import HistoryClock
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_history import back_up, end, lose_history, state
@@ -309,6 +310,66 @@ def test_a_shard_that_has_ended_is_not_left_out():
     assert consumer.seen == written or reply.startswith("GONE")
     kept = Consumer(cluster).read_all()
     assert len(kept) >= 8 and kept == written[-len(kept) :]
+
+
+def now(cluster):
+    """The present time as an ID. It is later than all changes so far."""
+    cluster.pass_ms(100)
+    return str(cluster.clock.wall_ms())
+
+
+def test_a_time_includes_a_flush_in_its_own_millisecond():
+    cluster = Cluster(1)
+    write(cluster, "v", 1)
+    time_ms = now(cluster)
+    Client(cluster, 1).ask("FLUSHDB")
+    consumer = Consumer(cluster, after=time_ms)
+    assert consumer.read() == [{"type": "flush", "slots": "0-16383"}]
+    assert consumer.after == f"{time_ms}-0" and consumer.read() is None
+
+
+@pytest.mark.parametrize("troubles", [(), (split,), (split, merge)])
+def test_a_time_before_the_first_write_gets_all_changes(troubles):
+    cluster = Cluster()
+    consumer = Consumer(cluster, after=now(cluster))
+    cluster.pass_ms(10)
+    written = write(cluster, "first")
+    for trouble in troubles:
+        trouble(cluster)
+        written += write(cluster, trouble.__name__)
+    assert consumer.read_all("COUNT", "3") == written
+
+
+def test_a_time_waits_for_the_first_write():
+    cluster = Cluster(shards=2)
+    consumer = Consumer(cluster, after=now(cluster))
+    assert consumer.read() is None
+    assert Consumer(cluster, after=f"{consumer.after}-0").read().startswith("GONE")
+    consumer.send("BLOCK", "0")
+    assert consumer.take(100) is ...
+    written = write(cluster, "v")
+    consumer.take()
+    assert consumer.read_all() == written
+
+
+def test_a_time_before_the_first_write_is_gone_with_that_write():
+    cluster = small(1)
+    consumer = Consumer(cluster, after=now(cluster))
+    cluster.pass_ms(10)
+    write_much(cluster)
+    lose_history(cluster, 1)
+    assert consumer.read().startswith("GONE")
+
+
+def test_a_time_does_not_skip_writes_from_below_the_level(monkeypatch):
+    cluster = Cluster(1)
+    consumer = Consumer(cluster, after=now(cluster))
+    with monkeypatch.context() as patch:
+        patch.setattr(HistoryClock, "next", lambda *_: 0)
+        write(cluster, "without a moment", 1)
+    cluster.pass_ms(10)
+    write(cluster, "v", 1)
+    assert consumer.read().startswith("GONE")
 
 
 def test_an_id_of_an_earlier_store_is_gone():

@@ -31,6 +31,7 @@ from quoit.node.links import Links
 from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
 from quoit.node.services.feed_reader import (
+    FIRST,
     HEAD,
     LAST,
     TICK_BYTES,
@@ -552,7 +553,7 @@ def _place(text: bytes) -> Place:
         return 0, 0
     if rest >> 40 > 999:
         rest = 999 << 40 | LAST
-    return min(ms * 1000 + (rest >> 40), 1 << 62), rest & LAST
+    return min(ms * 1000 + (rest >> 40), 1 << 62), rest & LAST if found[2] else FIRST
 
 
 def _reply(attempt: Item, changes: list[Change]) -> bytes:

@@ -28,6 +28,7 @@ from quoit.shard.replay import Position, steps
 from quoit.wire import resp
 
 __all__ = [
+    "FIRST",
     "HEAD",
     "LAST",
     "TICK_BYTES",
@@ -47,6 +48,8 @@ Asking = Generator[list[Question], list[bytes], T]
 
 HEAD = -1
 """The kind of a question that is answered like PASS, but writes nothing. The feed answers it itself."""
+FIRST = -1
+"""The place before all changes of a moment. No ID has it, so it shows that the client has named a time."""
 LAST = (1 << 40) - 1
 """The place behind all changes of a moment."""
 
@@ -214,7 +217,9 @@ class FeedReader:
         origin = min((head.origin for head in heads if head.origin), default=_ENDLESS)
         live = {head.position.shard: head.position for head in heads}
         if 0 < moment < origin and not self.is_ours:
-            yield from self._check_ended_shards(live, moment)
+            # An ID from before the origin belongs to another store, but a time belongs to none.
+            if rest != FIRST or not (yield from self._was_empty(live, moment)):
+                yield from self._check_ended_shards(live, moment)
         self.is_ours = True
         if moment:
             starts = yield from self._seek(live, moment if rest == LAST else moment - 1)
@@ -227,6 +232,12 @@ class FeedReader:
             # A split or merge after the heads were read must not be left out.
             known = live[shard].index if shard in live else _ENDLESS
             self.cursors[shard] = _Cursor(Position(shard, min(start.after, known), 0, -1), known)
+
+    def _was_empty(self, live: dict[int, Position], moment: int) -> Asking[bool]:
+        """Whether the logs show that the store had no data before `moment`. The first entry of a log never
+        has effects, and restored data count as a later one. Raises Gone."""
+        starts = yield from self._seek(live, moment - 1)
+        return all(start.after <= 1 for start in starts.values())
 
     def _check_ended_shards(self, live: dict[int, Position], moment: int) -> Asking[None]:
         """Raise Gone unless a shard that has ended shows that the store's history had begun at `moment`.
