@@ -280,4 +280,15 @@ FEED_MUTANTS = [
         checks="test",
         test=_TESTS + "test_a_time_does_not_skip_writes_from_below_the_level",
     ),
+    Mutant(
+        id="xFZ7",
+        what="in a restored store, the ID 0 skips all changes before the first write of the oldest shard",
+        module="quoit.node.past",
+        function="Past.start",
+        old="first == state.origin",
+        new="False",
+        checks="test",
+        test="tests/unit/node/test_restored_feed.py::"
+        "test_a_shard_without_writes_hides_no_changes_of_another",
+    ),
 ]

@@ -106,7 +106,7 @@ class Past:
         """Whether the shard gives its slots away in one of these entries."""
         return any(entry.kind == GIVE and int(entry.data) != self.shard for entry in entries)
 
-    def start(self, moment: int, takes: int, wall_ms: int) -> Found:
+    def start(self, moment: int, takes: int) -> Found:
         """Where the entries after a moment begin. See Question for `takes`."""
         replica, history, live = self.replica, self.disk.log.old, None
         if replica is not None:
@@ -123,11 +123,13 @@ class Past:
             after = last_until(read, low, high, moment)
             if after >= low:
                 return Start(after, moment, givers_after(merges, moment))
-            if first := first_moment(read, low, high):
-                oldest = first[1] - 1
+            _, first = first_moment(read, low, high) or (0, 0)
+            has_all_takes = set(state.taken) <= set(givers_after(merges, -1))
+            if first == state.origin and has_all_takes:
+                # No earlier entry has a moment. The feed's reader refuses IDs from before a restore.
+                oldest = 0
             else:
-                # The history of a restored store begins with its first write.
-                oldest = state.moment if state.origin or not state.moment else wall_ms * 1000
+                oldest = first - 1 if first else state.moment
             landmarks = dict(self.disk.compaction.landmarks.get(self.shard, {}))
             live = _Live(low, oldest, merges, landmarks)
         old = history.reader(self.shard)

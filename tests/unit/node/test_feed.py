@@ -17,7 +17,7 @@ from quoit.shard.history_clock import HistoryClock
 from quoit.storage.memory import MemoryEngine
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_history import back_up, end, lose_history, state
-from tests.unit.node.test_old_segments import old_files, restart, small
+from tests.unit.node.test_old_segments import GONE, ask, old_files, restart, small
 from tests.unit.node.test_splitting import keys, merge, split
 
 STREAM = "__keyspace@0__:*"
@@ -359,6 +359,16 @@ def test_a_time_before_the_first_write_is_gone_with_that_write():
     write_much(cluster)
     lose_history(cluster, 1)
     assert consumer.read().startswith("GONE")
+
+
+def test_a_taker_without_writes_does_not_skip_a_merge_that_is_no_longer_kept():
+    cluster = small(1, wanted=False, shards=2)
+    consumer = Consumer(cluster, after=now(cluster))
+    Client(cluster, 1).ask("SET", "a", "v")  # The upper shard has this key.
+    merge(cluster)
+    lose_history(cluster, 1)
+    assert consumer.read().startswith("GONE")
+    assert ask(cluster, history.SEEK, state(cluster).moment - 1) is GONE
 
 
 def test_a_time_does_not_skip_writes_from_below_the_level(monkeypatch):

@@ -377,7 +377,7 @@ class History(Service):
             if question.kind == LOG:
                 found = past.log_part(question.after, min(_PART_BYTES, limits.FRAME_BYTES_MAX // 4))
             else:
-                found = past.start(question.after, question.takes or 0, self.clock.wall_ms())
+                found = past.start(question.after, question.takes or 0)
         except Corruption:
             # The entry was applied long ago, so only the history lacks it. That must not stop the node.
             found = None
