@@ -40,8 +40,8 @@ Where it deviates from Redis 7.2, on purpose:
   - For WATCH, a stream also changes with XSETID and with its groups, as by XACK or XREADGROUP. An LTRIM that
     removes nothing is no change.
   - The time-out of a blocking command counts from its arrival, even if it waits behind others of a pipeline.
-  - Blocking pops and moves refuse a time-out above 10^15 seconds, and any negative one, however small.
-    BLOCK takes up to 2^63 - 1 milliseconds. If a command has BLOCK twice, the first one counts.
+  - A time-out may be up to about 2^63 milliseconds. A negative one is refused, however small it is.
+    If a command has BLOCK twice, the first one counts.
   - A waiting XREADGROUP reads again after any change of its stream. So it gets entries right after XGROUP
     SETID, and creates its consumer again right after XGROUP DELCONSUMER. Redis waits for the next entry.
   - If a key gets another type while a command waits for it, BLMOVE and BRPOPLPUSH end with WRONGTYPE. Others,

@@ -21,8 +21,8 @@ def test_a_deleted_consumer_exists_again_if_it_waits():
         ("XREAD BLOCK 1 BLOCK 0 STREAMS s 0", b"*-1\r\n"),
         ("XREAD BLOCK 0 BLOCK 1 STREAMS s 0", None),
         (f"XREAD BLOCK {2**63 - 1} STREAMS s 0", None),
-        ("BLPOP jobs 1e15", None),
-        (f"BLPOP jobs {2**53 - 1}", b"-ERR timeout is not a float or out of range\r\n"),
+        (f"BLPOP jobs {2**53 - 1}", None),
+        ("BLPOP jobs 1e16", b"-ERR timeout is not a float or out of range\r\n"),
         ("BLPOP jobs -0.0001", b"-ERR timeout is negative\r\n"),
     ],
 )

@@ -16,12 +16,14 @@ from quoit.wire import resp
 
 __all__: list[str] = []
 
+_TIMEOUT_S_MAX = (2**63 - 1) // 1000
+
 
 def _seconds(text: bytes) -> float:
     """A time-out. 0 means for ever."""
     # The client would not wait for a hexadecimal time-out (client/patience.py).
     value = None if b"x" in text.lower() else double_or_none(text)
-    if value is None or value != value or abs(value) > 1e15:
+    if value is None or value != value or abs(value) > _TIMEOUT_S_MAX:
         raise CommandError("ERR timeout is not a float or out of range")
     if value < 0:
         raise CommandError("ERR timeout is negative")
