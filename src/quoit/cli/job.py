@@ -257,15 +257,17 @@ def _follow_until_idle(admin: str, as_json: bool) -> None:
     elif plan["steps"]:
         print("no job is running; `quoit ring plan` shows what could be moved")
     else:
-        print(_idle_text(ask_cluster(admin, "/v1/nodes", as_json=as_json, others=others)))
+        print(_idle_text(ask_cluster(admin, "/v1/nodes?all", as_json=as_json, others=others)))
 
 
 def _idle_text(nodes: list[dict[str, Any]]) -> str:
-    """What an empty plan means. A plan is also empty if no other node can take a dead node's replicas."""
+    """What an empty plan means. A plan is also empty if no other node can take the replicas of a dead or
+    removed one."""
     for node in nodes:
-        if node["record"]["state"] == "dead" and node["replicas"]:
+        state = node["record"]["state"]
+        if state in ("dead", "removed") and node["replicas"]:
             return (
-                f"no job is running, but {node['record']['name']} is dead and still has "
+                f"no job is running, but {node['record']['name']} is {state} and still has "
                 f"{count(node['replicas'], 'replica')}; see `quoit status`"
             )
     return "no job is running, and nothing is left to move"

@@ -450,10 +450,12 @@ def test_a_decommission_that_waits_does_not_blame_a_job_that_was_cancelled_befor
     [
         (DEAD, 1, "n2 is dead and still has 1 replica"),
         (DEAD, 0, "nothing is left to move"),
+        (REMOVED, 2, "n2 is removed and still has 2 replicas"),
+        (REMOVED, 0, "nothing is left to move"),
         (DRAINING, 1, "nothing is left to move"),
     ],
 )
-def test_waiting_tells_of_replicas_that_stay_on_a_dead_node(
+def test_waiting_tells_of_replicas_that_stay_on_a_dead_or_removed_node(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     state: str,
@@ -461,8 +463,10 @@ def test_waiting_tells_of_replicas_that_stay_on_a_dead_node(
     told: str,
 ) -> None:
     record = {"id": 2, "name": "n2", "state": state, "host": "h", "admin_port": 0}
+    nodes = [{"record": record, "connected": False, "replicas": replicas}]
     answers = {
-        "/v1/nodes": [{"record": record, "connected": False, "replicas": replicas}],
+        "/v1/nodes": [] if state == REMOVED else nodes,
+        "/v1/nodes?all": nodes,
         "/v1/ring/plan": {"job": 0, "undecided": "", "steps": []},
     }
     monkeypatch.setattr(job_module, "ask_cluster", lambda admin, path, **_: answers[path])
