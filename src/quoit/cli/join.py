@@ -202,8 +202,8 @@ async def warn_of_one_copy(member: Member) -> None:
     if cluster.state.settings.replication_factor == 1 and len(machines) > 1:
         logger.warning(
             "only_one_copy",
-            hint="The cluster keeps only one copy of each key, so a lost disk loses data. Once it has three "
-            "machines, run `quoit settings replication_factor 3` and `quoit job wait`.",
+            hint="The cluster is set to keep only one copy of each key, so a lost disk can lose data. Once "
+            "it has three machines, run `quoit settings replication_factor 3` and `quoit job wait`.",
         )
 
 

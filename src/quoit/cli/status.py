@@ -329,8 +329,8 @@ def _missing_copies(admin: str, status: dict[str, Any]) -> list[str]:
         return []
     if settings["replication_factor"] == 1 and len({peer["host"] for peer in _voting(status)}) > 1:
         return [
-            "Each key has only one copy, so a lost disk loses data. Once the cluster has three machines, run "
-            "`quoit settings replication_factor 3`."
+            "The cluster is set to keep only one copy of each key, so a lost disk can lose data. Once it has "
+            "three machines, run `quoit settings replication_factor 3`."
         ]
     if settings["rebalance"] or fewest >= settings["replication_factor"]:
         return []

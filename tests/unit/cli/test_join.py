@@ -129,3 +129,5 @@ def test_another_machine_warns_if_the_cluster_keeps_one_copy(monkeypatch, factor
     monkeypatch.setattr(join, "logger", logger := Mock())
     asyncio.run(join.warn_of_one_copy(Mock(cluster=cluster, config=Mock(node_id=2))))
     assert ("quoit settings replication_factor 3" in str(logger.warning.call_args)) == warns
+    # While `rebalance` is off, the shards may still have more copies.
+    assert ("is set to keep" in str(logger.warning.call_args)) == warns

@@ -200,6 +200,16 @@ def test_status_warns_of_a_single_copy_on_several_machines(hosts, warns, monkeyp
     assert ("replication_factor 3" in "".join(status._missing_copies("n1:7400", found))) == warns
 
 
+def test_status_does_not_take_a_lowered_factor_for_the_number_of_copies(monkeypatch):
+    """While `rebalance` is off, the shards keep their replicas."""
+    found = _status("live", "live", "live")
+    found["shards"][0]["replicas"] = [1, 2]
+    found["peers"][0]["host"] = "another"
+    monkeypatch.setattr(status, "ask", lambda *_: {"rebalance": False, "replication_factor": 1})
+    (line,) = status._missing_copies("n1:7400", found)
+    assert line.startswith("The cluster is set to keep only one copy")
+
+
 def test_without_a_majority_status_names_the_rescue() -> None:
     assert "`quoit rescue`" in status.sentence(_status("live", "down", "down", leader=0))[1]
 
