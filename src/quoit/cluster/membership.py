@@ -424,7 +424,8 @@ class Membership(Service):
             # voter, a power cut could make it forget that it was added again, and a former leader that
             # announces the removal would then delete it. A new replica starts with a durable record of the
             # later change.
-            operation.waits_for = f"node {node} to delete its earlier replica"
+            task = "become a learner" if holds in (None, -1) else "delete its earlier replica"
+            operation.waits_for = f"node {node} to {task}"
             if operation.holds == -1 and not operation.is_blocked:
                 core.change(members.with_learner(node), now_us)
         elif what == "vote":

@@ -672,6 +672,14 @@ def test_a_replica_that_ends_takes_back_what_it_was_about_to_say(cluster):
     assert all(mark[0].id != 0 for mark in persistence.marks + persistence.write_marks)
 
 
+def test_a_new_member_is_not_said_to_delete_a_replica_that_it_never_had(cluster):
+    operation = begin(cluster, "add-replica", 4)
+    for _ in range(50):
+        assert "earlier replica" not in operation.waits_for
+        cluster.pass_ms(10)
+    finish(cluster, operation)
+
+
 def test_a_node_is_not_added_before_it_has_given_up_its_earlier_replica(cluster):
     finish(cluster, begin(cluster, "add-replica", 4))
 
