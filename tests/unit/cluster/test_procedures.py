@@ -556,3 +556,11 @@ def test_a_refusal_counts_a_single_remaining_node_in_the_singular():
     site = Site(2, (1, 2))
     with pytest.raises(Refused, match="without n2 there is 1 node for"):
         site.command("decommission", "n2")
+
+
+def test_the_record_follows_a_lower_factor_even_while_rebalance_is_off():
+    """docs/how-to/change-a-cluster.md states this limit."""
+    site = Site(size=3, shards=1)
+    site.settings(rebalance=False, replication_factor=1)
+    site.until(lambda: len(site.members_of(0xFFFF)) == 1, 10)
+    assert len(site.members_of(0)) == 3
