@@ -24,6 +24,7 @@ from quoit.cluster.observed import Observed, fingerprint
 from quoit.cluster.planning import cancel_job, kept
 from quoit.cluster.planning import preview as planned
 from quoit.cluster.rules import change_cluster
+from quoit.cluster.splits import growth
 from quoit.cluster.state import DECOMMISSIONING, ClusterState, NodeRecord
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error, not_leader
 from quoit.gateways.admin.audit import USER
@@ -208,7 +209,8 @@ class _Planner:
         if not (after.settings.rebalance or any(n.state == DECOMMISSIONING for n in after.nodes)):
             yield "No replica moves by itself, because the setting rebalance is off."
             return
-        plan = planned(after, observed(self._member))
+        seen = observed(self._member)
+        plan = planned(after, seen)
         yield f"Replicas to copy: {plan.copies}, with about {plan.bytes / 1e6:,.1f} MB."
         steps = []
         for step in plan.steps:
@@ -222,6 +224,11 @@ class _Planner:
         yield from _some(steps, "steps follow")
         if stay := kept(after, plan.after):
             yield _sentence(stay)
+        if growth(after, seen) is not None:
+            yield _sentence(
+                "shards also split until each node can lead one, so the steps can differ, "
+                "and all remaining nodes can hold data afterwards"
+            )
 
     def _set(self, name: str, value: object) -> Iterator[str]:
         before = getattr(self._state.settings, name, None)

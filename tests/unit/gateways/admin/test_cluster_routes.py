@@ -241,3 +241,17 @@ def test_a_preview_says_that_a_setting_is_empty_already(served: Served) -> None:
     action = {"action": "set", "name": "lead_zones", "value": ""}
     found = ask(served.admins[1], "/v1/preview", action)
     assert found["sentences"] == ["Nothing changes: lead_zones is empty already."]
+
+
+def test_a_preview_says_that_splits_can_change_its_plan(served: Served) -> None:
+    """Five nodes have two shards, so they split them unless each node holds all data."""
+
+    def warns(factor: int) -> bool:
+        action = {"action": "set", "name": "replication_factor", "value": factor}
+        with served.lock:
+            leader = served.cluster.leader(META_SHARD)
+        return "split" in ask(served.admins[leader], "/v1/preview", action)["sentences"][-1]
+
+    ask(served.admins[1], "/v1/settings", {"replication_factor": 5, "rebalance": True}, 10.0)
+    ask(served.admins[1], "/v1/settings", {"split": True}, 10.0)
+    assert warns(1) and not warns(6)
