@@ -576,3 +576,13 @@ def test_a_failed_log_out_is_told_to_a_user_who_may_not_read_and_to_no_other(tab
       say(ui.note);
     }""")
     assert "may still be logged in" in own and not other
+
+
+def test_a_preview_without_an_answer_cannot_have_acted(tab):
+    script = """
+    const { call } = await import('./state.js');
+    globalThis.fetch = () => Promise.reject();
+    for (const path of given) await call(path, 'POST', {}).catch((error) => say(error.message));
+    """
+    preview, action = tab(script, ["/v1/preview", "/v1/nodes/3/decommission"])
+    assert preview == "The node did not answer." and "may have acted" in action

@@ -31,7 +31,7 @@ export async function call(path, method = 'GET', body = undefined) {
   const headers = { 'Quoit-Console': '1', 'Content-Type': 'application/json' };
   const signal = AbortSignal.timeout(method === 'GET' ? 10000 : 30000);
   const failed = () => {
-    throw new Error(`The node did not answer.${method === 'GET' ? '' : ' It may have acted all the same.'}`);
+    throw new Error(`The node did not answer.${method === 'GET' || path === '/v1/preview' ? '' : ' It may have acted all the same.'}`);
   };
   const response = await fetch(path, { method, headers, signal, body: body && JSON.stringify(body) }).catch(failed);
   if (response.ok) return response.json().catch(failed);
