@@ -586,3 +586,21 @@ def test_a_preview_without_an_answer_cannot_have_acted(tab):
     """
     preview, action = tab(script, ["/v1/preview", "/v1/nodes/3/decommission"])
     assert preview == "The node did not answer." and "may have acted" in action
+
+
+@pytest.mark.parametrize(
+    ("events", "last"),
+    [([seen(350, "dead")], "00:05:50 to 00:08:20: dead"), ([], "00:00:00 to 00:08:20: live")],
+)
+def test_the_past_has_a_lane_for_a_node_until_its_removal(tab, events, last):
+    script = """
+    Object.assign(ui, { at: 400, past: prepare(given.past), id: 'n3' });
+    await draw(HistoryView);
+    say(JSON.stringify(NodeView(frame())).match(/(?<="title":")00[^"]+/g));
+    """
+    now = frame_at(600)
+    del now.nodes[2]
+    removal = {"t": 500, "kind": "removed", "node": 3, "text": "n3 was removed"}
+    given = {"frame": now, "past": frame_at(400), "events": [*events, removal, start(550)]}
+    history, pieces = tab(CHRONICLE + script, given)
+    assert "n3live" in history and pieces[-1] == last

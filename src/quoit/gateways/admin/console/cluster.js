@@ -84,15 +84,16 @@ export function NodesView(f) {
 
 function NodeLane(time, n, name = n.name) {
   const born = time.told.find((e) => e.kind === 'join' && e.node === n.id)?.t ?? ui.live.oldest;
-  const events = time.seen.filter((e) => !e.seen || e.node === n.id), changes = [];
+  const now = ui.live.node(n.id).seen, to = (!now && time.told.findLast((e) => e.kind === 'removed' && e.node === n.id)?.t) || time.to;
+  const events = time.seen.filter((e) => (now || e.t < to) && (!e.seen || e.node === n.id)), changes = [];
   events.forEach(({ t, seen }, i) => {
     // An event without `seen` is a start. Some seconds later, the node tells only of those that are not live.
-    const last = changes.at(-1)?.text ?? 'live', next = events[i + 1] ?? { t: time.to, seen: ui.live.node(n.id).seen };
+    const last = changes.at(-1)?.text ?? 'live', next = events[i + 1] ?? { t: to, seen: now };
     const text = seen ?? (t > born && next.t - t < 15 && (next.seen ?? last) !== 'live' ? 'unknown' : 'live');
     if (seen || text !== last) changes.push({ t, text, look: text });
   });
-  const first = changes.length ? changes[0].text !== 'live' && 'live' : ui.live.node(n.id).seen;
-  return Lane(time, name, lasting(time, [...first ? [{ t: born ?? time.from, text: first, look: first }] : [], ...changes]));
+  const first = changes.length ? changes[0].text !== 'live' && 'live' : now ?? n.seen;
+  return Lane(time, name, lasting({ to }, [...first ? [{ t: born ?? time.from, text: first, look: first }] : [], ...changes]));
 }
 
 export function NodeView(f) {
@@ -193,7 +194,8 @@ export function JobsView(f) {
 export function HistoryView(f) {
   const time = recent(), { live } = ui, filter = ui.form.filter ?? '', troubled = new Set(time.seen.filter((e) => e.seen && e.t >= time.from).map((e) => e.node));
   const events = time.told.filter((e) => e.text.includes(filter));
-  const nodes = live.nodes.length > TRACKS_MAX ? urgent(live.nodes).filter((n) => !n.up || troubled.has(n.id)).slice(0, TRACKS_MAX) : live.nodes;
+  const all = [...live.nodes, ...f.nodes.filter((n) => !live.node(n.id).seen)];
+  const nodes = live.nodes.length > TRACKS_MAX ? urgent(all).filter((n) => !n.up || troubled.has(n.id)).slice(0, TRACKS_MAX) : all;
   const jobs = live.jobs.map((j) => ({ from: j.begun_ms / 1000, to: j.ended_ms / 1000 || time.to, text: j.kind, look: 'led' }));
   return html`${Head(ui.at === null ? { timeless: true, say: `What happened since ${clock(time.from).slice(0, 5)}.`, rest: 'Click a time, or drag the bar below: every view then shows that moment.' }
     : { ...f.truth, more: html`<a href=${link('ring')}>See it on the ring</a>` })}
