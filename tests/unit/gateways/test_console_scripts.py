@@ -604,3 +604,12 @@ def test_the_past_has_a_lane_for_a_node_until_its_removal(tab, events, last):
     given = {"frame": now, "past": frame_at(400), "events": [*events, removal, start(550)]}
     history, pieces = tab(CHRONICLE + script, given)
     assert "n3live" in history and pieces[-1] == last
+
+
+def test_queues_admit_an_incomplete_search_while_the_past_is_shown(tab):
+    (text,) = tab("""
+    answers['/v1/queues'] = { queues: [], complete: false };
+    ui.at = 60;
+    await draw((await import('./data.js')).QueuesView);
+    """)
+    assert "those of now" in text and "Not all keys were searched" in text

@@ -86,7 +86,7 @@ export function QueuesView() {
   const row = (q) => ({ key: q.system + q.key, cells: [html`<a class="id" href=${link('data', `${+db || 0}.${idOf(q.key)}`)}><bdi>${q.name}</bdi></a>`, q.system,
     whole(q.waiting), span(q.oldest_s), whole(q.running), whole(q.scheduled), q.failed ? html`<span class="no">${whole(q.failed)}</span>` : whole(q.failed), whole(q.workers)] });
   return html`${Head({ timeless: true, say, rest: failed ? `${whole(failed)} ${verb(failed, 'has', 'have')} failed.` : '',
-    more: past() || `Read from the keys of Celery, RQ and arq.${data?.complete === false ? ' Not all keys were searched, so there may be more.' : ''}` })}
+    more: `${past() || 'Read from the keys of Celery, RQ and arq.'}${data?.complete === false ? ' Not all keys were searched, so there may be more.' : ''}` })}
     <div class="fields">${Database(db, (text) => edit({ db: text }))}</div>${Problem(error)}
     ${queues.length > 0 && html`${Paged(queues, (page) => Table('Queues', ['queue|text', 'system', ...['waiting', 'oldest', 'running', 'scheduled', 'failed', 'workers'].map((title) => `${title}|num`)], page.map(row)))}
       <p class="soft more">A dash stands for a figure that the system does not keep, or that you may not read.</p>`}`;
