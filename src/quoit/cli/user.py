@@ -152,7 +152,10 @@ def password(
 ) -> None:
     """Give a user a new password. The old ones work until --drop-old removes them."""
     server = Server(url, json, data_dir)
-    hashes = _existing(server, name)["passwords"]
+    facts = _existing(server, name)
+    hashes = facts["passwords"]
+    is_off = b"off" in facts["flags"]
+    how_to_switch_on = f"{name} is switched off, and cannot log in until: quoit user set {name} on"
     if drop_old:
         if old := [b"!" + one for one in hashes[:-1]]:
             server.write("ACL", "SETUSER", name, *old)
@@ -161,6 +164,8 @@ def password(
         elif len(hashes) == 1:
             # Without a change, nothing has shown that this node's copy of the users is up to date.
             print(f"this node knows only one password of {name}, so none was removed")
+        elif old and is_off:
+            print(f"only the newest password is left; {how_to_switch_on}")
         else:
             print(
                 f"only the newest password of {name} works" if hashes else f"{name} has no password"
@@ -173,12 +178,15 @@ def password(
         return
     print(f"new password {new}    (shown only now)")
     if hashes:
+        verb = "stays" if is_off else "works"
         print(
-            f"the old one works, too. Once no program uses it: quoit user password {name} --drop-old"
+            f"the old one {verb}, too. Once no program uses it: quoit user password {name} --drop-old"
         )
     elif name == "default":
         print("no other password of default works from now on")
-    if name == "default":
+    if is_off:
+        print(how_to_switch_on)
+    elif name == "default":
         where = "on other machines" if known.owner_key else "from now on"
         print(f"the `quoit` command needs it {where}, too: {HOW_TO_GIVE}")
 

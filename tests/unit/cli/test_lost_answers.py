@@ -49,7 +49,7 @@ def test_a_change_of_a_user_without_an_answer_is_in_doubt(words, loss, monkeypat
     def answer(_, verb, name, *rules):
         if verb != "GETUSER":
             raise loss
-        return [b"passwords", [b"1", b"2"]] if name == "old" else None
+        return [b"flags", [b"on"], b"passwords", [b"1", b"2"]] if name == "old" else None
 
     monkeypatch.setattr(server, "connect_url", lambda url: Mock(execute_command=answer))
     assert verdict(f"user {words}", capsys) == ("MAYBE_APPLIED", False)
