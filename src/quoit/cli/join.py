@@ -363,7 +363,8 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
             _check_number(config.node_id, fetch_status(config.join))
         if config.cluster_id not in (ServeConfig().cluster_id, view.cluster_id):
             raise BadRequest(f"the cluster is {view.cluster_id!r}, not {config.cluster_id!r}")
-        assigned = _register(config, view.cluster_id, _predecessor(config, view))
+        replaced = _predecessor(config, view)
+        assigned = _register(config, view.cluster_id, replaced)
     except PermissionError as error:
         raise BadRequest(str(error)) from None
     except AdminError as error:
@@ -377,7 +378,7 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
     # knows that it has moved.
     ports = (config.peer_port, config.resp_port, config.admin_port)
     own = PeerAddress(assigned["id"], assigned["name"], config.host, *ports, config.zone)
-    others = [node for node in view.nodes if node.id != own.id]
+    others = [node for node in view.nodes if node.id not in (own.id, replaced)]
     mine = msgspec.structs.replace(view, own=own.id, nodes=(*others, own))
     write_view(RealDisk(config.data_dir), mine)
     return mine, assigned["name"]

@@ -1,0 +1,30 @@
+"""What a node knows of its cluster right after it has joined with `auto_join`."""
+
+import msgspec
+import pytest
+
+from quoit.cli import join
+from quoit.cli.banner import banner
+from quoit.cli.config import ServeConfig
+from quoit.cli.listening import known_cluster
+from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.nodes_file import view_of
+
+
+@pytest.mark.parametrize(("host", "numbers"), [("m2", [1, 3, 4]), ("m4", [1, 2, 3, 4])])
+def test_a_node_does_not_keep_its_predecessor_as_a_peer(host, numbers, tmp_path, monkeypatch):
+    nodes = tuple(PeerAddress(one, f"m{one}", f"m{one}", 7401, 7379, 7400) for one in (1, 2, 3))
+    founder = NodeConfig(node_id=1, cluster_id="local", nodes=nodes, founders=(1, 2, 3))
+    answers = {
+        "/v1/cluster": msgspec.to_builtins(view_of(founder, nodes)),
+        "/v1/nodes/2?number": {"record": {"state": "live"}},
+        "/v1/nodes": {"id": 4, "name": host},
+    }
+    monkeypatch.setattr(join, "ask", lambda admin, path, *more: answers[path])
+    config = ServeConfig(
+        data_dir=str(tmp_path), host=host, join="m1:7400", auto_join=True, secret="s" * 32
+    )
+    join.joined(config)
+    view = known_cluster(tmp_path)
+    assert [node.id for node in view.nodes] == numbers
+    assert f"{len(numbers)} nodes" in banner(view, config)
