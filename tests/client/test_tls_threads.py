@@ -2,6 +2,7 @@
 
 import os
 import ssl
+import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -71,6 +72,19 @@ def test_the_next_connection_reads_a_changed_file(pool, pair):
         _log_in(pool)
     pair[1].write_text(sound)
     _log_in(pool)
+
+
+def test_a_file_that_is_overwritten_in_ssl_ca_path_is_read_again(pool, pair, tmp_path, monkeypatch):
+    monkeypatch.setattr(tls_contexts, "_SHARED_S", 0)
+    name = subprocess.check_output(
+        ["openssl", "x509", "-hash", "-noout", "-in", pair[1]], text=True
+    )
+    (tmp_path / f"{name.strip()}.0").symlink_to(pair[1])
+    pool.connection_kwargs.update(ssl_ca_certs=None, ssl_ca_path=str(tmp_path))
+    _log_in(pool)
+    pair[1].write_text("")
+    with pytest.raises(redis.ConnectionError, match="CERTIFICATE_VERIFY_FAILED"):
+        _log_in(pool)
 
 
 def test_a_connection_that_verifies_does_not_get_the_context_of_one_that_does_not(pool):

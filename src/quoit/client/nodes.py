@@ -367,6 +367,10 @@ class TlsNodeConnection(TlsFiles, NodeConnection, SSLConnection):
         return context.wrap_socket(sock, server_hostname=self.host)
 
     def _new_context(self) -> Any:
+        if self.ca_path and hasattr(self, "_build_ssl_context"):
+            # redis-py's cache overlooks a file that is overwritten in this directory, and returns the old
+            # context for as long as anybody has it, as the pool does.
+            return self._build_ssl_context()
         # redis-py up to 8.1 builds a context only to wrap a socket. An unconnected one has no handshake, so
         # other threads do not wait for this one's node.
         with socket.socket() as plain, super()._wrap_socket_with_ssl(plain) as wrapped:
