@@ -32,6 +32,11 @@ The decisions are in rule.py, synchronous connections are here, and those for as
 
 import contextlib
 import copy
+
+# redis-py and sockets would import these two during the first command. A child that another thread forks
+# meanwhile would wait for that import for ever.
+import email.parser  # noqa: F401
+import encodings.idna  # noqa: F401
 import os
 from typing import Any
 

@@ -34,6 +34,8 @@ __all__ = ["AsyncDirectoryConnection", "DirectoryConnection"]
 
 IDLE_S = 60.0
 """How long a server without clients waits before it ends."""
+_LIBRARY = sysconfig.get_path("stdlib")
+"""Finding it imports a module, which is not safe during a command, when another thread may fork."""
 _START_S = 60.0
 _STARTS_MAX = 3
 _REASON_BYTES_MAX = 64 * 1024
@@ -260,8 +262,7 @@ def _interpreter() -> str:
 def _module_path() -> str:
     """Where the server finds the same modules as this process. The standard library comes first, because the
     server would otherwise run a file of the program that has a name such as resource.py."""
-    library = sysconfig.get_path("stdlib")
-    standard = (library, os.path.join(library, "lib-dynload"))
+    standard = (_LIBRARY, os.path.join(_LIBRARY, "lib-dynload"))
     paths = []
     for path in sys.path:
         # The working directory may have been removed, and Python ignores entries such as None.
