@@ -2,7 +2,6 @@
 
 import pytest
 
-from quoit.node.search import TOO_LATE
 from quoit.node.services.participant import Prepare, Vote
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import HeldLetters, another_leaders_shard, key_in
@@ -40,7 +39,7 @@ def test_a_transaction_with_a_pattern_does_not_lock_all_keys_again_if_a_vote_is_
     letters = HeldLetters(cluster, Vote)
     client.transact(f"INCR {key_in(cluster, 0)}", "KEYS none*")
     cluster.pass_ms(1100)
-    assert client.replies[client.ticket] == TOO_LATE
+    assert client.replies[client.ticket].startswith(b"-ERR a shard did not store its part")
     letters.release()
     assert client.ask("DBSIZE") == b":0\r\n"
     assert settled(cluster)
