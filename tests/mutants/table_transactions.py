@@ -415,4 +415,48 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_large_transactions.py::"
         + "test_a_repetition_that_cannot_be_forwarded_may_have_run_before",
     ),
+    Mutant(
+        id="xVOT1",
+        what="a transaction with KEYS fails if a vote is lost",
+        module=_COORDINATOR,
+        function="Coordinator.tick",
+        old=" and not self._has_lost_vote(running)",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_lost_votes.py::"
+        + "test_a_transaction_with_a_pattern_counts_once_if_a_vote_is_lost",
+    ),
+    Mutant(
+        id="xVOT2",
+        what="a vote that was lost with its connection counts as slow",
+        module=_COORDINATOR,
+        function="Coordinator.connection",
+        old="if asked == peer",
+        new="if False",
+        checks="test",
+        test="tests/unit/node/test_lost_votes.py::"
+        + "test_a_transaction_with_a_pattern_counts_once_if_a_vote_is_lost",
+    ),
+    Mutant(
+        id="xVOT3",
+        what="the vote of a replaced leader counts as slow",
+        module=_COORDINATOR,
+        function="Coordinator._has_lost_vote",
+        old=" or asked != leader_of(one)",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_lost_votes.py::"
+        + "test_a_transaction_with_a_pattern_counts_once_if_a_vote_is_lost",
+    ),
+    Mutant(
+        id="xVOT4",
+        what="a transaction with KEYS locks the database again if a vote is slow",
+        module=_COORDINATOR,
+        function="Coordinator._has_lost_vote",
+        old="not asked or",
+        new="True or",
+        checks="test",
+        test="tests/unit/node/test_lost_votes.py::"
+        + "test_a_transaction_with_a_pattern_does_not_lock_all_keys_again_if_a_vote_is_slow",
+    ),
 ]
