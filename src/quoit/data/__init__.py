@@ -143,6 +143,8 @@ Where it deviates from Redis 7.2, on purpose:
     contain elements of a list (`'user:' .. id`) or a number that counts up, and one round for each key that
     is only named by the value of another one. Commands that the client sends before the script's reply may
     run earlier.
+  - A script that uses keys of other shards may begin several times. Its writes take effect once, but a
+    message of `redis.log` can appear in the log each time.
   - A script that picks a key at random runs again, and picks anew, if that key is in another shard and not
     in KEYS. So some keys are picked more often. For a fair draw, give the keys a common `{tag}`.
   - KEYS, SCAN, RANDOMKEY, DBSIZE, FLUSHDB and FLUSHALL in a script or a MULTI lock the whole database while
