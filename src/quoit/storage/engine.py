@@ -466,8 +466,12 @@ class RocksEngine:
             )
             with self._small_steps():
                 self._db.compact_range(None, None, options)
-        while self._dropped and not self._interrupted:
-            (low, high), _ = self._dropped.popitem()
+        # Ranges that are deleted from now on wait for the next call. Otherwise a client that repeats FLUSHDB
+        # would keep this loop going, and each turn may write the data of all other databases again.
+        for low, high in reversed(list(self._dropped)):
+            if self._interrupted:
+                break
+            del self._dropped[low, high]
             self._db.compact_range(low, high, options)
         end_s = self._now_s()
         self._pause_s = end_s + _PAUSES * (end_s - start_s)
