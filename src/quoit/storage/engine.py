@@ -149,6 +149,7 @@ class RocksEngine:
         options.set_disable_auto_compactions(True)
         # Otherwise a whole table goes to the disk at once, and the log's next sync waits behind it.
         options.set_bytes_per_sync(_SYNC_BYTES)
+        # With `set_max_log_file_size`, the process would crash if RocksDB could not create the next `LOG`.
         options.set_keep_log_file_num(2)
         options.set_max_open_files(256)
         # Otherwise the end of a long scan, such as that of a snapshot, deletes the files that only the scan
