@@ -36,6 +36,7 @@ from quoit.base.errors import DiskFault, DiskFull, EngineDamaged
 from quoit.base.slots import META_SLOT
 from quoit.data.keys import shard_ranges
 from quoit.runtime.disk import RealDisk, is_io_error, patiently, survived
+from quoit.runtime.engine_messages import EngineMessages
 from quoit.runtime.paths import exists, matching
 from quoit.shard.state import state_key
 from quoit.storage.engine import RocksEngine
@@ -96,6 +97,7 @@ class SparedEngine(RocksEngine):
         self._path = Path(path)
         forget_options(self._path)
         super().__init__(path, free_bytes, time.monotonic, is_paced=is_paced)
+        self._messages = EngineMessages(self._path)
         self._spare = RealDisk(str(self._path / _DIRECTORY))
         self._copied = dict.fromkeys(self._spare.list(), -1)
         self._copied.pop(_PARTIAL, None)
@@ -122,6 +124,7 @@ class SparedEngine(RocksEngine):
 
     def keep(self) -> None:
         """Copy what is new since the last call. Blocks. If that fails, the next call tries it again."""
+        self._messages.trim()
         failure = ""
         with self.pinning_tables():
             try:
@@ -392,7 +395,7 @@ def _session(end: bytes) -> bytes | None:
     return found[-1] if found else None
 
 
-def read_around(path: Path) -> bytearray:
+def read_around(path: Path, bytes_max: int = 1 << 62) -> bytearray:
     """The content of a file, with zeros where the disk cannot read it. Empty if there is no such file.
 
     The caller may replace the file with this, and the fault may pass. So if zeros stand for a part of a table
@@ -402,7 +405,7 @@ def read_around(path: Path) -> bytearray:
     if not exists(path):
         return content
     with open(path, "rb", buffering=0) as file:
-        size = os.fstat(file.fileno()).st_size
+        size = min(os.fstat(file.fileno()).st_size, bytes_max)
         while len(content) < size:
             wanted = min(_CHUNK_BYTES, size - len(content))
             try:

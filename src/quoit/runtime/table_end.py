@@ -26,6 +26,7 @@ from pathlib import Path
 
 from quoit.base.errors import EngineDamaged
 from quoit.base.xxh3 import xxh3
+from quoit.runtime.engine_messages import HEAD_BYTES
 from quoit.runtime.manifest import identity_of
 from quoit.runtime.paths import matching
 from quoit.runtime.spares import has_copy, read_around, replace_whole, session_of
@@ -170,7 +171,7 @@ def find_sessions(data: Path) -> list[bytes]:
     for path in sorted(
         matching(data, "LOG*"), key=lambda one: one.stat().st_mtime_ns, reverse=True
     ):
-        found |= dict.fromkeys(_SESSION.findall(read_around(path)))
+        found |= dict.fromkeys(_SESSION.findall(read_around(path, HEAD_BYTES)))
     for path in reversed(matching(data, "*.sst")):
         session = session_of(path)
         if session is not None:
