@@ -7,8 +7,16 @@ the node could refuse them.
 
 import contextlib
 import resource
+import select
 
-__all__ = ["BACKLOG_MAX", "clients_possible", "others_possible", "raise_limit", "shortened"]
+__all__ = [
+    "BACKLOG_MAX",
+    "clients_possible",
+    "hung_up",
+    "others_possible",
+    "raise_limit",
+    "shortened",
+]
 
 BACKLOG_MAX = 4096
 _OWN = 1024
@@ -47,3 +55,13 @@ def _limit() -> int:
 
 def _reserved() -> int:
     return min(_limit() // 2, _OWN + BACKLOG_MAX)
+
+
+def hung_up(descriptors: list[int]) -> set[int]:
+    """Those of the sockets whose other ends send nothing more."""
+    poll = select.poll()
+    for descriptor in descriptors:
+        if descriptor >= 0:
+            poll.register(descriptor, select.POLLRDHUP)
+    gone = select.POLLRDHUP | select.POLLHUP | select.POLLERR
+    return {descriptor for descriptor, events in poll.poll(0) if events & gone}

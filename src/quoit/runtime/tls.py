@@ -15,6 +15,8 @@ from contextlib import AbstractContextManager, suppress
 from typing import Any, cast
 from urllib.parse import unquote
 
+from quoit.runtime.descriptors import hung_up
+
 __all__ = ["ANY_NODE", "NEEDS_TLS", "Entrance", "SharedTls", "Tls"]
 
 ANY_NODE = "node.quoit.invalid"
@@ -375,6 +377,11 @@ class _Door(asyncio.Protocol):
                 return
             if data[0] != _HANDSHAKE or not data[2]:
                 self._without_tls(data)
+                return
+            if hung_up([self.transport.get_extra_info("socket").fileno()]):
+                # This handshake cannot be completed. If a slow node spent milliseconds on each such one, the
+                # clients behind them would give up and begin again, too, and it would never catch up.
+                self.transport.abort()
                 return
             self._tls = Tls(self._secured, self._entrance.context(), server=True)
             self._tls.connection_made(self.transport)

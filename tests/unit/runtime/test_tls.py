@@ -505,6 +505,33 @@ async def test_a_silent_connection_stays_but_half_a_handshake_ends(tmp_path, mon
         await until(lambda: inner.data == b"late")
 
 
+@in_loop
+async def test_a_client_that_has_given_up_gets_no_handshake(tmp_path):
+    async with entrance(tmp_path, Kept()) as (address, context):
+        with socket.create_connection(address) as gone:
+            tls.Tls(Kept, context, server=False).connection_made(Mock(write=gone.sendall))
+            gone.shutdown(socket.SHUT_WR)
+            gone.setblocking(False)
+            with contextlib.suppress(ConnectionResetError):
+                assert not await asyncio.get_running_loop().sock_recv(gone, 1)
+
+
+@pytest.mark.parametrize("has_tls", [False, True])
+@in_loop
+async def test_a_client_may_hang_up_directly_after_its_first_command(tmp_path, has_tls):
+    class Hasty(asyncio.Protocol):
+        def connection_made(self, transport):
+            transport.write(b"PING")
+            transport.close()
+
+    inner = Kept()
+    async with entrance(tmp_path, inner) as (address, context):
+        client = tls.Tls(Hasty, context, server=False) if has_tls else Hasty()
+        await asyncio.get_running_loop().create_connection(lambda: client, *address)
+        await until(lambda: inner.ended)
+        assert inner.data == b"PING"
+
+
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_a_large_read_does_not_leave_a_large_buffer_behind(tmp_path, is_damaged):
     """The buffer never shrinks, and the limit for the memory of all clients does not count it."""

@@ -1,7 +1,6 @@
 """What all Redis connections of a node share: settings, the list of clients, and counters."""
 
 import os
-import select
 import time
 from collections import defaultdict
 from collections.abc import Callable
@@ -40,7 +39,7 @@ from quoit.node.services.old_reads import OldReads
 from quoit.node.services.tracking import Tracking
 from quoit.node.services.waiting import Waiting
 from quoit.node.session import Session
-from quoit.runtime.descriptors import clients_possible
+from quoit.runtime.descriptors import clients_possible, hung_up
 from quoit.runtime.keepalive import Keepalive
 
 __all__ = ["Commands", "Host", "RespGateway", "RespSettings", "settings_of_process"]
@@ -48,7 +47,6 @@ __all__ = ["Commands", "Host", "RespGateway", "RespSettings", "settings_of_proce
 _STATUS_MAX_AGE_S = 0.1
 _UNHEARD_S = 0.1
 """How often to look whether blocked clients have hung up, if the node does not read from them."""
-_GONE = select.POLLRDHUP | select.POLLHUP | select.POLLERR
 _NEVER_NS = 1 << 63
 
 # Importing these packages registers their commands. The names are used so that linters keep the imports.
@@ -374,7 +372,7 @@ class RespGateway:
 
     def drop_gone(self, clients: list[RespConnection]) -> None:
         """Run no more commands of those among these clients that have hung up."""
-        gone = _hung_up([client.descriptor() for client in clients])
+        gone = hung_up([client.descriptor() for client in clients])
         for client in clients:
             if client.descriptor() in gone or client.is_reset:
                 client.session.given_up = True
@@ -395,7 +393,7 @@ class RespGateway:
                 self.watch_unheard(client)
                 if client.session in client.host.member.waiting.of:
                     blocked.append(client)
-        gone = _hung_up([client.descriptor() for client in blocked])
+        gone = hung_up([client.descriptor() for client in blocked])
         for client in blocked:
             if client.descriptor() in gone:
                 client.stop_blocking()
@@ -444,12 +442,3 @@ class RespGateway:
         if self._slot_map is None or self._slot_map[0] is not status:
             self._slot_map = status, SlotMap(status)
         return self._slot_map[1]
-
-
-def _hung_up(descriptors: list[int]) -> set[int]:
-    """Those of the sockets whose other ends send nothing more."""
-    poll = select.poll()
-    for descriptor in descriptors:
-        if descriptor >= 0:
-            poll.register(descriptor, select.POLLRDHUP)
-    return {descriptor for descriptor, events in poll.poll(0) if events & _GONE}
