@@ -53,3 +53,16 @@ def test_the_gateways_replies_in_a_transaction_have_a_limit(
     replies = elements(client.run("EXEC"))
     assert replies.pop(2).startswith(b"-ERR this command ran, but")
     assert replies == [large, large, b":1\r\n", b"+OK\r\n"]
+
+
+@pytest.mark.parametrize("line", ["CLIENT LIST", "COMMAND DOCS"])
+def test_single_long_commands_of_many_clients_all_run_in_one_pass(
+    monkeypatch: pytest.MonkeyPatch, line: str
+) -> None:
+    """docs/reference/limits.md states this limit."""
+    place, words = Place(), line.split()
+    calls = place.gateway.calls
+    monkeypatch.setattr("quoit.gateways.resp.intake.monotonic", lambda: calls[words[0]])
+    place.gateway.intake.soon = lambda _: None
+    for _ in range(5):
+        assert place.client().run(*words).startswith((b"$", b"*"))
