@@ -3,6 +3,7 @@
 import os
 import ssl
 import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -134,3 +135,21 @@ def test_ocsp_and_special_files_are_left_to_redis_py(options):
 def test_the_contexts_of_other_libraries_are_left_to_redis_py(monkeypatch):
     monkeypatch.setattr(ssl, "SSLContext", Mock)
     assert tls_contexts.for_threads(redis.SSLConnection(), Hosts(()), object) is None
+
+
+_FORKING = """
+import os, signal, sys, quoit
+db = quoit.connect(sys.argv[1])
+db.set("key", 1)
+if os.fork():
+    assert os.wait()[1] == 0
+signal.alarm(60)
+db.set("key", 2)
+"""
+
+
+def test_a_program_may_fork_while_its_tls_connections_are_idle(pool, pair):
+    """A thread that is inside OpenSSL could leave the child a lock, as docs/how-to/errors.md says."""
+    [(host, port)] = pool.connection_kwargs["hosts"]
+    url = f"rediss://{host}:{port}?ssl_ca_certs={pair[1]}&socket_connect_timeout=30"
+    subprocess.run([sys.executable, "-c", _FORKING, url], check=True)
