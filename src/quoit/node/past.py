@@ -125,7 +125,8 @@ class Past:
                 return Start(after, moment, givers_after(merges, moment))
             _, first = first_moment(read, low, high) or (0, 0)
             has_all_takes = set(state.taken) <= set(givers_after(merges, -1))
-            if first == state.origin and has_all_takes:
+            # The log of a shard that has ended may lack its GIVE, for which a reader would wait for ever.
+            if first == state.origin and has_all_takes and state.given is None:
                 # No earlier entry has a moment. The feed's reader refuses IDs from before a restore.
                 oldest = 0
             else:

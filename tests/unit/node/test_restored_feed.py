@@ -2,10 +2,11 @@
 
 import pytest
 
+from quoit.node.services.splitting import Splitting
 from quoit.shard.state import encode_state, state_key
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.test_feed import Consumer, now
-from tests.unit.node.test_history import state
+from tests.unit.node.test_history import lose_history, state
 from tests.unit.node.test_old_segments import restart
 from tests.unit.node.test_splitting import merge, split
 
@@ -67,3 +68,15 @@ def test_what_the_old_store_may_have_written_since_the_backup_is_gone(cluster, s
     for step in (restart, split, lambda _: Client(cluster, 1).ask("SET", "a", "1"), merge):
         step(cluster)
         assert consumer.read().startswith("GONE")
+
+
+def test_zero_does_not_wait_for_a_merged_shard_whose_log_is_gone(cluster, monkeypatch):
+    split(cluster)
+    with monkeypatch.context() as patch:
+        # The segment with GIVE is deleted, and the next one has TAKE.
+        patch.setattr(Splitting, "_take", lambda self, offer: None)
+        cluster.members[1].splitting.give(1, 0, state(cluster, 1).epoch)
+        lose_history(cluster)
+    merge(cluster)
+    Client(cluster, 1).ask("SET", "a", "1")
+    assert Consumer(cluster).read_all() == [("a", "1")]
