@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.node.services import history
 from quoit.node.services.splitting import Splitting
 from quoit.shard.state import encode_state, state_key
 from tests.unit.node.harness import Client, Cluster
@@ -80,3 +81,14 @@ def test_zero_does_not_wait_for_a_merged_shard_whose_log_is_gone(cluster, monkey
     merge(cluster)
     Client(cluster, 1).ask("SET", "a", "1")
     assert Consumer(cluster).read_all() == [("a", "1")]
+
+
+def test_zero_does_not_get_the_moment_of_the_backup_as_its_id(cluster, monkeypatch):
+    monkeypatch.setattr(history, "_PART_BYTES", 1)
+    split(cluster)
+    merge(cluster)
+    Client(cluster, 1).ask("SET", "a", "1")
+    consumer = Consumer(cluster)
+    consumer.read()
+    cluster.members[1].feed.kept.clear()
+    assert consumer.read_all() == [("a", "1")]

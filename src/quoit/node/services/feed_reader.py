@@ -126,6 +126,7 @@ class FeedReader:
     cursors  shard -> how far it was read; empty if the reader has to find its place first
     found    the changes behind `after` that were read, in order; size: about how much memory they take
     written  the latest moment at which any key was seen to change
+    begun    the earliest moment that may be in an ID. A merge can bring an earlier one from before a restore
     is_ours  whether `told` is known to be a place in the history of this store
     missed   whether the latest look has found that entries are missing
     scanned  how many bytes of the logs it has looked through
@@ -145,6 +146,7 @@ class FeedReader:
         self.prefix = MAIN + bytes((db,))
         self.wants = wants
         self.told = self.after = place
+        self.begun = place[0] or _ENDLESS
         self.is_ours = is_ours
         self.cursors: dict[int, _Cursor] = {}
         self.found: list[Change] = []
@@ -300,7 +302,7 @@ class FeedReader:
             is_tired = rounds >= _ROUNDS_MAX or (not (self.told[0] or self.found) and rounds > 2)
             if ready >= count or (ready and (is_tired or self.size > _REPLY_BYTES)):
                 return self._take(count)
-            if is_tired and passed > self.after[0]:
+            if is_tired and passed > self.after[0] and passed >= self.begun:
                 break
             unread = [
                 shard
@@ -327,6 +329,8 @@ class FeedReader:
             finished.difference_update(lagging)
             has_marked = True
         self.after = max(self.after, (passed, LAST))
+        if passed < self.begun:
+            return []
         return [progress(self.after)] if (is_quiet or is_tired) and passed > self.told[0] else []
 
     def _read_parts(self, shards: list[int]) -> Asking[set[int]]:
@@ -346,6 +350,7 @@ class FeedReader:
                 finished.add(shard)
             for at, what in steps(cursor.at, part.entries):
                 if isinstance(what, Effects):
+                    self.begun = min(self.begun, what.moment or _ENDLESS)
                     cursor.cut = self._collect(shard, what, max(self.after, cursor.cut or (0, 0)))
                     if cursor.cut is not None:
                         finished.discard(shard)
