@@ -284,9 +284,9 @@ FEED_MUTANTS = [
         id="xFZ7",
         what="in a restored store, the ID 0 skips all changes before the first write of the oldest shard",
         module="quoit.node.past",
-        function="Past.start",
-        old="first == state.origin",
-        new="False",
+        function="Past._start_in",
+        old="bounds.append(0)",
+        new="pass",
         checks="test",
         test="tests/unit/node/test_restored_feed.py::"
         "test_a_shard_without_writes_hides_no_changes_of_another",

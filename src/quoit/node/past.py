@@ -13,6 +13,7 @@ from quoit.node.disk import Disk
 from quoit.quorum.agreement import GIVE, Entry
 from quoit.shard.replica import Replica
 from quoit.shard.seeking import first_moment, givers_after, last_until
+from quoit.shard.state import ShardState
 from quoit.storage.history_files import OldReader, Run
 
 __all__ = ["Found", "LogPart", "Past", "Start"]
@@ -57,12 +58,16 @@ class _Live(msgspec.Struct, frozen=True):
     oldest     all entries after this moment are in its log
     merges     the entries GIVE and TAKE in its log
     landmarks  see Compaction
+    first      the first moment in its log, or 0
+    state      a copy of its state record
     """
 
     first_index: int
     oldest: int
     merges: list[Entry]
     landmarks: dict[int, int]
+    first: int
+    state: ShardState
 
 
 class Past:
@@ -124,15 +129,9 @@ class Past:
             if after >= low:
                 return Start(after, moment, givers_after(merges, moment))
             _, first = first_moment(read, low, high) or (0, 0)
-            has_all_takes = set(state.taken) <= set(givers_after(merges, -1))
-            # The log of a shard that has ended may lack its GIVE, for which a reader would wait for ever.
-            if first == state.origin and has_all_takes and state.given is None:
-                # No earlier entry has a moment. The feed's reader refuses IDs from before a restore.
-                oldest = 0
-            else:
-                oldest = first - 1 if first else state.moment
+            oldest = first - 1 if first else state.moment
             landmarks = dict(self.disk.compaction.landmarks.get(self.shard, {}))
-            live = _Live(low, oldest, merges, landmarks)
+            live = _Live(low, oldest, merges, landmarks, first, msgspec.structs.replace(state))
         old = history.reader(self.shard)
         runs = _unbroken(old.runs, live.first_index if live else None)
         indexes = history.merges(self.shard, runs[0].first, runs[-1].last) if runs else []
@@ -170,10 +169,20 @@ class Past:
             if live is not None:
                 bounds.append(live.oldest)
                 bounds += [known for index, known in live.landmarks.items() if index >= low - 1]
+                if _lacks_nothing(live.state, first[1] if first else live.first, merges):
+                    # The feed's reader refuses IDs from before a restore.
+                    bounds.append(0)
             if not bounds or 0 < moment < min(bounds):
                 return None
             moment = moment or min(bounds)
         return Start(after, moment, givers_after(merges, moment))
+
+
+def _lacks_nothing(state: ShardState, first: int, merges: list[Entry]) -> bool:
+    """Whether entries with this first moment and these merges are all that a reader needs of the shard.
+    Those of a shard that has ended may lack its GIVE, for which a reader would wait for ever."""
+    has_all_takes = set(state.taken) <= set(givers_after(merges, -1))
+    return first == state.origin and has_all_takes and state.given is None
 
 
 def _entry(replica: Replica, index: int) -> Entry:

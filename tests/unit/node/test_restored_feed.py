@@ -28,6 +28,17 @@ def cluster():
     return cluster
 
 
+def compact(cluster):
+    """Compact all logs. If the feed was read, old segments keep the entries."""
+    disk, replicas = cluster.nodes[1].disk, cluster.nodes[1].replicas
+    disk.end_segment()
+    cluster.pass_ms(10)
+    disk.when_flushed(lambda now_us: None)
+    cluster.pass_ms(10)
+    disk.forget_entries(replicas, {shard: disk.log.reach(shard) for shard in replicas}, waits=True)
+    cluster.pass_ms(100)
+
+
 @pytest.mark.parametrize("after", ["0", "$"])
 @pytest.mark.parametrize("question_ms", [0, 1])
 def test_a_waiting_consumer_gets_the_first_write(cluster, after, question_ms, monkeypatch):
@@ -48,7 +59,10 @@ def test_a_waiting_consumer_gets_the_first_write(cluster, after, question_ms, mo
     assert consumer.seen == [("a", "1")]
 
 
-@pytest.mark.parametrize("troubles", [(restart,), (merge,), (merge, restart)])
+@pytest.mark.parametrize(
+    "troubles",
+    [(restart,), (merge,), (merge, restart), (compact, restart), (merge, compact, restart)],
+)
 def test_a_shard_without_writes_hides_no_changes_of_another(cluster, troubles):
     split(cluster)
     time_ms = now(cluster)
