@@ -75,18 +75,19 @@ def plan(admin: Admin = DEFAULT, json: AsJson = False) -> None:
     names = {one["record"]["id"]: one["record"]["name"] for one in nodes}
     for number, step in enumerate(found["steps"], 1):
         print(f"{number:>4}. {_step(step, names)}")
-    if not found["steps"]:
-        print("nothing to move with the present nodes")
-        return
-    print(
-        f"copies {found['copies']} (at least {found['copies_min']}), "
-        f"{size(found['bytes'])} (at least {size(found['bytes_min'])})"
-    )
-    if found["job"]:
-        print(f"job {found['job']} is moving them; follow it with: quoit job wait")
-    elif found["undecided"]:
-        print("the cluster will do this by itself; follow it with: quoit job wait")
+    if found["steps"]:
+        print(
+            f"copies {found['copies']} (at least {found['copies_min']}), "
+            f"{size(found['bytes'])} (at least {size(found['bytes_min'])})"
+        )
     else:
+        print("nothing to move with the present nodes")
+    if job := found["job"]:
+        print(f"job {job} is running, and its steps can differ; follow it with: quoit job wait")
+    elif found["undecided"]:
+        print(f"this can still change: {found['undecided']}")
+        print("if shards split, all nodes can get data; follow the cluster with: quoit job wait")
+    elif found["steps"]:
         print("start this with: quoit ring apply")
 
 
