@@ -55,7 +55,8 @@ from quoit.placement.plan import Step
 from quoit.quorum.members import Members
 
 __all__ = [
-    "Decision", "begin_plan", "begin_revert", "decide", "kept", "preferred_leader", "preview", "undecided",
+    "Decision", "begin_plan", "begin_revert", "decide", "is_due", "kept", "preferred_leader", "preview",
+    "undecided",
 ]  # fmt: skip
 
 _QUIET_US = 5_000_000
@@ -186,7 +187,7 @@ def _decide_without_job(state: ClusterState, seen: Observed, out: Decision) -> N
     if out.change is not None:
         return
     under_way = [shard for shard in seen.under_way() if shard != META_SHARD]
-    if _is_due(state, seen):
+    if is_due(state, seen):
         if _finish_move(state, seen, out):
             return
         if under_way:
@@ -276,7 +277,7 @@ def _splits_first(state: ClusterState, seen: Observed, out: Decision) -> bool:
     return True
 
 
-def _is_due(state: ClusterState, seen: Observed) -> bool:
+def is_due(state: ClusterState, seen: Observed) -> bool:
     """Whether the newest plan was made for other nodes or shards or did not reach its aim, and the next one
     may begin by itself."""
     if not holders(state):
@@ -292,7 +293,7 @@ def undecided(state: ClusterState, seen: Observed) -> str:
     joining = [node.name for node in state.nodes if node.state == JOINING and not node.observer]
     if joining:
         return f"{', '.join(joining)} joined, but never connected to the other nodes"
-    if _is_due(state, seen):
+    if is_due(state, seen):
         return "the nodes or shards have changed, and there is no plan for them yet"
     leaving = Decision()
     _remove_empty(state, seen, leaving)
@@ -386,7 +387,7 @@ def _supersede(state: ClusterState, seen: Observed, job: Job, out: Decision) -> 
         _finish_move(state, seen, out)
         return
     reason = f"{SUPERSEDED}: the nodes or shards have changed"
-    if _is_due(state, seen):
+    if is_due(state, seen):
         reason += ", so a new plan will be made"
     else:
         reason += "; for a new plan, run: quoit ring apply"

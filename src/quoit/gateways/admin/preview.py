@@ -17,7 +17,7 @@ from aiohttp import web
 from quoit.base.errors import NotLeader
 from quoit.base.slots import META_SHARD
 from quoit.cluster.changes import Plain, Refused
-from quoit.cluster.decide import preferred_leader
+from quoit.cluster.decide import is_due, preferred_leader
 from quoit.cluster.member import Member
 from quoit.cluster.membership import STEP_WORDS, Request
 from quoit.cluster.observed import Observed, fingerprint
@@ -210,6 +210,22 @@ class _Planner:
             yield "No replica moves by itself, because the setting rebalance is off."
             return
         seen = observed(self._member)
+        if after.settings.rebalance or is_due(after, seen):
+            yield from self._steps(after, seen)
+            yield from _splits(after, seen)
+        else:
+            yield "No job begins, because rebalance is off and no node that leaves has a shard."
+
+    def _resumed_moves(self, after: ClusterState) -> Iterator[str]:
+        """What the rebalancer would catch up on once `rebalance` or `split` is on again."""
+        seen = observed(self._member)
+        if not seen.complete:
+            yield "Replicas may move, but there is no plan until all shards have reported."
+        elif is_due(after, seen):
+            yield from self._steps(after, seen)
+        yield from _splits(after, seen)
+
+    def _steps(self, after: ClusterState, seen: Observed) -> Iterator[str]:
         plan = planned(after, seen)
         yield f"Replicas to copy: {plan.copies}, with about {plan.bytes / 1e6:,.1f} MB."
         steps = []
@@ -224,11 +240,6 @@ class _Planner:
         yield from _some(steps, "steps follow")
         if stay := kept(after, plan.after):
             yield _sentence(stay)
-        if growth(after, seen) is not None:
-            yield _sentence(
-                "shards also split until each node can lead one, so the steps can differ, "
-                "and all remaining nodes can hold data afterwards"
-            )
 
     def _set(self, name: str, value: object) -> Iterator[str]:
         before = getattr(self._state.settings, name, None)
@@ -248,7 +259,8 @@ class _Planner:
             yield _sentence(
                 f"the cluster will rebuild a lost node's replicas only after {days:,} days"
             )
-        yield from self._moves(after)
+        resumes = name in ("rebalance", "split") and value
+        yield from self._resumed_moves(after) if resumes else self._moves(after)
 
     def _cancel(self, number: int) -> Iterator[str]:
         seen: Observed = observed(self._member)
@@ -270,6 +282,14 @@ class _Planner:
         yield f"The replica of shard {request.shard} moves from {source} to {to}, while clients go on."
         yield from (f"{self._name(node)} {STEP_WORDS[step]}." for step, node in plan.steps)
         yield from map(_sentence, plan.notes)
+
+
+def _splits(after: ClusterState, seen: Observed) -> Iterator[str]:
+    if growth(after, seen) is not None:
+        yield _sentence(
+            "shards also split until each node can lead one, so the steps can differ, "
+            "and all remaining nodes can hold data afterwards"
+        )
 
 
 def _preview(words: list[str], path: str, body: dict[str, Any]) -> Preview:

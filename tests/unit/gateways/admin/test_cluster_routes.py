@@ -5,6 +5,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
+import msgspec
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
@@ -255,3 +256,35 @@ def test_a_preview_says_that_splits_can_change_its_plan(served: Served) -> None:
     ask(served.admins[1], "/v1/settings", {"replication_factor": 5, "rebalance": True}, 10.0)
     ask(served.admins[1], "/v1/settings", {"split": True}, 10.0)
     assert warns(1) and not warns(6)
+
+
+def previewed(served: Served, **action: object) -> str:
+    found = ask(served.admins[served.leader(META_SHARD)], "/v1/preview", action)
+    assert not found["refused"]
+    return " ".join(found["sentences"])
+
+
+def test_the_preview_of_rebalancing_names_the_replicas_that_it_deletes(served: Served) -> None:
+    ask(served.admins[1], "/v1/settings", {"replication_factor": 1}, 10.0)
+    text = previewed(served, action="set", name="rebalance", value="on")
+    assert text.count("loses its replica") == 4 and "shards also split" in text
+
+
+def test_the_preview_of_splitting_says_that_data_will_spread(served: Served) -> None:
+    ask(served.admins[1], "/v1/settings", {"split": False, "rebalance": True}, 10.0)
+    served.sleep(5)
+    assert "shards also split" in previewed(served, action="set", name="split", value="on")
+
+
+def test_a_preview_allows_rebalancing_before_all_shards_have_reported(
+    served: Served, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rebalancer = served.cluster.members[served.leader(META_SHARD)].rebalancer
+    seen = msgspec.structs.replace(rebalancer.observed(served.cluster.clock.us), complete=False)
+    monkeypatch.setattr("quoit.gateways.admin.preview.observed", lambda member: seen)
+    assert "may move" in previewed(served, action="set", name="rebalance", value="on")
+
+
+def test_a_preview_shows_no_moves_for_an_empty_node_while_rebalance_is_off(served: Served) -> None:
+    assert "moves from n2" in previewed(served, action="decommission", node="n2")
+    assert "moves from" not in previewed(served, action="decommission", node="n4")
