@@ -1,9 +1,11 @@
 """What a node knows of its cluster right after it has joined with `auto_join`."""
 
+import asyncio
+
 import msgspec
 import pytest
 
-from quoit.cli import join
+from quoit.cli import auto_join, join
 from quoit.cli.banner import banner
 from quoit.cli.config import ServeConfig
 from quoit.cli.listening import known_cluster
@@ -28,3 +30,11 @@ def test_a_node_does_not_keep_its_predecessor_as_a_peer(host, numbers, tmp_path,
     view = known_cluster(tmp_path)
     assert [node.id for node in view.nodes] == numbers
     assert f"{len(numbers)} nodes" in banner(view, config)
+
+
+def test_a_removal_is_credited_to_the_entry_in_peers_whichever_node_answers_there(monkeypatch):
+    """All founders were replaced, so the node at m1 says that node 1 is removed, too."""
+    monkeypatch.setattr(auto_join, "ask", lambda admin, path: {"record": {"state": "removed"}})
+    monkeypatch.setattr(auto_join, "_WATCH_S", 0)
+    config = ServeConfig(node_id=2, peers=[f"{one}=m{one}:7401/7379/7400" for one in (1, 2, 3)])
+    assert asyncio.run(auto_join.removed_by(config, lambda: False)) == 1
