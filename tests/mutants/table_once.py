@@ -651,4 +651,15 @@ ONCE_MUTANTS = [
         test="tests/unit/shard/test_holders.py::"
         + "test_a_leader_that_lacks_the_repetition_lets_its_push_come_again",
     ),
+    Mutant(
+        id="xSameBatch",
+        what="a repetition runs behind the original of a later write in the same batch, and undoes it",
+        module="quoit.shard.repeats",
+        function="_must_wait",
+        old="return is_overtaken or",
+        new="return",
+        checks="test",
+        test="tests/unit/node/test_order_of_repetitions.py::"
+        + "test_a_repetition_does_not_undo_a_later_write_whose_original_is_in_its_batch",
+    ),
 ]

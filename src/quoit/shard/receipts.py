@@ -102,6 +102,11 @@ class Once(msgspec.Struct, eq=False):
     since_us: int = 0
 
     @property
+    def session(self) -> bytes:
+        """The session's name."""
+        return self.place[:-2]
+
+    @property
     def is_blocking(self) -> bool:
         """Whether it has one of the places for blocking commands."""
         return self.place[-2] == BLOCKING_PLACES >> 8

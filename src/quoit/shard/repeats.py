@@ -45,6 +45,7 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
         items = items[:most]
     below = [batch.effects.receipts for batch in replica.inflight]
     places: dict[bytes, int] = {}
+    newest: dict[bytes, int] = {}
     waiting: set[Account] = set()
     left: set[Account] = set()
     fresh: list[Item] = []
@@ -52,8 +53,7 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
     skipped: list[Item] = []
     for item in items:
         once, owner = item.once, item.origin.owner
-        if owner in waiting or (once is not None and once.number <= places.get(once.place, -1)):
-            # The same command, or a newer one, is in the same batch.
+        if owner in waiting or (once is not None and _must_wait(once, places, newest)):
             waiting.add(owner)
             later.append(item)
             continue
@@ -77,12 +77,21 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
                 below = [batch.effects.receipts for batch in replica.inflight]
                 continue
             places[once.place] = once.number
+            newest[once.session] = max(once.number, newest.get(once.session, -1))
         fresh.append(item)
     if skipped:
         _skip(replica, skipped)
     if later:
         replica.put_back(later, now_us)
     return fresh
+
+
+def _must_wait(once: Once, places: dict[bytes, int], newest: dict[bytes, int]) -> bool:
+    """Whether the receipts of this batch decide if the command may run. The dicts have the batch's greatest
+    number so far in each place, and in each session."""
+    # A repetition must not run after a later command of its session, whose changes it could undo.
+    is_overtaken = once.is_again and once.number < newest.get(once.session, -1)
+    return is_overtaken or once.number <= places.get(once.place, -1)
 
 
 def _keeps(replica: "Replica", item: Item) -> bool:

@@ -112,3 +112,27 @@ def test_both_are_repeated_if_their_replies_are_lost_although_the_client_goes_on
     cluster.pass_ms(2100)
     assert [client.replies[ticket] for ticket in (2, 3, 4)] == [b":1\r\n", *[b"$4\r\nmine\r\n"] * 2]
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("consensus", ["raft", "paxos"])
+def test_a_repetition_does_not_undo_a_later_write_whose_original_is_in_its_batch(consensus):
+    """The follower loses its leader for a moment, and repeats both writes. They arrive together with the
+    original of the second one."""
+    cluster = Cluster(consensus=consensus)
+    leader, own = cluster.leader(), cluster.follower()
+    client = Client(cluster, own)
+    cluster.pass_ms(100)
+    cluster.slow = {(leader, own)}
+    delete = client.send("DEL", "key")
+    cluster.run()
+    cluster.slow.add((own, leader))
+    write = client.send("SET", "key", "value")
+    cluster.pass_ms(700)
+    cluster.release((leader, own))
+    cluster.pass_ms(50)
+    cluster.release()
+    cluster.pass_ms(100)
+    assert client.replies[write] == b"+OK\r\n"
+    assert client.ask("GET", "key") == b"$5\r\nvalue\r\n"
+    assert client.replies[delete].startswith(b"-TRYAGAIN this command changed nothing")
+    assert cluster.idle()
