@@ -219,9 +219,11 @@ class _Planner:
     def _resumed_moves(self, after: ClusterState) -> Iterator[str]:
         """What the rebalancer would catch up on once `rebalance` or `split` is on again."""
         seen = observed(self._member)
+        # The rebalancer restores a missing replica only after a quiet time.
+        later = msgspec.structs.replace(seen, quiet_us=_DAY_S * 1_000_000)
         if not seen.complete:
             yield "Replicas may move, but there is no plan until all shards have reported."
-        elif is_due(after, seen):
+        elif is_due(after, later):
             yield from self._steps(after, seen)
         yield from _splits(after, seen)
 

@@ -288,3 +288,12 @@ def test_a_preview_allows_rebalancing_before_all_shards_have_reported(
 def test_a_preview_shows_no_moves_for_an_empty_node_while_rebalance_is_off(served: Served) -> None:
     assert "moves from n2" in previewed(served, action="decommission", node="n2")
     assert "moves from" not in previewed(served, action="decommission", node="n4")
+
+
+def test_the_preview_of_rebalancing_restores_a_replica_that_was_just_removed(
+    served: Served,
+) -> None:
+    for command in ("settings split off", "ring apply", "shard remove-replica 0 n4"):
+        assert dispatch([*command.split(), "--admin", served.admins[1]]) == 0
+    text = previewed(served, action="set", name="rebalance", value="on")
+    assert "Shard 0 gets a replica on n4" in text
