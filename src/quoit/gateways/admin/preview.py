@@ -208,6 +208,8 @@ class _Planner:
             return
         if not (after.settings.rebalance or any(n.state == DECOMMISSIONING for n in after.nodes)):
             yield "No replica moves by itself, because the setting rebalance is off."
+            if job := after.running():
+                yield f"Moves that job {job.id} has begun can still finish, however."
             return
         seen = observed(self._member)
         if after.settings.rebalance or is_due(after, seen):

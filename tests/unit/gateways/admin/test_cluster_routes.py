@@ -297,3 +297,12 @@ def test_the_preview_of_rebalancing_restores_a_replica_that_was_just_removed(
         assert dispatch([*command.split(), "--admin", served.admins[1]]) == 0
     text = previewed(served, action="set", name="rebalance", value="on")
     assert "Shard 0 gets a replica on n4" in text
+
+
+def test_a_preview_says_that_moves_under_way_go_on(served: Served) -> None:
+    assert dispatch(["node", "decommission", "n3", "--no-wait", "--admin", served.admins[1]]) == 0
+    text = previewed(served, action="undrain", node="n3")
+    ask(served.admins[1], "/v1/nodes/n3/recommission", {}, 10.0)
+    served.sleep(5)
+    assert 3 not in served.voters(0)
+    assert "Moves that job 1 has begun can still finish" in text
