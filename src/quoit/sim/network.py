@@ -194,6 +194,7 @@ class Network:
             wait *= 2
             if wait > _RETRANSMIT_MAX_US:
                 self.world.after(delay, self._break, link, link.number)
+                link.last_arrival_us = max(link.last_arrival_us, now + delay)
                 return
         if link.bytes_per_s:
             self.world.hit("slow_link")

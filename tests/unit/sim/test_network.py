@@ -75,6 +75,17 @@ def test_a_lost_frame_delays_those_behind_it() -> None:
     assert world.arrived == sent[: len(world.arrived)]
 
 
+def test_nothing_overtakes_a_frame_that_is_lost_until_its_connection_breaks() -> None:
+    world = Scheduler()
+    world.link.loss = 1.0
+    world.send(1)
+    world.link.loss = 0.0
+    world.send(2)
+    world.pass_us(60_000_000)
+    assert "lost" in world.told
+    assert not world.arrived
+
+
 @pytest.mark.parametrize("late_us", [0, 300_000])
 def test_what_a_broken_connection_had_under_way_arrives_only_before_the_next_one(
     late_us: int,
