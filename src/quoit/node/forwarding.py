@@ -169,6 +169,12 @@ class RemoteOrigin(Origin, Account):
             replies.extend((-ticket, reply[at : at + step]) for at in range(0, size, step))
         replies.append((-ticket, b""))
 
+    def note_refusal(self, once: Once | None) -> None:
+        """A command gets an error without having run. If it is a repetition, the rest of the burst goes
+        back, because the original could still run after it."""
+        if once is not None and once.is_again:
+            self.hold()
+
     def refuse(self, ticket: int, leader: int) -> bool:
         self.hold()
         self.has_moved = self.has_moved or leader != THROTTLED
@@ -391,6 +397,7 @@ class Forwarder:
         try:
             accepted = self.network.receive(shard, item, after_write)
         except Overloaded:
+            origin.note_refusal(item.once)
             origin.deliver(item.ticket, _BUSY)
             return
         if not accepted:

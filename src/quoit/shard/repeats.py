@@ -22,7 +22,7 @@ from quoit.wire import resp
 if TYPE_CHECKING:
     from quoit.shard.replica import Replica
 
-__all__ = ["RECEIPTS_PART", "answer_again", "answer_repeated", "receipts_of"]
+__all__ = ["RECEIPTS_PART", "answer_again", "answer_repeated", "hold_behind", "receipts_of"]
 
 RECEIPTS_PART = 26
 """This part of an entry, 2 MiB, is kept free for receipts. The replies of a batch have little more than half
@@ -51,6 +51,7 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
     fresh: list[Item] = []
     later: list[Item] = []
     skipped: list[Item] = []
+    refused: list[Item] = []
     for item in items:
         once, owner = item.once, item.origin.owner
         if owner in waiting or (once is not None and _must_wait(once, places, newest)):
@@ -64,6 +65,7 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
             skips = answer is not None and _is_skipped(item, answer[0]) and _keeps(replica, item)
             if is_full and item.spec.write and (skips or answer is None):
                 replica.answer([item], [_DISK_FULL])
+                refused.append(item)
                 continue
             if skips:
                 skipped.append(item)
@@ -83,7 +85,23 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
         _skip(replica, skipped)
     if later:
         replica.put_back(later, now_us)
+    if refused:
+        hold_behind(replica, refused)
     return fresh
+
+
+def hold_behind(replica: "Replica", refused: list[Item]) -> None:
+    """Send back the commands that wait behind the repetitions among these. A refusal leaves no receipt, so
+    the original could still run after them, and the next repetition would report its reply."""
+    owners = {
+        item.origin.owner: None
+        for item in refused
+        if item.once is not None and item.once.is_again and item.spec is not DECIDE
+    }
+    for owner in owners:
+        owner.hold()
+    if owners:
+        replica.return_waiting(lambda item: item.origin.owner in owners)
 
 
 def _must_wait(once: Once, places: dict[bytes, int], newest: dict[bytes, int]) -> bool:
@@ -193,5 +211,7 @@ def receipts_of(
 
 
 def _is_skipped(item: Item, reply: bytes) -> bool:
-    """Whether a command of a pipeline has got this reply because later ones have run."""
-    return reply == UNCHANGED and item.once is not None and item.once.is_kept
+    """Whether a command has got this reply because later ones have run, and needs a receipt that stops its
+    original. For a single blocking command, the later receipts do that."""
+    once = item.once
+    return reply == UNCHANGED and once is not None and (once.is_kept or not once.is_blocking)

@@ -1,0 +1,117 @@
+"""A repetition has not run, and its original is still on its way. That must not undo later commands."""
+
+import pytest
+
+from quoit.base.errors import Overloaded
+from quoit.data.effects import HEAD_BYTES_MAX
+from quoit.node.services.participant import End
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldLetters, key_in
+from tests.unit.node.test_full_disk import fill
+from tests.unit.node.test_late_originals import UNCHANGED, connection
+from tests.unit.node.test_merging import lead
+from tests.unit.node.test_splitting import merge, split
+
+OK = b"+OK\r\n"
+NIL = b"$-1\r\n"
+
+
+def attempt(cluster, node, lines, again=2):
+    """Send a pipeline of two commands as `quoit.connect` does. Returns the replies so far."""
+    client = connection(cluster, node, depth=2, again=again)
+    tickets = [client.send(*line.split()) for line in lines]
+    cluster.run()
+    return [client.replies.get(ticket) for ticket in tickets]
+
+
+def finish(cluster, lines):
+    """The original arrives, and then the client's last attempt. Returns the replies to that."""
+    attempt(cluster, cluster.followers()[1], lines, again=0)
+    return attempt(cluster, cluster.leader(), lines)
+
+
+def test_a_key_stays_deleted_if_the_repetition_of_its_write_has_found_the_disk_full():
+    cluster = Cluster()
+    lines = "SET key value", "DEL key"
+    fill(cluster)
+    assert attempt(cluster, cluster.follower(), lines)[0].startswith(b"-UNKNOWN")
+    for disk in cluster.disks.values():
+        disk.full(False)
+    cluster.pass_s(3)
+    assert finish(cluster, lines) == [OK, b":1\r\n"]
+    assert Client(cluster, 1).ask("GET", "key") == NIL
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_key_stays_deleted_if_the_repetition_of_its_write_did_not_fit_into_the_log(
+    monkeypatch, is_forwarded
+):
+    cluster = Cluster()
+    lines = f"SET key {'x' * (HEAD_BYTES_MAX + 5000)}", "DEL key"
+    node = cluster.follower() if is_forwarded else cluster.leader()
+    with monkeypatch.context() as patch:
+        commands = cluster.nodes[cluster.leader()].commands
+        patch.setattr(commands, "entry_bytes_max", lambda ends: HEAD_BYTES_MAX + 2000)
+        assert attempt(cluster, node, lines)[0].startswith(b"-UNKNOWN")
+    assert finish(cluster, lines) == [OK, b":1\r\n"]
+    assert cluster.idle()
+
+
+def test_a_value_stays_if_the_repetition_of_an_earlier_deletion_has_found_the_leader_busy():
+    cluster = Cluster()
+    lines = "DEL key", "SET key value"
+    commands = cluster.nodes[cluster.leader()].commands
+
+    def refuse_one(*_):
+        del commands.receive
+        raise Overloaded("too many commands wait on this node")
+
+    commands.receive = refuse_one
+    assert attempt(cluster, cluster.follower(), lines)[0].startswith(b"-UNKNOWN")
+    assert finish(cluster, lines) == [b":0\r\n", OK]
+    assert Client(cluster, 1).ask("GET", "key") == b"$5\r\nvalue\r\n"
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_value_stays_if_the_repetition_of_an_earlier_deletion_has_waited_for_a_lock(is_forwarded):
+    cluster = Cluster(shards=2, outcome_wait_us=400_000)
+    lead(cluster, 1, cluster.follower())
+    key, locked = key_in(cluster, 0), key_in(cluster, 0, "locked")
+    lines = f"DEL {key} {locked}", f"SET {key} value"
+    letters = HeldLetters(cluster, End)
+    Client(cluster, cluster.leader(1)).ask("MSET", key_in(cluster, 1), "1", locked, "1")
+    node = cluster.follower() if is_forwarded else cluster.leader()
+    client = connection(cluster, node, depth=2, again=2)
+    for line in lines:
+        client.send(*line.split())
+        cluster.pass_ms(200)
+    assert client.replies[1].startswith(b"-UNKNOWN")
+    letters.release()
+    assert finish(cluster, lines)[1] == OK
+    assert Client(cluster, 1).ask("GET", key) == b"$5\r\nvalue\r\n"
+    assert cluster.idle()
+
+
+def test_a_forwarded_write_does_not_run_after_its_client_was_told_that_it_changed_nothing():
+    """A merge brings the receipt of a later write. The original reaches its leader when that leads again."""
+    cluster = Cluster()
+    split(cluster)
+    old = cluster.leader()
+    own, new = cluster.followers()
+    lead(cluster, 1, new)
+    key, client = key_in(cluster, 0), Client(cluster, own)
+    cluster.slow = {(own, old)}
+    delete = client.send("DEL", key)
+    assert client.ask("SET", key_in(cluster, 1), "1") == OK
+    merge(cluster)
+    lead(cluster, 0, new)
+    assert client.replies[delete].startswith(UNCHANGED)
+    other = Client(cluster, new)
+    assert other.ask("SET", key, "value") == OK
+    lead(cluster, 0, old)
+    cluster.release()
+    cluster.run()
+    assert other.ask("GET", key) == b"$5\r\nvalue\r\n"
+    assert cluster.idle()
