@@ -223,7 +223,7 @@ class Receipts:
                     owners.append(owner)
             # The original may arrive after its repetition. Then nobody waits for its reply.
             return (receipt[_head.size :] if is_same else OVERTAKEN), place
-        if once.is_again:
+        if once.is_again or (self._omitted and self._follows_repetition(once)):
             if self._is_overtaken(key[:_NAME_END], once.number, below):
                 return UNCHANGED, len(below) - 1
         elif once.is_blocking and not once.is_kept:
@@ -277,6 +277,11 @@ class Receipts:
         elif None in owners and not once.is_again:
             owners.remove(None)
         return not owners
+
+    def _follows_repetition(self, once: Once) -> bool:
+        """Whether this original may be that of a read which was repeated and has got no receipt."""
+        read = self._omitted.get(once.session)
+        return read is not None and read.is_again and once.number <= read.number
 
     def _is_overtaken(self, name: bytes, number: int, below: list[Kept]) -> bool:
         """Whether a later command of the session has a receipt."""

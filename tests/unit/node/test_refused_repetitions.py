@@ -115,3 +115,23 @@ def test_a_forwarded_write_does_not_run_after_its_client_was_told_that_it_change
     cluster.run()
     assert other.ask("GET", key) == b"$5\r\nvalue\r\n"
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("leader_changes", [False, True])
+def test_a_late_read_sees_a_later_deletion_on_a_full_disk_only_if_the_leader_changes(
+    leader_changes,
+):
+    """Only the leader knows of reads that have got no receipt. This limit is in storage-and-damage.md."""
+    cluster = Cluster()
+    lines = "GET key", "DEL key"
+    Client(cluster, 1).ask("SET", "key", "value")
+    fill(cluster)
+    assert attempt(cluster, cluster.follower(), lines) == [b"$5\r\nvalue\r\n", b":1\r\n"]
+    for disk in cluster.disks.values():
+        disk.full(False)
+    cluster.pass_s(3)
+    if leader_changes:
+        cluster.move_leader()
+    read, deleted = finish(cluster, lines)
+    assert read.startswith(NIL if leader_changes else UNCHANGED)
+    assert deleted == b":1\r\n"
