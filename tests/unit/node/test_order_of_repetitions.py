@@ -136,3 +136,20 @@ def test_a_repetition_does_not_undo_a_later_write_whose_original_is_in_its_batch
     assert client.ask("GET", "key") == b"$5\r\nvalue\r\n"
     assert client.replies[delete].startswith(b"-TRYAGAIN this command changed nothing")
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("size", [1000, 1100])
+def test_a_write_without_effect_runs_after_a_later_read_only_if_its_lost_reply_was_large(size):
+    """This limit is in what-acknowledged-means.md. Only the connection for the replies breaks."""
+    cluster = Cluster(outcome_wait_us=300_000)
+    leader, own = cluster.leader(), cluster.follower()
+    client, other = Client(cluster, own), Client(cluster, leader)
+    other.ask("SET", "lock", "x" * size)
+    cluster.nodes[leader].on_peer(own, False)
+    write, read = client.send("SET", "lock", "mine", "NX", "GET"), client.send("STRLEN", "lock")
+    cluster.run()
+    cluster.nodes[leader].on_peer(own, True)
+    other.ask("DEL", "lock")
+    cluster.pass_ms(400)
+    assert client.replies[read] == b":%d\r\n" % size
+    assert (client.replies[write] == b"$-1\r\n") == (size > 1024)
