@@ -658,8 +658,40 @@ ONCE_MUTANTS = [
         function="_must_wait",
         old="return is_overtaken or",
         new="return",
+        checks="LIN",
+        scenario="repeated-beside-an-original",
+    ),
+    Mutant(
+        id="xBurstGoesOn",
+        what="commands that arrive behind a refused repetition run before its original",
+        module="quoit.node.forwarding",
+        function="RemoteOrigin.note_refusal",
+        old="self.hold()",
+        new="pass",
         checks="test",
-        test="tests/unit/node/test_order_of_repetitions.py::"
-        + "test_a_repetition_does_not_undo_a_later_write_whose_original_is_in_its_batch",
+        test="tests/unit/node/test_refused_repetitions.py::"
+        + "test_a_key_stays_deleted_if_the_repetition_of_its_write_has_found_the_disk_full",
+    ),
+    Mutant(
+        id="xQueueGoesOn",
+        what="commands that wait behind a refused repetition run before its original",
+        module="quoit.shard.repeats",
+        function="hold_behind",
+        old="if owners:",
+        new="if False:",
+        checks="test",
+        test="tests/unit/node/test_refused_repetitions.py::"
+        + "test_a_value_stays_if_the_repetition_of_an_earlier_deletion_has_waited_for_a_lock",
+    ),
+    Mutant(
+        id="xPlainSkipped",
+        what="the original of a forwarded write runs after its repetition was answered TRYAGAIN",
+        module="quoit.shard.repeats",
+        function="_is_skipped",
+        old=" or not once.is_blocking",
+        new="",
+        checks="test",
+        test="tests/unit/node/test_refused_repetitions.py::"
+        + "test_a_forwarded_write_does_not_run_after_its_client_was_told_that_it_changed_nothing",
     ),
 ]

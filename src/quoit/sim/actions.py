@@ -5,7 +5,7 @@ Links and frames
     deaf           The node receives nothing, but can send; `isolate`: it can do neither.
     split          Only nodes of the same side reach one another.
     split-every    Every `seconds`, another node is isolated for `length` seconds.
-    heal           All links that actions have cut work again.
+    heal           All links that actions have cut work again, or only those from `from`.
     delay          Frames to the node arrive later, for the rest of the run.
     loss, duplicate, reorder, drop-replies
                    This share of the frames is sent again, arrives twice or is overtaken; clients disconnect
@@ -47,6 +47,7 @@ Clocks, keys and random faults
     read, write    One command through this node.
     expire         Writes a key that lives for `after` seconds.
     extend         Changes the time to live of several keys in one transaction.
+    rewrite        Deletes a key, and sets it `after` seconds later in the same pipeline.
     mix            Begins a fault of one of these kinds at each interval.
     fault          Repeats one fault of a random run, as files of `quoit sim shrink` do.
 
@@ -75,7 +76,7 @@ ACTIONS: dict[str, dict[str, str]] = {
     "isolate": {"node": "node"},
     "split": {"sides": "sides"},
     "split-every": {"seconds": "seconds", "length": "seconds"},
-    "heal": {},
+    "heal": {"from": "node?"},
     "delay": {"to": "node", "seconds": "seconds"},
     "loss": {"share": "number", "seconds": "seconds"},
     "duplicate": {"share": "number", "seconds": "seconds"},
@@ -113,6 +114,7 @@ ACTIONS: dict[str, dict[str, str]] = {
     "write": {"node": "node", "key": "text"},
     "expire": {"node": "node", "key": "text", "after": "seconds"},
     "extend": {"node": "node", "keys": "texts", "after": "seconds?"},
+    "rewrite": {"node": "node", "key": "text", "after": "seconds"},
     "change": {"kind": "change", "shard": "number", "node": "node", "source": "node?"},
     "mix": {"kinds": "kinds", "every": "seconds", "until": "seconds"},
     "fault": {"kind": "kind", "number": "number"},

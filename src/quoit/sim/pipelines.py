@@ -31,7 +31,7 @@ from quoit.sim.options import stream
 from quoit.sim.requests import commands_of, interpret, members
 from quoit.sim.workload import Client, Slot, Workload
 
-__all__ = ["Extender", "Pipeliner", "pipeliners"]
+__all__ = ["Extender", "Pipeliner", "Rewriter", "pipeliners"]
 
 _KINDS = {
     "r": ((GET, SET, SETNX, DEL), (45, 40, 7, 8)),
@@ -133,6 +133,8 @@ class Pipeliner(Client):
         session = self._session(life)
         self.place.saw("pipelined", len(self.sent) - 1)
         for ticket, request in list(self.sent.items()):
+            if ticket < self.taken:
+                continue  # It has arrived with an earlier part of the pipeline.
             session.db = request.db
             keys = [key for operation in request.operations for key in members(operation.key)]
             if len(keys) > 1:
@@ -227,3 +229,24 @@ class Extender(Pipeliner):
         operations = [self._begin(kind, key, px=self.px) for key in keys]
         slots = [Slot(-1, "t", 0) for _ in keys]
         self.sent[self.ticket] = Request(slots, operations, 0, transaction=True)
+
+
+class Rewriter(Pipeliner):
+    """A client whose only pipeline arrives in parts, each of which is one command on the same key."""
+
+    def __init__(self, workload: Workload, node: int, key: bytes) -> None:
+        super().__init__(workload, -workload.probes)
+        workload.probes += 1
+        workload.pipelines += 1
+        self.pipeline = workload.pipelines
+        self.node = node
+        self.key = key
+
+    def act(self) -> None:
+        """Do nothing, because the scenario decides when to send."""
+
+    def add(self, kind: str) -> None:
+        """Send the next command without waiting for earlier replies."""
+        self._send()
+        operation = self._begin(kind, self.key, pipeline=self.pipeline)
+        self.sent[self.ticket] = Request([Slot(-1, "r", 0)], [operation], 0, transaction=False)

@@ -12,12 +12,12 @@ from quoit.cluster.membership import Request
 from quoit.sim.clock import PPM
 from quoit.sim.faults.damage import Backup, back_up, restore
 from quoit.sim.faults.operators import change_members, change_record
-from quoit.sim.history import GET, INCR, SET
+from quoit.sim.history import DEL, GET, INCR, SET
 from quoit.sim.machine import FLUSH_US, TURN_US, Machine
 from quoit.sim.nemesis import Nemesis
 from quoit.sim.network import Link
 from quoit.sim.options import stream
-from quoit.sim.pipelines import Extender
+from quoit.sim.pipelines import Extender, Rewriter
 from quoit.sim.workload import Probe
 from quoit.sim.world import World
 
@@ -149,9 +149,12 @@ class Story:
 
     def _do_heal(self, step: Step) -> None:
         self.healed_us = self.world.now_us
-        for sender, receiver in self.cuts:
-            self.world.network.mend(sender, receiver)
-        self.cuts = []
+        cuts, self.cuts = self.cuts, []
+        for sender, receiver in cuts:
+            if "from" not in step or sender == self._node(step["from"]):
+                self.world.network.mend(sender, receiver)
+            else:
+                self.cuts.append((sender, receiver))
 
     def _do_delay(self, step: Step) -> None:
         """Delay all frames to the node, but not those that it sends."""
@@ -425,6 +428,13 @@ class Story:
                 self.world.history.expiring[key] = None
         px = _us(step.get("after", 0)) // 1000
         Extender(self.world.workload, self._node(step["node"]), keys, px).act()
+
+    def _do_rewrite(self, step: Step) -> None:
+        key = step["key"].encode()
+        self.world.workload.db_of.setdefault(key, 0)
+        client = Rewriter(self.world.workload, self._node(step["node"]), key)
+        client.add(DEL)
+        self.world.after(_us(step["after"]), client.add, SET)
 
     def _probe(self, kind: str, step: Step, px: int = 0) -> None:
         self.probes += 1

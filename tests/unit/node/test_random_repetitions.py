@@ -1,0 +1,25 @@
+"""Pipelines keep their order, whichever of their commands are repeated or arrive late."""
+
+import pytest
+
+from tests.mutants.hunt import find
+from tests.mutants.patch import applied
+from tests.unit.node.random_repetitions import check
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [0, 1])
+def test_pipelines_keep_their_order(seed):
+    check(seed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(100, 150))
+def test_pipelines_keep_their_order_with_more_seeds(seed):
+    check(seed)
+
+
+@pytest.mark.slow
+def test_the_rounds_notice_a_repetition_that_undoes_a_later_write():
+    with applied(find("xSameBatch")), pytest.raises(AssertionError, match="no order explains"):
+        list(map(check, range(30)))
