@@ -109,3 +109,28 @@ def test_a_pop_waits_for_two_shards_that_another_release_leads(releases, leader,
         cluster.client(leader).ask("RPUSH", key, "job")
         cluster.run()
         assert client.replies[ticket].endswith(b"job\r\n")
+
+
+@pytest.mark.parametrize("is_disk_full", [False, True])
+def test_an_older_node_gets_a_deletion_through_behind_refused_repetitions(releases, is_disk_full):
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(NEW)
+    client, commands = cluster.client(1), cluster.nodes[NEW].commands
+    client.ask("SET", "key", "value")
+    if is_disk_full:
+        for disk in cluster.disks.values():
+            disk.full()
+        cluster.pass_ms(100)
+        cluster.lead(NEW)
+    else:
+        commands.entry_bytes_max = lambda ends: 4000
+    cluster.cut = {(1, NEW)}
+    writes = [client.send("SET", "other", "x" * 7000) for _ in range(30)]
+    deletion = client.send("DEL", "key")
+    cluster.run()
+    cluster.disconnect(1, NEW)
+    cluster.connect(1, NEW)
+    cluster.pass_ms(200)
+    assert all(client.replies[ticket].startswith(b"-UNKNOWN") for ticket in writes)
+    assert client.replies[deletion] == b":1\r\n"

@@ -341,6 +341,8 @@ class Receipts:
     def omit(self, once: Once) -> None:
         """A read of a pipeline has run, and gets no receipt because the disk is full."""
         name = once.place[:-2]
+        if self._follows_repetition(once):
+            once = self._omitted[name]  # Another attempt has got further.
         self._omitted.pop(name, None)
         self._omitted[name] = once
         if len(self._omitted) > _OMITTED_MAX:

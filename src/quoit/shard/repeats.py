@@ -66,6 +66,8 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
             if is_full and item.spec.write and (skips or answer is None):
                 replica.answer([item], [_DISK_FULL])
                 refused.append(item)
+                if once.is_again and once.is_kept:
+                    waiting.add(owner)  # Its reads in this batch have to go back, too.
                 continue
             if skips:
                 skipped.append(item)
@@ -90,9 +92,10 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
     return fresh
 
 
-def hold_behind(replica: "Replica", refused: list[Item]) -> None:
+def hold_behind(replica: "Replica", refused: list[Item], *, throttled: bool = False) -> None:
     """Send back the commands that wait behind the repetitions among these. A refusal leaves no receipt, so
-    the original could still run after them, and the next repetition would report its reply."""
+    the original could still run after them, and the next repetition would report its reply. If they
+    are `throttled`, they come again at once, but only a few at a time."""
     owners = {
         item.origin.owner: None
         for item in refused
@@ -101,14 +104,15 @@ def hold_behind(replica: "Replica", refused: list[Item]) -> None:
     for owner in owners:
         owner.hold()
     if owners:
-        replica.return_waiting(lambda item: item.origin.owner in owners)
+        replica.return_waiting(lambda item: item.origin.owner in owners, throttled=throttled)
 
 
 def _must_wait(once: Once, places: dict[bytes, int], newest: dict[bytes, int]) -> bool:
     """Whether the receipts of this batch decide if the command may run. The dicts have the batch's greatest
     number so far in each place, and in each session."""
     # A repetition must not run after a later command of its session, whose changes it could undo.
-    is_overtaken = once.is_again and once.number < newest.get(once.session, -1)
+    # The late original of a pipeline's read could see them.
+    is_overtaken = (once.is_again or once.is_kept) and once.number < newest.get(once.session, -1)
     return is_overtaken or once.number <= places.get(once.place, -1)
 
 

@@ -135,3 +135,97 @@ def test_a_late_read_sees_a_later_deletion_on_a_full_disk_only_if_the_leader_cha
     read, deleted = finish(cluster, lines)
     assert read.startswith(NIL if leader_changes else UNCHANGED)
     assert deleted == b":1\r\n"
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True])
+def test_a_read_sees_an_earlier_write_whose_repetition_has_found_no_room_for_a_receipt(
+    monkeypatch, is_forwarded
+):
+    cluster = Cluster()
+    lines = "SET key value", "GET key"
+    node = cluster.follower() if is_forwarded else cluster.leader()
+    with monkeypatch.context() as patch:
+        patch.setattr(cluster.nodes[cluster.leader()].commands, "entry_bytes_max", lambda ends: 0)
+        assert attempt(cluster, node, lines)[0].startswith(b"-UNKNOWN")
+    assert finish(cluster, lines) == [OK, b"$5\r\nvalue\r\n"]
+    assert cluster.idle()
+
+
+def repeat_before_deletion(cluster, writes, value):
+    """An ordinary client's node has to repeat so many writes and a deletion. Returns the reply to the
+    deletion after 100 ms, and how many bursts there were."""
+    link = cluster.follower(), cluster.leader()
+    client = Client(cluster, link[0])
+    cluster.cut = {link}
+    for _ in range(writes):
+        client.send("SET", "other", value)
+    deletion = client.send("DEL", "key")
+    cluster.run()
+    cluster.disconnect(*link)
+    cluster.connect(*link)
+    cluster.pass_ms(100)
+    return client.replies.get(deletion), client.session.burst
+
+
+def test_a_deletion_soon_follows_many_repetitions_that_do_not_fit_into_the_log():
+    cluster = Cluster()
+    Client(cluster, 1).ask("SET", "key", "value")
+    cluster.nodes[cluster.leader()].commands.entry_bytes_max = lambda ends: HEAD_BYTES_MAX + 2000
+    assert repeat_before_deletion(cluster, 50, "x" * (HEAD_BYTES_MAX + 5000))[0] == b":1\r\n"
+    assert cluster.idle()
+
+
+def full_cluster():
+    """A cluster that has "key", and whose disks are full."""
+    cluster = Cluster()
+    Client(cluster, 1).ask("SET", "key", "value")
+    fill(cluster)
+    return cluster
+
+
+def test_each_repetition_that_finds_the_disk_full_delays_a_deletion_by_a_round_trip():
+    """This limit is in storage-and-damage.md."""
+    cluster = full_cluster()
+    reply, bursts = repeat_before_deletion(cluster, 50, "x")
+    assert reply == b":1\r\n"
+    assert 50 < bursts < 55
+    assert cluster.idle()
+
+
+def test_a_repeated_pipeline_ends_at_the_write_that_finds_the_disk_full():
+    """This limit is in storage-and-damage.md."""
+    cluster = full_cluster()
+    for node in cluster.nodes:
+        assert attempt(cluster, node, ["SET other value", "DEL key"])[1].startswith(b"-UNKNOWN")
+    assert Client(cluster, 1).ask("DEL", "key") == b":1\r\n"
+
+
+def test_a_late_read_does_not_see_a_later_deletion_in_its_own_batch():
+    cluster = full_cluster()
+    repetition = connection(cluster, cluster.leader(), depth=2, again=2)
+    assert repetition.ask("GET", "key") == b"$5\r\nvalue\r\n"
+    for disk in cluster.disks.values():
+        disk.full(False)
+    cluster.pass_s(3)
+    repetition.send("DEL", "key")
+    lines = "GET key", "DEL key"
+    attempt(cluster, cluster.leader(), lines, again=0)
+    read, deleted = attempt(cluster, cluster.leader(), lines)
+    assert read.startswith(UNCHANGED)
+    assert deleted == b":1\r\n"
+
+
+def test_a_late_read_does_not_see_a_later_deletion_if_its_pipeline_arrives_in_parts():
+    cluster = full_cluster()
+    original, second = (connection(cluster, 1, depth=3, again=again) for again in (0, 3))
+    second.ask("GET", "other")
+    second.ask("GET", "key")
+    original.ask("GET", "other")
+    assert second.ask("DEL", "key") == b":1\r\n"
+    for disk in cluster.disks.values():
+        disk.full(False)
+    cluster.pass_s(3)
+    original.ask("GET", "key")
+    third = connection(cluster, 1, depth=3, again=3)
+    third.ask("GET", "other")
+    assert third.ask("GET", "key").startswith(UNCHANGED)
