@@ -23,7 +23,8 @@ def worker(*arguments: str) -> Iterator[subprocess.Popen[bytes]]:
     finally:
         process.terminate()
         try:
-            process.wait(30)
+            # RQ can need 60 s, if its subscriber gets the reply to UNSUBSCRIBE before it is told to stop.
+            process.wait(PATIENCE_S)
         except subprocess.TimeoutExpired:
             process.kill()
             raise
