@@ -1,7 +1,7 @@
-"""Limits the room of the file `LOG`, to which RocksDB adds messages with each flush.
+"""Limits the disk space of the file `LOG`, to which RocksDB adds messages with each flush.
 
-RocksDB can begin new files by itself, but crashes if it cannot create one. So the node cuts the file off.
-RocksDB goes on writing where it was, and leaves a hole that takes no room.
+RocksDB can rotate the file itself, but crashes if it cannot create the next one. So the node truncates it.
+RocksDB keeps writing at its old offset, which makes the file sparse.
 """
 
 import os
@@ -26,7 +26,7 @@ class EngineMessages:
         self._cut_at = 0
 
     def trim(self) -> None:
-        """Drop the messages if many have come. If that fails, the next call tries it again."""
+        """Truncate the file if it has grown by `_GROWTH_BYTES`. If that fails, the next call tries again."""
         with suppress(OSError):
             found = self._path.stat()
             # A file system without holes would write zeros for all earlier messages each time.

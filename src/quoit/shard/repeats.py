@@ -93,9 +93,10 @@ def answer_repeated(replica: "Replica", items: list[Item], now_us: int) -> list[
 
 
 def hold_behind(replica: "Replica", refused: list[Item], *, throttled: bool = False) -> None:
-    """Send back the commands that wait behind the repetitions among these. A refusal leaves no receipt, so
-    the original could still run after them, and the next repetition would report its reply. If they
-    are `throttled`, they come again at once, but only a few at a time."""
+    """Send back the commands that are queued behind a repetition in `refused`.
+
+    A refusal leaves no receipt. So the delayed original could run after those commands, and the next
+    repetition would report its success. With `throttled`, they come again at once, a few at a time."""
     owners = {
         item.origin.owner: None
         for item in refused
