@@ -3,9 +3,13 @@
 import os
 from contextlib import closing
 
-from quoit.data.keys import generation_prefix, physical_key
+import pytest
+
+from quoit.data.effects import decode_effects
+from quoit.data.keys import generation_prefix, index_key, physical_key
 from quoit.storage.buffered import BufferedEngine
 from quoit.storage.engine import RocksEngine
+from tests.unit.data.conftest import Shard
 
 KEYS = [b"m%d" % number for number in range(25_000)]
 
@@ -59,3 +63,41 @@ def test_the_room_of_one_large_value_waits_for_erasure(tmp_path):
         assert not engine.wants_compaction
         engine.erase()
         assert not engine.tables()
+
+
+@pytest.mark.parametrize("command", ["FLUSHALL", "FLUSHDB"])
+def test_flushing_a_shard_without_keys_frees_no_room(tmp_path, command):
+    class StoredShard(Shard):
+        def apply(self, data):
+            super().apply(data)
+            engine.write(decode_effects(data).groups())
+
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        shard = StoredShard()
+        shard.run("SET", "large", os.urandom(100_000))
+        engine.flush()
+        shard.run("DEL", "large")
+        shard.run(command)
+        assert engine.tables()
+        assert not engine.wants_compaction
+        shard.run("SET", "other", "value")
+        shard.run(command)
+        assert engine.wants_compaction
+        engine.compact()
+        assert not engine.tables()
+
+
+@pytest.mark.parametrize("kind", ["plain", "expiring", "overwritten"])
+def test_expiring_and_overwritten_keys_count_twice_against_the_deleted_ones(tmp_path, kind):
+    remaining = [key + b"-stays" for key in KEYS[:15_000]]
+    more = {
+        "plain": [],
+        "expiring": [index_key(1, key) for key in remaining],
+        "overwritten": remaining,
+    }
+    with closing(RocksEngine(str(tmp_path))) as engine:
+        engine.write([([], dict.fromkeys(KEYS + remaining, b"v"))])
+        engine.flush()
+        engine.write([([], dict.fromkeys(KEYS) | dict.fromkeys(more[kind], b""))])
+        engine.flush()
+        assert engine.wants_compaction == (kind == "plain")
