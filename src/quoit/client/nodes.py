@@ -46,7 +46,7 @@ _RETURN_S = 30.0
 class Hosts:
     """The addresses of the nodes, the preferred one first.
 
-    failures  the number of failed connections to each address
+    failures  the number of failed connections to each address, without logins that were `refused`
     stalls    how many of these failures suggest that the node is frozen or cut off
     answers   when each node answered last, if the pool accepts old data
     _moved_s  when the preferred address changed last
@@ -72,6 +72,11 @@ class Hosts:
         """Count a failure of `host`, and move it to the end if it is the preferred one."""
         self.failures[host] += 1
         self.stalls[host] += is_stall
+        self.refused(host, is_lost=is_lost)
+
+    def refused(self, host: tuple[str, int], *, is_lost: bool = True) -> None:
+        """Let new connections prefer another address. The open ones stay, because they may work and could not
+        be opened again: the node may be full, the password changed, or the name server down."""
         if is_lost and host not in self._lost and len(self.failures) > 1:
             self._lost[host] = None
             _logger.warning("quoit node %s:%d does not answer; trying the others", *host)
@@ -187,7 +192,17 @@ class _Node:
         return self.is_connected and self._must_move()  # type: ignore[attr-defined]
 
     def avoid(self, *, is_lost: bool = True, is_stall: bool = True) -> None:
-        self.hosts.avoid((self.host, self.port), is_lost=is_lost, is_stall=is_stall)
+        if self._logs_in and not is_stall:
+            self.hosts.refused((self.host, self.port), is_lost=is_lost)
+        else:
+            self.hosts.avoid((self.host, self.port), is_lost=is_lost, is_stall=is_stall)
+
+    def _note_failed_login(self, error: Exception) -> None:
+        """Prefer another node. Only a time-out suggests that the other connections would hang, too."""
+        if isinstance(error, redis.TimeoutError):
+            self.avoid()
+        else:
+            self.hosts.refused((self.host, self.port))
 
     def _note_interruption(self, error: BaseException, since_s: float) -> None:
         """Count the time of a login if `error` is a cancellation, or comes from a signal handler."""
@@ -342,7 +357,7 @@ class NodeConnection(_Node, Careful, Connection):
                     if _is_about_file(error):
                         raise
                     errors.append(error)
-                    self.avoid(is_stall=self._is_stall(error))
+                    self._note_failed_login(error)
                 except BaseException as error:
                     self._note_interruption(error, since_s)
                     raise
@@ -427,7 +442,7 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
                     if _is_about_file(error):
                         raise
                     errors.append(error)
-                    self.avoid(is_stall=self._is_stall(error))
+                    self._note_failed_login(error)
                 except BaseException as error:
                     self._note_interruption(error, since_s)
                     raise

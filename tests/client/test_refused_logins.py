@@ -1,0 +1,68 @@
+"""A pool keeps its working connections while it cannot open further ones."""
+
+import errno
+import socket
+from contextlib import closing
+
+import pytest
+import redis
+from redis.backoff import NoBackoff
+
+from quoit.client.careful import Retry
+from tests.client.fake import HANG_UP, SILENCE, FakeNode
+
+pytestmark = pytest.mark.filterwarnings("ignore:A synchronous redis.retry.Retry")
+
+
+@pytest.fixture
+def node():
+    with closing(FakeNode()) as node:
+        yield node
+
+
+@pytest.fixture
+def db(connect, node):
+    return connect(f"redis://localhost:{node.port}?protocol=3", retry=Retry(NoBackoff(), 0))
+
+
+def _fail_beside_an_open_connection(db, begin_fault):
+    with db.pipeline() as pipe:
+        pipe.watch("key")
+        begin_fault()
+        with pytest.raises((redis.ConnectionError, redis.TimeoutError)):
+            db.set("key", 1)
+
+
+@pytest.mark.parametrize(
+    "refusal",
+    [b"-ERR max number of clients reached\r\n", b"-WRONGPASS invalid password\r\n", HANG_UP],
+)
+def test_a_refused_login_closes_no_other_connection(db, node, refusal):
+    _fail_beside_an_open_connection(db, lambda: setattr(node, "greeting", refusal))
+    assert db.set("key", 2)
+
+
+@pytest.mark.parametrize(
+    "error",
+    [socket.gaierror(socket.EAI_AGAIN, "no name server"), OSError(errno.EMFILE, "too many files")],
+)
+def test_a_fault_of_the_clients_machine_closes_no_other_connection(db, monkeypatch, error):
+    def look_up(*args):
+        raise error
+
+    _fail_beside_an_open_connection(db, lambda: monkeypatch.setattr(socket, "getaddrinfo", look_up))
+    assert db.set("key", 2)
+
+
+def test_a_login_that_times_out_closes_the_other_connections(db, node):
+    greeting = node.greeting
+
+    def freeze():
+        db.connection_pool.connection_kwargs["socket_connect_timeout"] = 0.2
+        node.greeting = SILENCE
+
+    _fail_beside_an_open_connection(db, freeze)
+    node.greeting = greeting
+    node.greetings.clear()
+    assert db.set("key", 2)
+    assert [b"CLIENT", b"ONCE"] in [words[:2] for words in node.greetings]
