@@ -175,7 +175,7 @@ def test_clients_of_a_directory_learn_during_a_pause_that_the_node_stops(
     admin.run("CLIENT", "PAUSE", "1000")
     assert client.raw(encode("SET", "a", "1") + encode("SET", "b", "1")) == b""
     place.gateway.leave()
-    assert client.taken().count(b"-CLUSTERDOWN this server is about to end") == 2
+    assert client.taken().count(b"-CLUSTERDOWN the server is closing this connection") == 2
 
 
 @pytest.mark.parametrize("words", ["PAUSE x", "PAUSE -1", "PAUSE 1 SOME", "PAUSE 1 ALL more"])
@@ -262,3 +262,16 @@ def test_the_pipelines_that_have_waited_do_not_all_run_in_one_pass_of_the_event_
         passes.pop(0)()
     assert node.submitted == 801
     assert all(one.taken() == b"$-1\r\n" * 200 and one.transport.reading for one in clients)
+
+
+def test_a_half_closed_client_is_not_told_that_the_node_stops(place: Place, clock: Clock) -> None:
+    admin, client = place.client(), place.client(trusted=True)
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        client.transport.socket = ours
+        admin.run("CLIENT", "PAUSE", "1000")
+        client.run("SET", "a", "1")
+        theirs.shutdown(socket.SHUT_WR)
+        clock.wait(2)
+        assert client.taken().startswith(b"-CLUSTERDOWN the server is closing this connection;")
+    assert admin.run("GET", "a") == b"$-1\r\n"

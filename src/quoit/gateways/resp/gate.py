@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 __all__ = ["answer_own", "refuse", "run_checked"]
 
 _NOAUTH = b"-NOAUTH Authentication required.\r\n"
-_ENDING = b"-CLUSTERDOWN this server is about to end; nothing was changed, try again\r\n"
+_ENDING = b"-CLUSTERDOWN the server is closing this connection; nothing was changed, try again\r\n"
 _GUEST = frozenset(("AUTH", "HELLO", "QUIT", "RESET"))
 _UNQUEUED = frozenset(("MULTI", "EXEC", "DISCARD", "WATCH", "QUIT", "RESET"))
 _SUBSCRIBED = frozenset(
