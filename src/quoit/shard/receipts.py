@@ -341,9 +341,10 @@ class Receipts:
     def omit(self, once: Once) -> None:
         """A read of a pipeline has run, and gets no receipt because the disk is full."""
         name = once.place[:-2]
-        if self._follows_repetition(once):
-            once = self._omitted[name]  # Another attempt has got further.
-        self._omitted.pop(name, None)
+        other = self._omitted.pop(name, None)
+        if other is not None and once.number <= other.number:
+            # Another attempt has got further.
+            once = msgspec.structs.replace(other, is_again=other.is_again or once.is_again)
         self._omitted[name] = once
         if len(self._omitted) > _OMITTED_MAX:
             del self._omitted[next(iter(self._omitted))]

@@ -229,3 +229,16 @@ def test_a_late_read_does_not_see_a_later_deletion_if_its_pipeline_arrives_in_pa
     third = connection(cluster, 1, depth=3, again=3)
     third.ask("GET", "other")
     assert third.ask("GET", "key").startswith(UNCHANGED)
+
+
+def test_a_repeated_read_does_not_see_a_deletion_on_several_shards_by_an_original_that_is_ahead():
+    cluster = Cluster(shards=2)
+    key, other, far = key_in(cluster, 0), key_in(cluster, 0, "other"), key_in(cluster, 1)
+    Client(cluster, 1).ask("SET", key, "value")
+    fill(cluster)
+    original, repetition = (connection(cluster, 1, depth=3, again=again) for again in (0, 3))
+    original.ask("GET", other)
+    original.ask("GET", key)
+    repetition.ask("GET", other)
+    assert original.ask("DEL", far, key) == b":1\r\n"
+    assert repetition.ask("GET", key).startswith(UNCHANGED)
