@@ -13,8 +13,8 @@ another attempt can run the command again.
 A client repeats a command only if it has not got the reply. So the first attempt holds nothing once there is
 a repetition. Nobody knows the order of repetitions, so each holds the element until it says otherwise.
 
-If the repetition of any blocking command finds nothing, it leaves a void receipt that lists the attempt 0. So
-the first attempt cannot take something after the client was told that the time is over.
+If the client's repetition of any blocking command finds nothing, it leaves a void receipt with the attempt 0.
+So the first attempt cannot take something after the client was told that the time is over.
 
 If the last holder only releases the element, and pushes it afterwards (node/services/returning.py), the
 receipt also lists the complement of its number, which holds nothing. So it can ask again after a lost reply.

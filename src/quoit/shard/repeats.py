@@ -31,6 +31,8 @@ _RECEIPTS_MAX = 10_000
 """How many commands of a batch may get receipts, so that they fit there."""
 _RECEIPT_BYTES = 160
 """A receipt with a short reply takes at most this much of an entry."""
+_NOTHING_BYTES_MAX = 900
+"""A receipt could lose a longer reply of a blocking command that has found nothing, so it keeps null."""
 _DISK_FULL = resp.error(DISK_FULL)
 
 
@@ -195,14 +197,20 @@ def receipts_of(
             if not is_nothing(reply) and not waits_on(item, reply):
                 replica.receipts.omit(once)
             continue
-        # A blocking command that has found nothing runs again, under the same number.
+        # A blocking command that has found nothing runs again, under its client's number.
         if not is_nothing(reply) and not (item.spec.waits and waits_on(item, reply)):
             # The steps of transactions belong to no pipeline.
             kept.append((once, reply, None if item.spec is DECIDE else item.origin.owner))
             if item.args.pops if item.spec is DECIDE else pops(item.spec, item.args):
                 popped.add(once)
         elif replica.runner.context.level >= HOLDERS_LEVEL:
-            void |= replica.receipts.voided(once, now_ms, below)
+            if once.is_again and not (once.is_blocking or once.is_kept):
+                # Its node has numbered it, and gives the next attempt a new number. So nobody would learn
+                # what a delayed repetition takes under this one.
+                is_short = len(reply) <= _NOTHING_BYTES_MAX
+                kept.append((once, reply if is_short else resp.NULL_ARRAY2, None))
+            else:
+                void |= replica.receipts.voided(once, now_ms, below)
     if not (kept or void or changes):
         return {}
     old = replica.receipts.outdated(now_ms, now_us, below)
