@@ -108,3 +108,34 @@ def test_nobody_waits_behind_a_repetition_whose_time_is_over(is_waiting):
     cluster.pass_ms(50)
     assert is_null(repeating.replies[1])
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("line", COMMANDS, ids=lambda line: line.split()[0])
+def test_only_a_pop_learns_before_its_turn_what_an_earlier_repetition_has_taken(line):
+    """The limit for the other commands is in limits.md."""
+    cluster = Cluster()
+    keys, producer = ("queue", "to"), Client(cluster, 1)
+    for key in keys if line.startswith("X") else ():
+        producer.ask("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")
+    broken, last = (connection(cluster, 2, again=1) for _ in range(2))
+    other = Client(cluster, 2)
+    for client in (broken, other, last):
+        client.ask(*line.format(*keys, s=0, ms=0).split())
+    producer.ask(*COMMANDS[line].format(*keys).split())
+    assert b"job" in broken.replies[1]
+    cluster.pass_ms(31_000, tick_ms=100)
+    assert last.replies == (broken.replies if line.startswith("BLPOP") else {})
+    assert not other.replies
+
+
+def test_repetitions_that_wait_for_long_keep_their_order_and_write_nothing():
+    cluster = Cluster()
+    workers = [Client(cluster, 2), connection(cluster, 2, again=1), Client(cluster, 2)]
+    for worker in workers:
+        worker.ask("BLPOP", "queue", "0")
+    state = cluster.nodes[cluster.leader()].replicas[0].state
+    before = state.applied_index
+    cluster.pass_ms(31_000, tick_ms=100)
+    assert state.applied_index == before
+    Client(cluster, 1).ask("RPUSH", "queue", "a", "b", "c")
+    assert [worker.replies[1].split()[-1] for worker in workers] == [b"a", b"b", b"c"]

@@ -51,7 +51,7 @@ from quoit.node.shards import Shards
 from quoit.shard.batch import MOVING
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
 from quoit.shard.items import Item, Origin
-from quoit.shard.receipts import LEVEL, Once
+from quoit.shard.receipts import FORGET_MS, LEVEL, Once
 from quoit.wire import resp
 
 __all__ = ["Waiting"]
@@ -77,6 +77,10 @@ to another leader, and a transaction over several shards does not begin again.""
 _OVERTIME_US = 1_000_000
 """How long a command may stay in a moving line after its time is over, and how long sealing may take."""
 _FORGET_US = 3 * _REPEAT_US
+_RECEIPT_US = FORGET_MS * 250
+"""How often a repeated pop looks for its receipt, which lives much longer."""
+_RECEIPTS_MAX = 5
+"""How many pops do so at once, because each one may lock its keys."""
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
 _KEY_HEAD_BYTES = 16
@@ -721,6 +725,7 @@ class Waiting(Service):
         self.returns.resume()
         if self.lines:
             self._look_at_lines(now_us)
+            self._look_for_receipts(now_us)
         if now_us >= self._forget_us:
             self._forget_us = now_us + _REPEAT_US
             for replica in self.shards.replicas.values():
@@ -742,6 +747,24 @@ class Waiting(Service):
             self._end_at(now_us + 1, wait)
         else:
             self.end(wait.item.origin, is_due=True)
+
+    def _look_for_receipts(self, now_us: int) -> None:
+        """Run the repeated pops that have not looked for long. An earlier repetition may have taken an
+        element for a broken connection, and its receipt could be forgotten before their turn comes."""
+        leaders = self.commands.leaders
+        due = [
+            wait
+            for wait in self.of.values()
+            if wait.is_repeated
+            and wait.spec.name in RETURNABLE
+            and not wait.trying
+            and wait.tried_us + _RECEIPT_US <= now_us
+            and leaders.first_unreachable(self._shards_of(wait)) is None
+        ]
+        for wait in heapq.nsmallest(_RECEIPTS_MAX, due, key=lambda wait: wait.tried_us):
+            # An attempt that is refused at once can wake or end the others.
+            if not wait.trying and self.of.get(wait.item.origin) is wait:
+                self._try(wait)
 
     def _look_at_lines(self, now_us: int) -> None:
         """Ask again about the keys whose leaders have changed, or were asked long ago."""
