@@ -140,6 +140,8 @@ class Decide(Change):
     """The client's reply."""
     pops: bool = False
     """Whether the reply may have the only copy of something (batch.pops)."""
+    waits_on: bool = False
+    """Whether the command may go on waiting although the reply is an error (batch.waits_on)."""
 
 
 class Forget(Step):

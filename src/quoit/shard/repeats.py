@@ -198,7 +198,12 @@ def receipts_of(
                 replica.receipts.omit(once)
             continue
         # A blocking command that has found nothing runs again, under its client's number.
-        if not is_nothing(reply) and not (item.spec.waits and waits_on(item, reply)):
+        goes_on = item.spec is DECIDE and item.args.waits_on
+        if (
+            not is_nothing(reply)
+            and not (item.spec.waits and waits_on(item, reply))
+            and not goes_on
+        ):
             # The steps of transactions belong to no pipeline.
             kept.append((once, reply, None if item.spec is DECIDE else item.origin.owner))
             if item.args.pops if item.spec is DECIDE else pops(item.spec, item.args):

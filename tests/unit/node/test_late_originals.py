@@ -111,3 +111,16 @@ def test_a_void_receipt_does_not_replace_that_of_a_newer_command_in_its_batch():
     cluster.run()
     count(again, 3, depth=2, again=2)
     assert again.ask("LPOP", "queue") == newer.replies[ticket]
+
+
+@pytest.mark.parametrize("spans", [False, True])
+def test_an_original_takes_nothing_after_its_repetition_has_found_another_type(spans):
+    cluster = Cluster(shards=2)
+    key, producer = key_in(cluster, 0), Client(cluster, 1)
+    words = "BLPOP", key, key_in(cluster, int(spans), "other"), "0"
+    producer.ask("SET", key, "text")
+    assert connection(cluster, 2, again=1).ask(*words).startswith(b"-WRONGTYPE")
+    producer.transact(f"DEL {key}", f"RPUSH {key} job")
+    assert connection(cluster, 3).ask(*words) == OVERTAKEN
+    assert connection(cluster, 1, again=1).ask(*words).endswith(b"job\r\n")
+    assert cluster.idle()
