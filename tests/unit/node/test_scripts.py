@@ -4,8 +4,10 @@ from hashlib import sha1
 
 import pytest
 
+from quoit.node.forwarding import NOT_FORWARDED
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import another_leaders_shard, key_in
+from tests.unit.node.test_late_originals import connection
 from tests.unit.node.test_merging import give, lead
 
 INCREMENT = "return redis.call('incr', KEYS[1])"
@@ -386,3 +388,12 @@ def test_variables_are_set_anew_when_a_shard_gives_its_slots_away():
     assert client.ask("FCALL", "next", "1", "a") == b":2\r\n"
     lead(cluster, 0, 1)
     assert client.ask("FCALL", "next", "1", "a") == b":3\r\n"
+
+
+def test_a_repeated_script_that_copies_a_refusal_of_the_node_gets_unknown_and_runs_once():
+    """This limit is in commands.md."""
+    cluster = Cluster()
+    words = "EVAL", "redis.call('INCR', 'n') return {err = ARGV[1]}", "0", NOT_FORWARDED[1:-2]
+    assert connection(cluster, 1).ask(*words) == NOT_FORWARDED
+    assert connection(cluster, 2, again=1).ask(*words).startswith(b"-UNKNOWN")
+    assert Client(cluster, 1).ask("GET", "n") == b"$1\r\n1\r\n"
