@@ -67,9 +67,10 @@ class Plain:
 
     def listen(self):
         for ticket in [one for one in self.sent if one in self.client.replies]:
-            _, uses = self.sent.pop(ticket)
+            form, uses = self.sent.pop(ticket)
             reply = self.client.replies[ticket]
-            parts = _ELEMENT.findall(reply) if reply[:1] == b"*" else [reply] * len(uses)
+            is_exec = form != "plain" and reply[:1] == b"*"
+            parts = _ELEMENT.findall(reply) if is_exec else [reply] * len(uses)
             for use, part in zip(uses, parts, strict=True):
                 use.reply, use.ended = part, next(self.play.numbers)
                 self.play.note(self.name, "gets", part[:40], "for", use.line)
@@ -158,6 +159,9 @@ class Pair:
 class Play:
     """A cluster that plays short rounds, each with new clients and keys, and a few kinds of faults."""
 
+    pair = Pair
+    faults = _FAULTS
+
     def __init__(self, rng):
         self.rng = rng
         wait_us = rng.choice([1_000_000, 4_000_000])
@@ -179,13 +183,14 @@ class Play:
         rng = self.rng
         self.events = []
         tags = rng.sample(["{a}", "{b}"], 2)
-        faults = rng.choices(list(_FAULTS), list(_FAULTS.values()), k=rng.randrange(1, 5))
+        faults = rng.choices(list(self.faults), list(self.faults.values()), k=rng.randrange(1, 5))
         leader = self._leader(tags[0])
         own = rng.choice([one for one in (1, 2, 3) if one != leader] * 4 + [leader])
         counts = rng.random() < 0.25
         kinds = [Counting] if counts else [Plain] * 5 + [Counting]
         self.pairs = [
-            Pair(self, rng.choice(kinds), own, leader, tags) for _ in range(rng.choice([2, 8, 8]))
+            self.pair(self, rng.choice(kinds), own, leader, tags)
+            for _ in range(rng.choice([2, 8, 8]))
         ]
         self.clients = [client for pair in self.pairs for client in (pair.main, pair.other)]
         self._pass_ms(10)
@@ -320,6 +325,9 @@ class Play:
         self.cluster.held = set()
         for disk in self.cluster.disks.values():
             disk.full(False)
+        self._judge()
+
+    def _judge(self):
         self._wait_for_calm()
         for pair in self.pairs:
             pair.on_both_keys(pair.read)
@@ -338,12 +346,12 @@ class Play:
         raise AssertionError("the cluster is not idle")
 
 
-def check(seed, rounds=10):
+def check(seed, rounds=10, kind=Play):
     """Raises AssertionError, with the events of the round that has failed."""
     rng = random.Random(seed)
     smaller = rng.choice(_LIMITS)
     with patch.dict(vars(limits), smaller):
-        play = Play(rng)
+        play = kind(rng)
         try:
             for _ in range(rounds):
                 play.round()
@@ -354,13 +362,13 @@ def check(seed, rounds=10):
             ) from error
 
 
-def main(consensus, first, last=None):
+def main(consensus, first, last=None, kind=Play):
     harness.CONSENSUS = consensus
     seeds = range(int(first), int(last or first) + 1)
     failed = 0
     for seed in seeds:
         try:
-            check(seed)
+            check(seed, kind=kind)
         except AssertionError as error:
             failed += 1
             print(error, flush=True)
