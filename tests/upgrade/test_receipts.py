@@ -134,3 +134,25 @@ def test_an_older_node_gets_a_deletion_through_behind_refused_repetitions(releas
     cluster.pass_ms(200)
     assert all(client.replies[ticket].startswith(b"-UNKNOWN") for ticket in writes)
     assert client.replies[deletion] == b":1\r\n"
+
+
+@pytest.mark.parametrize("next_leader", [NEW, 2])
+def test_an_older_nodes_pop_waits_on_if_its_receipt_says_that_it_has_found_nothing(
+    releases, next_leader
+):
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(NEW)
+    worker = cluster.client(1)
+    ticket = worker.send("BLPOP", "queue", "0")
+    for leader in (NEW, next_leader):
+        cluster.cut = {(NEW, 1)}
+        cluster.pass_ms(20)
+        cluster.lead(leader)
+        cluster.disconnect(NEW, 1)
+        cluster.connect(NEW, 1)
+    cluster.pass_ms(100)
+    cluster.client(2).ask("RPUSH", "queue", "job")
+    cluster.pass_ms(100)
+    assert cluster.nodes[1].commands.counters["writes_repeated"] == 2
+    assert worker.replies[ticket].endswith(b"job\r\n")
