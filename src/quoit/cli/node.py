@@ -97,8 +97,8 @@ def _done(record: dict[str, Any], text: str, as_json: bool) -> None:
 def drain(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     """Let other nodes lead the node's shards, before maintenance. It keeps its replicas."""
     record = _change(admin, node, "drain", {}, json)
-    _done(record, "is draining: other nodes lead its shards in a few seconds; undo it with: "
-          f"quoit node recommission {node}", json)  # fmt: skip
+    _done(record, "is draining: in a few seconds, it hands over each shard that has another live voter; "
+          f"undo it with: quoit node recommission {node}", json)  # fmt: skip
 
 
 @app.command()

@@ -140,3 +140,23 @@ def test_a_decommission_is_refused_if_too_few_would_be_left_else_followed_to_its
 def test_nobody_answers(capsys: pytest.CaptureFixture[str]) -> None:
     assert dispatch(["node", "ls", "--admin", "127.0.0.1:1"]) == 3
     assert "quoit serve" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_a_drain_promises_no_other_leader_if_all_other_voters_are_drained(
+    served: Served, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def preview(node: str) -> str:
+        served.sleep(3)
+        action = {"action": "drain", "node": node}
+        return " ".join(ask(served.admins[1], "/v1/preview", action)["sentences"])
+
+    assert quoit(served, "node", "drain", "n1") == 0
+    assert "n3 will lead shard 0" in preview("n2")
+    assert quoit(served, "node", "drain", "n2") == 0
+    text = preview("n3")
+    assert quoit(served, "node", "drain", "n3") == 0
+    served.sleep(3)
+    assert served.leader(0) == served.leader(1) == 3
+    assert "will lead" not in text and "n3 goes on leading 2 shards" in text
+    assert "each shard that has another live voter" in capsys.readouterr().out

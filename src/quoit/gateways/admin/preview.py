@@ -16,6 +16,7 @@ from aiohttp import web
 
 from quoit.base.errors import NotLeader
 from quoit.base.slots import META_SHARD
+from quoit.base.words import count
 from quoit.cluster.changes import Plain, Refused
 from quoit.cluster.decide import is_due, preferred_leader
 from quoit.cluster.member import Member
@@ -25,7 +26,7 @@ from quoit.cluster.planning import cancel_job, kept
 from quoit.cluster.planning import preview as planned
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.splits import growth
-from quoit.cluster.state import DECOMMISSIONING, ClusterState, NodeRecord
+from quoit.cluster.state import DECOMMISSIONING, LIVE, ClusterState, NodeRecord
 from quoit.gateways.admin.answers import Wrong, as_json, asked, error, not_leader
 from quoit.gateways.admin.audit import USER
 from quoit.gateways.admin.guard import Guard, needed_right
@@ -183,8 +184,7 @@ class _Planner:
         if after is self._state:
             yield f"Nothing changes: {node.name} is {node.state} already."
         elif verb == "drain":
-            yield f"{node.name} keeps its replicas and its clients, but leads no shard any more."
-            yield from _some(list(self._successors(after, node)), "shards get other leaders")
+            yield from self._drain(after, node)
         elif verb == "decommission":
             yield f"The replicas of {node.name} move away. Then it is removed, and its process stops."
             yield from self._moves(after)
@@ -193,14 +193,24 @@ class _Planner:
             yield f"{node.name} is {state} again, and may keep replicas and lead shards while it runs."
             yield from self._moves(after)
 
-    def _successors(self, after: ClusterState, node: NodeRecord) -> Iterator[str]:
+    def _drain(self, after: ClusterState, node: NodeRecord) -> Iterator[str]:
         member = self._member
         up = {member.config.node_id, *member.links.connected}
+        up &= {one.id for one in after.nodes if one.state == LIVE}
+        handovers, staying = [], 0
         for shard in member.status().shards:
             if shard.leader == node.id:
                 members = member.announcements.members_of(shard.id)
-                if successor := preferred_leader(after, shard.id, members, up):
-                    yield f"{self._name(successor)} will lead shard {shard.id}."
+                if (successor := preferred_leader(after, shard.id, members, up)) in up:
+                    handovers.append(f"{self._name(successor)} will lead shard {shard.id}.")
+                else:
+                    staying += 1
+        if staying:
+            yield f"{node.name} keeps its replicas and its clients."
+            yield f"{node.name} goes on leading {count(staying, 'shard')} with no other live voter."
+        else:
+            yield f"{node.name} keeps its replicas and its clients, but leads no shard any more."
+        yield from _some(handovers, "shards get other leaders")
 
     def _moves(self, after: ClusterState) -> Iterator[str]:
         """What the rebalancer would do about this record."""
