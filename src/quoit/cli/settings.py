@@ -46,11 +46,11 @@ def settings(
     for key, one in shown.items():
         text = str(one).lower() if isinstance(one, bool) else str(one) or '""'
         if key == "replication_factor":
-            text += _copies_now(one, ask_cluster(admin, "/v1/nodes"))
+            text += _possible_copies(one, ask_cluster(admin, "/v1/nodes"))
         print(f"{key:<{width}}  {text}")
 
 
-def _copies_now(factor: int, nodes: list[dict[str, Any]]) -> str:
+def _possible_copies(factor: int, nodes: list[dict[str, Any]]) -> str:
     """A remark if there are too few nodes for `factor` copies, else ""."""
     records = [one["record"] for one in nodes]
     holders = sum(one["state"] in HOLDERS and not one.get("observer") for one in records)
@@ -59,7 +59,7 @@ def _copies_now(factor: int, nodes: list[dict[str, Any]]) -> str:
     copies = count(holders, "copy", "copies")
     # A majority of two is two.
     risk = "; if one fails, writes stop" if holders == 2 else ""
-    return f"   ({copies} now: the cluster has {count(holders, 'node')}{risk})"
+    return f"   (the cluster has {count(holders, 'node')}, enough for {copies}{risk})"
 
 
 def _value(text: str) -> Any:

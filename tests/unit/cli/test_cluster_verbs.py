@@ -160,3 +160,12 @@ def test_a_drain_promises_no_other_leader_if_all_other_voters_are_drained(
     assert served.leader(0) == served.leader(1) == 3
     assert "will lead" not in text and "n3 goes on leading 2 shards" in text
     assert "each shard that has another live voter" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_the_settings_claim_no_copies_that_were_not_made(
+    served: Served, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert quoit(served, "settings", "replication_factor", "7") == 0
+    assert len(served.voters(0)) == 3
+    assert "(the cluster has 5 nodes, enough for 5 copies)" in capsys.readouterr().out

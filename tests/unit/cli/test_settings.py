@@ -20,16 +20,16 @@ def answers(monkeypatch: pytest.MonkeyPatch, factor: int, states: list[str]) -> 
 @pytest.mark.parametrize(
     ("factor", "states", "words"),
     [
-        (3, ["live"], "3   (1 copy now: the cluster has 1 node)"),
+        (3, ["live"], "3   (the cluster has 1 node, enough for 1 copy)"),
         (3, ["live", "draining"],
-         "3   (2 copies now: the cluster has 2 nodes; if one fails, writes stop)"),
-        (5, ["live"] * 4, "5   (4 copies now: the cluster has 4 nodes)"),
+         "3   (the cluster has 2 nodes, enough for 2 copies; if one fails, writes stop)"),
+        (5, ["live"] * 4, "5   (the cluster has 4 nodes, enough for 4 copies)"),
         (3, ["live", "live", "live", "dead"], "3"),
         (3, ["live", "live", "decommissioning"],
-         "3   (2 copies now: the cluster has 2 nodes; if one fails, writes stop)"),
+         "3   (the cluster has 2 nodes, enough for 2 copies; if one fails, writes stop)"),
     ],
 )  # fmt: skip
-def test_the_table_says_how_many_copies_there_are(
+def test_the_table_says_how_many_copies_are_possible(
     factor: int, states: list[str], words: str,
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str],
 ) -> None:  # fmt: skip
