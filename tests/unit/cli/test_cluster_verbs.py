@@ -169,3 +169,13 @@ def test_the_settings_claim_no_copies_that_were_not_made(
     assert quoit(served, "settings", "replication_factor", "7") == 0
     assert len(served.voters(0)) == 3
     assert "(the cluster has 5 nodes, enough for 5 copies)" in capsys.readouterr().out
+
+
+@pytest.mark.slow
+def test_a_repeated_decommission_says_that_the_node_was_removed(
+    served: Served, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert quoit(served, "node", "decommission", "n5") == 0
+    assert quoit(served, "settings", "replication_factor", "5") == 0
+    assert quoit(served, "node", "decommission", "n5") == 5
+    assert "n5 was removed" in capsys.readouterr().err

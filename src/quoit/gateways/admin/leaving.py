@@ -11,6 +11,7 @@ from quoit.cluster.state import (
     DECOMMISSIONING,
     JOINING,
     LIVE,
+    REMOVED,
     ClusterState,
     NodeRecord,
 )
@@ -55,8 +56,9 @@ def check_drain(member: Member, state: ClusterState, record: NodeRecord) -> None
 
 
 def check_decommission(member: Member, state: ClusterState, record: NodeRecord) -> None:
-    """Raise Wrong if the other nodes are too few for the replicas that each shard should have."""
-    if record.observer:
+    """Raise Wrong if the other nodes are too few for the replicas that each shard should have. The
+    record's own rules refuse a removed node, however many others there are."""
+    if record.observer or record.state == REMOVED:
         return
     others = _other_holders(state, record)
     factor = state.settings.replication_factor
