@@ -47,7 +47,7 @@ class ShardStatus(msgspec.Struct):
     slot_high: int
     """Inclusive."""
     replicas: list[int]
-    """The voters; the first one is the preferred leader."""
+    """The voters. For the preferred leader, see `/v1/ring`."""
     leader: int
     """Id of the leader; 0 if this node knows of none."""
     role: str

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from quoit.base.slots import META_SHARD
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.main import dispatch
 from tests.unit.cli.served import Served
@@ -179,3 +180,20 @@ def test_a_repeated_decommission_says_that_the_node_was_removed(
     assert quoit(served, "settings", "replication_factor", "5") == 0
     assert quoit(served, "node", "decommission", "n5") == 5
     assert "n5 was removed" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+def test_after_a_job_only_the_ring_names_the_preferred_leader_first(served: Served) -> None:
+    assert quoit(served, "settings", "rebalance", "on") == 0
+    assert quoit(served, "job", "wait") == 0
+
+    def first_nodes(path: str) -> dict[int, int]:
+        return {one["id"]: one["replicas"][0] for one in ask(served.admins[1], path)["shards"]}
+
+    preferred = {
+        shard: member.leadership.preferred(replica)
+        for member in served.cluster.members.values()
+        for shard, replica in member.node.replicas.items()
+        if shard != META_SHARD
+    }
+    assert first_nodes("/v1/ring") == preferred != first_nodes("/v1/status")
