@@ -668,9 +668,8 @@ ONCE_MUTANTS = [
         function="RemoteOrigin.note_refusal",
         old="self.hold()",
         new="pass",
-        checks="test",
-        test="tests/unit/node/test_refused_repetitions.py::"
-        + "test_a_key_stays_deleted_if_the_repetition_of_its_write_has_found_the_disk_full",
+        checks="LIN",
+        scenario="late-attempts-and-full-disks",
     ),
     Mutant(
         id="xQueueGoesOn",
@@ -679,9 +678,8 @@ ONCE_MUTANTS = [
         function="hold_behind",
         old="if owners:",
         new="if False:",
-        checks="test",
-        test="tests/unit/node/test_refused_repetitions.py::"
-        + "test_a_value_stays_if_the_repetition_of_an_earlier_deletion_has_waited_for_a_lock",
+        checks="LIN",
+        scenario="late-attempts-and-locks",
     ),
     Mutant(
         id="xPlainSkipped",

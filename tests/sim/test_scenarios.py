@@ -27,6 +27,8 @@ LONG = [
     "gray-disk",
     "grow-and-shrink",
     "large-frames-vanish",
+    "late-attempts-and-full-disks",
+    "late-attempts-and-locks",
     "late-prepare",
     "leader-lost-during-copy",
     "long-commands",

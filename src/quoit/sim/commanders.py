@@ -6,6 +6,7 @@ goes on with a new set of keys, and with the other version of RESP.
 """
 
 from collections.abc import Callable
+from typing import Self
 
 import msgspec
 
@@ -229,6 +230,11 @@ class Commander(Client):
 
 class RepeatingCommander(Repeats, Commander):
     """A client that sends its random commands again if their outcome is unknown."""
+
+    def _abandoned(self) -> Self:
+        left = super()._abandoned()
+        left.series = self.series[-1:]
+        return left
 
 
 def _short(word: bytes) -> bytes:

@@ -109,6 +109,8 @@ LIFE = ("join", "absence", "die", "decommission", "remove", "cancel", "set_facto
 """Kinds that happen only in runs about the whole life of a cluster (`_with_life`)."""
 _LIFE_SHARE = 0.2
 """The share of the seeds with such runs."""
+_ABANDONING_SHARE = 0.5
+"""The share of the seeds with repeaters in which these abandon attempts."""
 _OBSERVER_SHARE = 0.3
 """The share of the seeds without damage to disks in which an observer joins."""
 _WITH_LIFE = ("split_shard", "merge_shard", "slow_flush")
@@ -151,6 +153,10 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional clients whose pipelines mostly change nothing (pipelines.py)."""
     repeaters: int = 0
     """The number of additional clients that count their commands, and send them again (repeaters.py)."""
+    togglers: int = 0
+    """The number of additional repeaters that set and delete a key of their own (pipelines.py)."""
+    abandoned_attempts: float = 0.0
+    """The share of the repeaters' attempts whose replies nobody reads. Many reach their nodes late."""
     cachers: int = 0
     """The number of additional clients that keep what they have read (cachers.py)."""
     cached_burst: int = 0
@@ -385,6 +391,8 @@ def draw(
     options = _with_life(options) if lives else options
     if not (nodes or lives) and size > 1 and stream(seed, "contended").random() < _CONTENTION_SHARE:
         options = _with_contenders(options)
+    if options.repeaters and stream(seed, "abandoned").random() < _ABANDONING_SHARE:
+        options = msgspec.structs.replace(options, togglers=8, abandoned_attempts=0.5)
     is_far = not nodes and stream(seed, "observer").random() < _OBSERVER_SHARE
     return _with_observer(options) if is_far else options
 

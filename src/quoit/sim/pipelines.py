@@ -31,7 +31,7 @@ from quoit.sim.options import stream
 from quoit.sim.requests import commands_of, interpret, members
 from quoit.sim.workload import Client, Slot, Workload
 
-__all__ = ["Extender", "Pipeliner", "Rewriter", "pipeliners"]
+__all__ = ["Extender", "Pipeliner", "Rewriter", "Toggler", "pipeliners"]
 
 _KINDS = {
     "r": ((GET, SET, SETNX, DEL), (45, 40, 7, 8)),
@@ -203,6 +203,36 @@ class Contender(Pipeliner):
             workload.use(slot)
             operation = self._operation(slot, kind, joint=False)
             self.sent[ticket] = Request([slot], [operation], slot.db, transaction=False)
+
+
+class Toggler(Pipeliner):
+    """A client that sets and deletes a key of its own in one pipeline, and reads it in the next.
+
+    Nobody else overwrites the key, so the read shows in which order the two writes ran. Some deletions also
+    name a shared key, and so may have to wait for the locks of other clients."""
+
+    def __init__(self, workload: Workload, number: int) -> None:
+        super().__init__(workload, number)
+        self.own = Slot(number, "r", 0)
+        self.has_written = False
+
+    def act(self) -> None:
+        """Send the next pipeline."""
+        workload, rng = self.workload, self.rng
+        if workload.stopped or not self._connect():
+            return
+        self._send()
+        workload.pipelines += 1
+        kinds = [GET] if self.has_written else rng.sample((SET, DEL), 2)
+        self.has_written = not self.has_written
+        for ticket, kind in enumerate(kinds, self.ticket):
+            slots = [self.own]
+            if kind == DEL and rng.random() < 0.5:
+                slots.append(workload.slots[0])
+            for slot in slots:
+                workload.use(slot)
+            operations = [self._operation(slot, kind, joint=False) for slot in slots]
+            self.sent[ticket] = Request(slots, operations, 0, transaction=False)
 
 
 class Extender(Pipeliner):

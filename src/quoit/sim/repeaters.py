@@ -5,17 +5,19 @@ through another node. Only the replies to the last attempt count. The history do
 several, so its checkers find a write that counted twice, or never, and a read that saw later writes of its
 own pipeline.
 
-Attempts are short, so originals are often still on their way when their repetitions run.
+Attempts are short, so originals are often still on their way when their repetitions run. With the option
+`abandoned_attempts`, they can also reach their own node late and in parts, as if they had waited in a socket.
 """
 
-from typing import Any
+from copy import copy
+from typing import Any, Self
 
 from quoit.node.node import Node
 from quoit.node.numbering import Claim, Counted
 from quoit.shard.receipts import LEVEL
 from quoit.sim.history import UNKNOWN, classify_error
 from quoit.sim.options import stream
-from quoit.sim.pipelines import Pipeliner
+from quoit.sim.pipelines import Pipeliner, Toggler
 from quoit.sim.workload import Client, Workload
 
 __all__ = ["Repeater", "Repeats", "repeaters"]
@@ -25,12 +27,17 @@ _ATTEMPTS_MAX = 12
 _WAITS_US = (20_000, 100_000, 400_000, 1_500_000, 5_000_000)
 """How long an attempt may take. It is drawn for each."""
 _PAUSE_US_MAX = 200_000
+_LATE_US_MAX = (1, 1, 600_000, 1_000_000, 3_000_000)
+"""How late an abandoned attempt may arrive. It is drawn for each."""
+_GAP_US_MAX = 100_000
+"""The longest time between two parts of such an attempt."""
 
 
-def repeaters(workload: Workload) -> list["Repeater"]:
+def repeaters(workload: Workload) -> list["Repeats"]:
     """Make the repeaters of a run; its options say how many."""
-    numbers = range(_FIRST_NUMBER, _FIRST_NUMBER + workload.options.repeaters)
-    return [Repeater(workload, number) for number in numbers]
+    options = workload.options
+    kinds = [Repeater] * options.repeaters + [RepeatingToggler] * options.togglers
+    return [kind(workload, number) for number, kind in enumerate(kinds, _FIRST_NUMBER)]
 
 
 class Repeats(Client):
@@ -44,6 +51,7 @@ class Repeats(Client):
     replies   ticket -> reply, for the present attempt
     pausing   whether the next attempt is about to begin
     known     whether nodes have counted the commands of the present pipeline from the first attempt on
+    is_abandoned  whether this is only a connection that the client has left, with the attempt in it
     """
 
     sent: dict[int, Any]
@@ -58,6 +66,7 @@ class Repeats(Client):
         self.replies: dict[int, bytes] = {}
         self.pausing = False
         self.known = False
+        self.is_abandoned = False
 
     def act(self) -> None:
         """Send the next pipeline."""
@@ -77,23 +86,68 @@ class Repeats(Client):
 
     def arrive(self, node: Node, life: int) -> None:
         """Let the node process the pipeline that has reached it."""
-        count = len(self.sent)
-        again = count if self.attempts > 1 else 0
-        if not again:
+        if self.is_abandoned:
+            self._arrive_late(node, life)
+            return
+        if self.attempts == 1:
             # Nodes do not count before the whole cluster is upgraded.
             self.known = node.commands.level >= LEVEL
         if self.known and node.commands.level >= LEVEL:
-            age_ms = (self.place.now_us - self.began_us) // 1000
-            claim = Claim(self.secret, self.first, depth=count, again=again, age_ms=age_ms)
-            self._session(life).numbering = Counted(claim, self.ticket)
-        elif again:
+            share = self.workload.options.abandoned_attempts
+            if share and self.rng.random() < share:
+                self._abandoned()._send_late(dict(self.sent), self.rng.choice(_LATE_US_MAX))
+                patience_us = self.rng.randrange(2 * _PAUSE_US_MAX)
+                self.place.after(patience_us, self._time_out, self.ticket, self.name)
+                return
+            self._claim(life)
+        elif self.attempts > 1:
             # The node would run everything a second time.
             self._give_up()
             return
         super().arrive(node, life)
 
+    def _claim(self, life: int) -> None:
+        """Do what CLIENT ONCE does."""
+        count = len(self.sent)
+        again = count if self.attempts > 1 else 0
+        age_ms = (self.place.now_us - self.began_us) // 1000
+        claim = Claim(self.secret, self.first, depth=count, again=again, age_ms=age_ms)
+        self._session(life).numbering = Counted(claim, self.ticket)
+
+    def _abandoned(self) -> Self:
+        """A copy of this client that ignores all replies."""
+        left = copy(self)
+        left.is_abandoned, left.sent, left.session, left.life = True, {}, None, -1
+        left.number = -self.workload.probes
+        self.workload.probes += 1
+        return left
+
+    def _send_late(self, requests: dict[int, Any], late_us_max: int) -> None:
+        def send() -> None:
+            if not self.workload.stopped:
+                self.sent, self.ticket = requests, min(requests)
+                self.place.request(self.node, self)
+
+        self.place.after(self.rng.randrange(late_us_max), send)
+
+    def _arrive_late(self, node: Node, life: int) -> None:
+        """Give the node an abandoned attempt, or the next part of it."""
+        if self.life < 0 and node.commands.level >= LEVEL:
+            self.place.saw("attempts_abandoned")
+            self._claim(life)
+        if self.session is None or self.life != life:
+            return
+        requests = list(self.sent.items())
+        count = self.rng.randint(1, len(requests))
+        self.sent = dict(requests[:count])
+        if count < len(requests):
+            self._send_late(dict(requests[count:]), _GAP_US_MAX)
+        super().arrive(node, life)
+
     def fill(self, ticket: int, reply: bytes) -> None:
         """Process a reply. The results count when all of them are there."""
+        if self.is_abandoned:
+            self.sent.pop(ticket, None)
         if ticket not in self.sent or self.pausing:
             return
         self.replies[ticket] = reply
@@ -115,6 +169,8 @@ class Repeats(Client):
     def lost(self) -> None:
         """Handle a broken connection: send the pipeline again, or give up after many attempts."""
         self._leave()
+        if self.is_abandoned:
+            self.sent.clear()
         if not self.sent or self.pausing:
             return
         if self.attempts >= _ATTEMPTS_MAX or not self.known:
@@ -144,3 +200,7 @@ class Repeats(Client):
 
 class Repeater(Repeats, Pipeliner):
     """A client that repeats pipelines on the keys of the history."""
+
+
+class RepeatingToggler(Repeats, Toggler):
+    """A client that repeats pipelines on a key of its own."""

@@ -29,6 +29,7 @@ _SMALLER: dict[str, tuple[int, ...]] = {
     "clients": (0, 1, 2, 3, 4, 6),
     "pipeliners": (0, 1, 2),
     "contenders": (0, 2, 4),
+    "togglers": (0, 2, 4),
     "readers": (0, 1, 2),
     "cachers": (0, 1, 2),
     "old_readers": (0, 1, 2),
