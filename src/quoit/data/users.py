@@ -274,4 +274,6 @@ def described(user: User) -> str:
 
 def _selector_text(selector: Selector) -> str:
     reset = () if selector.channels == ("&*",) else ("resetchannels",)
-    return " ".join((*selector.keys, *reset, *selector.channels, *selector.commands))
+    # `%R~* ~a %W~*` leaves a pattern after `~*`, which has no effect and which ACL SETUSER would refuse.
+    keys = ("~*",) if "~*" in selector.keys else selector.keys
+    return " ".join((*keys, *reset, *selector.channels, *selector.commands))

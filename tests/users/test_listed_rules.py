@@ -1,0 +1,35 @@
+"""The guide for Kubernetes brings users back by giving the words of ACL LIST to ACL SETUSER."""
+
+import pytest
+from redis.utils import str_if_bytes
+
+from quoit.data.users import RuleError, User, changed, described, modifiers_of
+
+
+def copied(user):
+    """The user after that recipe, in which redis-py decodes the line."""
+    line = str_if_bytes(described(user).encode("latin-1"))
+    return changed(User(), modifiers_of(line.encode().decode("latin-1").split(" ")))
+
+
+@pytest.mark.parametrize("rules", ["%R~* ~cache:* %W~*", "(%W~* %R~a %RW~* +get)"])
+def test_a_user_who_has_got_all_keys_in_two_steps_can_be_copied(rules):
+    user = changed(User(), modifiers_of(rules.split()))
+    assert copied(user).selectors[-1].keys == ("~*",)
+    assert described(copied(user)) == described(user)
+
+
+@pytest.mark.parametrize("rules", ["%R~* %W~* ~a", "%RW~* ~a"])
+def test_no_pattern_can_follow_rules_that_add_up_to_all_keys(rules):
+    with pytest.raises(RuleError, match="Adding a pattern after"):
+        changed(User(), rules.split())
+
+
+def test_a_selector_whose_pattern_ends_with_a_parenthesis_cannot_be_copied():
+    user = changed(User(), ["(~price(*) +get)"])
+    with pytest.raises(RuleError):
+        copied(user)
+
+
+def test_a_pattern_that_is_not_utf8_is_copied_with_other_bytes():
+    assert copied(changed(User(), ["~\xff*"])).selectors[0].keys == ("~\xef\xbf\xbd*",)
