@@ -182,8 +182,8 @@ def password(
         print(
             f"the old one {verb}, too. Once no program uses it: quoit user password {name} --drop-old"
         )
-    elif name == "default":
-        print("no other password of default works from now on")
+    elif name == "default" or b"nopass" in facts["flags"]:
+        print(f"no other password of {name} works from now on")
     if is_off:
         print(how_to_switch_on)
     elif name == "default":

@@ -37,3 +37,8 @@ def test_no_password_of_a_user_who_is_off_is_said_to_work(words, monkeypatch, ca
     said = capsys.readouterr().out
     assert "works" not in said
     assert f"quoit user set {words.split()[1]} on" in said
+
+
+def test_a_first_password_says_that_it_ends_nopass(monkeypatch, capsys):
+    run("password shop", monkeypatch, hashes=[])
+    assert "no other password of shop works from now on" in capsys.readouterr().out
