@@ -8,6 +8,7 @@ import pytest
 import redis
 from redis.backoff import NoBackoff
 
+import quoit
 from quoit.client.careful import Retry
 from tests.client.fake import HANG_UP, SILENCE, FakeNode
 
@@ -66,3 +67,18 @@ def test_a_login_that_times_out_closes_the_other_connections(db, node):
     node.greetings.clear()
     assert db.set("key", 2)
     assert [b"CLIENT", b"ONCE"] in [words[:2] for words in node.greetings]
+
+
+def test_a_refused_connection_that_came_back_last_hides_the_open_ones(node):
+    url = f"redis://localhost:{node.port}?protocol=3"
+    with quoit.connect(url, retry=Retry(NoBackoff(), 0)) as db:
+        with db.pipeline() as later, db.pipeline() as earlier:
+            earlier.watch("key")
+            later.watch("key")
+            working, refused = earlier.connection, later.connection
+        refused.disconnect()
+        node.greeting = b"-WRONGPASS invalid password\r\n"
+        for _ in range(3):
+            with pytest.raises(redis.AuthenticationError):
+                db.set("key", 1)
+        assert working.is_connected
