@@ -283,3 +283,14 @@ def test_a_refused_executemany_leaves_no_earlier_result(url: str) -> None:
         yield cursor.rowcount
 
     both(url, play)
+
+
+@pytest.mark.parametrize("rest", ["\0", "insert into log values('a\0b');", "select '\ud800'"])
+def test_a_script_with_an_impossible_character_commits_nothing(url: str, rest: str) -> None:
+    def play(con: Any) -> Any:
+        con.execute("insert into log values(1)")
+        yield outcome(partial(con.executescript, f"insert into log values(2); {rest}"))
+        con.rollback()
+        yield con.execute("select * from log").fetchall()
+
+    both(url, play)

@@ -77,10 +77,13 @@ class Cursor:
     def executescript(self, script: str, /) -> Self:
         """Commit the open transaction, and run the statements of `script`."""
         self._check()
+        statements = [one for one in text.split(script) if text.stripped(one)]
+        # Text that SQLite cannot take must fail before anything commits. `encode` refuses surrogates.
+        if any(b"\0" in text.stripped(one).encode() for one in statements):
+            raise ValueError("embedded null character")
         self.connection.commit()
-        for statement in text.split(script):
-            if text.stripped(statement):
-                self.connection._run(statement)
+        for statement in statements:
+            self.connection._run(statement)
         return self
 
     def fetchone(self) -> Any:
