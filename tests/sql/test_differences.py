@@ -1,0 +1,72 @@
+"""Differences from sqlite3 that docs/how-to/sql.md names."""
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import apsw
+import pytest
+
+import quoit.sql
+from tests.sql.conftest import Connect, column
+
+
+def test_a_function_cannot_use_its_connection_in_a_transaction(con: quoit.sql.Connection) -> None:
+    con.create_function("nested", 0, lambda: column(con, "select 1")[0])
+    con.execute("begin immediate")
+    with pytest.raises(sqlite3.OperationalError, match="function raised exception"):
+        con.execute("select nested()")
+    con.rollback()
+
+
+def test_executemany_without_items_does_nothing(con: quoit.sql.Connection) -> None:
+    for table in ("missing", "t"):
+        con.executemany(f"insert into {table} values(?)", [])
+        assert not con.in_transaction
+
+
+def test_no_size_of_fetchmany_stands_for_all_rows(con: quoit.sql.Connection) -> None:
+    cursor = con.execute("select 1")
+    assert cursor.fetchmany(0) == []
+    with pytest.raises(ValueError):
+        cursor.fetchmany(-1)
+
+
+@pytest.mark.parametrize(
+    ("option", "sql"),
+    [("SOUNDEX", "select soundex('a')"), ("ENABLE_UPDATE_DELETE_LIMIT", "delete from t limit 1")],
+)
+def test_sqlite_has_only_the_options_of_apsw(
+    con: quoit.sql.Connection, option: str, sql: str
+) -> None:
+    if option in apsw.compile_options:
+        pytest.skip("this build of apsw has the option")
+    with pytest.raises(sqlite3.OperationalError):
+        con.execute(sql)
+
+
+def test_a_real_number_has_17_digits_as_text(
+    process: Connect, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sqlite3.converters, "DIGITS", bytes.decode)
+    con = process(detect_types=sqlite3.PARSE_COLNAMES)
+    for sql in ("select cast(0.1 + 0.2 as text)", 'select 0.1 + 0.2 as "x [digits]"'):
+        assert column(con, sql) == ["0.30000000000000004"]
+
+
+def test_a_new_connection_finds_no_false_mismatch_in_a_full_text_index(
+    process: Connect, tmp_path: Path
+) -> None:
+    def check_after_a_change(reader: Any, writer: Any) -> list[Any]:
+        with closing(reader), closing(writer):
+            writer.execute("create virtual table f using fts5(a)")
+            column(reader, "select * from f('word')")
+            writer.execute("insert into f values('word')")
+            return column(reader, "pragma integrity_check")
+
+    # SQLite 3.55 reports the mismatch for a plain file, too.
+    path = str(tmp_path / "plain.db")
+    plain = check_after_a_change(apsw.Connection(path), apsw.Connection(path))
+    assert check_after_a_change(process(), process()) == plain
+    assert column(process(), "pragma integrity_check") == ["ok"]
