@@ -340,6 +340,18 @@ def test_a_time_before_the_first_write_gets_all_changes(troubles):
     assert consumer.read_all("COUNT", "3") == written
 
 
+def test_only_zero_finds_the_first_write_if_the_leader_lacks_the_beginning_of_the_log():
+    """A documented limit: such a log looks like that of a restored store."""
+    cluster = Cluster(1)
+    restart(cluster)
+    lose_history(cluster)
+    consumer = Consumer(cluster, after=now(cluster))
+    cluster.pass_ms(10)
+    written = write(cluster, "first")
+    assert consumer.read().startswith("GONE")
+    assert Consumer(cluster).read_all() == written
+
+
 def test_a_time_waits_for_the_first_write():
     cluster = Cluster(shards=2)
     consumer = Consumer(cluster, after=now(cluster))
