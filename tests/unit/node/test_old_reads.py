@@ -232,6 +232,19 @@ def test_a_node_stops_asking_when_nobody_reads(cluster):
     assert client.ask("GET", "a") == TWO
 
 
+def test_a_field_that_expires_during_a_cut_ends_the_reads_of_its_whole_hash(cluster):
+    """A documented limit."""
+    writer = Client(cluster, cluster.leader())
+    writer.ask("HSET", "h", "brief", "1", "lasting", "2")
+    writer.ask("HPEXPIRE", "h", "1500", "FIELDS", "1", "brief")
+    client = reader(cluster, age_ms=3_600_000)
+    isolate(cluster, client.number)
+    assert at_once(client, "HGET", "h", "lasting") == TWO
+    cluster.pass_ms(1500)
+    assert client.ask("HGET", "h", "lasting").startswith(b"-CLUSTERDOWN")
+    assert at_once(client, "GET", "a") == ONE
+
+
 def test_a_learner_answers_too():
     cluster = Cluster(4, founders=(1, 2, 3))
     leader = cluster.leader()
