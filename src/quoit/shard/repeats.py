@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from quoit.base import limits
 from quoit.data.effects import HEAD_BYTES_MAX
 from quoit.data.errors import DISK_FULL
-from quoit.data.table import is_nothing
+from quoit.data.table import decode_nothing, is_nothing
 from quoit.shard.account import Account
 from quoit.shard.batch import pops, waits_on
 from quoit.shard.holders import HOLDERS_LEVEL
@@ -209,10 +209,8 @@ def receipts_of(
             if item.args.pops if item.spec is DECIDE else pops(item.spec, item.args):
                 popped.add(once)
         elif replica.runner.context.level >= HOLDERS_LEVEL:
-            if once.is_again and not (once.is_blocking or once.is_kept):
-                # Its node has numbered it, and gives the next attempt a new number. So nobody would learn
-                # what a delayed repetition takes under this one.
-                is_short = len(reply) <= _NOTHING_BYTES_MAX
+            if _ends_its_number(once, reply):
+                is_short = len(reply) <= min(_NOTHING_BYTES_MAX, on_disk // 32)
                 kept.append((once, reply if is_short else resp.NULL_ARRAY2, None))
             else:
                 void |= replica.receipts.voided(once, now_ms, below)
@@ -226,6 +224,16 @@ def receipts_of(
         # The disk is nearly full. Large replies would use up the room that its log keeps for deletions.
         room = min(room, on_disk // 16)
     return old | void | replica.receipts.note(kept, now_ms, below, room, popped)
+
+
+def _ends_its_number(once: Once, reply: bytes) -> bool:
+    """Whether the receipt keeps the reply of a blocking command that has found nothing. If its node has
+    numbered it, the next attempt gets a new number, so nobody would learn what a delayed repetition takes."""
+    # A node that asks for the outcome of a pipeline's pop sends its attempt, but not `is_kept`.
+    if not once.is_again or once.is_blocking or once.is_kept or once.attempt:
+        return False
+    # XREAD takes nothing, and null would lose the IDs for its next attempt.
+    return not (is_nothing(reply) and decode_nothing(reply[1:]).args)
 
 
 def _is_skipped(item: Item, reply: bytes) -> bool:

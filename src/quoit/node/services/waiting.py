@@ -397,6 +397,9 @@ class Waiting(Service):
                 # What came in between is nothing for this command, but may be something for the others.
                 line.look_us = self.clock.now_us() + _GUESS_US
         self._ask(wait.lines)
+        if reply in _NULLS and wait.item.once is None and wait.once and wait.once.is_again:
+            # This null comes from a receipt (shard/repeats.py), and something may have arrived since.
+            self._try(wait)
 
     def _is_late(self, wait: _Wait) -> bool:
         return 0 < wait.deadline_us <= self.clock.now_us()
