@@ -156,3 +156,23 @@ def test_an_older_nodes_pop_waits_on_if_its_receipt_says_that_it_has_found_nothi
     cluster.pass_ms(100)
     assert cluster.nodes[1].commands.counters["writes_repeated"] == 2
     assert worker.replies[ticket].endswith(b"job\r\n")
+
+
+@pytest.mark.parametrize("is_taken", [False, True])
+def test_an_older_leader_answers_a_probe_and_keeps_no_reply_for_it(releases, monkeypatch, is_taken):
+    monkeypatch.setattr(releases[NEW].part("node.services.waiting"), "_RECEIPT_US", 100_000)
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(1)
+    worker = repeating(cluster, releases, NEW)
+    earlier = [repeating(cluster, releases, NEW), cluster.client(NEW)] if is_taken else []
+    for client in (*earlier, worker):
+        client.ask("BLMOVE", "{a}queue", "{a}work", "LEFT", "LEFT", "0")
+    cluster.pass_ms(500)
+    # The next probe finds a list.
+    cluster.slow = {(NEW, 1)}
+    cluster.pass_ms(250)
+    cluster.client(1).ask("RPUSH", "{a}queue", "job")
+    cluster.release()
+    cluster.pass_ms(500)
+    assert worker.replies[1].endswith(b"job\r\n")

@@ -111,8 +111,7 @@ def test_nobody_waits_behind_a_repetition_whose_time_is_over(is_waiting):
 
 
 @pytest.mark.parametrize("line", COMMANDS, ids=lambda line: line.split()[0])
-def test_only_a_pop_learns_before_its_turn_what_an_earlier_repetition_has_taken(line):
-    """The limit for the other commands is in limits.md."""
+def test_a_command_learns_before_its_turn_what_an_earlier_repetition_has_taken(line):
     cluster = Cluster()
     keys, producer = ("queue", "to"), Client(cluster, 1)
     for key in keys if line.startswith("X") else ():
@@ -124,7 +123,7 @@ def test_only_a_pop_learns_before_its_turn_what_an_earlier_repetition_has_taken(
     producer.ask(*COMMANDS[line].format(*keys).split())
     assert b"job" in broken.replies[1]
     cluster.pass_ms(31_000, tick_ms=100)
-    assert last.replies == (broken.replies if line.startswith("BLPOP") else {})
+    assert last.replies == broken.replies
     assert not other.replies
 
 

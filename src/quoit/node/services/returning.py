@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from quoit.base import limits
 from quoit.data.errors import TOO_MUCH_LENT
-from quoit.data.table import COMMANDS, keys_of
+from quoit.data.table import COMMANDS, is_nothing, keys_of
 from quoit.node.dispatcher import REFUSALS, UNKNOWN, Dispatcher
 from quoit.node.search import TOO_LATE
 from quoit.node.session import Pipeline
@@ -29,7 +29,7 @@ from quoit.shard.items import Item, Origin
 from quoit.shard.receipts import FORGET_MS, Once
 from quoit.wire import resp
 
-__all__ = ["RETURNABLE", "Return", "Returns"]
+__all__ = ["RETURNABLE", "Return", "Returns", "finds_nothing"]
 
 RETURNABLE = ("BLPOP", "BRPOP", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP")
 """What these have taken can be put back. It is safe in another list or in a group after the others."""
@@ -72,6 +72,16 @@ class Returns:
         db, key = item.db, keys_of(item.spec, item.args)[0]
         seal = Transaction({(db, key): NEVER}, [(db, COMMANDS[b"EXISTS"], [b"EXISTS", key])])
         self.commands.dispatch(self.commands.router.shard(db, key), item.becomes(EXEC, seal), False)
+
+    def probe(self, item: Item) -> None:
+        """Answer the repetition of a blocking command from its receipt. Without one, it finds nothing or
+        another type, whatever its keys hold, and can still run later. This needs level 9."""
+        # This read never finds an entry. Leaders look for its receipt only if it runs in a batch.
+        key = keys_of(item.spec, item.args)[0]
+        read = item.becomes(COMMANDS[b"XREAD"], [b"XREAD", b"BLOCK", b"0", b"STREAMS", key, b"$"])
+        # The time that it waits for a leader must not count for the command.
+        read.once = item.once and replace(item.once, since_us=0)
+        self.commands.dispatch(self.commands.router.shard(item.db, key), read, True)
 
     def pause(self, one: "Return") -> None:
         """Keep a return until `resume`. It counts as pending, so that a node that stops waits for it."""
@@ -216,6 +226,11 @@ class Return(Origin):
         elif self.later and not self.releases:
             self.args = self.later.pop(0)
             self._begin_push()
+
+
+def finds_nothing(reply: bytes) -> bool:
+    """Whether a probe or a pop with this reply has left its number free for another attempt."""
+    return is_nothing(reply) or reply.startswith(b"-WRONGTYPE")
 
 
 def _push(pop: list[bytes], reply: bytes) -> list[bytes]:

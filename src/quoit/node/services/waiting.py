@@ -23,7 +23,7 @@ little longer, because there may be enough for all.
 
 If a client has repeated a command, earlier repetitions may still wait at other nodes. So when its time is
 over, or at CLIENT UNBLOCK, the node *seals* it: null goes into the receipt, unless another attempt has taken
-something.
+something. Until then, the node *probes* now and then: it looks for the receipt without running the command.
 """
 
 import heapq
@@ -45,7 +45,7 @@ from quoit.node.links import Links
 from quoit.node.numbering import Forwards
 from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
-from quoit.node.services.returning import RETURNABLE, Return, Returns
+from quoit.node.services.returning import RETURNABLE, Return, Returns, finds_nothing
 from quoit.node.session import FIRST_WAITING, NO_LIMIT, Pipeline, Session
 from quoit.node.shards import Shards
 from quoit.shard.batch import MOVING
@@ -78,9 +78,9 @@ _OVERTIME_US = 1_000_000
 """How long a command may stay in a moving line after its time is over, and how long sealing may take."""
 _FORGET_US = 3 * _REPEAT_US
 _RECEIPT_US = FORGET_MS * 250
-"""How often a repeated pop looks for its receipt, which lives much longer."""
-_RECEIPTS_MAX = 5
-"""How many pops do so at once, because each one may lock its keys."""
+"""How often a repeated command looks for its receipt, which lives much longer."""
+_RECEIPTS_MAX = 20
+"""How many commands do so at once."""
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
 _KEY_HEAD_BYTES = 16
@@ -128,14 +128,15 @@ class _Wait(Origin):
     null      the reply when the time is over
     spans     whether the latest attempt is a transaction over several shards
     seals     whether the latest attempt seals it
+    probes    whether the attempt under way only looks for its receipt
     follows   whether its attempt has found no changes, and waits for some (feed.py)
     unblocked  whether CLIENT UNBLOCK has ended it
     """
 
     __slots__ = (
         "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind",
-        "lines", "null", "once", "over", "routed", "seals", "shard", "shards", "spans", "spec", "stuck_us",
-        "tried_us", "trying", "unblocked", "waiting",
+        "lines", "null", "once", "over", "probes", "routed", "seals", "shard", "shards", "spans", "spec",
+        "stuck_us", "tried_us", "trying", "unblocked", "waiting",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -151,7 +152,7 @@ class _Wait(Origin):
         self.routed = -1
         self.attempts = self.tried_us = self.stuck_us = 0
         self.once: Once | None = None
-        self.trying = self.spans = self.seals = self.follows = self.unblocked = False
+        self.trying = self.spans = self.seals = self.probes = self.follows = self.unblocked = False
         self.over: bytes | None = None
         self.close: Callable[[], None] | None = None
         # If no leader has answered in time, a writer has to ask again as if another one came first.
@@ -334,21 +335,28 @@ class Waiting(Service):
     def _spans(self, wait: _Wait) -> bool:
         return len(self._shards_of(wait)) > 1
 
-    def _try(self, wait: _Wait) -> None:
-        """Run the command once."""
-        wait.trying = True
+    def _try(self, wait: _Wait, *, probes: bool = False) -> None:
+        """Run the command once, or only look for its receipt."""
+        wait.trying, wait.probes = True, probes
         wait.attempts += 1
         item, spec, args = wait.item, wait.spec, wait.args
         wait.spans = self._spans(wait)
         wait.once = item.once or (self.returns.number(wait.owner) if spec.write else None)
         wait.tried_us = self.clock.now_us()
         wait.stuck_us = wait.stuck_us or wait.tried_us + _STUCK_US
-        self.returns.send(Item(wait, 0, spec, args, item.db, item.proto, wait.once))
+        send = self.returns.probe if probes else self.returns.send
+        send(Item(wait, 0, spec, args, item.db, item.proto, wait.once))
 
     def tried(self, wait: _Wait, reply: bytes) -> None:
         """An attempt has this reply."""
         wait.trying = False
         wait.owner.client, wait.owner.wait_us = None, NO_LIMIT
+        probes, wait.probes = wait.probes, False
+        # A probe whose reply is lost may hold an element, which has to go back if the client has gone.
+        has_failed = reply == UNKNOWN and not wait.item.origin.closed
+        if probes and (has_failed or finds_nothing(reply)):
+            self._go_on_after_probe(wait)
+            return
         if reply == UNKNOWN and wait.spec.name == "XREAD":
             # It has changed nothing, although a transaction over several shards counts as a write.
             reply = self.commands.leaders.refusal(wait.shard)
@@ -400,6 +408,18 @@ class Waiting(Service):
         if reply in _NULLS and wait.item.once is None and wait.once and wait.once.is_again:
             # This null comes from a receipt (shard/repeats.py), and something may have arrived since.
             self._try(wait)
+
+    def _go_on_after_probe(self, wait: _Wait) -> None:
+        """A probe has found no reply. Do what had to wait for it."""
+        wait.stuck_us = 0
+        if wait.close is not None:
+            self._disconnect(wait, wait.close)
+        elif wait.over is not None:
+            self._end_empty(wait, wait.over)
+        else:
+            for line in wait.lines:
+                if line.version in (None, _UNKNOWN):
+                    self._wake(line)
 
     def _is_late(self, wait: _Wait) -> bool:
         return 0 < wait.deadline_us <= self.clock.now_us()
@@ -752,14 +772,13 @@ class Waiting(Service):
             self.end(wait.item.origin, is_due=True)
 
     def _look_for_receipts(self, now_us: int) -> None:
-        """Run the repeated pops that have not looked for long. An earlier repetition may have taken an
-        element for a broken connection, and its receipt could be forgotten before their turn comes."""
+        """Probe for the repeated commands that have not looked for long. An earlier attempt may have taken
+        something for a broken connection, and its receipt could be forgotten before their turn comes."""
         leaders = self.commands.leaders
         due = [
             wait
             for wait in self.of.values()
-            if wait.is_repeated
-            and wait.spec.name in RETURNABLE
+            if self._can_seal(wait)
             and not wait.trying
             and wait.tried_us + _RECEIPT_US <= now_us
             and leaders.first_unreachable(self._shards_of(wait)) is None
@@ -767,7 +786,8 @@ class Waiting(Service):
         for wait in heapq.nsmallest(_RECEIPTS_MAX, due, key=lambda wait: wait.tried_us):
             # An attempt that is refused at once can wake or end the others.
             if not wait.trying and self.of.get(wait.item.origin) is wait:
-                self._try(wait)
+                # One that has stepped aside would miss a change during a probe, because others ask again.
+                self._try(wait, probes=wait.kind != _ALL)
 
     def _look_at_lines(self, now_us: int) -> None:
         """Ask again about the keys whose leaders have changed, or were asked long ago."""

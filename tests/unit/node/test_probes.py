@@ -1,0 +1,78 @@
+"""A repeated blocking command that waits for long asks now and then whether it has a receipt."""
+
+import pytest
+
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import key_in
+from tests.unit.node.test_delayed_pops import hand_over
+from tests.unit.node.test_late_originals import connection
+
+
+@pytest.mark.parametrize("line", ["BLPOP {} {} 0", "BLMOVE {} {} LEFT LEFT 0"])
+@pytest.mark.parametrize("fault", ["full disk", "full log", "hanging disks", "overload"])
+def test_a_repetition_waits_through_a_fault(monkeypatch, line, fault):
+    cluster = Cluster(shards=2)
+    hand_over(cluster, 1)
+    keys, worker = (key_in(cluster, 0), key_in(cluster, 1)), connection(cluster, 2, again=1)
+    worker.ask(*line.format(*keys).split())
+    cluster.pass_ms(29_000, tick_ms=100)
+    leader = cluster.nodes[1].commands
+    if fault == "full disk":
+        for number in (3, 2, 1):
+            cluster.disks[number].full(True)
+            cluster.pass_ms(300)
+    elif fault == "full log":
+        monkeypatch.setattr(leader, "entry_bytes_max", lambda ends: ends << 20)
+    elif fault == "hanging disks":
+        cluster.held = {1, 2, 3}
+    else:
+        monkeypatch.setattr(leader, "pending_bytes", 1 << 40)
+    cluster.pass_s(8)
+    monkeypatch.undo()
+    cluster.held = set()
+    for disk in cluster.disks.values():
+        disk.full(False)
+    cluster.pass_s(3)
+    Client(cluster, 1).ask("RPUSH", keys[0], "job")
+    assert worker.replies[1].endswith(b"job\r\n")
+    assert cluster.idle()
+
+
+def test_a_move_learns_what_another_attempt_has_taken_if_its_node_has_missed_the_push():
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    worker = connection(cluster, 3, again=1)
+    worker.ask("BLMOVE", "queue", "work", "LEFT", "LEFT", "0")
+    delayed = connection(cluster, 2, again=1)
+    delayed.ask("BLMOVE", "queue", "work", "LEFT", "LEFT", "0")
+    cluster.cut = {(1, 3)}
+    Client(cluster, 2).ask("RPUSH", "queue", "job")
+    cluster.cut = set()
+    cluster.pass_ms(31_000, tick_ms=100)
+    assert worker.replies == delayed.replies != {}
+
+
+@pytest.mark.parametrize("event", ["push", "unblock", "hang up", "stop"])
+def test_what_happens_during_a_probe_takes_effect_after_it(event):
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    worker, closed = connection(cluster, 2, again=1), []
+    worker.ask("BLPOP", "queue", "0")
+    cluster.pass_ms(29_900, tick_ms=100)
+    cluster.slow = {(2, 1)}
+    cluster.pass_ms(400)
+    wait = worker.node.commands.blocking[worker.session]
+    assert wait.probes
+    if event == "unblock":
+        wait.waiting.unblock(worker.session, b"")
+    elif event == "hang up":
+        worker.node.commands.close_session(worker.session)
+    elif event == "stop":
+        wait.waiting.leave(worker.session, lambda: closed.append(True))
+    Client(cluster, 1).ask("RPUSH", "queue", "job")
+    cluster.release()
+    cluster.run()
+    assert (b"job" in worker.replies.get(1, b"")) == (event == "push")
+    assert Client(cluster, 1).ask("LLEN", "queue") == b":%d\r\n" % (event != "push")
+    assert bool(closed) == (event == "stop")
+    assert cluster.idle()
