@@ -176,3 +176,21 @@ def test_an_older_leader_answers_a_probe_and_keeps_no_reply_for_it(releases, mon
     cluster.release()
     cluster.pass_ms(500)
     assert worker.replies[1].endswith(b"job\r\n")
+
+
+def test_an_older_leader_takes_back_what_the_copy_of_an_abandoned_pop_has_taken(releases):
+    cluster = cluster_of(releases)
+    cluster.pass_ms(2000)
+    cluster.lead(1)
+    worker, numbering = cluster.client(NEW), releases[NEW].part("node.numbering")
+    worker.session.numbering = numbering.Counted(numbering.Claim(b"a-client", 1), 1)
+    cluster.slow = {(NEW, 1)}
+    worker.ask("BLPOP", "queue", "0")
+    cluster.lead(2)
+    cluster.slow.add((NEW, 2))
+    cluster.nodes[NEW].commands.close_session(worker.session)
+    cluster.lead(1)
+    cluster.client(1).ask("RPUSH", "queue", "job")
+    cluster.release()
+    cluster.pass_ms(1000)
+    assert cluster.client(1).ask("LLEN", "queue") == b":1\r\n"

@@ -58,18 +58,65 @@ def test_a_pop_waits_on_if_it_learns_from_a_receipt_that_it_has_found_nothing(co
     assert worker.replies[1].endswith(b"job\r\n")
 
 
-@pytest.mark.parametrize("counts", [False, True])
-def test_a_delayed_pop_loses_a_job_only_if_quoits_client_has_abandoned_it(counts):
+@pytest.mark.parametrize("again", [None, 0, 1])
+@pytest.mark.parametrize("pause_ms", [0, 300])
+def test_an_abandoned_pop_loses_a_job_only_if_quoits_client_has_repeated_it(again, pause_ms):
     """This limit is in what-acknowledged-means.md."""
     cluster = Cluster()
     hand_over(cluster, 1)
-    producer, worker = Client(cluster, 2), (connection if counts else Client)(cluster, 3)
+    producer = Client(cluster, 2)
+    worker = Client(cluster, 3) if again is None else connection(cluster, 3, again=again)
     cluster.slow = {(3, 1)}
     worker.ask("BLPOP", "queue", "0")
     hand_over(cluster, 2)
     worker.node.commands.close_session(worker.session)
+    cluster.pass_ms(pause_ms)
     hand_over(cluster, 1)
     producer.ask("RPUSH", "queue", "job")
     cluster.release()
     cluster.pass_s(2)
-    assert producer.ask("LLEN", "queue") == (b":0\r\n" if counts else b":1\r\n")
+    assert producer.ask("LLEN", "queue") == (b":0\r\n" if again else b":1\r\n")
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("pause_ms", [0, 300])
+@pytest.mark.parametrize("depth", [1, 2])
+def test_a_client_whose_first_attempt_is_fenced_gets_one_job_elsewhere(pause_ms, depth):
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    producer, first = Client(cluster, 2), connection(cluster, 3, depth=depth)
+    cluster.slow = {(3, 1)}
+    first.ask("BLPOP", "queue", "0")
+    hand_over(cluster, 2)
+    first.node.commands.close_session(first.session)
+    cluster.pass_ms(pause_ms)
+    producer.ask("RPUSH", "queue", "job", "next")
+    second = connection(cluster, 2, depth=depth, again=depth)
+    assert second.ask("BLPOP", "queue", "0").endswith(b"job\r\n")
+    hand_over(cluster, 1)
+    cluster.release()
+    cluster.pass_s(2)
+    assert producer.ask("LRANGE", "queue", "0", "-1") == b"*1\r\n$4\r\nnext\r\n"
+    assert cluster.idle()
+
+
+@pytest.mark.parametrize("error", [b"-WRONGTYPE", b"-UNKNOWN"])
+@pytest.mark.parametrize("again", [0, 1])
+def test_only_a_pop_that_its_client_has_repeated_can_take_a_job_after_an_error(error, again):
+    """This limit is in what-acknowledged-means.md."""
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    producer, worker = Client(cluster, 2), connection(cluster, 3, again=again)
+    if error == b"-WRONGTYPE":
+        producer.ask("SET", "queue", "text")
+    cluster.slow = {(3, 1)}
+    worker.ask("BLPOP", "queue", "0.01" if error == b"-UNKNOWN" else "0")
+    cluster.pass_ms(250)
+    hand_over(cluster, 2)
+    assert worker.replies[1].startswith(error)
+    cluster.pass_ms(250)
+    hand_over(cluster, 1)
+    producer.transact("DEL queue", "RPUSH queue job")
+    cluster.release()
+    cluster.pass_s(2)
+    assert producer.ask("LLEN", "queue") == (b":0\r\n" if again else b":1\r\n")

@@ -9,6 +9,10 @@ A client that counts its commands may have got the element through another node.
 the pop, whose receipt says who else has the element (shard/holders.py). Below level 9, only the leader of
 that time knows this, so nothing is repeated for such a client.
 
+A copy of such a client's first attempt may still be on its way to a former leader when the wait ends. So the
+node *fences* it: it probes as if the client had repeated the pop. That finds the element, or leaves a void
+receipt, which stops the copy but none of the client's repetitions.
+
 If the receipt is in another shard, the push is a transaction over both, which fails if a key is too large to
 be lent. Then one command releases the element in the receipt, and an ordinary push follows if that succeeds.
 Elements that may be too much for one write are released in the same way, and go back in several pushes.
@@ -104,12 +108,14 @@ class Return(Origin):
     once       its number, or None
     first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
     sent_us    when the command was sent first
+    fences     whether it probes instead of sending the pop
     releases   whether the push waits until the element is released in the receipt
     later      the pushes that follow this one, if the elements go back in parts
     """
 
     __slots__ = (
-        "_owner", "args", "db", "first_key", "later", "once", "proto", "releases", "returns", "sent_us",
+        "_owner", "args", "db", "fences", "first_key", "later", "once", "proto", "releases", "returns",
+        "sent_us",
     )  # fmt: skip
 
     def __init__(
@@ -130,7 +136,7 @@ class Return(Origin):
         self.once = once
         self.first_key = first_key
         self.sent_us = 0
-        self.releases = False
+        self.fences = self.releases = False
         self.later: list[list[bytes]] = []
 
     @property
@@ -147,6 +153,17 @@ class Return(Origin):
         """Learn what the pop that was sent at this time has taken, and put that back."""
         self.sent_us = sent_us
         self.returns.pause(self)
+
+    def fence(self) -> bool:
+        """Stop the copies of a client's first attempt, and put back what one has taken. Returns False, and
+        does nothing, unless this node has sent such an attempt more than once."""
+        once = self.once
+        if once is None or not once.is_again or not once.attempt or once.attempt % 2:
+            return False
+        self.once, self.fences = replace(once, attempt=once.attempt + 1), True
+        self.sent_us = self.returns.commands.clock.now_us()
+        self.repeat()
+        return True
 
     def put_back(self, reply: bytes) -> None:
         """Put back what the pop has taken according to its reply. If the client has numbered the pop, the
@@ -183,6 +200,9 @@ class Return(Origin):
         if first_key is None and self._pops and self.returns.commands.level >= HOLDERS_LEVEL:
             self.returns.seal(item)
             return
+        if self.fences and self._pops:
+            self.returns.probe(item)
+            return
         if first_key is None or self._pops or (first_key == args[1] and not self.releases):
             self.returns.send(item)
             return
@@ -212,6 +232,8 @@ class Return(Origin):
             self.returns.pause(self)
         elif self._pops and reply[:1] == b"*" and reply[1:2] != b"-":
             self.put_back(reply)
+        elif self._pops and finds_nothing(reply):
+            self.fence()
         elif reply == _TOO_LARGE and self._is_transaction and not self.releases:
             self.releases = True
             self.repeat()

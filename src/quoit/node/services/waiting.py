@@ -495,7 +495,7 @@ class Waiting(Service):
         elif can_return and reply == UNKNOWN and (way_back := self._return_of(wait)).can_repeat:
             # The client cannot ask again what this has taken, or may never do so.
             way_back.find_out(wait.tried_us)
-        else:
+        elif took or wait.seals or not (can_return and wait.keys and self._return_of(wait).fence()):
             self._idle.append(wait.owner)
         self.commands.take_back()
         self.commands.answer(wait.shard, wait.item, reply)
