@@ -145,13 +145,15 @@ def test_an_older_nodes_pop_waits_on_if_its_receipt_says_that_it_has_found_nothi
     cluster.lead(NEW)
     worker = cluster.client(1)
     ticket = worker.send("BLPOP", "queue", "0")
-    for leader in (NEW, next_leader):
-        cluster.cut = {(NEW, 1)}
-        cluster.pass_ms(20)
-        cluster.lead(leader)
-        cluster.disconnect(NEW, 1)
-        cluster.connect(NEW, 1)
+    cluster.cut = {(NEW, 1)}
+    cluster.pass_ms(20)
+    cluster.nodes[1].commands.lost(NEW)
+    cluster.pass_ms(50)
+    cluster.cut = set()
+    cluster.lead(next_leader)
+    cluster.nodes[1].commands.lost(NEW)
     cluster.pass_ms(100)
+    assert cluster.nodes[next_leader].commands.counters["writes_recognized"] == 1
     cluster.client(2).ask("RPUSH", "queue", "job")
     cluster.pass_ms(100)
     assert cluster.nodes[1].commands.counters["writes_repeated"] == 2

@@ -40,24 +40,6 @@ def test_a_nodes_delayed_repetition_takes_nothing_after_the_next_one_has_found_n
     assert cluster.idle()
 
 
-@pytest.mark.parametrize("count", [1, 80])
-def test_a_pop_waits_on_if_it_learns_from_a_receipt_that_it_has_found_nothing(count):
-    keys = [f"{number:01000}" for number in range(count)]
-    cluster = Cluster()
-    link = cluster.leader(), cluster.follower()
-    producer, worker = (Client(cluster, number) for number in link)
-    worker.send("BLPOP", *keys, "0")
-    for _ in range(2):
-        cluster.cut = {link}
-        cluster.pass_ms(20)
-        cluster.disconnect(*link)
-        cluster.connect(*link)
-    producer.ask("RPUSH", keys[0], "job")
-    cluster.pass_s(2)
-    assert worker.node.commands.counters["writes_repeated"] == 2
-    assert worker.replies[1].endswith(b"job\r\n")
-
-
 @pytest.mark.parametrize("again", [None, 0, 1])
 @pytest.mark.parametrize("pause_ms", [0, 300])
 def test_an_abandoned_pop_loses_a_job_only_if_quoits_client_has_repeated_it(again, pause_ms):

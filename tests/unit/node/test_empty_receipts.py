@@ -1,5 +1,7 @@
 """If a node has numbered a blocking command, the receipt of a repetition says that it has found nothing."""
 
+import pytest
+
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_delayed_pops import hand_over
@@ -25,6 +27,16 @@ def lose_two_replies(cluster, *words):
     cluster.edit = None
     assert len(lost) == 2
     return client
+
+
+@pytest.mark.parametrize("count", [0, 80])
+def test_a_pop_waits_on_if_it_learns_from_a_receipt_that_it_has_found_nothing(count):
+    cluster, keys = Cluster(), [f"{number:01000}" for number in range(count)]
+    worker = lose_two_replies(cluster, "BLPOP", "queue", *keys, "0")
+    cluster.pass_ms(100)
+    assert cluster.nodes[1].commands.counters["writes_recognized"] == 1
+    Client(cluster, 1).ask("RPUSH", "queue", "job")
+    assert worker.replies[1].endswith(b"job\r\n")
 
 
 def test_a_reader_of_many_streams_gets_the_next_entry():
