@@ -124,3 +124,21 @@ def test_replicas_move_and_the_job_is_cancelled_and_one_is_moved_by_hand(window,
         window.says(r"quoit shard move \d n2 n4", "dialog")
         window.button("Do it").click()
         window.says("n4(follower|leader)", "tr")
+
+
+def test_the_banner_of_a_silent_node_gives_the_time_at_which_the_queues_were_read(window, tmp_path):
+    page, clock = window.page, ".tape-moment b"
+    with Cluster(tmp_path).started(1) as cluster:
+        window.open(cluster.nodes[0], "queues")
+        window.says("No task queue was found")
+        window.press("g", "o")
+        window.says("a leader")
+        window.says(f"^(?!{page.inner_text(clock)})", clock)
+        cluster.kill(cluster.nodes[0])
+        banner = window.says("does not answer", ".banner")
+        last_heard = page.inner_text(clock)
+        assert last_heard in banner
+
+        window.press("g", "q")
+        window.says("No task queue was found")
+        assert last_heard not in window.says(r"What you see is from \d\d:", ".banner")

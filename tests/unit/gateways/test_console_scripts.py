@@ -613,3 +613,20 @@ def test_queues_admit_an_incomplete_search_while_the_past_is_shown(tab):
     await draw((await import('./data.js')).QueuesView);
     """)
     assert "those of now" in text and "Not all keys were searched" in text
+
+
+@pytest.mark.parametrize("silent", [False, True])
+def test_a_view_shows_the_figures_of_an_earlier_visit_only_if_the_node_is_silent(tab, silent):
+    script = """
+    const { QueuesView } = await import('./data.js');
+    answers['/v1/queues'] = { queues: [{ name: 'mail', key: 'mail', waiting: 7 }] };
+    await visit('#/queues');
+    await draw(QueuesView);
+    await visit('#/overview');
+    ui.silent = given;
+    await visit('#/queues');
+    say(textOf(QueuesView()));
+    """
+    first, second = tab(script, silent)
+    assert "7 tasks wait" in first
+    assert ("7 tasks wait" in second) == silent

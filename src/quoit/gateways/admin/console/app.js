@@ -1,6 +1,6 @@
 // The frame around the views: navigation, whose view this is, the time bar, dialogs, keys and the log-in.
 import { html, render } from './render.js';
-import { call, change, connect, expire, frame, go, isNow, leave, link, logIn, logOut, play, readAddress, recent, show, step, ui } from './state.js';
+import { call, change, connect, expire, frame, go, isNow, leave, link, logIn, logOut, play, readAddress, readAt, recent, show, step, ui } from './state.js';
 import { clock, span } from './model.js';
 import { Button, Choice, Command, Facts, Field, Glyph, Head, Line, Needle, Problem, moment, place, stretches, tense } from './parts.js';
 import { RingView } from './ring.js';
@@ -130,7 +130,7 @@ function App(f) {
       <button class="plain" onclick=${open('find')}>Find <kbd class="wide">/</kbd></button>${Button('Theme', switchTheme)}
       <button class="plain wide" onclick=${open('help')}>Keys</button>${ui.session.user ? Button(`Log out ${ui.session.user}`, logOut) : !ui.session.may.keys && Button('Log in', leave)}</header>
     <main id="main" key=${view} class=${ui.silent ? 'stale' : null}>
-      ${ui.silent && html`<p class="banner" role="alert"><b>${Glyph('bad')} ${me}, which serves this page, does not answer.</b> What you see is from ${clock(ui.live.t)}.
+      ${ui.silent && html`<p class="banner" role="alert"><b>${Glyph('bad')} ${me}, which serves this page, does not answer.</b> What you see is from ${clock(readAt())}.
         The page keeps trying.${others.length > 0 && html` Other nodes have a console, too:${others}`}</p>`}
       <p class="note" role="status">${ui.note}</p>${VIEWS[view][0](f)}<p class="hidden" role="status">${ui.live.truth.say}</p></main>${Tape(f)}
     ${d && html`<dialog key=${d} class=${d.kind} aria-label=${d.title ?? title(d.kind)} onclose=${() => { if (ui.dialog === d) change({ dialog: null }); }}>

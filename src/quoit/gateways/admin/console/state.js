@@ -50,8 +50,9 @@ export function ask(name, path, seconds, subject) {
   known.wanted = subject;
   if (!known.busy && (!ui.silent || name === 'demo') && (known.path !== path || known.subject !== subject || age >= (known.error ? 2 : seconds))) {
     known.busy = true;
+    const t = ui.live?.t;
     const failed = ({ message }) => ({ error: message, data: ui.silent && known.subject === subject ? known.data : null });
-    call(path).then((data) => ({ data, error: '' }), failed).then((result) => {
+    call(path).then((data) => ({ data, t, error: '' }), failed).then((result) => {
       Object.assign(known, result, { path, subject, busy: false, when: performance.now() });
       change();
     });
@@ -59,6 +60,13 @@ export function ask(name, path, seconds, subject) {
   return known.subject === subject ? known : {};
 }
 export const expire = (...names) => { for (const name of names) if (answers.has(name)) answers.get(name).when = -Infinity; };
+/** The names of the answers that are fetched only while this view is open. */
+const ownAnswers = (view) => (view === 'data' ? ['keys', 'value'] : ['queues', 'settings'].filter((name) => name === view));
+/** The node's time of the oldest answer that the open view shows. */
+export const readAt = () => Math.min(ui.live.t, ...ownAnswers(ui.view).map((name) => {
+  const known = answers.get(name);
+  return known?.data && (name !== 'value' || known.subject === ui.id) ? known.t : Infinity;
+}));
 
 let stream, timer, heard = 0, patience = 5000;
 function hangUp() {
@@ -201,6 +209,8 @@ export function readAddress() {
   const [, view = 'overview', id = '', at] = location.hash.match(/^#\/(\w+)(?:\/([^?]*))?(?:\?at=(.*))?/) ?? [];
   const form = view === ui.view && view === 'data' ? { search: ui.form.search } : {};
   expire('value');
+  // Answers from an earlier visit can be hours old, and would pass for the present.
+  if (view !== ui.view && !ui.silent) for (const name of ownAnswers(view)) answers.delete(name);
   change({ view, id: new URLSearchParams(`id=${id}`).get('id'), form, marked: null });
   show(Date.parse(at) / 1000 || null);
 }
