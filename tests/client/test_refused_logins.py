@@ -36,7 +36,7 @@ def _fail_beside_an_open_connection(db, begin_fault):
 
 @pytest.mark.parametrize(
     "refusal",
-    [b"-ERR max number of clients reached\r\n", b"-WRONGPASS invalid password\r\n", HANG_UP],
+    [b"-ERR max number of clients reached\r\n", b"-WRONGPASS invalid password\r\n"],
 )
 def test_a_refused_login_closes_no_other_connection(db, node, refusal):
     _fail_beside_an_open_connection(db, lambda: setattr(node, "greeting", refusal))
@@ -64,6 +64,27 @@ def test_a_login_that_times_out_closes_the_other_connections(db, node):
 
     _fail_beside_an_open_connection(db, freeze)
     node.greeting = greeting
+    node.greetings.clear()
+    assert db.set("key", 2)
+    assert [b"CLIENT", b"ONCE"] in [words[:2] for words in node.greetings]
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        OSError(errno.EHOSTUNREACH, "no route to host"),
+        OSError(errno.ECONNREFUSED, "refused by a firewall"),
+        socket.gaierror(socket.EAI_NONAME, "the name is gone with its machine"),
+        HANG_UP,
+    ],
+)
+def test_a_node_that_may_be_gone_loses_its_other_connections(db, node, monkeypatch, fault):
+    def look_up(*args):
+        raise fault
+
+    change = (node, "greeting", fault) if fault == HANG_UP else (socket, "getaddrinfo", look_up)
+    with monkeypatch.context() as patch:
+        _fail_beside_an_open_connection(db, lambda: patch.setattr(*change))
     node.greetings.clear()
     assert db.set("key", 2)
     assert [b"CLIENT", b"ONCE"] in [words[:2] for words in node.greetings]

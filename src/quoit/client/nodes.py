@@ -4,6 +4,7 @@ Every node serves every key, so a client needs only one connection. The connecti
 the nodes, so when one of them finds that a node has failed, the others avoid that node, too.
 """
 
+import errno
 import logging
 import os
 import re
@@ -198,11 +199,11 @@ class _Node:
             self.hosts.avoid((self.host, self.port), is_lost=is_lost, is_stall=is_stall)
 
     def _note_failed_login(self, error: Exception) -> None:
-        """Prefer another node. Only a time-out suggests that the other connections would hang, too."""
-        if isinstance(error, redis.TimeoutError):
-            self.avoid()
-        else:
+        """Prefer another node. If this one may be gone, its other connections could hang, so they move."""
+        if _spares_open_connections(error):
             self.hosts.refused((self.host, self.port))
+        else:
+            self.avoid(is_stall=self._is_stall(error))  # type: ignore[attr-defined]
 
     def _note_interruption(self, error: BaseException, since_s: float) -> None:
         """Count the time of a login if `error` is a cancellation, or comes from a signal handler."""
@@ -288,6 +289,17 @@ def _is_about_file(error: Exception) -> bool:
     """Whether one of the client's TLS files is at fault. Blaming a node would close its working connections,
     which could not be opened again."""
     return str(error).startswith(UNREADABLE_TLS_FILE)
+
+
+def _spares_open_connections(error: Exception) -> bool:
+    """Whether a login has failed because the node is full, the name server is down, or the client has too
+    many open files. A name that is unknown may have gone with its machine."""
+    cause = error.__context__
+    if isinstance(cause, socket.gaierror):
+        return cause.errno == socket.EAI_AGAIN
+    if isinstance(cause, OSError) and cause.errno in (errno.EMFILE, errno.ENFILE):
+        return True
+    return "max number of clients" in str(error)
 
 
 def _all_failed(errors: list[Exception]) -> Exception:
