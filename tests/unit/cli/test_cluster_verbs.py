@@ -197,3 +197,16 @@ def test_after_a_job_only_the_ring_names_the_preferred_leader_first(served: Serv
         if shard != META_SHARD
     }
     assert first_nodes("/v1/ring") == preferred != first_nodes("/v1/status")
+
+
+@pytest.mark.slow
+def test_a_drain_overrides_the_order_of_the_ring(served: Served) -> None:
+    def order() -> list[int]:
+        return list(ask(served.admins[1], "/v1/ring")["shards"][0]["replicas"])
+
+    first, second, _ = order()
+    assert quoit(served, "node", "drain", f"n{first}") == 0
+    served.sleep(3)
+    member = served.cluster.members[second]
+    assert member.leadership.preferred(member.node.replicas[0]) == second
+    assert order()[0] == first
