@@ -70,3 +70,8 @@ def test_a_new_connection_finds_no_false_mismatch_in_a_full_text_index(
     plain = check_after_a_change(apsw.Connection(path), apsw.Connection(path))
     assert check_after_a_change(process(), process()) == plain
     assert column(process(), "pragma integrity_check") == ["ok"]
+
+
+def test_a_script_may_have_a_null_character_in_its_last_comment(con: quoit.sql.Connection) -> None:
+    con.executescript("create table fresh(a); -- \0")
+    assert column(con, "select count(*) from fresh") == [0]
