@@ -102,3 +102,40 @@ def test_only_a_pop_that_its_client_has_repeated_can_take_a_job_after_an_error(e
     cluster.release()
     cluster.pass_s(2)
     assert producer.ask("LLEN", "queue") == (b":0\r\n" if again else b":1\r\n")
+
+
+def test_an_empty_pop_of_a_pipeline_runs_again_after_a_later_one_was_interrupted():
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    first = connection(cluster, 3, depth=2)
+    first.ask("BLPOP", "urgent", "0.1")
+    cluster.pass_ms(300)
+    cluster.slow = {(3, 1)}
+    first.ask("BLPOP", "queue", "0")
+    hand_over(cluster, 2)
+    cluster.release()
+    first.node.commands.close_session(first.session)
+    cluster.pass_ms(20)
+    second = connection(cluster, 2, depth=2, again=2)
+    second.ask("BLPOP", "urgent", "0.1")
+    cluster.pass_ms(300)
+    assert second.replies[1] == b"*-1\r\n"
+
+
+@pytest.mark.parametrize("before", [0, 1])
+def test_only_the_first_command_of_a_pipeline_is_fenced(before):
+    """This limit is in what-acknowledged-means.md."""
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    producer, worker = Client(cluster, 2), connection(cluster, 3, depth=2)
+    if before:
+        worker.ask("INCR", "rounds")
+    cluster.slow = {(3, 1)}
+    worker.ask("BLPOP", "queue", "0")
+    hand_over(cluster, 2)
+    worker.node.commands.close_session(worker.session)
+    hand_over(cluster, 1)
+    producer.ask("RPUSH", "queue", "job")
+    cluster.release()
+    cluster.pass_s(2)
+    assert producer.ask("LLEN", "queue") == (b":0\r\n" if before else b":1\r\n")

@@ -30,7 +30,7 @@ from quoit.node.watching import NEVER
 from quoit.shard.batch import EXEC, SPANNING, Transaction
 from quoit.shard.holders import HOLDERS_LEVEL
 from quoit.shard.items import Item, Origin
-from quoit.shard.receipts import FORGET_MS, Once
+from quoit.shard.receipts import FIRST_PLACE, FORGET_MS, Once
 from quoit.wire import resp
 
 __all__ = ["RETURNABLE", "Return", "Returns", "finds_nothing"]
@@ -156,9 +156,13 @@ class Return(Origin):
 
     def fence(self) -> bool:
         """Stop the copies of a client's first attempt, and put back what one has taken. Returns False, and
-        does nothing, unless this node has sent such an attempt more than once."""
+        does nothing, unless this node has sent such an attempt more than once, and no command of the
+        pipeline comes before it."""
         once = self.once
         if once is None or not once.is_again or not once.attempt or once.attempt % 2:
+            return False
+        if not (once.is_blocking or once.place.endswith(FIRST_PLACE)):
+            # After its receipt, an earlier pop of the pipeline that has found nothing could not run again.
             return False
         self.once, self.fences = replace(once, attempt=once.attempt + 1), True
         self.sent_us = self.returns.commands.clock.now_us()
