@@ -76,3 +76,38 @@ def test_what_happens_during_a_probe_takes_effect_after_it(event):
     assert Client(cluster, 1).ask("LLEN", "queue") == b":%d\r\n" % (event != "push")
     assert bool(closed) == (event == "stop")
     assert cluster.idle()
+
+
+def stepped_aside(cluster):
+    """Returns a client of node 2 whose repeated pop has met another type, and is about to probe."""
+    hand_over(cluster, 1)
+    worker, other = connection(cluster, 2, again=1), Client(cluster, 1)
+    worker.ask("BLPOP", "first", "queue", "0")
+    other.ask("SET", "first", "text")
+    other.ask("DEL", "first")
+    cluster.pass_s(3)
+    wait = worker.node.commands.blocking[worker.session]
+    cluster.pass_ms(29_900 - (cluster.clock.us - wait.tried_us) // 1000, tick_ms=50)
+    return worker
+
+
+def test_a_repetition_that_has_stepped_aside_waits_through_an_overload(monkeypatch):
+    cluster = Cluster()
+    worker = stepped_aside(cluster)
+    monkeypatch.setattr(cluster.nodes[1].commands, "pending_bytes", 1 << 40)
+    cluster.pass_s(2)
+    monkeypatch.undo()
+    Client(cluster, 1).ask("RPUSH", "queue", "job")
+    assert worker.replies[1].endswith(b"job\r\n")
+
+
+def test_a_repetition_that_has_stepped_aside_gets_what_comes_during_its_probe():
+    cluster = Cluster()
+    worker = stepped_aside(cluster)
+    cluster.slow = {(2, 1)}
+    cluster.pass_ms(400)
+    assert worker.node.commands.blocking[worker.session].trying
+    Client(cluster, 1).ask("RPUSH", "queue", "job")
+    cluster.release()
+    cluster.run()
+    assert worker.replies[1].endswith(b"job\r\n")

@@ -129,6 +129,7 @@ class _Wait(Origin):
     spans     whether the latest attempt is a transaction over several shards
     seals     whether the latest attempt seals it
     probes    whether the attempt under way only looks for its receipt
+    woken     whether it was told to look after the latest attempt had begun
     follows   whether its attempt has found no changes, and waits for some (feed.py)
     unblocked  whether CLIENT UNBLOCK has ended it
     """
@@ -136,7 +137,7 @@ class _Wait(Origin):
     __slots__ = (
         "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind",
         "lines", "null", "once", "over", "probes", "routed", "seals", "shard", "shards", "spans", "spec",
-        "stuck_us", "tried_us", "trying", "unblocked", "waiting",
+        "stuck_us", "tried_us", "trying", "unblocked", "waiting", "woken",
     )  # fmt: skip
 
     def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
@@ -153,6 +154,7 @@ class _Wait(Origin):
         self.attempts = self.tried_us = self.stuck_us = 0
         self.once: Once | None = None
         self.trying = self.spans = self.seals = self.probes = self.follows = self.unblocked = False
+        self.woken = False
         self.over: bytes | None = None
         self.close: Callable[[], None] | None = None
         # If no leader has answered in time, a writer has to ask again as if another one came first.
@@ -337,7 +339,7 @@ class Waiting(Service):
 
     def _try(self, wait: _Wait, *, probes: bool = False) -> None:
         """Run the command once, or only look for its receipt."""
-        wait.trying, wait.probes = True, probes
+        wait.trying, wait.probes, wait.woken = True, probes, False
         wait.attempts += 1
         item, spec, args = wait.item, wait.spec, wait.args
         wait.spans = self._spans(wait)
@@ -416,6 +418,10 @@ class Waiting(Service):
             self._disconnect(wait, wait.close)
         elif wait.over is not None:
             self._end_empty(wait, wait.over)
+        elif wait.kind == _ALL:
+            # Its lines do not show what it has missed, because the others have asked again.
+            if wait.woken:
+                self._try(wait)
         else:
             for line in wait.lines:
                 if line.version in (None, _UNKNOWN):
@@ -614,6 +620,7 @@ class Waiting(Service):
             if line.kind == _ALL:
                 line.version, line.look_us = None, 0
             for wait in list(islice(line.waits, None if line.kind == _ALL else 1)):
+                wait.woken = True
                 if not wait.trying:
                     self._try(wait)
             if line.kind != _ALL and self._is_held_up(line):
@@ -786,8 +793,7 @@ class Waiting(Service):
         for wait in heapq.nsmallest(_RECEIPTS_MAX, due, key=lambda wait: wait.tried_us):
             # An attempt that is refused at once can wake or end the others.
             if not wait.trying and self.of.get(wait.item.origin) is wait:
-                # One that has stepped aside would miss a change during a probe, because others ask again.
-                self._try(wait, probes=wait.kind != _ALL)
+                self._try(wait, probes=True)
 
     def _look_at_lines(self, now_us: int) -> None:
         """Ask again about the keys whose leaders have changed, or were asked long ago."""
