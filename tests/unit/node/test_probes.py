@@ -111,3 +111,15 @@ def test_a_repetition_that_has_stepped_aside_gets_what_comes_during_its_probe():
     cluster.release()
     cluster.run()
     assert worker.replies[1].endswith(b"job\r\n")
+
+
+def test_a_failed_probe_does_not_count_as_an_unknown_outcome(monkeypatch):
+    """The alert for this counter says that clients were told so."""
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    worker = connection(cluster, 2, again=1)
+    worker.ask("BLPOP", "queue", "0")
+    monkeypatch.setattr(cluster.nodes[1].commands, "pending_bytes", 1 << 40)
+    cluster.pass_ms(31_000, tick_ms=100)
+    assert worker.node.commands.blocking[worker.session].attempts == 2
+    assert worker.node.commands.counters["unknown_outcomes"] == 0
