@@ -123,3 +123,16 @@ def test_a_failed_probe_does_not_count_as_an_unknown_outcome(monkeypatch):
     cluster.pass_ms(31_000, tick_ms=100)
     assert worker.node.commands.blocking[worker.session].attempts == 2
     assert worker.node.commands.counters["unknown_outcomes"] == 0
+
+
+@pytest.mark.parametrize("again", [0, 1])
+def test_ticks_spend_no_time_on_commands_whose_probes_are_not_due(monkeypatch, again):
+    cluster = Cluster()
+    worker, visited = connection(cluster, 2, again=again), []
+    worker.ask("BLPOP", "queue", "0")
+    waiting = worker.node.commands.blocking[worker.session].waiting
+    monkeypatch.setattr(waiting, "_can_seal", visited.append)
+    cluster.pass_s(1)
+    assert not visited
+    worker.node.commands.close_session(worker.session)
+    assert not waiting._repeated

@@ -30,7 +30,7 @@ import heapq
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import cache
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TypeVar
 
 import msgspec
@@ -228,6 +228,7 @@ class Waiting(Service):
     due     (deadline, number, wait): a heap, also of waits that have ended
     _awake  the lines whose next commands have to look
     _gone   the sessions that are not closed yet, but whose clients will read no more replies
+    _repeated  the waits that may need probes, in the order in which their latest attempts have ended
     """
 
     number = 17
@@ -243,6 +244,7 @@ class Waiting(Service):
         self.returns = Returns(commands)
         self._awake: deque[_Line] = deque()
         self._gone: dict[Session, None] = {}
+        self._repeated: dict[_Wait, None] = {}
         self._count = 0
         self._next_pipeline = FIRST_WAITING
         self._idle: list[Pipeline] = []
@@ -341,6 +343,7 @@ class Waiting(Service):
         """Run the command once, or only look for its receipt."""
         wait.trying, wait.probes, wait.woken = True, probes, False
         wait.attempts += 1
+        self._repeated.pop(wait, None)
         item, spec, args = wait.item, wait.spec, wait.args
         wait.spans = self._spans(wait)
         wait.once = item.once or (self.returns.number(wait.owner) if spec.write else None)
@@ -353,6 +356,8 @@ class Waiting(Service):
         """An attempt has this reply."""
         wait.trying = False
         wait.owner.client, wait.owner.wait_us = None, NO_LIMIT
+        if wait.is_repeated:
+            self._repeated[wait] = None
         probes, wait.probes = wait.probes, False
         # A probe whose reply is lost may hold an element, which has to go back if the client has gone.
         has_failed = reply == UNKNOWN and not wait.item.origin.closed
@@ -442,6 +447,7 @@ class Waiting(Service):
             self._finish(wait, reply)
             return
         wait.trying = wait.seals = True
+        self._repeated.pop(wait, None)
         wait.over, wait.spans = reply, False
         wait.once, wait.tried_us = item.once, self.clock.now_us()
         wait.owner.given_up = wait.owner.may_finish = False
@@ -486,6 +492,7 @@ class Waiting(Service):
         """Answer the client, and let the next ones in its lines look if necessary."""
         session = wait.item.origin
         self.of.pop(session, None)
+        self._repeated.pop(wait, None)
         if len(self.due) > 2 * len(self.of) + _ENDED_MAX:
             self.due = [one for one in self.due if self.of.get(one[2].item.origin) is one[2]]
             heapq.heapify(self.due)
@@ -782,15 +789,12 @@ class Waiting(Service):
         """Probe for the repeated commands that have not looked for long. An earlier attempt may have taken
         something for a broken connection, and its receipt could be forgotten before their turn comes."""
         leaders = self.commands.leaders
-        due = [
+        due = (
             wait
-            for wait in self.of.values()
-            if self._can_seal(wait)
-            and not wait.trying
-            and wait.tried_us + _RECEIPT_US <= now_us
-            and leaders.first_unreachable(self._shards_of(wait)) is None
-        ]
-        for wait in heapq.nsmallest(_RECEIPTS_MAX, due, key=lambda wait: wait.tried_us):
+            for wait in takewhile(lambda one: one.tried_us + _RECEIPT_US <= now_us, self._repeated)
+            if self._can_seal(wait) and leaders.first_unreachable(self._shards_of(wait)) is None
+        )
+        for wait in list(islice(due, _RECEIPTS_MAX)):
             # An attempt that is refused at once can wake or end the others.
             if not wait.trying and self.of.get(wait.item.origin) is wait:
                 self._try(wait, probes=True)
