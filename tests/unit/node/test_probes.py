@@ -136,3 +136,41 @@ def test_ticks_spend_no_time_on_commands_whose_probes_are_not_due(monkeypatch, a
     assert not visited
     worker.node.commands.close_session(worker.session)
     assert not waiting._repeated
+
+
+@pytest.mark.parametrize("hangs_up", [False, True])
+def test_a_job_that_an_unanswered_probe_holds_is_not_lost(hangs_up):
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    producer, other = Client(cluster, 1), Client(cluster, 2)
+    earlier, worker = connection(cluster, 3, again=1), connection(cluster, 2, again=1)
+    for client in (earlier, other, worker):
+        client.ask("BLPOP", "queue", "0")
+    cluster.pass_ms(29_700, tick_ms=100)
+    cluster.slow = {(2, 1)}
+    producer.send("RPUSH", "queue", "job")
+    while not earlier.node.commands.blocking[earlier.session].trying:
+        cluster.step()
+    cluster.slow.add((1, 3))
+    cluster.run()
+    cluster.release((2, 1))
+    cluster.run()
+    for client in (earlier, other):
+        client.node.commands.close_session(client.session)
+
+    def lose(source, target, frame):
+        if target == 2:
+            frame.replies.clear()
+        return frame
+
+    cluster.edit = lose
+    cluster.pass_ms(600)
+    cluster.release()
+    cluster.pass_s(7)
+    cluster.edit = None
+    if hangs_up:
+        worker.node.commands.close_session(worker.session)
+    cluster.pass_ms(25_000, tick_ms=100)
+    assert producer.ask("LLEN", "queue") == b":%d\r\n" % hangs_up
+    assert hangs_up or worker.replies[1].endswith(b"job\r\n")
+    assert cluster.idle()

@@ -108,13 +108,13 @@ class Return(Origin):
     once       its number, or None
     first_key  if the client has numbered the pop: its first key, in whose shard the receipt is
     sent_us    when the command was sent first
-    fences     whether it probes instead of sending the pop
+    probes     whether it probes instead of sending the pop
     releases   whether the push waits until the element is released in the receipt
     later      the pushes that follow this one, if the elements go back in parts
     """
 
     __slots__ = (
-        "_owner", "args", "db", "fences", "first_key", "later", "once", "proto", "releases", "returns",
+        "_owner", "args", "db", "first_key", "later", "once", "probes", "proto", "releases", "returns",
         "sent_us",
     )  # fmt: skip
 
@@ -136,7 +136,7 @@ class Return(Origin):
         self.once = once
         self.first_key = first_key
         self.sent_us = 0
-        self.fences = self.releases = False
+        self.probes = self.releases = False
         self.later: list[list[bytes]] = []
 
     @property
@@ -164,10 +164,15 @@ class Return(Origin):
         if not (once.is_blocking or once.place.endswith(FIRST_PLACE)):
             # After its receipt, an earlier pop of the pipeline that has found nothing could not run again.
             return False
-        self.once, self.fences = replace(once, attempt=once.attempt + 1), True
+        self.once = replace(once, attempt=once.attempt + 1)
+        self.probe()
+        return True
+
+    def probe(self) -> None:
+        """Put back what the pop's receipt has for this attempt, without running the pop."""
+        self.probes = True
         self.sent_us = self.returns.commands.clock.now_us()
         self.repeat()
-        return True
 
     def put_back(self, reply: bytes) -> None:
         """Put back what the pop has taken according to its reply. If the client has numbered the pop, the
@@ -204,7 +209,7 @@ class Return(Origin):
         if first_key is None and self._pops and self.returns.commands.level >= HOLDERS_LEVEL:
             self.returns.seal(item)
             return
-        if self.fences and self._pops:
+        if self.probes and self._pops:
             self.returns.probe(item)
             return
         if first_key is None or self._pops or (first_key == args[1] and not self.releases):

@@ -129,14 +129,15 @@ class _Wait(Origin):
     spans     whether the latest attempt is a transaction over several shards
     seals     whether the latest attempt seals it
     probes    whether the attempt under way only looks for its receipt
+    may_hold  whether the latest attempt was a probe without a reply, which may have got an element
     woken     whether it was told to look after the latest attempt had begun
     follows   whether its attempt has found no changes, and waits for some (feed.py)
     unblocked  whether CLIENT UNBLOCK has ended it
     """
 
     __slots__ = (
-        "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind",
-        "lines", "null", "once", "over", "probes", "routed", "seals", "shard", "shards", "spans", "spec",
+        "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind", "lines",
+        "may_hold", "null", "once", "over", "probes", "routed", "seals", "shard", "shards", "spans", "spec",
         "stuck_us", "tried_us", "trying", "unblocked", "waiting", "woken",
     )  # fmt: skip
 
@@ -154,7 +155,7 @@ class _Wait(Origin):
         self.attempts = self.tried_us = self.stuck_us = 0
         self.once: Once | None = None
         self.trying = self.spans = self.seals = self.probes = self.follows = self.unblocked = False
-        self.woken = False
+        self.may_hold = self.woken = False
         self.over: bytes | None = None
         self.close: Callable[[], None] | None = None
         # If no leader has answered in time, a writer has to ask again as if another one came first.
@@ -359,9 +360,8 @@ class Waiting(Service):
         if wait.is_repeated:
             self._repeated[wait] = None
         probes, wait.probes = wait.probes, False
-        # A probe whose reply is lost may hold an element, which has to go back if the client has gone.
-        has_failed = reply == UNKNOWN and not wait.item.origin.closed
-        if probes and (has_failed or finds_nothing(reply)):
+        wait.may_hold = probes and reply == UNKNOWN
+        if wait.may_hold or (probes and finds_nothing(reply)):
             self._go_on_after_probe(wait)
             return
         if reply == UNKNOWN and wait.spec.name == "XREAD":
@@ -508,6 +508,8 @@ class Waiting(Service):
         elif can_return and reply == UNKNOWN and (way_back := self._return_of(wait)).can_repeat:
             # The client cannot ask again what this has taken, or may never do so.
             way_back.find_out(wait.tried_us)
+        elif can_return and wait.may_hold and (way_back := self._return_of(wait)).can_repeat:
+            way_back.probe()
         elif took or wait.seals or not (can_return and wait.keys and self._return_of(wait).fence()):
             self._idle.append(wait.owner)
         self.commands.take_back()
