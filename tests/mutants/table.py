@@ -46,7 +46,7 @@ _MEMBERS = {**_BUSY, "faults": ["members", "pair", "oneway", "kill"], "fault_len
 _TIGHT = {
     **_BUSY, "faults": ["slow_link", "slow_disk"], "shards": 1, "limits_divisor": 4096, "key_bytes": 2_000,
     "keys": 40, "pipeliners": 12, "readers": 0, "value_bytes": 200, "inflight_batches_max": 1,
-    "large_values": 0.0,
+    "large_values": 0.0, "committers": 0,
 }  # fmt: skip
 """Small limits, long keys, many commands at once."""
 _MANY_READERS = {
@@ -564,7 +564,7 @@ MUTANTS = [
         old="if None in items.values():",
         new="if False:",
         checks="LIN",
-        options={"keys": 2, "clients": 16, "collectors": 0, "think_us": 1_000},
+        options={"keys": 2, "clients": 16, "collectors": 0, "think_us": 1_000, "pending_commands_max": 10_000},
     ),
     Mutant(
         id="xG2",

@@ -19,7 +19,7 @@ _CUTS = {**_BUSY, "faults": ["split", "oneway", "pair", "chase"]}
 _KILLS = {**_BUSY, "faults": ["kill", "oust", "pair"]}
 _PIPELINES = {
     **_BUSY, "faults": ["jitter"], "clients": 0, "pipeliners": 6, "transactors": 4, "keys": 4,
-    "limits_divisor": 4096, "key_bytes": 800,
+    "limits_divisor": 4096, "key_bytes": 800, "committers": 0,
 }  # fmt: skip
 """Pipelines and transactions use the same keys, and batches are small."""
 _LOST_LOCK = (
