@@ -205,7 +205,9 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
             "`replication_factor`, and `rebalance` on. If their job was cancelled, run `quoit ring apply`."
         )
     if full := [peer["name"] for peer in status["peers"] if peer.get("full")]:
-        text += f" No room for writes on {', '.join(full)}: free some disk space, or delete keys."
+        # Deletions wait behind the entries for which a follower has no room.
+        deleting = ", or delete keys" if set(full).isdisjoint(late) else ""
+        text += f" No room for writes on {', '.join(full)}: free some disk space{deleting}."
     if status.get("rebuilding"):
         text += " This node's data were damaged; it is copying them again from the other replicas."
     if status.get("lost"):

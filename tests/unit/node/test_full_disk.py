@@ -240,6 +240,7 @@ def test_every_node_says_that_no_other_may_stop_beside_one_with_a_full_disk():
         is_healthy, text = sentence(msgspec.to_builtins(status))
         assert not is_healthy
         assert f"you can lose no more nodes. No room for writes on n{full}" in text
+        assert "or delete keys" in text
 
 
 @pytest.mark.parametrize("size", [255_000, 300_000])
@@ -279,3 +280,36 @@ def test_a_small_disk_gets_the_room_of_old_segments_without_another_write():
     cluster.nodes[1].disk.compaction.want_flush()
     cluster.pass_s(2)
     assert client.ask("SET", "k", "v" * 1_300_000) == OK
+
+
+def test_deletions_do_not_reach_a_full_follower_that_has_left_out_entries():
+    """This is a documented limit: the follower keeps the deleted data until it gets room by other means."""
+    cluster = Cluster(segment_bytes=1 << 18)
+    client = Client(cluster, cluster.leader())
+    follower = cluster.follower()
+
+    def has_value():
+        return any(b"early" in value for _, value in cluster.engines[follower].scan(b"", b"\xff"))
+
+    assert client.ask("SET", "k", "early") == OK
+    fill(cluster, follower)
+    for number in range(40):
+        assert client.ask("SET", f"k{number}", "v" * 20_000) == OK
+    assert client.ask("FLUSHALL") == OK
+    cluster.pass_s(15)
+    assert has_value()
+    _, text = sentence(msgspec.to_builtins(cluster.members[cluster.leader()].status()))
+    assert f"No room for writes on n{follower}: free some disk space." in text
+    cluster.disks[follower].full(False)
+    cluster.pass_s(5)
+    assert not has_value()
+
+
+def test_groups_and_consumers_can_be_created_on_a_full_disk():
+    """This is a documented difference: Redis refuses both when its memory is full."""
+    cluster = Cluster(1)
+    client = Client(cluster, 1)
+    fill(cluster)
+    assert client.ask("XADD", "s", "*", "a", "b").startswith(b"-DISKFULL")
+    assert client.ask("XGROUP", "CREATE", "s", "g", "0", "MKSTREAM") == OK
+    assert client.ask("XGROUP", "CREATECONSUMER", "s", "g", "c") == b":1\r\n"
