@@ -129,9 +129,15 @@ def test_an_intent_that_is_stored_after_the_abort_ends_at_once():
     assert settled(cluster)
 
 
-def test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something():
+@pytest.mark.parametrize("fences", [False, True])
+def test_a_repetition_waits_for_the_locks_of_an_original_that_may_still_take_something(
+    monkeypatch, fences
+):
     """The client has left its pop and written something else. That write is in flight when the node sends the
     pop again, and the original is decided on top of it. The node must learn what goes back."""
+    if not fences:
+        # Older nodes do not look for the receipt once more.
+        monkeypatch.setattr("quoit.node.services.returning.Return.fence", lambda _: False)
     cluster, keys = far_cluster(3)
     client = forwarding_client(cluster)
     reader = Client(cluster, client.number)
