@@ -564,7 +564,7 @@ MUTANTS = [
         old="if None in items.values():",
         new="if False:",
         checks="LIN",
-        options={"keys": 2, "clients": 16, "collectors": 0, "think_us": 1_000, "pending_commands_max": 10_000},
+        options={"keys": 2, "clients": 16, "collectors": 0, "think_us": 1_000, "pending_commands_max": 1_000},
     ),
     Mutant(
         id="xG2",
