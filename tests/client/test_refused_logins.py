@@ -45,7 +45,11 @@ def test_a_refused_login_closes_no_other_connection(db, node, refusal):
 
 @pytest.mark.parametrize(
     "error",
-    [socket.gaierror(socket.EAI_AGAIN, "no name server"), OSError(errno.EMFILE, "too many files")],
+    [
+        socket.gaierror(socket.EAI_AGAIN, "no name server"),
+        OSError(errno.EMFILE, "too many files"),
+        OSError(errno.EBUSY, "too many files for a lookup of glibc"),
+    ],
 )
 def test_a_fault_of_the_clients_machine_closes_no_other_connection(db, monkeypatch, error):
     def look_up(*args):

@@ -297,7 +297,8 @@ def _spares_open_connections(error: Exception) -> bool:
     cause = error.__context__
     if isinstance(cause, socket.gaierror):
         return cause.errno == socket.EAI_AGAIN
-    if isinstance(cause, OSError) and cause.errno in (errno.EMFILE, errno.ENFILE):
+    # A lookup of glibc can report EBUSY when it cannot open a file.
+    if isinstance(cause, OSError) and cause.errno in (errno.EMFILE, errno.ENFILE, errno.EBUSY):
         return True
     return "max number of clients" in str(error)
 
