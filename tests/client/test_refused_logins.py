@@ -2,6 +2,7 @@
 
 import errno
 import socket
+import threading
 from contextlib import closing
 
 import pytest
@@ -11,6 +12,7 @@ from redis.backoff import NoBackoff
 import quoit
 from quoit.client.careful import Retry
 from tests.client.fake import HANG_UP, SILENCE, FakeNode
+from tests.real.nodes import PATIENCE_S
 
 pytestmark = pytest.mark.filterwarnings("ignore:A synchronous redis.retry.Retry")
 
@@ -107,3 +109,38 @@ def test_a_refused_connection_that_came_back_last_hides_the_open_ones(node):
             with pytest.raises(redis.AuthenticationError):
                 db.set("key", 1)
         assert working.is_connected
+
+
+@pytest.mark.parametrize("connect", ["async"], indirect=True)
+@pytest.mark.parametrize(
+    ("options", "stays"),
+    [({"protocol": 2}, False), ({"protocol": 3}, True), ({"protocol": 2, "password": "pw"}, True)],
+)
+def test_a_full_node_counts_as_gone_if_the_login_sends_twice_before_it_reads(
+    connect, node, monkeypatch, options, stays
+):
+    db = connect(f"redis://{node.address}", retry=Retry(NoBackoff(), 0), **options)
+    kind = db.connection_pool.connection_class
+    send, has_hung_up = kind.send_command, threading.Event()
+
+    def refuse(client):
+        with client:
+            # A node does not read the request, so closing resets the connection.
+            client.recv(1, socket.MSG_PEEK)
+            client.sendall(b"-ERR max number of clients reached\r\n")
+        has_hung_up.set()
+
+    def send_slowly(connection, *words, **more):
+        if "LIB-VER" in words:
+            assert has_hung_up.wait(PATIENCE_S)
+        return send(connection, *words, **more)
+
+    def fill():
+        patch.setattr(node, "_serve", refuse)
+        patch.setattr(kind, "send_command", send_slowly)
+
+    with monkeypatch.context() as patch:
+        _fail_beside_an_open_connection(db, fill)
+    node.greetings.clear()
+    assert db.set("key", 2)
+    assert stays == ([b"CLIENT", b"ONCE"] not in [words[:2] for words in node.greetings])
