@@ -349,3 +349,21 @@ def test_a_hang_up_behind_a_full_socket_costs_one_element_unless_it_is_moved(lin
     assert other.run("LRANGE", "jobs", 0, -1) == encode("second")
     assert other.run("LLEN", "taken") == b":%d\r\n" % line.startswith("BLMOVE")
     assert host.cluster.idle()
+
+
+def test_after_a_pause_a_half_closed_client_can_hear_that_a_healthy_shard_has_no_leader() -> None:
+    host = Host()
+    client, admin = host.client(), host.client()
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        client.transport.socket = ours
+        pipeline = encode("RPUSH", "jobs", "job") + encode("BLPOP", "jobs", 0)
+        client.connection.data_received(pipeline + encode("SET", "a", 1))
+        admin.connection.data_received(encode("CLIENT", "PAUSE", 600_000, "WRITE"))
+        client.connection.data_received(encode("SET", "a", 2))
+        theirs.shutdown(socket.SHUT_WR)
+        admin.run("CLIENT", "UNPAUSE")
+        host.wait()
+        replies = client.taken().splitlines()
+    assert replies[-2].startswith(b"-CLUSTERDOWN shard 0 has no leader; nothing was changed")
+    assert admin.run("GET", "a") == b"$-1\r\n"
