@@ -258,3 +258,21 @@ def test_a_machine_whose_workers_were_all_removed_does_not_start(
     supervisor = workers._Supervisor([worker], worker.config, Output(io.StringIO()))
     assert asyncio.run(supervisor.run()) == FAILED
     assert not ready
+
+
+def test_a_worker_that_was_told_to_stop_stays_down_beside_the_others(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    codes = [0]
+
+    async def runs(process: Any, log_format: str) -> int:
+        process.up.set()
+        return codes.pop()
+
+    monkeypatch.setattr(workers._Process, "run", runs)
+    configs = [ServeConfig(name="n1"), ServeConfig(name="n2")]
+    supervisor = workers._Supervisor(
+        [Worker(config=one, words=[]) for one in configs], configs[0], Output(io.StringIO())
+    )
+    asyncio.run(supervisor._keep(supervisor.processes[0]))
+    assert not codes and not supervisor.stop.is_set()
