@@ -202,7 +202,8 @@ class PeerConnections:
                 logger.warning("not_sealed", reason=survived(error))
             self._seal_s = self._loop.time() + _SEAL_AGAIN_S
             return
-        if levels.config.hold_level:
+        # A node that joins before the level rises is sealed at a protocol that the older release reads.
+        if levels.config.hold_level and wanted == PROTOCOL:
             logger.warning("hold_level_is_too_late", protocol=wanted)
         logger.info("sealed", protocol=wanted)
         for accepted in list(self.accepted.live):
