@@ -1,12 +1,18 @@
 """Programs of several releases use one directory in turn, and all of them find the same data."""
 
+import contextlib
+import json
 import os
 import subprocess
 import sys
 
 import pytest
 
+import quoit
+from quoit.runtime.disk import RealDisk
+from quoit.storage.identity import sealed_at
 from quoit.wire.handshake import PROTOCOL
+from tests.real.nodes import has_ended, until
 from tests.released.record import HERE, unpack
 from tests.upgrade.releases import PROJECT
 
@@ -36,3 +42,47 @@ def test_an_older_release_opens_what_this_code_wrote_before_it_was_killed(old, o
     url = f"file:{tmp_path}?idle_s=0"
     found = [run(root, "contents.py", url) for root in (old_root, PROJECT)]
     assert found == found[:1] * 2
+
+
+@contextlib.contextmanager
+def served(directory):
+    """A background server of this code runs during the block, and has ended after it."""
+    with quoit.connect(f"file:{directory}?idle_s=0") as db:
+        pid = db.info()["process_id"]
+        yield
+    until(lambda: has_ended(pid))
+
+
+def pass_a_day(directory):
+    """No server may run, because it would write the file again when it ends."""
+    file = directory / "upgraded.json"
+    upgraded = json.loads(file.read_text())
+    upgraded["since_ms"] -= 24 * 3600 * 1000
+    file.write_text(json.dumps(upgraded))
+
+
+def check_that_a_server_seals(directory):
+    disk = RealDisk(str(directory))
+    assert sealed_at(disk) < PROTOCOL
+    with served(directory):
+        until(lambda: sealed_at(disk) == PROTOCOL)
+
+
+@pytest.mark.usefixtures("patience")
+@pytest.mark.parametrize("old_commit", ["aa8a51ee"], indirect=True)
+def test_an_older_program_that_uses_a_newer_server_does_not_delay_the_seal(old_root, tmp_path):
+    directory = unpack("aa8a51ee", "raft", tmp_path)
+    with served(directory):
+        run(old_root, "contents.py", f"file:{directory}?idle_s=0")
+    pass_a_day(directory)
+    check_that_a_server_seals(directory)
+
+
+@pytest.mark.usefixtures("patience")
+def test_a_background_server_ignores_hold_level(tmp_path, monkeypatch):
+    monkeypatch.setenv("QUOIT_HOLD_LEVEL", "1")
+    directory = unpack("aa8a51ee", "raft", tmp_path)
+    with served(directory):
+        pass  # The day begins.
+    pass_a_day(directory)
+    check_that_a_server_seals(directory)
