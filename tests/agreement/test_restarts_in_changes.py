@@ -167,3 +167,19 @@ def test_a_leader_serves_again_after_restarts_in_the_middle_of_changes(
         world.calm()
         world.disturb()
     world.calm()
+
+
+def test_a_paxos_change_that_replaces_all_voters_can_leave_the_shard_without_a_leader() -> None:
+    """This is a known limit of the core. Nodes never propose such a change."""
+    cluster = Cluster(2, protocol="paxos", voters=1)
+    cluster.run(3 * T)
+    cluster.start(2)
+    cluster.change(1, Members((1,), (2,)))
+    cluster.run(T)
+    index = cluster.change(1, Members((2,)))
+    cluster.lost = lambda message: cluster.last_committed >= index
+    cluster.run(3 * T)
+    cluster.lost = lambda message: False
+    cluster.run(20 * T)
+    assert cluster.last_committed == index
+    assert not any(core.is_leader for core in cluster.alive())

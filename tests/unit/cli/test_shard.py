@@ -16,6 +16,8 @@ from quoit.cli.config import ServeConfig
 from quoit.cli.join import joined
 from quoit.cli.main import dispatch
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.quorum.agreement import CONFIG
+from quoit.quorum.members import decode_members
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view, view_of, write_view
 from quoit.wire.handshake import join_proof
@@ -292,3 +294,12 @@ def test_a_move_keeps_its_source_if_another_voter_has_left_meanwhile(served: Ser
     with pytest.raises(shard_work.Refused, match="already a member"):
         shard_work.carry_out(admin, 0, move, remove_other, {}, [1, 2, 3])
     assert served.voters(0) == {1, 2, 3, 4} - {other}
+
+
+@pytest.mark.slow
+def test_a_move_changes_one_voter_at_a_time_with_paxos_too(served: Served) -> None:
+    assert quoit("move", "0", "n3", "n4", admin=served.admins[5]) == 0
+    core = served.cluster.nodes[served.leader(0)].replicas[0].core
+    entries = core.entries_between(core.first_index, core.last_index + 1, 1 << 20)
+    voters = [set(decode_members(one.data).voters) for one in entries if one.kind == CONFIG]
+    assert voters == [{1, 2, 3}, {1, 2, 3, 4}, {1, 2, 4}]
