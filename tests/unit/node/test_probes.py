@@ -174,3 +174,22 @@ def test_a_job_that_an_unanswered_probe_holds_is_not_lost(hangs_up):
     assert producer.ask("LLEN", "queue") == b":%d\r\n" % hangs_up
     assert hangs_up or worker.replies[1].endswith(b"job\r\n")
     assert cluster.idle()
+
+
+@pytest.mark.parametrize("has_jobs", [False, True])
+def test_a_probe_extends_the_time_of_the_next_client_only_if_there_may_be_jobs(has_jobs):
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    worker, other = connection(cluster, 2, again=1), Client(cluster, 2)
+    worker.ask("BLPOP", "queue", "0")
+    other.ask("BLPOP", "queue", "30.4")
+    cluster.pass_ms(29_900, tick_ms=100)
+    cluster.slow = {(2, 1)}
+    cluster.pass_ms(400)
+    if has_jobs:
+        Client(cluster, 1).ask("RPUSH", "queue", "first", "job")
+    cluster.pass_ms(200)
+    assert other.replies == ({} if has_jobs else {1: b"*-1\r\n"})
+    cluster.release()
+    cluster.run()
+    assert other.replies[1].endswith(b"job\r\n") == has_jobs

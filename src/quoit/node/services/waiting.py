@@ -217,9 +217,10 @@ class _Line:
         self.since_us = self.look_us = 0
 
     def is_moving(self, now_us: int) -> bool:
-        """Whether the first command is looking, and has not waited too long for a leader."""
+        """Whether the first command is looking, or will after its probe, and has not waited too long for a
+        leader."""
         first = next(iter(self.waits))
-        return first.trying and now_us < first.stuck_us
+        return first.trying and (first.woken or not first.probes) and now_us < first.stuck_us
 
 
 class Waiting(Service):
