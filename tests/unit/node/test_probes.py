@@ -193,3 +193,64 @@ def test_a_probe_extends_the_time_of_the_next_client_only_if_there_may_be_jobs(h
     cluster.release()
     cluster.run()
     assert other.replies[1].endswith(b"job\r\n") == has_jobs
+
+
+def with_silent_leader(cluster, *, probes):
+    """Returns the wait of a repeated pop at node 2, whose frames no longer reach the leader."""
+    hand_over(cluster, 1)
+    worker = connection(cluster, 2, again=1)
+    worker.ask("BLPOP", "queue", "0")
+    cluster.pass_ms(29_900 if probes else 100, tick_ms=100)
+    cluster.slow = {(2, 1)}
+    cluster.pass_ms(400)
+    return worker.node.commands.blocking[worker.session]
+
+
+@pytest.mark.parametrize(("probes", "seconds"), [(False, 3), (True, 7)])
+def test_unblock_waits_for_a_silent_leader_and_for_a_probe(probes, seconds):
+    """These limits are in what-acknowledged-means.md and limits.md."""
+    cluster = Cluster()
+    wait = with_silent_leader(cluster, probes=probes)
+    session = wait.item.origin
+    wait.waiting.unblock(session, b"")
+    cluster.pass_s(seconds)
+    assert not session.sink.replies
+    cluster.pass_s(2)
+    assert session.sink.replies[1].startswith(b"-UNKNOWN")
+
+
+def test_a_node_that_stops_waits_for_an_unanswered_probe():
+    """This limit is in limits.md."""
+    cluster, closed = Cluster(), []
+    wait = with_silent_leader(cluster, probes=True)
+    wait.waiting.leave(wait.item.origin, lambda: closed.append(True))
+    cluster.pass_s(3)
+    assert not closed
+    cluster.pass_s(2)
+    assert closed
+
+
+def test_an_unanswered_probe_counts_as_a_repeated_and_refused_command():
+    """This is in limits.md."""
+    cluster = Cluster()
+    wait = with_silent_leader(cluster, probes=True)
+    cluster.pass_s(6)
+    counters = cluster.nodes[2].commands.counters
+    assert (counters["writes_repeated"], counters["refused"]) == (1, 1)
+    assert not wait.item.origin.sink.replies
+
+
+def test_the_next_client_waits_for_the_probe_of_one_that_has_gone():
+    """This limit is in limits.md."""
+    cluster = Cluster()
+    wait = with_silent_leader(cluster, probes=True)
+    cluster.waiting.clear()
+    cluster.release()
+    other = Client(cluster, 2)
+    other.ask("BLPOP", "queue", "0")
+    other.node.commands.close_session(wait.item.origin)
+    Client(cluster, 1).ask("RPUSH", "queue", "job")
+    cluster.pass_s(3)
+    assert not other.replies
+    cluster.pass_s(2)
+    assert other.replies[1].endswith(b"job\r\n")
