@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import sys
+import time
 
 import pytest
 
@@ -79,10 +80,20 @@ def test_an_older_program_that_uses_a_newer_server_does_not_delay_the_seal(old_r
 
 
 @pytest.mark.usefixtures("patience")
-def test_a_background_server_ignores_hold_level(tmp_path, monkeypatch):
+def test_a_background_server_holds_the_level(tmp_path, monkeypatch):
     monkeypatch.setenv("QUOIT_HOLD_LEVEL", "1")
     directory = unpack("aa8a51ee", "raft", tmp_path)
     with served(directory):
         pass  # The day begins.
     pass_a_day(directory)
+    with served(directory):
+        time.sleep(8)  # It would seal the directory within this time.
+    monkeypatch.setenv("QUOIT_HOLD_LEVEL", "false")
     check_that_a_server_seals(directory)
+
+
+@pytest.mark.usefixtures("patience")
+def test_a_new_directory_gets_the_newest_level_in_spite_of_hold_level(tmp_path, monkeypatch):
+    monkeypatch.setenv("QUOIT_HOLD_LEVEL", "1")
+    with served(tmp_path):
+        until(lambda: sealed_at(RealDisk(str(tmp_path))) == PROTOCOL)

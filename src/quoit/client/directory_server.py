@@ -13,6 +13,7 @@ import time
 from pathlib import Path
 from typing import TextIO, cast
 
+import msgspec
 import structlog
 
 from quoit.base.errors import BadRequest, EngineDamaged, QuoitError
@@ -122,6 +123,11 @@ def _options(directory: Path) -> NodeOptions:
         config = config_of(view, view.nodes[0])
     elif exists(directory / "workers.json"):
         raise BadRequest("it belongs to `quoit serve --workers`; connect to the workers' ports")
+    # A new directory has no older release to go back to.
+    if os.environ.get("QUOIT_HOLD_LEVEL", "").lower() in ("1", "true") and exists(
+        directory / "node.json"
+    ):
+        config = msgspec.structs.replace(config, hold_level=True)
     return NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0)
 
 
