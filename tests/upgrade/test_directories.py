@@ -97,3 +97,27 @@ def test_a_new_directory_gets_the_newest_level_in_spite_of_hold_level(tmp_path, 
     monkeypatch.setenv("QUOIT_HOLD_LEVEL", "1")
     with served(tmp_path):
         until(lambda: sealed_at(RealDisk(str(tmp_path))) == PROTOCOL)
+
+
+@pytest.mark.usefixtures("patience")
+@pytest.mark.parametrize("old_commit", ["aa8a51ee"], indirect=True)
+def test_the_server_of_an_empty_directory_does_not_wait_for_a_level_that_it_holds(
+    old_root, tmp_path, monkeypatch
+):
+    monkeypatch.setenv("QUOIT_HOLD_LEVEL", "1")
+    url = f"file:{tmp_path}?idle_s=0"
+    create = f"import quoit; print(quoit.connect({url!r}).info()['process_id'])"
+    environment = os.environ | {"PYTHONPATH": str(old_root / "src")}
+    pid = int(subprocess.check_output([sys.executable, "-P", "-c", create], env=environment))
+    until(lambda: has_ended(pid))
+    with served(tmp_path):
+        pass  # The day begins.
+    pass_a_day(tmp_path)
+    # This server would wait for the level for ever. It ends as soon as it is ready for clients.
+    serve = (
+        "import pathlib, sys; from quoit.client import directory_server as server;"
+        "server._LEVEL_S, server._FIRST_S = float('inf'), 0;"
+        "sys.exit(server.main(pathlib.Path(sys.argv[1]), 0))"
+    )
+    subprocess.run([sys.executable, "-c", serve, str(tmp_path)], check=True, timeout=60)
+    assert sealed_at(RealDisk(str(tmp_path))) < PROTOCOL

@@ -162,7 +162,8 @@ async def _serve(options: NodeOptions, lock: DirectoryLock, idle_s: float, outpu
     levels, until_s = driver.member.levels, time.monotonic() + _LEVEL_S
     is_empty = not any(one.state.seq for one in replicas.values() if one.id != META_SHARD)
     is_new = is_empty and levels.since_us(driver.clock.now_us()) >= options.node.way_back_us
-    while driver.member.commands.level < (PROTOCOL if is_new else levels.sealed):
+    will_rise = is_new and not options.node.hold_level
+    while driver.member.commands.level < (PROTOCOL if will_rise else levels.sealed):
         if stop.is_set() or driver.failed.done() or time.monotonic() > until_s:
             break
         await asyncio.sleep(_LEADER_POLL_S)
