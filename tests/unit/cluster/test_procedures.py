@@ -200,6 +200,25 @@ def test_a_node_that_still_runs_is_replaced(at):
     assert states(site) == {"n1": "live", "n2": "removed", "n3": "live", "n4": "live"}
 
 
+def test_a_full_follower_that_has_left_out_entries_is_replaced():
+    site = Site(shards=1, segment_bytes=1 << 18)
+    site.cluster.disks[1].full()
+    site.wait(5)
+    client = Client(site.cluster, 2)
+    for number in range(40):
+        assert client.ask("SET", f"k{number}", "v" * 20_000) == b"+OK\r\n"
+    site.wait(2)
+    full, well = (site.cluster.nodes[number].replicas[0].state for number in (1, 2))
+    assert full.seq < well.seq - 20
+    site.settings(rebalance=False)
+    site.join(4)
+    site.insist("decommission", "n1")
+    site.until(lambda: 1 not in site.cluster.nodes)
+    site.settings(rebalance=True)
+    site.check_whole()
+    assert site.all_well()
+
+
 @pytest.mark.parametrize("new_node", [pytest.param(True, marks=pytest.mark.long), False])
 def test_a_removed_node_is_taken_back(new_node):
     site = Site()
