@@ -121,3 +121,19 @@ def test_the_server_of_an_empty_directory_does_not_wait_for_a_level_that_it_hold
     )
     subprocess.run([sys.executable, "-c", serve, str(tmp_path)], check=True, timeout=60)
     assert sealed_at(RealDisk(str(tmp_path))) < PROTOCOL
+
+
+@pytest.mark.usefixtures("patience")
+def test_hold_level_holds_a_new_directory_whose_first_server_was_killed(tmp_path, monkeypatch):
+    """This is a documented limit."""
+    monkeypatch.setenv("QUOIT_HOLD_LEVEL", "1")
+    die_before_the_seal = (
+        "import os, pathlib, sys; from quoit.client.directory_server import main;"
+        "from quoit.runtime import connections; connections.seal = lambda *args: os._exit(0);"
+        "main(pathlib.Path(sys.argv[1]), 0)"
+    )
+    subprocess.run([sys.executable, "-c", die_before_the_seal, str(tmp_path)], check=True)
+    with served(tmp_path):
+        pass  # Without the variable, it would seal the directory before it admits a client.
+    monkeypatch.delenv("QUOIT_HOLD_LEVEL")
+    check_that_a_server_seals(tmp_path)
