@@ -100,6 +100,8 @@ def _run_seeds(seeds: list[int], args: argparse.Namespace) -> int:
     report = Report(args.json, quiet=len(seeds) > 1)
     for result in results:
         report.add(result, f"quoit sim --seed {result.options.seed}{_extra(args)}")
+    if args.jobs > 1:
+        pool.shutdown()  # At exit, Python 3.11 may write to a pipe that the pool is just closing.
     # With a fixed number of nodes, some faults may be impossible, so coverage is not checked.
     demand = (args.consensus, args.quorum) if not args.nodes else None
     return report.end(time.monotonic() - began, demand)
