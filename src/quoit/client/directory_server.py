@@ -123,10 +123,9 @@ def _options(directory: Path) -> NodeOptions:
         config = config_of(view, view.nodes[0])
     elif exists(directory / "workers.json"):
         raise BadRequest("it belongs to `quoit serve --workers`; connect to the workers' ports")
+    holds_level = os.environ.get("QUOIT_HOLD_LEVEL", "").lower() in ("1", "true")
     # A new directory has no older release to go back to.
-    if os.environ.get("QUOIT_HOLD_LEVEL", "").lower() in ("1", "true") and exists(
-        directory / "node.json"
-    ):
+    if holds_level and exists(directory / "node.json"):
         config = msgspec.structs.replace(config, hold_level=True)
     return NodeOptions(node=config, secret=b"", data_dir=str(directory), peer_port=0)
 

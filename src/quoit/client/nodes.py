@@ -293,7 +293,7 @@ def _is_about_file(error: Exception) -> bool:
 
 def _spares_open_connections(error: Exception) -> bool:
     """Whether a login has failed because the node is full, the name server is down, or the client has too
-    many open files. A name that is unknown may have gone with its machine."""
+    many open files. An unknown host name does not count, because its machine may be gone."""
     cause = error.__context__
     if isinstance(cause, socket.gaierror):
         return cause.errno == socket.EAI_AGAIN

@@ -32,7 +32,7 @@ _RECEIPTS_MAX = 10_000
 _RECEIPT_BYTES = 160
 """A receipt with a short reply takes at most this much of an entry."""
 _NOTHING_BYTES_MAX = 900
-"""A receipt could lose a longer reply of a blocking command that has found nothing, so it keeps null."""
+"""Receipts can drop long replies, so a longer "found nothing" reply is stored as null."""
 _DISK_FULL = resp.error(DISK_FULL)
 
 

@@ -78,8 +78,8 @@ class Returns:
         self.commands.dispatch(self.commands.router.shard(db, key), item.becomes(EXEC, seal), False)
 
     def probe(self, item: Item) -> None:
-        """Answer the repetition of a blocking command from its receipt. Without one, it finds nothing or
-        another type, whatever its keys hold, and can still run later. This needs level 9."""
+        """Answer the repetition of a blocking command from its receipt. If there is no receipt, the reply
+        is empty or WRONGTYPE, and the command can still run later. This needs level 9."""
         # This read never finds an entry. Leaders look for its receipt only if it runs in a batch.
         key = keys_of(item.spec, item.args)[0]
         read = item.becomes(COMMANDS[b"XREAD"], [b"XREAD", b"BLOCK", b"0", b"STREAMS", key, b"$"])
@@ -155,9 +155,10 @@ class Return(Origin):
         self.returns.pause(self)
 
     def fence(self) -> bool:
-        """Stop the copies of a client's first attempt, and put back what one has taken. Returns False, and
-        does nothing, unless this node has sent such an attempt more than once, and no command of the
-        pipeline comes before it."""
+        """Stop the copies of a client's first attempt, and put back what one has taken.
+
+        This applies only if this node has sent the attempt more than once and the pop is the first command
+        of its pipeline. Returns whether it applies."""
         once = self.once
         if once is None or not once.is_again or not once.attempt or once.attempt % 2:
             return False
