@@ -38,6 +38,8 @@ NUMBERS = (
     "data.record",
 )  # fmt: skip
 """Modules whose constants are in messages or records."""
+MOVED = {"quoit.node.services.wanted_keys": "quoit.node.services.waiting"}
+"""Module -> the module under whose name earlier releases have recorded its messages."""
 SHOWN_MAX = 600
 """Longer values are replaced by a checksum."""
 DEPTH_MAX = 8
@@ -88,7 +90,8 @@ def structs() -> dict[str, Any]:
             importlib.import_module(module.name)
     found = {}
     for kind in _below(msgspec.Struct):
-        name = f"{kind.__module__}.{kind.__name__}".removeprefix("quoit.")
+        home = MOVED.get(kind.__module__, kind.__module__)
+        name = f"{home}.{kind.__name__}".removeprefix("quoit.")
         # Tests of upgrades have imported other releases of the same modules.
         current: Any = getattr(sys.modules.get(kind.__module__), kind.__name__, None)
         if name.split(".")[0] in PACKAGES and current is kind:

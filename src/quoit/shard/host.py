@@ -56,7 +56,7 @@ class Host(Protocol):
     history_clock: HistoryClock
     outcome_wait_us: int
     woken: Callable[[int, list[bytes]], None]
-    """Engine keys of a shard have changed for which nodes wait (node/services/waiting.py)."""
+    """Engine keys of a shard have changed for which nodes wait (node/services/wanted_keys.py)."""
     changed: Callable[[int, list[Effects]], None]
     """A shard has applied changes that somebody wants to know (node/services/tracking.py)."""
     publish: Callable[[list[tuple[bytes, bytes]]], None]

@@ -83,7 +83,7 @@ class StateMachine:
     splitting  a split is on its way into the log, so no write may run
     digest_at  index of the DIGEST entry at which the digest service wants the data
     frozen     (index, records): the data as they were at that entry
-    wanted     engine key -> the nodes that want to know when it changes (node/services/waiting.py)
+    wanted     engine key -> the nodes that want to know when it changes (node/services/wanted_keys.py)
     woken      those of these keys that have changed
     changes    the latest changes, or None if nobody wants to know them (node/services/tracking.py)
     due        the replicas that have work, in the order in which they got it

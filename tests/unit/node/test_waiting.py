@@ -7,7 +7,8 @@ from quoit.base import limits
 from quoit.node.router import Router
 from quoit.node.runner import Ending
 from quoit.node.services.participant import Vote
-from quoit.node.services.waiting import Ready, Waiting
+from quoit.node.services.waiting import Waiting
+from quoit.node.services.wanted_keys import Ready
 from quoit.shard.batch import find
 from quoit.shard.items import Item
 from quoit.shard.receipts import LEVEL, receipts_range
@@ -976,7 +977,7 @@ def test_the_changes_of_many_keys_need_not_fit_into_one_frame(cluster, monkeypat
     leader, follower = cluster.leader(), cluster.follower()
     for letter in "abcdef":
         Client(cluster, follower).ask("BLPOP", letter * 900, "0")
-    cluster.members[leader].waiting.woken(0, list(cluster.nodes[leader].replicas[0].wanted))
+    cluster.members[leader].waiting.wanted.woken(0, list(cluster.nodes[leader].replicas[0].wanted))
     cluster.turn(leader)
     assert 900 < max(len(payload) for _, _, payload in cluster.frames) < 2_000
 

@@ -1,6 +1,6 @@
 """Blocking commands, such as BLPOP: they wait until one of their keys has something for them.
 
-    client's node                                     leader of the key's shard
+    client's node                                     leader of the key's shard (wanted_keys.py)
     runs the command like any other ----------------> there is nothing: versions of its keys
     Want: tell me when these keys change -----------> notes it, or answers at once if a version has changed
                         <---------------------------- Ready: a committed write has changed a key
@@ -28,44 +28,39 @@ something. Until then, the node *probes* now and then: it looks for the receipt 
 
 import heapq
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import cache
 from itertools import islice, takewhile
-from typing import TypeVar
 
-import msgspec
-
-from quoit.base import limits
 from quoit.base.seams import Clock
-from quoit.data.deletions import ABSENT
-from quoit.data.keys import physical_key, split_physical
-from quoit.data.table import Spec, decode_nothing, is_nothing, keys_of
+from quoit.data.table import decode_nothing, is_nothing
 from quoit.node.dispatcher import UNKNOWN, Dispatcher
 from quoit.node.links import Links
 from quoit.node.numbering import Forwards
 from quoit.node.parking import FOLLOW
 from quoit.node.service import Service, reader
 from quoit.node.services.returning import RETURNABLE, Return, Returns, finds_nothing
+from quoit.node.services.waits import ALL, Line, Lines, Wait
+from quoit.node.services.wanted_keys import (
+    NO_VERSION,
+    REPEAT_US,
+    Ready,
+    Want,
+    WantedKeys,
+    in_frames,
+)
 from quoit.node.session import FIRST_WAITING, NO_LIMIT, Pipeline, Session
 from quoit.node.shards import Shards
 from quoit.shard.batch import MOVING
 from quoit.shard.holders import HOLDERS_LEVEL, attempt_number
-from quoit.shard.items import Item, Origin
-from quoit.shard.receipts import FORGET_MS, LEVEL, Once
+from quoit.shard.items import Item
+from quoit.shard.receipts import FORGET_MS, LEVEL
 from quoit.wire import resp
 
 __all__ = ["Waiting"]
 
-Key = tuple[int, bytes]
-"""(database, key)."""
-_Named = TypeVar("_Named", Key, tuple[int, bytes, int])
-
-_UNKNOWN = -1
-"""Stands for a version that is not known."""
 _LOOK_US = 200_000
 """How often to look for leaders that have changed."""
-_REPEAT_US = 5_000_000
-"""How often a leader is told again what this node waits for."""
 _GUESS_US = 1_000_000
 """How often a command looks by itself if the versions of its keys are not known. That is so after an
 error, or if an older release has run it on several shards."""
@@ -76,17 +71,12 @@ _GRACE_US = 200_000
 to another leader, and a transaction over several shards does not begin again."""
 _OVERTIME_US = 1_000_000
 """How long a command may stay in a moving line after its time is over, and how long sealing may take."""
-_FORGET_US = 3 * _REPEAT_US
 _RECEIPT_US = FORGET_MS * 250
 """How often a repeated command looks for its receipt, which lives much longer."""
 _RECEIPTS_MAX = 20
 """How many commands do so at once."""
 _ENDED_MAX = 100
 """How many waits that have ended may be in the heap, besides as many as there are."""
-_KEY_HEAD_BYTES = 16
-"""What a key takes in a message besides its name."""
-_ALL = b""
-"""The kind of those that take nothing away, or have stepped aside. They all look at once."""
 _REFUSALS = (b"-BUSY ", b"-CLUSTERDOWN")
 """What nodes answer if they have not run a command, but could later."""
 _NULLS = (resp.NULL2, resp.NULL3, resp.NULL_ARRAY2)
@@ -94,138 +84,13 @@ _ENDED_BY_TYPE = (*MOVING, "XREADGROUP")
 """These commands end if a key gets another type. The others wait on."""
 
 
-class Want(msgspec.Struct, frozen=True, array_like=True, tag=1):
-    """The sender waits for changes of keys: (database, key, version when it looked)."""
-
-    shard: int
-    keys: list[tuple[int, bytes, int]]
-
-
-class Ready(msgspec.Struct, frozen=True, array_like=True, tag=2):
-    """These keys have changed. The receiver has to ask again if it still waits. Without keys: the sender
-    has a new connection, and may have lost such messages with the old one."""
-
-    keys: list[Key]
-
-
 _read = reader(Want | Ready)
-
-
-class _Wait(Origin):
-    """A blocking command of a client. It is the origin of its own attempts.
-
-    item      the client's command
-    deadline_us  when the time is over; 0 if never
-    kind      the lines in which it waits, see `_kind`
-    lines     these lines, once it waits
-    shards    those of its keys when `Router.changes` was `routed`
-    attempts  how many attempts there were
-    trying    whether one is under way
-    once      the number of the latest one, or None; tried_us: when it began
-    stuck_us  when it counts as stuck, unless a leader runs it before; 0 if one has run the latest attempt
-    over      the reply if the wait has ended during an attempt, and that finds nothing
-    close     disconnects the client in the same case, because the node stops
-    null      the reply when the time is over
-    spans     whether the latest attempt is a transaction over several shards
-    seals     whether the latest attempt seals it
-    probes    whether the attempt under way only looks for its receipt
-    may_hold  whether the latest attempt was a probe without a reply, which may have got an element
-    woken     whether it was told to look after the latest attempt had begun
-    follows   whether its attempt has found no changes, and waits for some (feed.py)
-    unblocked  whether CLIENT UNBLOCK has ended it
-    """
-
-    __slots__ = (
-        "_owner", "args", "attempts", "close", "deadline_us", "follows", "item", "kind", "lines",
-        "may_hold", "null", "once", "over", "probes", "routed", "seals", "shard", "shards", "spans", "spec",
-        "stuck_us", "tried_us", "trying", "unblocked", "waiting", "woken",
-    )  # fmt: skip
-
-    def __init__(self, waiting: "Waiting", shard: int, item: Item, owner: Pipeline) -> None:
-        self.waiting = waiting
-        self.shard = shard
-        self.item = item
-        self.spec: Spec = item.args.spec
-        self.args: list[bytes] = item.args.args
-        self.deadline_us: int = item.args.deadline_us
-        self.kind = _kind(self.spec, self.args)
-        self.lines: list[_Line] = []
-        self.shards: set[int] = set()
-        self.routed = -1
-        self.attempts = self.tried_us = self.stuck_us = 0
-        self.once: Once | None = None
-        self.trying = self.spans = self.seals = self.probes = self.follows = self.unblocked = False
-        self.may_hold = self.woken = False
-        self.over: bytes | None = None
-        self.close: Callable[[], None] | None = None
-        # If no leader has answered in time, a writer has to ask again as if another one came first.
-        self.null = resp.ONE if self.spec.name == "SQL.BEGIN" else resp.null_array(item.proto)
-        self._owner = owner
-
-    @property
-    def owner(self) -> Pipeline:
-        """See Origin. Attempts must not wait for the client's other commands."""
-        return self._owner
-
-    @property
-    def keys(self) -> list[Key]:
-        """The keys that may get something for it."""
-        keys = [(self.item.db, key) for key in keys_of(self.spec, self.args)]
-        return keys[:1] if self.spec.name in MOVING else keys
-
-    @property
-    def has_waited(self) -> bool:
-        """Whether it has been in line. Behind other commands, that is so before its first attempt."""
-        return bool(self.lines)
-
-    @property
-    def is_repeated(self) -> bool:
-        """Whether it takes something, and other attempts may run under the same number."""
-        once = self.item.once
-        takes = self.spec.write and self.spec.name != "SQL.BEGIN"
-        return takes and once is not None and once.is_again
-
-    def is_stuck(self, now_us: int) -> bool:
-        """Whether it uses several shards, and has waited too long for one of them."""
-        return self.spans and 0 < self.stuck_us <= now_us
-
-    def deliver(self, ticket: int, reply: bytes) -> None:
-        self.waiting.tried(self, reply)
-
-
-class _Line:
-    """Commands that wait for the same key and would get the same from it.
-
-    waits    them, in order
-    version  the leader says when the key has no longer this version; None if it was not asked since the last
-             change
-    place    (shard, leader) that was asked; since_us: when
-    routed   what `Router.changes` was when the shard of `place` was last found to be right
-    look_us  when all of them have to look again, because they take nothing away and may have seen different
-             versions; 0 if they need not
-    """
-
-    __slots__ = ("key", "kind", "look_us", "place", "routed", "since_us", "version", "waits")
-
-    def __init__(self, key: Key, kind: bytes) -> None:
-        self.key = key
-        self.kind = kind
-        self.waits: dict[_Wait, None] = {}
-        self.version: int | None = None
-        self.place = (0, 0)
-        self.routed = -1
-        self.since_us = self.look_us = 0
-
-    def is_moving(self, now_us: int) -> bool:
-        """Whether the first command is looking, or will after its probe, and has not waited too long for a
-        leader."""
-        first = next(iter(self.waits))
-        return first.trying and (first.woken or not first.probes) and now_us < first.stuck_us
 
 
 class Waiting(Service):
     """of      session -> its blocking command
-    lines   key -> kind -> the commands that wait for it
+    lines   the commands that wait for each key
+    wanted  the keys of this node's shards for which nodes wait
     returns  the elements that go back
     due     (deadline, number, wait): a heap, also of waits that have ended
     _awake  the lines whose next commands have to look
@@ -238,29 +103,29 @@ class Waiting(Service):
     def __init__(self, clock: Clock, links: Links, shards: Shards, commands: Dispatcher) -> None:
         self.clock = clock
         self.links = links
-        self.shards = shards
         self.commands = commands
-        self.of: dict[Session, _Wait] = {}
-        self.lines: dict[Key, dict[bytes, _Line]] = {}
-        self.due: list[tuple[int, int, _Wait]] = []
+        self.of: dict[Session, Wait] = {}
+        self.lines = Lines()
+        self.wanted = WantedKeys(links, shards, self.number)
+        self.due: list[tuple[int, int, Wait]] = []
         self.returns = Returns(commands)
-        self._awake: deque[_Line] = deque()
+        self._awake: deque[Line] = deque()
         self._gone: dict[Session, None] = {}
-        self._repeated: dict[_Wait, None] = {}
+        self._repeated: dict[Wait, None] = {}
         self._count = 0
         self._next_pipeline = FIRST_WAITING
         self._idle: list[Pipeline] = []
-        self._look_us = self._forget_us = 0
+        self._look_us = 0
         commands.block = self.begin
         commands.blocking = self.of
-        commands.woken = self.woken
+        commands.woken = self.wanted.woken
         commands.left = self.end
 
     # The life of a blocking command
 
     def begin(self, shard: int, item: Item) -> None:
         """Run an item with the spec BLOCKED."""
-        wait = _Wait(self, shard, item, self._pipeline())
+        wait = Wait(self, shard, item, self._pipeline())
         self.commands.set_aside(item)
         self.of[item.origin] = wait
         if wait.deadline_us:
@@ -278,17 +143,17 @@ class Waiting(Service):
         # that may have taken something. A command without keys has to get its error.
         if (
             wait.spec.group != "stream"
-            and wait.kind != _ALL
+            and wait.kind != ALL
             and not (once is not None and once.is_again)
             and (keys := wait.keys)
             and all(wait.kind in self.lines.get(key, ()) for key in keys)
             and not item.origin.ended
         ):
-            self._line_up(wait)
+            self.lines.join(wait)
         else:
             self._try_first(wait)
 
-    def _try_first(self, wait: _Wait) -> None:
+    def _try_first(self, wait: Wait) -> None:
         """Run a new command. It waits for a missing leader together with the rest of its client's pipeline,
         or else until its own time is over, if that is soon."""
         commands, item, now_us = self.commands, wait.item, self.clock.now_us()
@@ -314,7 +179,7 @@ class Waiting(Service):
             wait.owner.wait_us = until_us - now_us
         self._try(wait)
 
-    def _end_at(self, at_us: int, wait: _Wait) -> None:
+    def _end_at(self, at_us: int, wait: Wait) -> None:
         self._count += 1
         heapq.heappush(self.due, (at_us, self._count, wait))
 
@@ -330,7 +195,7 @@ class Waiting(Service):
             pipeline.numbering = Forwards(name)
         return pipeline
 
-    def _shards_of(self, wait: _Wait) -> set[int]:
+    def _shards_of(self, wait: Wait) -> set[int]:
         """The shards of the command's keys. They are kept, because each of its lines may ask for them."""
         router = self.commands.router
         if wait.routed != router.changes:
@@ -338,10 +203,10 @@ class Waiting(Service):
             wait.routed = router.changes
         return wait.shards
 
-    def _spans(self, wait: _Wait) -> bool:
+    def _spans(self, wait: Wait) -> bool:
         return len(self._shards_of(wait)) > 1
 
-    def _try(self, wait: _Wait, *, probes: bool = False) -> None:
+    def _try(self, wait: Wait, *, probes: bool = False) -> None:
         """Run the command once, or only look for its receipt."""
         wait.trying, wait.probes, wait.woken = True, probes, False
         wait.attempts += 1
@@ -354,7 +219,7 @@ class Waiting(Service):
         send = self.returns.probe if probes else self.returns.send
         send(Item(wait, 0, spec, args, item.db, item.proto, wait.once))
 
-    def tried(self, wait: _Wait, reply: bytes) -> None:
+    def tried(self, wait: Wait, reply: bytes) -> None:
         """An attempt has this reply."""
         wait.trying = False
         wait.owner.client, wait.owner.wait_us = None, NO_LIMIT
@@ -403,13 +268,13 @@ class Waiting(Service):
         if wait.over is not None or self._is_late(wait) or wait.item.origin.ended:
             self._end_empty(wait, wait.over or wait.null)
             return
-        if reply.startswith(b"-WRONGTYPE") and wait.kind != _ALL and len(wait.lines) > 1:
+        if reply.startswith(b"-WRONGTYPE") and wait.kind != ALL and len(wait.lines) > 1:
             self._step_aside(wait)
-        self._line_up(wait)
+        self.lines.join(wait)
         for at, line in enumerate(wait.lines):
-            earlier, line.version = line.version, versions[at] if versions else _UNKNOWN
-            is_same = earlier is None or earlier == line.version != _UNKNOWN
-            if line.kind == _ALL and not (is_same or line.look_us):
+            earlier, line.version = line.version, versions[at] if versions else NO_VERSION
+            is_same = earlier is None or earlier == line.version != NO_VERSION
+            if line.kind == ALL and not (is_same or line.look_us):
                 # What came in between is nothing for this command, but may be something for the others.
                 line.look_us = self.clock.now_us() + _GUESS_US
         self._ask(wait.lines)
@@ -417,29 +282,29 @@ class Waiting(Service):
             # This null comes from a receipt (shard/repeats.py), and something may have arrived since.
             self._try(wait)
 
-    def _go_on_after_probe(self, wait: _Wait) -> None:
+    def _go_on_after_probe(self, wait: Wait) -> None:
         """A probe has found no reply. Do what had to wait for it."""
         wait.stuck_us = 0
         if wait.close is not None:
             self._disconnect(wait, wait.close)
         elif wait.over is not None:
             self._end_empty(wait, wait.over)
-        elif wait.kind == _ALL:
+        elif wait.kind == ALL:
             # Its lines do not show what it has missed, because the others have asked again.
             if wait.woken:
                 self._try(wait)
         else:
             for line in wait.lines:
-                if line.version in (None, _UNKNOWN):
+                if line.version in (None, NO_VERSION):
                     self._wake(line)
 
-    def _is_late(self, wait: _Wait) -> bool:
+    def _is_late(self, wait: Wait) -> bool:
         return 0 < wait.deadline_us <= self.clock.now_us()
 
-    def _can_seal(self, wait: _Wait) -> bool:
+    def _can_seal(self, wait: Wait) -> bool:
         return wait.is_repeated and self.commands.level >= HOLDERS_LEVEL
 
-    def _end_empty(self, wait: _Wait, reply: bytes) -> None:
+    def _end_empty(self, wait: Wait, reply: bytes) -> None:
         """End a wait that has found nothing. Seal it first if a client is told that its time is over, or
         that it was unblocked."""
         item, session = wait.item, wait.item.origin
@@ -455,41 +320,21 @@ class Waiting(Service):
         self._end_at(wait.tried_us + _OVERTIME_US, wait)
         self.returns.seal(Item(wait, 0, wait.spec, wait.args, item.db, item.proto, item.once))
         # It takes nothing more, so the next ones need not wait for its receipt.
-        self._leave_lines(wait)
+        self.lines.leave(wait)
         for line in wait.lines:
-            if line.kind != _ALL and line.version is None:
+            if line.kind != ALL and line.version is None:
                 self._wake(line)
 
-    def _line_up(self, wait: _Wait) -> None:
-        if not wait.lines:
-            for key in wait.keys:
-                lines = self.lines.setdefault(key, {})
-                line = lines.get(wait.kind)
-                if line is None:
-                    line = lines[wait.kind] = _Line(key, wait.kind)
-                line.waits[wait] = None
-                wait.lines.append(line)
-
-    def _leave_lines(self, wait: _Wait) -> None:
-        for line in wait.lines:
-            line.waits.pop(wait, None)
-            if not line.waits:
-                lines = self.lines.get(line.key, {})
-                if lines.get(line.kind) is line:
-                    del lines[line.kind]
-                    if not lines:
-                        del self.lines[line.key]
-
-    def _step_aside(self, wait: _Wait) -> None:
+    def _step_aside(self, wait: Wait) -> None:
         """One of the command's keys has another type, so it may be unable to take from the others. From now
         on it looks whenever a key changes, and nobody waits behind it."""
-        self._leave_lines(wait)
-        left, wait.lines, wait.kind = wait.lines, [], _ALL
+        self.lines.leave(wait)
+        left, wait.lines, wait.kind = wait.lines, [], ALL
         for line in left:
             if line.version is None:
                 self._wake(line)
 
-    def _finish(self, wait: _Wait, reply: bytes, *, took: bool = False) -> None:
+    def _finish(self, wait: Wait, reply: bytes, *, took: bool = False) -> None:
         """Answer the client, and let the next ones in its lines look if necessary."""
         session = wait.item.origin
         self.of.pop(session, None)
@@ -497,7 +342,7 @@ class Waiting(Service):
         if len(self.due) > 2 * len(self.of) + _ENDED_MAX:
             self.due = [one for one in self.due if self.of.get(one[2].item.origin) is one[2]]
             heapq.heapify(self.due)
-        self._leave_lines(wait)
+        self.lines.leave(wait)
         wait.owner.given_up = wait.owner.gives_back = wait.owner.may_finish = False
         can_return = wait.spec.name in RETURNABLE
         # A script may send its commands, end its input, and read the replies. Clients that count never do.
@@ -519,8 +364,8 @@ class Waiting(Service):
         # known, its leader reports changes. Waking that line could let its first command pass in another one.
         has_changed = took or reply.startswith((b"-NOGROUP", b"-WRONGTYPE"))
         for line in wait.lines:
-            is_due = line.version is None or (has_changed and line.version == _UNKNOWN)
-            if line.kind != _ALL and is_due:
+            is_due = line.version is None or (has_changed and line.version == NO_VERSION)
+            if line.kind != ALL and is_due:
                 self._wake(line)
 
     def note_gone(self, session: Session) -> None:
@@ -601,7 +446,7 @@ class Waiting(Service):
             self._disconnect(wait, close)
         return True
 
-    def _disconnect(self, wait: _Wait, close: Callable[[], None]) -> None:
+    def _disconnect(self, wait: Wait, close: Callable[[], None]) -> None:
         """Close the client's connection, and end its wait. The transport may report the end much later, and
         no element may go to the client meanwhile."""
         session = wait.item.origin
@@ -610,38 +455,38 @@ class Waiting(Service):
         if self.of.get(session) is wait:
             self._finish(wait, b"")
 
-    def _return_of(self, wait: _Wait) -> Return:
+    def _return_of(self, wait: Wait) -> Return:
         counted = wait.item.once is not None
         first_key = wait.keys[0][1] if counted else None
         db, proto = wait.item.db, wait.item.proto
         return Return(self.returns, wait.owner, db, proto, wait.args, wait.once, first_key)
 
-    def _give_back(self, wait: _Wait, reply: bytes) -> None:
+    def _give_back(self, wait: Wait, reply: bytes) -> None:
         """Put back what was taken for a client that has gone."""
         self._return_of(wait).put_back(reply)
 
-    def _wake(self, line: _Line) -> None:
+    def _wake(self, line: Line) -> None:
         """Something may be there: let the first command look, or all if they take nothing away."""
         self._awake.append(line)
         if len(self._awake) > 1:
             return  # An earlier call goes on with it, because each command may wake the next one.
         while self._awake:
             line = self._awake[0]
-            if line.kind == _ALL:
+            if line.kind == ALL:
                 line.version, line.look_us = None, 0
-            for wait in list(islice(line.waits, None if line.kind == _ALL else 1)):
+            for wait in list(islice(line.waits, None if line.kind == ALL else 1)):
                 wait.woken = True
                 if not wait.trying:
                     self._try(wait)
-            if line.kind != _ALL and self._is_held_up(line):
+            if line.kind != ALL and self._is_held_up(line):
                 self._pass_stuck(line)
             self._awake.popleft()
 
-    def _is_held_up(self, line: _Line) -> bool:
+    def _is_held_up(self, line: Line) -> bool:
         """Whether the first command of the line is stuck, and others wait behind it."""
         return len(line.waits) > 1 and next(iter(line.waits)).is_stuck(self.clock.now_us())
 
-    def _pass_stuck(self, line: _Line) -> None:
+    def _pass_stuck(self, line: Line) -> None:
         """Let the first command look that does not need all shards of a stuck one before it."""
         now_us = self.clock.now_us()
         stuck: list[set[int]] = []
@@ -657,20 +502,20 @@ class Waiting(Service):
 
     # Asking leaders
 
-    def _ask(self, lines: list[_Line]) -> None:
+    def _ask(self, lines: list[Line]) -> None:
         """Have the leaders of the keys say when they change."""
         by_shard: dict[int, list[tuple[int, bytes, int]]] = {}
         now_us = self.clock.now_us()
         for line in lines:
             db, key = line.key
             shard = self.commands.router.shard(db, key)
-            version = _UNKNOWN if line.version is None else line.version
+            version = NO_VERSION if line.version is None else line.version
             by_shard.setdefault(shard, []).append((db, key, version))
             line.place, line.since_us = (shard, self.commands.leader_of(shard)), now_us
         for shard, keys in by_shard.items():
             leader = self.commands.leader_of(shard)
             if leader:
-                for part in _parts(keys):
+                for part in in_frames(keys):
                     self.links.send(leader, self.number, Want(shard, part))
 
     def connection(self, peer: int, connected: bool, now_us: int) -> None:
@@ -689,57 +534,21 @@ class Waiting(Service):
     def received(self, peer: int, payload: bytes, now_us: int) -> None:
         """Handle a message of a node."""
         message = _read(payload)
-        if isinstance(message, Ready):
-            if not message.keys:
-                self._ask_again(peer)
-            for key in message.keys:
-                for line in list(self.lines.get(key, {}).values()):
-                    if line.kind == _ALL and line.version is None:
-                        continue  # All of them are looking, and will ask again if they find nothing.
-                    line.version = None
-                    self._wake(line)
+        if isinstance(message, Want):
+            self.wanted.note(peer, message, now_us)
             return
-        replica = self.shards.replicas.get(message.shard)
-        if replica is None:
-            return  # It asks again soon.
-        if message.shard not in self.shards.serving:
-            # If this node is the next leader, the peer notices no change. `replica_changed` tells it.
-            for db, key, _ in message.keys:
-                replica.wanted.setdefault(physical_key(db, key), {})[peer] = now_us
-            return
-        view = replica.runner.view
-        view.begin_read(replica.now_ms, replica.state.counts)
-        changed = []
-        for db, key, version in message.keys:
-            physical = physical_key(db, key)
-            now = replica.writers.turn(physical) if version < _UNKNOWN else view.version(db, key)
-            # A key that is still missing has nothing new, although other deletions change its version.
-            if version not in (_UNKNOWN, now) and min(version, now) < ABSENT:
-                changed.append((db, key))
-            else:
-                replica.wanted.setdefault(physical, {})[peer] = now_us
-        if changed:
-            self.links.send(peer, self.number, Ready(changed))
-
-    def woken(self, shard: int, physical: list[bytes]) -> None:
-        """A replica has applied changes of keys for which nodes wait."""
-        replica = self.shards.replicas.get(shard)
-        wanted = {} if replica is None else replica.wanted
-        by_peer: dict[int, list[Key]] = {}
-        for one in physical:
-            for peer in wanted.pop(one, ()):
-                by_peer.setdefault(peer, []).append(split_physical(one))
-        for peer, keys in by_peer.items():
-            for part in _parts(keys):
-                self.links.send(peer, self.number, Ready(part))
+        if not message.keys:
+            self._ask_again(peer)
+        for key in message.keys:
+            for line in list(self.lines.get(key, {}).values()):
+                if line.kind == ALL and line.version is None:
+                    continue  # All of them are looking, and will ask again if they find nothing.
+                line.version = None
+                self._wake(line)
 
     def replica_changed(self, shard: int, now_us: int) -> None:
-        """If this node does not serve the shard, or has just begun to, the nodes have to ask again. They may
-        not notice that by themselves, because they only look now and then who leads it."""
-        replica = self.shards.replicas.get(shard)
-        has_served = shard in self.shards.serving and self.shards.since[shard] < now_us
-        if replica is not None and not has_served:
-            self.woken(shard, list(replica.wanted))
+        """See Service."""
+        self.wanted.replica_changed(shard, now_us)
 
     # Time
 
@@ -766,16 +575,11 @@ class Waiting(Service):
         if self.lines:
             self._look_at_lines(now_us)
             self._look_for_receipts(now_us)
-        if now_us >= self._forget_us:
-            self._forget_us = now_us + _REPEAT_US
-            for replica in self.shards.replicas.values():
-                for physical, peers in list(replica.wanted.items()):
-                    if all(now_us - since_us > _FORGET_US for since_us in peers.values()):
-                        del replica.wanted[physical]
+        self.wanted.forget(now_us)
 
-    def _time_out(self, wait: _Wait, now_us: int) -> None:
+    def _time_out(self, wait: Wait, now_us: int) -> None:
         """The command's time is over. If there may be something for it, it may stay until its turn."""
-        takes_turns = wait.kind != _ALL
+        takes_turns = wait.kind != ALL
         if wait.trying and (takes_turns or wait.spans) and now_us < wait.tried_us + _GRACE_US:
             self._end_at(wait.tried_us + _GRACE_US, wait)
         elif (
@@ -810,7 +614,7 @@ class Waiting(Service):
             for line in lines.values():
                 if line.version is None:
                     # A command looks at this moment.
-                    is_due = line.kind != _ALL and now_us - line.since_us >= _GUESS_US
+                    is_due = line.kind != ALL and now_us - line.since_us >= _GUESS_US
                     if is_due and self._is_held_up(line):
                         line.since_us = now_us
                         held_up.append(line)
@@ -820,7 +624,7 @@ class Waiting(Service):
                     shard, line.routed = router.shard(*line.key), router.changes
                 if line.place != (shard, leader_of(shard)) or 0 < line.look_us <= now_us:
                     # Some commands of the line may have looked earlier than others.
-                    line.version = _UNKNOWN
+                    line.version = NO_VERSION
                     if leader_of(shard) or not any(map(self._spans, line.waits)):
                         again.append(line)
                     else:
@@ -828,33 +632,12 @@ class Waiting(Service):
                         # attempt would go to one of them, and its unknown outcome would end the wait.
                         later.append(line)
                 else:
-                    repeat_us = _REPEAT_US if line.version != _UNKNOWN else _GUESS_US
+                    repeat_us = REPEAT_US if line.version != NO_VERSION else _GUESS_US
                     if now_us - line.since_us >= repeat_us:
                         again.append(line)
         self._ask(again + later)
         for line in again:
-            if line.version == _UNKNOWN:
+            if line.version == NO_VERSION:
                 self._wake(line)
         for line in held_up:
             self._wake(line)
-
-
-def _parts(keys: list[_Named]) -> Iterator[list[_Named]]:
-    """The keys in parts that fit into frames. A frame that is too large would break the connection."""
-    first = size = 0
-    for end, named in enumerate(keys, 1):
-        size += len(named[1]) + _KEY_HEAD_BYTES
-        if size >= limits.FRAME_BYTES_SOFT // 2 or end == len(keys):
-            yield keys[first:end]
-            first, size = end, 0
-
-
-def _kind(spec: Spec, args: list[bytes]) -> bytes:
-    """Commands of the same kind get the same from a key: those for lists, for sorted sets, or for a group of
-    a stream."""
-    if spec.name in ("XREAD", "SQL.BEGIN"):
-        return _ALL
-    if spec.name == "XREADGROUP":
-        at = next((at for at, word in enumerate(args[:-1]) if word.upper() == b"GROUP"), 0)
-        return b"group:" + args[at + 1]
-    return spec.group.encode()
