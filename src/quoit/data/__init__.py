@@ -64,6 +64,11 @@ Where it deviates from Redis 7.2, on purpose:
     FLUSH reaches only these, so a write-all follower may go on answering EVALSHA_RO.
   - In a MULTI, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH use only the cache of the node that runs the
     transaction. Send them outside MULTI to reach the leaders of all shards.
+    Changes of that cache stay if the transaction begins again, as when a script uses a key of another shard
+    that KEYS does not name. So a SCRIPT FLUSH can cause EXECABORT for an EVALSHA before it, and SCRIPT EXISTS
+    can find a script that a later command adds.
+  - In a MULTI, INFO leaves out the section `keyspace`. `INFO keyspace`, CLUSTER COUNTKEYSINSLOT and CLUSTER
+    GETKEYSINSLOT answer with an error there, and the other commands still run. Use DBSIZE to count keys.
   - SUBSCRIBE, UNSUBSCRIBE, their forms for patterns and sharded channels, HELLO, AUTH and MONITOR are refused
     inside a MULTI. EXEC then answers EXECABORT, and nothing is changed.
   - The variables of a function library are set anew when the effects of a call may be lost: after an error,
@@ -119,6 +124,10 @@ Where it deviates from Redis 7.2, on purpose:
   - Where Redis cuts a count, a position or a bound to 32 bits, as in `math.random`, `string.rep`, `unpack`
     and `table.remove`, quoit takes the whole number or refuses it. Infinity and NaN may differ there, too.
   - Lua functions accept some invalid arguments that Redis refuses, as in `math.random(nil)` or `xpcall(f)`.
+    `redis.acl_check_cmd` accepts unknown subcommands.
+  - Some first lines that Redis refuses are accepted: `#!lua flags` and a lone `#!lua` in a script, and a
+    space after `#!` in a library.
+  - EVALSHA answers NOSCRIPT for an unknown script even if the number of keys is invalid, too.
   - `collectgarbage` only counts; its other options do nothing and return 0. `string.dump` does not exist,
     `pcall()` without a function fails, and `getmetatable(cjson.null)` is false. Errors about the arguments
     of Lua functions, or in the handler of `xpcall`, may have other texts.
