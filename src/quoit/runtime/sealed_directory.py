@@ -106,7 +106,8 @@ def unseal(directory: Path, master: bytes | None) -> Path:
     if master is None:
         if is_sealed(directory):
             raise BadRequest(
-                f"{directory} is encrypted; give its key with --key-file, --key-command or QUOIT_KEY"
+                _advice_for_copy(directory)
+                or f"{directory} is encrypted; give its key with --key-file, --key-command or QUOIT_KEY"
             )
         return directory
     has_data = any((directory / name).exists() for name in _SIGNS_OF_DATA)
@@ -131,7 +132,7 @@ def unseal(directory: Path, master: bytes | None) -> Path:
             with contextlib.suppress(OSError):
                 (directory / _WORKERS_GUARD).mkdir(0o700, exist_ok=True)
     except OSError as error:
-        raise BadRequest(_explained(directory, error)) from None
+        raise BadRequest(_advice_for_copy(directory) or _explained(directory, error)) from None
     return directory / _SEALED
 
 
@@ -143,6 +144,22 @@ def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -
     with _guarded(directory):
         key, wraps = _unwrap(directory, old)
         _write(directory, (wraps if keep_old else {}) | wrapped(key, new))
+
+
+def _shows_data(sealed: Path) -> bool:
+    """Whether a node's files are visible. The kernel scrambles their names until it has the key."""
+    return any(os.path.exists(sealed / name) for name in (*_SIGNS_OF_DATA, _WORKERS_GUARD))
+
+
+def _advice_for_copy(directory: Path) -> str:
+    """How to start a plain copy of an encrypted directory, or "" if this is no such copy."""
+    sealed = directory / _SEALED
+    if not _shows_data(sealed) or is_encrypted(sealed):
+        return ""
+    return (
+        f"the files in {sealed} are not encrypted, probably because they were copied; "
+        f"to use them, start the node with --data-dir {sealed} and without a key"
+    )
 
 
 def _explained(directory: Path, error: OSError) -> str:

@@ -127,3 +127,19 @@ def test_the_report_names_the_nodes_of_each_kind():
     nodes = {name: {"encryption": "fscrypt"} for name in ("n1", "n2")} | {"n3": {"encryption": ""}}
     text = "data at rest: n1 and n2 encrypted (fscrypt), n3 not, n4 unknown"
     assert at_rest_text(nodes, ["n4"]) == text
+
+
+@pytest.mark.parametrize("file", ["node.json", "workers.json"])
+@pytest.mark.parametrize("code", [errno.ENOTEMPTY, errno.EOPNOTSUPP])
+@pytest.mark.parametrize("key", [KEY.encode(), None])
+def test_a_plain_copy_says_how_to_start_it(sealed, monkeypatch, file, code, key):
+    def refuse(*args):
+        raise OSError(code, os.strerror(code))
+
+    inner = sealed / "sealed"
+    (inner / file).touch()
+    monkeypatch.setattr(fcntl, "ioctl", refuse)
+    with pytest.raises(BadRequest, match="not encrypted") as refused:
+        unseal(sealed, key)
+    assert f"--data-dir {inner}" in str(refused.value)
+    assert unseal(inner, None) == inner
