@@ -53,12 +53,9 @@ def repair(
     directory = Path(expanded(str(directory)))
     owned = _view_file(directory)
     if owned is None:
-        fail(
-            NOT_FOUND,
-            "NO_DIRECTORY",
-            f"{directory} is not the data directory of a node",
-            as_json=json,
-        )
+        from quoit.runtime.sealed_directory import why_no_node
+
+        fail(NOT_FOUND, "NO_DIRECTORY", why_no_node(directory), as_json=json)
     try:
         with _for_owner(directory, owned):
             text = _repair(directory, accept_loss, stop_at_gap)

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from glob import escape, glob
+from pathlib import Path
 from typing import Annotated, Any, NoReturn
 from urllib.parse import quote
 
@@ -74,12 +75,9 @@ class Server:
         self.as_json = as_json
         node = _node_in(expanded(data_dir)) if data_dir else ""
         if data_dir and not node:
-            fail(
-                NOT_FOUND,
-                "NOT_FOUND",
-                f"{data_dir} is not the data directory of a node",
-                as_json=as_json,
-            )
+            from quoit.runtime.sealed_directory import why_no_node
+
+            fail(NOT_FOUND, "NOT_FOUND", why_no_node(Path(expanded(data_dir))), as_json=as_json)
         self.url = url = node or url
         try:
             connect = connect_carefully if careful or url.startswith("file:") else connect_url

@@ -29,7 +29,16 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.paths import is_file
 from quoit.storage.small_file import replace_file
 
-__all__ = ["is_encrypted", "is_sealed", "master_key", "rotate", "unseal", "wrapped", "wrapping_key"]
+__all__ = [
+    "is_encrypted",
+    "is_sealed",
+    "master_key",
+    "rotate",
+    "unseal",
+    "why_no_node",
+    "wrapped",
+    "wrapping_key",
+]
 
 _FILES = ("key.json", "key.json.copy")
 _SEALED = "sealed"
@@ -144,6 +153,16 @@ def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -
     with _guarded(directory):
         key, wraps = _unwrap(directory, old)
         _write(directory, (wraps if keep_old else {}) | wrapped(key, new))
+
+
+def why_no_node(directory: Path) -> str:
+    """The error message for a directory in which a command has found no node."""
+    outer = directory.parent if directory.name == _SEALED else directory
+    if is_sealed(outer) and not _shows_data(outer / _SEALED):
+        return f"{outer} is encrypted; start its node once with the key, which opens it"
+    if is_sealed(directory):
+        return f"the files of this node are in {directory / _SEALED}; use that path"
+    return f"{directory} is not the data directory of a node"
 
 
 def _shows_data(sealed: Path) -> bool:

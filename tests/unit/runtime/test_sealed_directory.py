@@ -143,3 +143,22 @@ def test_a_plain_copy_says_how_to_start_it(sealed, monkeypatch, file, code, key)
         unseal(sealed, key)
     assert f"--data-dir {inner}" in str(refused.value)
     assert unseal(inner, None) == inner
+
+
+def refusal_of(*words):
+    command = [sys.executable, "-m", "quoit", *map(str, words)]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert ended.returncode
+    return ended.stderr
+
+
+@pytest.mark.parametrize("words", [("repair",), ("user", "ls", "--data-dir")])
+@pytest.mark.parametrize("inner", ["", "sealed"])
+def test_commands_say_that_a_directory_needs_its_key_after_a_reboot(sealed, words, inner):
+    (sealed / "sealed" / "scrambled-name").touch()
+    assert "start its node once with the key" in refusal_of(*words, sealed / inner)
+
+
+def test_a_repair_names_the_place_of_the_encrypted_files(sealed):
+    (sealed / "sealed" / "node.json").touch()
+    assert f"are in {sealed / 'sealed'}" in refusal_of("repair", sealed)
