@@ -21,6 +21,8 @@ Where it deviates from Redis 7.2, on purpose:
     not show whether the consumer is alive.
   - RANDOMKEY favours the keys of small shards, and keys that share their `{tag}` with few others.
   - SCAN looks at no more than 10,000 keys per call, whatever COUNT says, and refuses a negative cursor.
+  - The cursors of SCAN and its relatives take only digits, and stream IDs take no spaces. Redis also accepts
+    the cursor `+1`, and spaces before an ID.
   - XADD removes no more than 500,000 old entries per call. The next calls go on until the limit is reached.
   - ZREMRANGEBYSCORE, ZREMRANGEBYLEX, and ZREMRANGEBYRANK with a last rank like -1001 remove more than about
     70,000 members in several steps, and other clients may see a part of it. Not in a script or a MULTI.
