@@ -9,7 +9,9 @@ import pytest
 import uvloop
 
 from quoit.runtime.keepalive import Keepalive
+from quoit.shard.receipts import FORGET_MS
 from tests.unit.gateways.harness import Client, Place
+from tests.unit.gateways.test_gone_while_blocked import Host
 
 OK = b"+OK\r\n"
 
@@ -41,6 +43,25 @@ def test_the_setting_applies_to_clients_that_come_and_to_those_that_are_there(
     assert client.run("CONFIG", "SET", "tcp-keepalive", 32_768).startswith(
         b"-ERR CONFIG SET failed"
     )
+
+
+@pytest.mark.parametrize("counts", [False, True])
+@pytest.mark.parametrize("line", ["BLPOP jobs 0", "BLMOVE jobs mine LEFT LEFT 0"])
+def test_an_abandoned_pop_ends_long_before_its_receipt(accepted, counts, line):
+    host, sock = Host(), accepted[1]
+    worker, other = Client(host, host.gateway, socket=sock), host.client()
+    if counts:
+        assert worker.run("CLIENT", "ONCE", "ab" * 4, 1) == b":1\r\n"
+    assert _probed_after_s(sock) == 300
+    assert worker.run(*line.split()) == b""
+    pause_s = sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL)
+    end_s = _probed_after_s(sock) + pause_s * sock.getsockopt(
+        socket.IPPROTO_TCP, socket.TCP_KEEPCNT
+    )
+    assert end_s == (FORGET_MS // 2000 if counts else 600)
+    for seconds, expected in ((5, 5), (0, 0), (900, 30 if counts else 900)):
+        assert other.run("CONFIG", "SET", "tcp-keepalive", seconds) == OK
+        assert _probed_after_s(sock) == expected
 
 
 def test_a_port_passes_the_setting_on_to_its_connections() -> None:
