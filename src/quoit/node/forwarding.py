@@ -45,6 +45,7 @@ from quoit.node.frames import (
     encode_transaction,
     fits,
 )
+from quoit.node.late_copies import LateCopies
 from quoit.node.numbering import Forwards
 from quoit.node.session import FIRST_WAITING, Pipeline, Session
 from quoit.shard.account import Account
@@ -186,6 +187,7 @@ class Forwarder:
     """Both ends of forwarding on one node.
 
     sent      request id -> command that has no reply so far, oldest first
+    late      the pops that have left `sent` without a reply
     origins   (peer, id of a pipeline there) -> its account
     older     the accounts that were not used since `forget_us` was last set. At `forget_us` they are dropped,
               because by then their peers wait for no reply
@@ -199,13 +201,14 @@ class Forwarder:
     """
 
     __slots__ = (
-        "_by_shard", "_by_shard_id", "_room", "arrived", "forget_us", "network", "next_id", "older",
+        "_by_shard", "_by_shard_id", "_room", "arrived", "forget_us", "late", "network", "next_id", "older",
         "origins", "patience_us", "sent", "shortened",
     )  # fmt: skip
 
     def __init__(self, network: Network, first_id: int) -> None:
         self.network = network
         self.sent: dict[int, Sent] = {}
+        self.late = LateCopies()
         self.next_id = first_id
         self._by_shard: dict[int, list[int]] = {}
         self._by_shard_id = first_id
@@ -421,6 +424,8 @@ class Forwarder:
                 answer(sent.shard, sent.item, reply)
             elif request < 0:
                 self._received_part(-request, reply)
+            else:
+                self.late.answered(request, reply)
         hints = []
         for request, leader in frame.refused:
             sent = take(request, None)
@@ -509,6 +514,7 @@ class Forwarder:
 
     def expire(self, now_us: int) -> None:
         """Stop waiting for overdue replies."""
+        self.late.forget(now_us)
         if now_us >= self.forget_us:
             self.forget_us = now_us + 2 * self.network.outcome_wait_us
             self.older, self.origins = self.origins, {}
@@ -560,6 +566,7 @@ class Forwarder:
         # A read before this write must not be sent again, because it might see the write.
         owner = sent.item.origin.owner
         owner.answered[sent.shard] = max(owner.answered.get(sent.shard, 0), request)
+        self.late.note(request, sent.item.once, self.network.clock.now_us())
         if not self._repeat(sent):
             return False
         del self.sent[request]

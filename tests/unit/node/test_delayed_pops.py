@@ -42,8 +42,7 @@ def test_a_nodes_delayed_repetition_takes_nothing_after_the_next_one_has_found_n
 
 @pytest.mark.parametrize("again", [None, 0, 1])
 @pytest.mark.parametrize("pause_ms", [0, 300])
-def test_an_abandoned_pop_loses_a_job_only_if_quoits_client_has_repeated_it(again, pause_ms):
-    """This limit is in what-acknowledged-means.md."""
+def test_an_abandoned_pop_loses_no_job(again, pause_ms):
     cluster = Cluster()
     hand_over(cluster, 1)
     producer = Client(cluster, 2)
@@ -57,7 +56,7 @@ def test_an_abandoned_pop_loses_a_job_only_if_quoits_client_has_repeated_it(agai
     producer.ask("RPUSH", "queue", "job")
     cluster.release()
     cluster.pass_s(2)
-    assert producer.ask("LLEN", "queue") == (b":0\r\n" if again else b":1\r\n")
+    assert producer.ask("LLEN", "queue") == b":1\r\n"
     assert cluster.idle()
 
 
@@ -84,8 +83,7 @@ def test_a_client_whose_first_attempt_is_fenced_gets_one_job_elsewhere(pause_ms,
 
 @pytest.mark.parametrize("error", [b"-WRONGTYPE", b"-UNKNOWN"])
 @pytest.mark.parametrize("again", [0, 1])
-def test_only_a_pop_that_its_client_has_repeated_can_take_a_job_after_an_error(error, again):
-    """This limit is in what-acknowledged-means.md."""
+def test_a_pop_loses_no_job_after_an_error(error, again):
     cluster = Cluster()
     hand_over(cluster, 1)
     producer, worker = Client(cluster, 2), connection(cluster, 3, again=again)
@@ -101,7 +99,7 @@ def test_only_a_pop_that_its_client_has_repeated_can_take_a_job_after_an_error(e
     producer.transact("DEL queue", "RPUSH queue job")
     cluster.release()
     cluster.pass_s(2)
-    assert producer.ask("LLEN", "queue") == (b":0\r\n" if again else b":1\r\n")
+    assert producer.ask("LLEN", "queue") == b":1\r\n"
 
 
 def test_an_empty_pop_of_a_pipeline_runs_again_after_a_later_one_was_interrupted():
@@ -123,8 +121,7 @@ def test_an_empty_pop_of_a_pipeline_runs_again_after_a_later_one_was_interrupted
 
 
 @pytest.mark.parametrize("before", [0, 1])
-def test_only_the_first_command_of_a_pipeline_is_fenced(before):
-    """This limit is in what-acknowledged-means.md."""
+def test_an_abandoned_pop_of_a_pipeline_loses_no_job(before):
     cluster = Cluster()
     hand_over(cluster, 1)
     producer, worker = Client(cluster, 2), connection(cluster, 3, depth=2)
@@ -138,4 +135,49 @@ def test_only_the_first_command_of_a_pipeline_is_fenced(before):
     producer.ask("RPUSH", "queue", "job")
     cluster.release()
     cluster.pass_s(2)
-    assert producer.ask("LLEN", "queue") == (b":0\r\n" if before else b":1\r\n")
+    assert producer.ask("LLEN", "queue") == b":1\r\n"
+
+
+@pytest.mark.parametrize("leaves", [False, True])
+def test_a_copy_takes_a_job_while_its_client_waits_behind_another_one(leaves):
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    producer, ahead, worker = (
+        Client(cluster, 2),
+        Client(cluster, 3),
+        connection(cluster, 3, again=1),
+    )
+    ahead.ask("BLPOP", "queue", "0")
+    cluster.slow = {(3, 1)}
+    worker.ask("BLPOP", "queue", "3")
+    hand_over(cluster, 2)
+    hand_over(cluster, 1)
+    producer.ask("RPUSH", "queue", "job")
+    cluster.release()
+    cluster.pass_ms(500)
+    assert not ahead.replies
+    if leaves:
+        worker.node.commands.close_session(worker.session)
+    cluster.pass_s(4)
+    assert [b"job" in one.replies.get(1, b"") for one in (ahead, worker)] == [leaves, not leaves]
+    assert producer.ask("LLEN", "queue") == b":0\r\n"
+
+
+def test_a_job_that_the_client_has_fetched_elsewhere_does_not_go_back():
+    cluster = Cluster()
+    hand_over(cluster, 1)
+    producer, worker = Client(cluster, 2), connection(cluster, 3, again=1)
+    cluster.slow = {(3, 1)}
+    worker.ask("BLPOP", "queue", "0")
+    hand_over(cluster, 2)
+    worker.node.commands.close_session(worker.session)
+    hand_over(cluster, 1)
+    producer.ask("RPUSH", "queue", "job")
+    assert b"job" in connection(cluster, 2, again=1).ask("BLPOP", "queue", "0")
+    cluster.release()
+    cluster.pass_s(2)
+    assert producer.ask("LLEN", "queue") == b":0\r\n"
+    late = worker.node.commands.forwarder.late
+    assert late._attempts
+    cluster.pass_ms(120_000, tick_ms=100)
+    assert not (late._attempts or late._requests)

@@ -11,7 +11,8 @@ that time knows this, so nothing is repeated for such a client.
 
 A copy of such a client's first attempt may still be on its way to a former leader when the wait ends. So the
 node *fences* it: it probes as if the client had repeated the pop. That finds the element, or leaves a void
-receipt, which stops the copy but none of the client's repetitions.
+receipt, which stops the copy but none of the client's repetitions. For the copies of repetitions, and of pops
+in the middle of a pipeline, the node probes only when their late replies arrive (node/late_copies.py).
 
 If the receipt is in another shard, the push is a transaction over both, which fails if a key is too large to
 be lent. Then one command releases the element in the receipt, and an ordinary push follows if that succeeds.
@@ -155,16 +156,15 @@ class Return(Origin):
         self.returns.pause(self)
 
     def fence(self) -> bool:
-        """Stop the copies of a client's first attempt, and put back what one has taken.
-
-        This applies only if this node has sent the attempt more than once and the pop is the first command
-        of its pipeline. Returns whether it applies."""
+        """The pop has ended without an element. Stop its delayed copies, or watch for their replies, and put
+        back what one has taken. Returns whether there may be such copies."""
         once = self.once
-        if once is None or not once.is_again or not once.attempt or once.attempt % 2:
+        if once is None or not once.attempt:
             return False
-        if not (once.is_blocking or once.place.endswith(FIRST_PLACE)):
-            # After its receipt, an earlier pop of the pipeline that has found nothing could not run again.
-            return False
+        # After a fence's receipt, an earlier pop of the pipeline that has found nothing could not run again.
+        is_first = once.is_blocking or once.place.endswith(FIRST_PLACE)
+        if once.attempt % 2 or not (once.is_again and is_first):
+            return self.returns.commands.forwarder.late.watch(once, self.probe)
         self.once = replace(once, attempt=once.attempt + 1)
         self.probe()
         return True
