@@ -19,6 +19,7 @@ _ALONE: dict[str, Any] = {
     "think_us": 20_000, "large_values": 0.0, "limits_divisor": 1, "key_bytes": 0, "shards": 2,
     "fault_gap_us": 250_000, "fault_length_us": 600_000, "sealed": True, "mixed_settings": False,
     "pending_commands_max": 10_000, "work_factor": 1, "faults": ["jitter"], "weights": [],
+    "abandoned_pops": 0.0,
 }  # fmt: skip
 _WAITERS = {**_ALONE, "waiters": 8}
 _BUSY_WAITERS = {**_WAITERS, "think_us": 5_000, "latency_us": 5_000, "faults": ["reset", "chase"]}

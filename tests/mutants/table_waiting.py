@@ -419,9 +419,8 @@ WAITING_MUTANTS = [
         function="receipts_of",
         old="if _ends_its_number(once, reply):",
         new="if False:",
-        checks="test",
-        test="tests/unit/node/test_delayed_pops.py::"
-        "test_a_nodes_delayed_repetition_takes_nothing_after_the_next_one_has_found_nothing",
+        checks="WAIT",
+        scenario="pops-at-a-former-leader",
     ),
     Mutant(
         id="xLATE3",
@@ -430,9 +429,8 @@ WAITING_MUTANTS = [
         function="Waiting.tick",
         old="self._look_for_receipts(now_us)",
         new="pass",
-        checks="test",
-        test="tests/unit/node/test_late_repetitions.py::"
-        "test_a_command_learns_before_its_turn_what_an_earlier_repetition_has_taken",
+        checks="WAIT",
+        scenario="late-pops-and-long-lines",
     ),
     Mutant(
         id="xLATE4",
@@ -473,9 +471,30 @@ WAITING_MUTANTS = [
         function="Return.fence",
         old="self.probe()",
         new="pass",
-        checks="test",
-        test="tests/unit/node/test_delayed_pops.py::"
-        "test_an_abandoned_pop_loses_a_job_only_if_quoits_client_has_repeated_it",
+        checks="WAIT",
+        scenario="pops-at-a-former-leader",
+    ),
+    Mutant(
+        id="xLATE8",
+        what="a node ignores the late reply of a pop that has taken a job",
+        module="quoit.node.late_copies",
+        function="LateCopies.answered",
+        old="attempt.may_hold = True",
+        new="pass",
+        checks="WAIT",
+        scenario="pops-at-a-former-leader",
+        options={"abandoned_pops": 0.5},
+    ),
+    Mutant(
+        id="xLATE9",
+        what="an abandoned repetition takes a job after its client was told that the time is over",
+        module="quoit.node.services.waiting",
+        function="Waiting._can_seal",
+        old="return wait.is_repeated and",
+        new="return False and",
+        checks="WAIT",
+        scenario="pops-at-a-former-leader",
+        options={"abandoned_pops": 0.7, "waiters": 12},
     ),
     *MESSAGE_MUTANTS,
 ]

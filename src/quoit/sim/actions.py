@@ -5,7 +5,7 @@ Links and frames
     deaf           The node receives nothing, but can send; `isolate`: it can do neither.
     split          Only nodes of the same side reach one another.
     split-every    Every `seconds`, another node is isolated for `length` seconds.
-    heal           All links that actions have cut work again, or only those from `from`.
+    heal           All links that actions have cut work again, or only those from `from` and to `to`.
     delay          Frames to the node arrive later, for the rest of the run.
     loss, duplicate, reorder, drop-replies
                    This share of the frames is sent again, arrives twice or is overtaken; clients disconnect
@@ -76,7 +76,7 @@ ACTIONS: dict[str, dict[str, str]] = {
     "isolate": {"node": "node"},
     "split": {"sides": "sides"},
     "split-every": {"seconds": "seconds", "length": "seconds"},
-    "heal": {"from": "node?"},
+    "heal": {"from": "node?", "to": "node?"},
     "delay": {"to": "node", "seconds": "seconds"},
     "loss": {"share": "number", "seconds": "seconds"},
     "duplicate": {"share": "number", "seconds": "seconds"},

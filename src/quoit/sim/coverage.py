@@ -45,7 +45,7 @@ LOAD = (
     "replies_forked", "pipelines_repeated", "cached", "caches_emptied", "waiters_served", "waiters_left",
     "waits_repeated", "cached_flushed", "messages_received", "notices_received", "subscribers_disconnected",
     "old_reads", "pages_committed", "pages_pulled", "commits_refused", "commits_repeated",
-    "attempts_abandoned",
+    "attempts_abandoned", "pops_abandoned",
     *(f"commands_{family}" for family in FAMILIES),
 )  # fmt: skip
 """Events that depend on the clients.
@@ -63,6 +63,7 @@ commands_spanning         A client sent a random command or transaction whose ke
 replies_repeated          A single store gave the same reply to a random command.
 pipelines_repeated        A client sent a pipeline again, and got all replies.
 attempts_abandoned        A node got a pipeline on a connection whose replies nobody reads.
+pops_abandoned            A node got a blocking pop on such a connection.
 replies_forked            A series of such replies had several explanations at some moment.
 waiters_left              A client closed its connection while it waited for an element.
 waits_repeated            Such a client, or one that got no outcome, decided to send its command again.

@@ -110,7 +110,7 @@ LIFE = ("join", "absence", "die", "decommission", "remove", "cancel", "set_facto
 _LIFE_SHARE = 0.2
 """The share of the seeds with such runs."""
 _ABANDONING_SHARE = 0.5
-"""The share of the seeds with repeaters in which these abandon attempts."""
+"""The share of the seeds with repeaters or waiters in which these abandon attempts."""
 _OBSERVER_SHARE = 0.3
 """The share of the seeds without damage to disks in which an observer joins."""
 _WITH_LIFE = ("split_shard", "merge_shard", "slow_flush")
@@ -167,6 +167,13 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional clients that commit pages of SQLite databases (committers.py)."""
     waiters: int = 0
     """The number of additional clients that wait for the elements of lists (waiters.py)."""
+    abandoned_pops: float = 0.0
+    """The share of the counting waiters' attempts that reach their nodes late, and whose replies nobody
+    reads."""
+    waiters_node: int = 0
+    """The node at which all waiters wait; 0: any."""
+    patient_waiters: bool = False
+    """Whether the waiters' commands wait until the end of `safety_us`."""
     subscribers: int = 0
     """The number of additional clients that subscribe to channels (subscribers.py)."""
     readers: int = 0
@@ -393,6 +400,8 @@ def draw(
         options = _with_contenders(options)
     if options.repeaters and stream(seed, "abandoned").random() < _ABANDONING_SHARE:
         options = msgspec.structs.replace(options, togglers=8, abandoned_attempts=0.5)
+    if options.waiters and stream(seed, "abandoned pops").random() < _ABANDONING_SHARE:
+        options = msgspec.structs.replace(options, abandoned_pops=0.5)
     is_far = not nodes and stream(seed, "observer").random() < _OBSERVER_SHARE
     return _with_observer(options) if is_far else options
 

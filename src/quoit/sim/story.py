@@ -151,7 +151,10 @@ class Story:
         self.healed_us = self.world.now_us
         cuts, self.cuts = self.cuts, []
         for sender, receiver in cuts:
-            if "from" not in step or sender == self._node(step["from"]):
+            if (sender, receiver) == (
+                self._node(step.get("from", sender)),
+                self._node(step.get("to", receiver)),
+            ):
                 self.world.network.mend(sender, receiver)
             else:
                 self.cuts.append((sender, receiver))

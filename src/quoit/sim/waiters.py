@@ -3,7 +3,9 @@
 * An element is handed to one client, or is in its list at the end. This includes elements that were taken
   for a client that had left or got an error, unless the client's node died before it could put them back, or
   the cluster's level was too low for receipts. Every second client counts its commands, as those of quoit
-  do. When it gets no reply, it either sends the command again through any node, or abandons it.
+  do. When it gets no reply, it either sends the command again through any node, or abandons it. With
+  `abandoned_pops`, its earlier attempts can reach their nodes late. An element that was sent to a connection
+  which nobody reads may be lost only if the client never gets an answer to that command.
 * A client is not served before one that was in line for the same list at the same node when it came, unless
   that one also waits for the other list, whose shard may have no leader.
 * No client sleeps beside an element. Time alone does not prove that, because faults can delay anything. So a
@@ -12,6 +14,7 @@
 """
 
 from collections.abc import Callable
+from copy import copy
 
 from quoit.cluster.member import Member
 from quoit.node.node import Node
@@ -32,6 +35,10 @@ _LISTS = (b"jobs0", b"jobs2")
 _PUSH = b"return redis.call('RPUSH', KEYS[1], ARGV[1])"
 _WAITS_S = (b"0.05", b"0.5", b"4", b"4")
 _REPEATS_MAX = 3
+_LATE_US_MAX = (10_000, 300_000, 2_000_000)
+"""An abandoned attempt is late by up to one of these times."""
+_KEEPALIVE_US = 60_000_000
+"""After this time, a node has noticed that a connection is abandoned (runtime/keepalive.py)."""
 _LOOK_US = 300_000
 """The pause between two looks of a witness."""
 _LOOKS_MAX = 7
@@ -43,6 +50,8 @@ class Jobs:
 
     pushed   element -> the outcome of its push
     taken    element -> the wait that got it
+    unread   element -> the secret of the command whose abandoned attempt got it last
+    answered  the secrets of the commands whose clients have read an element or null
     waits    the waits that may have reached a node, in that order
     reader   reads the lists at the end
     """
@@ -52,6 +61,8 @@ class Jobs:
         self.fail = fail
         self.pushed: dict[bytes, str] = {}
         self.taken: dict[bytes, Wait] = {}
+        self.unread: dict[bytes, bytes] = {}
+        self.answered: set[bytes] = set()
         self.waits: list[Wait] = []
         self.reader = Reader(workload, _FIRST_NUMBER, self)
         self.waiters = [
@@ -85,6 +96,7 @@ class Jobs:
             element
             for element, outcome in self.pushed.items()
             if outcome == OK and element not in self.taken and element not in left
+            if element not in self.unread or self.unread[element] in self.answered
         ]
         if len(lost) > sum(wait.may_lose() for wait in self.waits):
             return f"{len(lost)} elements are lost, among them {lost[0].decode()}"
@@ -139,6 +151,7 @@ class Wait:
     unless the client sends the command again.
 
     member    the process that runs it
+    secret    see Waiter
     behind    the waits that were in line for nothing but its only list at that process when it came
     is_safe   whether its node uses receipts
     is_known  whether it has a reply that says what it has taken
@@ -150,6 +163,7 @@ class Wait:
         self.node = waiter.node
         self.member = member
         self.keys = keys
+        self.secret = waiter.secret
         self.session = Session(self, waiter.number * 1000 + waiter.ticket)
         self.behind = [
             other
@@ -162,7 +176,8 @@ class Wait:
             and not waiter.repeats
         ]
         self.is_safe = member.waiting.commands.level >= LEVEL
-        self.is_known = self.is_repeated = False
+        self.is_known = False
+        self.is_repeated = waiter.is_abandoned
 
     def is_in_line(self) -> bool:
         """Whether the command is waiting at its node."""
@@ -192,9 +207,12 @@ class Wait:
         """See node.session.ReplySink."""
         self.is_known = classify_error(reply) != UNKNOWN
         value = parse(reply, 0)[0]
+        is_read = self is self.waiter.wait and not (self.is_repeated or self.session.closed)
+        if is_read and self.secret and reply[:1] != b"-":
+            self.waiter.jobs.answered.add(self.secret)
         if isinstance(value, list) and self.is_repeated:
             # The node cannot know that nobody reads this, and the repetition may never reach the leader.
-            self.is_known = self.is_safe = False
+            self.waiter.jobs.unread[value[1]] = self.secret
         elif isinstance(value, list):
             self.waiter.jobs.handed(self, value[1])
             self.waiter.place.saw("waiters_served")
@@ -212,6 +230,7 @@ class Waiter(_Worker):
     secret   the name under which nodes know the present command, or b"". Each command has a new one, so that
              no later command replaces its receipt
     words    that command; repeats: how often it was sent before
+    is_abandoned  whether this is a copy of the client, which sends one attempt and ignores its reply
     """
 
     def __init__(self, workload: Workload, number: int, jobs: Jobs, *, counts: bool) -> None:
@@ -221,17 +240,26 @@ class Waiter(_Worker):
         self.secret = b""
         self.words: list[bytes] = []
         self.repeats = 0
+        self.is_abandoned = False
         self.witness = Witness(workload, number + 1, self)
 
     def act(self) -> None:
         """Begin to wait."""
         if self.workload.stopped or not self._connect():
             return
-        rng = self.rng
+        rng, options = self.rng, self.workload.options
+        self.node = options.waiters_node or self.node
         if not self.repeats:
             keys = rng.sample(_LISTS, 2 if rng.random() < 0.15 else 1)
-            self.secret, self.words = b"", [b"BLPOP", *keys, rng.choice(_WAITS_S)]
+            wait_s = rng.choice(_WAITS_S)
+            if options.patient_waiters:
+                wait_s = b"%d" % max(1, (options.safety_us - self.place.now_us) // 1_000_000)
+            self.secret, self.words = b"", [b"BLPOP", *keys, wait_s]
         self.call(self.words)
+
+    def _time_out(self, ticket: int, name: str) -> None:
+        if not self.workload.options.patient_waiters:
+            super()._time_out(ticket, name)
 
     def arrive(self, node: Node, life: int) -> None:
         """Give the node the command. The second time, close the connection."""
@@ -243,10 +271,19 @@ class Waiter(_Worker):
         member = self.members(self.node)
         if member is None:
             return
-        if node.commands.level < HOLDERS_LEVEL:
+        if self.is_abandoned:
+            if node.commands.level < HOLDERS_LEVEL:
+                self.lost()
+                return
+            self.place.saw("pops_abandoned")
+        elif node.commands.level < HOLDERS_LEVEL:
             self.secret, self.repeats = b"", 0
         elif self.counts and not self.repeats:
             self.secret = self.rng.randbytes(8)
+        share = self.workload.options.abandoned_pops
+        if share and self.secret and not self.is_abandoned and self.rng.random() < share:
+            self._abandon()
+            return
         self.wait = wait = Wait(self, member, self.commands[0][1:-1])
         if self.secret:
             claim = Claim(self.secret, 1, again=min(self.repeats, 1))
@@ -257,6 +294,24 @@ class Waiter(_Worker):
         # Without receipts, each client that leaves would excuse the loss of an element.
         if wait.is_safe and self.rng.random() < 0.3 + self.workload.drop_replies:
             self._give_up(wait, self.place.now_us + self.rng.randrange(1_000_000))
+        elif self.is_abandoned:
+            self.place.after(_KEEPALIVE_US, self._give_up, wait, 0)
+
+    def _abandon(self) -> None:
+        """Let this attempt reach any node later, and repeat the command meanwhile."""
+        left = copy(self)
+        left.is_abandoned, left.number = True, -self.workload.probes
+        self.workload.probes += 1
+        left.node = self.rng.choice(self.place.up_nodes())
+        self.place.after(self.rng.randrange(self.rng.choice(_LATE_US_MAX)), left._send_late)
+        self.ticket += 1
+        self.repeats += 1
+        self.commands, self.unlucky = [], True
+        self.place.after(self.rng.randrange(_LATE_US_MAX[0]), self.act)
+
+    def _send_late(self) -> None:
+        if not self.workload.stopped:
+            self.place.request(self.node, self)
 
     def _give_up(self, wait: Wait, latest_us: int) -> None:
         """Leave while the node runs the command, which is the worst moment, or at `latest_us`."""
@@ -269,6 +324,9 @@ class Waiter(_Worker):
 
     def ended(self, outcome: str, value: object) -> None:
         """Work for a while, and then send the next command or the same one."""
+        if self.is_abandoned:
+            self.wait = self.session = None
+            return
         may_repeat = outcome == UNKNOWN and self.secret and self.repeats < _REPEATS_MAX
         self.repeats = self.repeats + 1 if may_repeat and self.rng.random() < 0.5 else 0
         if self.repeats and self.wait is not None:
