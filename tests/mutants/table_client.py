@@ -725,6 +725,28 @@ CLIENT_MUTANTS = [
         test="tests/client/test_numbers.py::test_a_connection_has_another_name_in_another_process",
     ),
     Mutant(
+        id="xCLEFT1",
+        what="a pop replaces the receipt of an abandoned one when all eight places are taken",
+        module=_NUMBERS,
+        function="Numbers._skip",
+        old="self._name = os.urandom(8)",
+        new="pass",
+        checks="test",
+        test="tests/client/test_abandoned_pops.py::"
+        "test_no_job_is_lost_however_many_pops_are_abandoned_while_the_leader_stalls",
+    ),
+    Mutant(
+        id="xCLEFT2",
+        what="a pop replaces the receipt of one that has timed out",
+        module=_RULE,
+        function="Rule._unanswered",
+        old="self.numbers.leave()",
+        new="pass",
+        checks="test",
+        test="tests/client/test_abandoned_pops.py::"
+        "test_a_job_goes_back_if_its_pop_is_abandoned_in_the_login_after_a_time_out",
+    ),
+    Mutant(
         id="xCPART1",
         what="the client says that a pipeline was applied because one of its commands was",
         module="quoit.client.rule",

@@ -7,7 +7,7 @@ them takes effect once.
 
 If the program abandons a blocking command, the node needs its receipt to put back what it has taken. A later
 blocking command would replace this receipt if its number had the same remainder (node/numbering.py), so the
-connection skips such numbers for a while.
+connection skips such numbers for a while. If no remainder is free, it goes on under a new name.
 """
 
 import math
@@ -56,8 +56,8 @@ class Numbers:
     _began_s   when they were sent first; _age_ms: how long ago that was at the latest `claim`
     _lead_s    how far the wall clock was ahead of the monotonic one then. That grows while the machine sleeps
     waits      whether that is a blocking command; waited_s: how long it had waited when its connection broke
-    _left      remainder of a number -> until when it is skipped, the earliest first
-    skips      whether the node must be told that numbers were skipped before the command that is being sent
+    _left      remainder of a number -> until when it is skipped
+    skips      whether the node must be told the name and number of the command that is being sent
     wait_ms    how long nodes may let a command wait for a leader; 0: as long as they like
     _due_s     when to ask again whether the node can count; _pause_s: how long to wait after the next refusal
     """
@@ -115,6 +115,10 @@ class Numbers:
     def _skip(self) -> None:
         now_s = real_s()
         self._left = {rest: until_s for rest, until_s in self._left.items() if now_s < until_s}
+        if len(self._left) == _BLOCKING_COUNT:
+            self.skips = True
+            self._name = os.urandom(8)
+            self._left = {}
         while self._next % _BLOCKING_COUNT in self._left:
             self.skips = True
             self._next += 1
@@ -122,10 +126,7 @@ class Numbers:
     def leave(self) -> None:
         """The last command may never get its reply. Keep its receipt if it is a blocking one."""
         if self.waits:
-            rest = self._first % _BLOCKING_COUNT
-            others = [pair for pair in self._left.items() if pair[0] != rest]
-            # One remainder has to stay free.
-            self._left = dict([*others[2 - _BLOCKING_COUNT :], (rest, real_s() + _RETURN_S)])
+            self._left = self._left | {self._first % _BLOCKING_COUNT: real_s() + _RETURN_S}
 
     def stop_waiting(self) -> None:
         """The connection broke, or the node gave up. If a blocking command has taken something, it did so

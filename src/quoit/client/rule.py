@@ -299,7 +299,10 @@ class Rule(_Connection):
     def _unanswered(self, error: Exception) -> Exception:
         """The exception to raise when no reply arrived to what was sent last. If it is `error` itself, the
         retry policy sends the commands again."""
-        if not isinstance(error, redis.TimeoutError):
+        if isinstance(error, redis.TimeoutError):
+            # The next login forgets that the command blocks, and the program may give up during it.
+            self.numbers.leave()
+        else:
             self.numbers.stop_waiting()
         if self._sent in HARMLESS or isinstance(error, FINAL):
             return error
