@@ -1,6 +1,6 @@
 """WATCH on absent keys: the version of an absence."""
 
-from quoit.data.deletions import ABSENT, Deletions
+from quoit.data.deletions import ABSENT, Deletions, group_of
 from quoit.data.effects import Effects
 from quoit.data.keys import physical_key
 from quoit.data.record import STRING
@@ -125,3 +125,8 @@ def test_a_flush_that_is_undone_hides_no_earlier_deletion_of_its_batch():
     view.command_undo(view.savepoint())
     view.command_undo()
     assert view.version(0, b"a") != before
+
+
+def test_the_memory_for_deletions_is_bounded_however_many_keys_are_deleted():
+    keys = (physical_key(db, b"%d" % number) for db in range(3) for number in range(40_000))
+    assert len(set(map(group_of, keys))) <= 2 * 16_384
