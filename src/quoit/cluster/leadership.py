@@ -46,7 +46,8 @@ class Leadership(Service):
 
     hangs      the disk hangs
     suspended  this node does not campaign, because the disk hangs or the cluster has not begun
-    wanted     shard -> its preferred leader, and since when; 0 if it was so at the first check
+    wanted     shard that this node leads -> its preferred leader, and since when; 0 if it was so at the
+               first check
     retries    shard -> when this node may offer it to its preferred leader again, and how long it waited. A
                node that fetches its data cannot take over, and each offer delays the shard's writes
     unproven   shard that was offered to `lead_zones` -> its term, and since when a node there may have led it
@@ -163,6 +164,8 @@ class Leadership(Service):
         own = self.cluster.state.node(self.config.node_id)
         leaves = own is not None and own.state != LIVE
         self._forget_offers(now_us)
+        # An entry of an earlier leadership would make an old change of the record look like a new one.
+        self.wanted = {id: one for id, one in self.wanted.items() if id in self.shards.serving}
         for replica in self.shards.serving.values():
             preferred = self.preferred(replica)
             known = self.wanted.get(replica.id)
