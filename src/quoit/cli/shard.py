@@ -102,7 +102,8 @@ def leader(
     dry_run: DryRun = False,
     json: AsJson = False,
 ) -> None:
-    """Let another voter lead the shard. The preferred leader takes it back after ten minutes."""
+    """Let another voter lead the shard. The preferred leader takes it back after ten minutes, or
+    sooner if the cluster changes."""
     _run(admin, shard, "leader", to, None, dry_run, json)
 
 
