@@ -14,6 +14,7 @@ from quoit.cluster.observed import fingerprint
 from quoit.cluster.observers import wanted_observers
 from quoit.cluster.splits import growth
 from quoit.cluster.state import NodeRecord, Settings
+from quoit.gateways.admin.preview import Action, _Planner
 from quoit.node.services.history import LOG, Question
 from quoit.node.services.snapshot_sending import TRANSFERS_MAX
 from quoit.quorum.members import Members
@@ -286,3 +287,17 @@ def test_a_wait_for_several_shards_goes_on_while_its_observer_is_cut_off(keys):
     cluster.cut.clear()
     cluster.pass_s(1)
     assert b"job" in worker.replies[1]
+
+
+def test_previews_do_not_say_that_an_observer_leads_or_passes_its_data_on():
+    site = observed_site()
+
+    def preview(action):
+        member = site.cluster.members[1]
+        _, tell = _Planner(member, None).preview(Action(action, "n4"))
+        return " ".join(tell())
+
+    assert "no other node gets a copy" in preview("decommission")
+    assert "leads no shard anyway" in preview("drain")
+    site.command("drain", "n4")
+    assert preview("undrain") == "n4 is live again, and follows every shard while it runs."

@@ -468,6 +468,22 @@ def test_a_peer_with_another_secret_is_not_just_to_be_started(tab):
     assert "secret" in advice and "n2" in advice
 
 
+@pytest.mark.parametrize(
+    ("state", "text"), [("live", "deletes its copy"), ("draining", "follows every shard")]
+)
+def test_the_page_of_an_observer_does_not_say_that_it_leads_or_passes_its_data_on(tab, state, text):
+    frame = large_frame(4, 1)
+    frame.nodes[3].observer, frame.nodes[3].state = True, state
+    script = """
+    await connect();
+    Object.assign(ui, { live: prepare(given), id: 'n4' });
+    await draw(NodeView);
+    """
+    (page,) = tab(script, frame)
+    assert "moves its data" not in page and "leads shards" not in page
+    assert text in page
+
+
 def test_a_node_that_was_replaced_at_its_address_is_not_to_be_started(tab):
     frame = large_frame(4, 1, down=(3,))
     frame.nodes[3].host = frame.nodes[2].host

@@ -183,6 +183,8 @@ class _Planner:
         after = self._after(change_for(self._member, self._state, node, verb, NodeChange()))
         if after is self._state:
             yield f"Nothing changes: {node.name} is {node.state} already."
+        elif node.observer:
+            yield _observer_text(after.node(node.id) or node, verb)
         elif verb == "drain":
             yield from self._drain(after, node)
         elif verb == "decommission":
@@ -296,6 +298,18 @@ class _Planner:
         yield f"The replica of shard {request.shard} moves from {source} to {to}, while clients go on."
         yield from (f"{self._name(node)} {STEP_WORDS[step]}." for step, node in plan.steps)
         yield from map(_sentence, plan.notes)
+
+
+def _observer_text(node: NodeRecord, verb: str) -> str:
+    """What an action does to an observer. `node` is its record afterwards."""
+    if verb == "drain":
+        return f"{node.name} keeps its data and its clients. An observer leads no shard anyway."
+    if verb == "decommission":
+        return (
+            f"If it runs, {node.name} deletes its data and stops. "
+            "It is removed, and no other node gets a copy in its place."
+        )
+    return f"{node.name} is {node.state} again, and follows every shard while it runs."
 
 
 def _splits(after: ClusterState, seen: Observed) -> Iterator[str]:

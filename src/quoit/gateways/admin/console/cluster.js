@@ -122,9 +122,12 @@ export function NodeView(f) {
       'Turn rebalance off, join a new node, decommission this one, and turn rebalance on again.', 'decommission',
       Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
     n.state === 'dead' && Task('To forget it', 'Do this only if it will not return.', 'remove'),
-    n.up && n.state === 'live' && f.here.length > 1 && Task('To take it out of service', 'Draining lets other nodes lead its shards. Decommissioning also moves its data away.', 'drain',
+    n.up && n.state === 'live' && f.here.length > 1 && Task('To take it out of service',
+      n.observer ? 'Decommissioning deletes its copy of the data. It needs no drain.' : 'Draining lets other nodes lead its shards. Decommissioning also moves its data away.',
+      n.observer ? 'decommission' : 'drain',
       Act('Drain', { action: 'drain', node }, `Drain ${node}`), Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
-    ['draining', 'decommissioning'].includes(n.state) && Task('To use it again', 'It then keeps its replicas, and leads shards again.', 'recommission',
+    ['draining', 'decommissioning'].includes(n.state) && Task('To use it again',
+      n.observer ? 'It then follows every shard.' : 'It then keeps its replicas, and leads shards again.', 'recommission',
       Act('Recommission', { action: 'undrain', node }, `Recommission ${node}`)),
   ]}</div></div>`;
 }
