@@ -5,7 +5,7 @@ import os
 import shutil
 import sqlite3
 import tempfile
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import Annotated, NoReturn
@@ -203,6 +203,11 @@ def _publish(complete: Path, file: Path, replace: bool, json: bool) -> None:
             _check_target(file, replace, json)
     if exists(file):
         shutil.copymode(file, complete)
+        # Only root can set the owner, but each member of the group can set that.
+        old = file.stat()
+        for user, group in ((-1, old.st_gid), (old.st_uid, -1)):
+            with suppress(OSError):
+                os.chown(complete, user, group)
     complete.replace(file)
 
 

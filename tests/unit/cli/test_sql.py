@@ -440,3 +440,22 @@ def test_a_script_fails_if_it_ends_because_an_error_cannot_be_printed(sql, monke
     monkeypatch.setattr(sys, "stdin", io.StringIO(".bail off\nselect nope;\nselect 1;\n"))
     monkeypatch.setattr(sys, "stderr", Full())
     assert sql("shop") == 1
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
+@pytest.mark.parametrize("may_give_away", [True, False])
+def test_a_replaced_file_keeps_its_owner_and_group(
+    sql, imported, tmp_path, monkeypatch, may_give_away
+):
+    file, chown = tmp_path / "theirs.db", os.chown
+    file.touch(0o640)
+    chown(file, 4321, 8765)
+
+    def limited(path, user, group):
+        if user != -1 and not may_give_away:
+            raise PermissionError
+        chown(path, user, group)
+
+    monkeypatch.setattr(os, "chown", limited)
+    assert sql("export", "shop", file, "--replace") == 0
+    assert (file.stat().st_uid, file.stat().st_gid) == (4321 if may_give_away else 0, 8765)
