@@ -4,6 +4,7 @@ apsw's shell works on a database in memory, which only holds each result while i
 of `.mode` work. Commands that would see only this database are left out."""
 
 import sqlite3
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -143,11 +144,13 @@ class SqlShell(Shell):
         self.db.executemany(f"insert into result values ({', '.join('?' * len(names))})", rows)
         super().process_sql(f"select {shown} from result", internal=True)
 
-    def _list(self, column: str, condition: str, patterns: list[str]) -> None:
+    def _list(
+        self, column: str, condition: str, patterns: list[str], shown: Callable[[str], str] = str
+    ) -> None:
         for pattern in patterns or ["%"]:
             query = f"select {column} {_OWN_OBJECTS} and {condition}"
             for (line,) in self.connection.execute(query, (pattern,)):
-                self.write(self.stdout, line + "\n")  # type: ignore[no-untyped-call]
+                self.write(self.stdout, shown(line) + "\n")  # type: ignore[no-untyped-call]
 
     def command_read(self, cmd: list[str]) -> None:
         """read FILE: Runs the statements and commands in a file"""
@@ -167,4 +170,9 @@ class SqlShell(Shell):
 
     def command_schema(self, cmd: list[str]) -> None:
         """schema ?TABLE?: Shows the statements that create the database, or a table"""
-        self._list("sql || ';'", "sql is not null order by rowid", cmd)
+        self._list("sql", "sql is not null order by rowid", cmd, _with_semicolon)
+
+
+def _with_semicolon(sql: str) -> str:
+    """A complete statement. SQLite keeps a comment at the end of a view or an index, which must end first."""
+    return sql + next((end for end in (";", "\n;", "*/;") if apsw.complete(sql + end)), ";")

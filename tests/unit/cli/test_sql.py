@@ -459,3 +459,10 @@ def test_a_replaced_file_keeps_its_owner_and_group(
     monkeypatch.setattr(os, "chown", limited)
     assert sql("export", "shop", file, "--replace") == 0
     assert (file.stat().st_uid, file.stat().st_gid) == (4321 if may_give_away else 0, 8765)
+
+
+@pytest.mark.parametrize("comment", ["-- all", "-- all;", "/* all", "/* all */"])
+def test_a_comment_at_the_end_of_a_view_does_not_hide_its_semicolon(sql, capsys, comment):
+    assert sql("shop", f"create view v as select 1 {comment}", "create table t(x)", ".schema") == 0
+    assert sql("copy", capsys.readouterr().out, ".tables") == 0
+    assert capsys.readouterr().out == "t\nv\n"
