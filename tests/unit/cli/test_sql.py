@@ -466,3 +466,10 @@ def test_a_comment_at_the_end_of_a_view_does_not_hide_its_semicolon(sql, capsys,
     assert sql("shop", f"create view v as select 1 {comment}", "create table t(x)", ".schema") == 0
     assert sql("copy", capsys.readouterr().out, ".tables") == 0
     assert capsys.readouterr().out == "t\nv\n"
+
+
+def test_a_python_file_reaches_the_database_only_through_the_shell(sql, tmp_path, capsys):
+    script = tmp_path / "script.py"
+    script.write_text("db.execute('create table a(x)'); shell.process_sql('create table b(x)')")
+    assert sql("shop", f".read {script}", ".tables") == 0
+    assert capsys.readouterr().out == "b\n"
