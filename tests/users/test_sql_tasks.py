@@ -5,6 +5,7 @@ import sqlite3
 import pytest
 
 import quoit.sql
+from quoit.client.sql import remote
 
 
 @pytest.mark.parametrize("rules", ["~shop +@all", "~* +@all -rpush", "~* +@all -eval"])
@@ -21,3 +22,18 @@ def test_a_row_is_not_committed_without_the_right_to_its_task(cluster, rules):
         (2,)
     ]
     assert not cluster.client().exists("{shop}mails")
+
+
+def test_a_large_commit_needs_the_right_to_the_key_of_its_upload(cluster, monkeypatch):
+    monkeypatch.setattr(remote, "SQL_PAGES_MAX", 3)
+    large = "create table t as select zeroblob(20000)"
+    cluster.add("ada", "~shop ~{shop}* +@all")
+    cluster.add("bob", "~shop ~shop:upload:* +@all")
+    ada, bob = (
+        quoit.sql.connect(cluster.client(username=name, password="any"), "shop")
+        for name in ("ada", "bob")
+    )
+    with pytest.raises(sqlite3.OperationalError, match="shop:upload:") as refusal:
+        ada.execute(large)
+    assert str(refusal.value).isprintable() and "SQLite format" not in str(refusal.value)
+    bob.execute(large)

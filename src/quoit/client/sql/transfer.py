@@ -8,6 +8,7 @@ from itertools import count
 from typing import IO, Any
 
 import redis
+from redis.exceptions import NoPermissionError
 
 from quoit.base.slots import slot_of
 from quoit.client.sql.patience import patiently
@@ -98,7 +99,14 @@ def _append(client: redis.Redis, scratch: bytes, version: int, length: int, piec
     together.execute_command("SQL.COMMIT", scratch, version, b"", 0, length + len(piece), *pages)
     together.pexpire(scratch, _KEPT_MS)
     together.execute_command("SQL.PULL", scratch, version)
-    committed, _, pulled = together.execute(raise_on_error=False)
+    try:
+        committed, _, pulled = together.execute(raise_on_error=False)
+    except NoPermissionError as error:
+        # redis-py has added the command, with bytes of the database.
+        reason = str(error).rpartition("of pipeline caused error: ")[2]
+        key = scratch.decode(errors="backslashreplace")
+        error.args = (f"{reason}; an import or a large commit writes the temporary key {key}",)
+        raise
     if isinstance(committed, Exception):
         # As it is: redis-py would add the whole command to the message.
         raise committed
