@@ -5,6 +5,7 @@ renamed at the end, so that no node starts with half of the data.
 """
 
 import asyncio
+import errno
 import os
 import shutil
 import tempfile
@@ -58,7 +59,7 @@ def build_store(
     if os.path.ismount(directory):
         raise Conflict(f"{directory} is a mount point; name a new directory inside it")
     directory.parent.mkdir(parents=True, exist_ok=True)
-    building = Path(tempfile.mkdtemp(prefix=f".{directory.name}.restoring-", dir=directory.parent))
+    building = _create_beside(directory)
     try:
         shard = asyncio.run(_run_node(building))
         with closing(
@@ -92,6 +93,19 @@ def build_store(
             "check the disk, and run `sync` before you use it"
         ) from error
     return sum(keys_of_databases(state.counts).values())
+
+
+def _create_beside(directory: Path) -> Path:
+    """Create the directory in which the store is built. Raises BackupError or OSError."""
+    try:
+        return Path(tempfile.mkdtemp(prefix=f".{directory.name}.restoring-", dir=directory.parent))
+    except OSError as error:
+        if error.errno not in (errno.EACCES, errno.EROFS) or not os.access(directory, os.W_OK):
+            raise
+        raise BackupError(
+            f"nothing was restored, because the store is built beside its target, and {directory.parent} "
+            f"cannot be written ({error.strerror}); name a new directory inside {directory}"
+        ) from error
 
 
 async def _run_node(directory: Path) -> int:

@@ -11,6 +11,7 @@ from quoit.backup.archive import Archive
 from quoit.backup.create import create
 from quoit.backup.errors import BackupError, Unavailable
 from quoit.backup.place import open_place
+from quoit.backup.restore import restore
 from quoit.backup.source import Source
 from tests.unit.node.harness import Cluster
 from tests.unit.node.test_history import Through, back_up, restorable, write
@@ -73,3 +74,17 @@ def test_a_store_that_is_replaced_during_the_copy_gets_no_backup(tmp_path, is_ol
         create(Source(client), archive)
     assert not archive.moments()
     back_up(other if is_older_copy else cluster, archive)
+
+
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EROFS])
+def test_a_restore_that_cannot_write_beside_its_target_says_what_to_do(tmp_path, monkeypatch, code):
+    archive, target = Archive(open_place(str(tmp_path))), tmp_path / "empty"
+    back_up(Cluster(1), archive)
+    target.mkdir()
+
+    def mkdtemp(**_):
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr("tempfile.mkdtemp", mkdtemp)
+    with pytest.raises(BackupError, match="name a new directory inside"):
+        restore(archive, target)
