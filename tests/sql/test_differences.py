@@ -1,6 +1,7 @@
 """Differences from sqlite3 that docs/how-to/sql.md names."""
 
 import sqlite3
+from collections import UserDict
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -75,3 +76,36 @@ def test_a_new_connection_finds_no_false_mismatch_in_a_full_text_index(
 def test_a_script_may_have_a_null_character_in_its_last_comment(con: quoit.sql.Connection) -> None:
     con.executescript("create table fresh(a); -- \0")
     assert column(con, "select count(*) from fresh") == [0]
+
+
+def test_count_changes_misses_a_statement_that_has_run_before(con: quoit.sql.Connection) -> None:
+    con.execute("insert into t values(null)")
+    con.execute("pragma count_changes = on")
+    assert column(con, "insert into t values(null)") == []
+
+
+def test_only_the_pragma_itself_shows_the_timeout(con: quoit.sql.Connection) -> None:
+    assert column(con, "pragma busy_timeout") == [5000]
+    assert column(con, "select * from pragma_busy_timeout") == [0]
+
+
+def test_a_script_cannot_have_placeholders(con: quoit.sql.Connection) -> None:
+    with pytest.raises(sqlite3.ProgrammingError):
+        con.executescript("insert into t values(?)")
+
+
+def test_executemany_discards_rows_and_their_description(con: quoit.sql.Connection) -> None:
+    for sql in ("with a as (select ?) select * from a", "insert into t values(?) returning x"):
+        cursor = con.executemany(sql, [(1,)])
+        assert (cursor.description, cursor.fetchall()) == (None, [])
+
+
+def test_every_mapping_has_named_parameters(con: quoit.sql.Connection) -> None:
+    assert con.execute("select :a", UserDict(a=1)).fetchall() == [(1,)]
+    with pytest.raises(sqlite3.ProgrammingError):
+        con.execute("select ?", UserDict({0: 1}))
+
+
+def test_an_impossible_function_raises_the_error_of_apsw(con: quoit.sql.Connection) -> None:
+    with pytest.raises(apsw.MisuseError):
+        con.create_function("f", -2, len)
