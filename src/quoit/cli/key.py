@@ -70,6 +70,8 @@ def rotate(
         fail(FAILED, "NOT_ROTATED", str(error), hint, as_json=json)
     if json:
         print_json("KeyRotation", {"directory": data_dir, "old_key_works": keep_old})
+    elif advice := sealed_directory.advice_for_copy(Path(expanded(data_dir))):
+        print(f"the key was changed, but {advice}")
     elif keep_old:
         print(f"the new key and the present ones open {data_dir}")
     else:

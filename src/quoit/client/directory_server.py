@@ -33,7 +33,7 @@ from quoit.runtime.output import Output
 from quoit.runtime.password_mark import had_password
 from quoit.runtime.paths import exists
 from quoit.runtime.process import run_process, start_again, started
-from quoit.runtime.sealed_directory import is_sealed
+from quoit.runtime.sealed_directory import advice_for_copy, is_sealed
 from quoit.wire.handshake import PROTOCOL
 
 __all__ = ["log_to", "main"]
@@ -89,6 +89,8 @@ def _lock(directory: Path) -> DirectoryLock | None:
     """Lock the directory, after waiting for a server that is ending. Returns None if another process serves
     the directory. Raises BadRequest if one holds the lock without serving."""
     if is_sealed(directory):
+        if advice_for_copy(directory):
+            raise BadRequest(f"it is a copy whose files are not encrypted; use {directory}/sealed")
         raise BadRequest(
             f"it is encrypted; start its node with the key, and use {directory}/sealed"
         )

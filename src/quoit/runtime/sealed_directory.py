@@ -30,6 +30,7 @@ from quoit.runtime.paths import is_file
 from quoit.storage.small_file import replace_file
 
 __all__ = [
+    "advice_for_copy",
     "is_encrypted",
     "is_sealed",
     "master_key",
@@ -115,7 +116,7 @@ def unseal(directory: Path, master: bytes | None) -> Path:
     if master is None:
         if is_sealed(directory):
             raise BadRequest(
-                _advice_for_copy(directory)
+                advice_for_copy(directory)
                 or f"{directory} is encrypted; give its key with --key-file, --key-command or QUOIT_KEY"
             )
         return directory
@@ -141,7 +142,7 @@ def unseal(directory: Path, master: bytes | None) -> Path:
             with contextlib.suppress(OSError):
                 (directory / _WORKERS_GUARD).mkdir(0o700, exist_ok=True)
     except OSError as error:
-        raise BadRequest(_advice_for_copy(directory) or _explained(directory, error)) from None
+        raise BadRequest(advice_for_copy(directory) or _explained(directory, error)) from None
     return directory / _SEALED
 
 
@@ -158,6 +159,11 @@ def rotate(directory: Path, old: bytes, new: bytes, *, keep_old: bool = False) -
 def why_no_node(directory: Path) -> str:
     """The error message for a directory in which a command has found no node."""
     outer = directory.parent if directory.name == _SEALED else directory
+    try:
+        os.stat(outer / _SEALED / "node.json")
+    except OSError as error:
+        if error.errno == errno.EACCES:
+            return f"you may not read the files in {directory}; run the command as the node's user"
     if is_sealed(outer) and not _shows_data(outer / _SEALED):
         return f"{outer} is encrypted; start its node once with the key, which opens it"
     if is_sealed(directory):
@@ -170,7 +176,7 @@ def _shows_data(sealed: Path) -> bool:
     return any(os.path.exists(sealed / name) for name in (*_SIGNS_OF_DATA, _WORKERS_GUARD))
 
 
-def _advice_for_copy(directory: Path) -> str:
+def advice_for_copy(directory: Path) -> str:
     """How to start a plain copy of an encrypted directory, or "" if this is no such copy."""
     sealed = directory / _SEALED
     if not _shows_data(sealed) or is_encrypted(sealed):

@@ -12,9 +12,11 @@ import pytest
 
 from quoit.base.errors import BadRequest
 from quoit.cli.config import ServeConfig
-from quoit.cli.key import at_rest_text
+from quoit.cli.key import at_rest_text, main
 from quoit.cli.worker_settings import check_directory
-from quoit.runtime.sealed_directory import master_key, rotate, unseal, wrapping_key
+from quoit.client import directory_server
+from quoit.runtime import sealed_directory
+from quoit.runtime.sealed_directory import master_key, rotate, unseal, why_no_node, wrapping_key
 
 KEY = "k" * 32
 
@@ -162,3 +164,46 @@ def test_commands_say_that_a_directory_needs_its_key_after_a_reboot(sealed, word
 def test_a_repair_names_the_place_of_the_encrypted_files(sealed):
     (sealed / "sealed" / "node.json").touch()
     assert f"are in {sealed / 'sealed'}" in refusal_of("repair", sealed)
+
+
+@pytest.mark.parametrize("inner", ["", "sealed"])
+def test_another_account_is_not_told_to_start_the_node(sealed, monkeypatch, inner):
+    def stat(path, real=os.stat, **options):
+        if Path(path).parent == sealed / "sealed":
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+        return real(path, **options)
+
+    (sealed / "sealed" / "node.json").touch()
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", stat)
+        message = why_no_node(sealed / inner)
+    assert "as the node's user" in message
+
+
+def test_another_account_is_not_told_that_a_private_directory_has_no_node(tmp_path, monkeypatch):
+    def refuse(*args, **options):
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", refuse)
+        message = why_no_node(tmp_path)
+    assert "as the node's user" in message
+
+
+@pytest.fixture
+def plain_copy(sealed, monkeypatch):
+    monkeypatch.setattr(sealed_directory, "is_encrypted", lambda directory: False)
+    (sealed / "sealed" / "node.json").touch()
+    return sealed
+
+
+def test_a_rotation_does_not_claim_that_its_key_protects_a_plain_copy(plain_copy, capsys):
+    keys = ["--key-command", f"echo {KEY}", "--new-key-command", f"echo new{KEY}"]
+    assert main(["rotate", "--data-dir", str(plain_copy), *keys]) == 0
+    said = capsys.readouterr().out
+    assert "not encrypted" in said and "only the new key" not in said
+
+
+def test_a_file_client_is_not_told_that_a_plain_copy_is_encrypted(plain_copy):
+    with pytest.raises(BadRequest, match=r"not encrypted.*/sealed"):
+        directory_server._lock(plain_copy)
