@@ -236,6 +236,25 @@ def test_notifications_and_caches_name_only_the_users_keys(cluster):
     assert "hidden" not in repr(heard)
 
 
+@pytest.mark.parametrize("kind", ["", "SHARD"])
+def test_pubsub_lists_and_counts_only_the_users_channels(cluster, kind):
+    cluster.add("shop", "+@all ~* &shop")
+    cluster.line().send(f"{kind[:1]}SUBSCRIBE shop", f"{kind[:1]}SUBSCRIBE bank", "PSUBSCRIBE b*")
+    cluster.run(1)
+    shop = cluster.line(2, "shop")
+    assert shop(f"PUBSUB {kind}CHANNELS") == [b"shop"]
+    assert shop(f"PUBSUB {kind}NUMSUB shop bank") == [b"shop", 1, b"bank", 0]
+    assert shop("PUBSUB NUMPAT") == 1
+
+
+def test_sort_allows_a_get_that_reads_no_other_key(cluster):
+    cluster.add("shop", "+@all ~shop")
+    cluster.line()("SET bank hidden")
+    shop = cluster.line(2, "shop")
+    shop("RPUSH shop 1")
+    assert shop("SORT shop GET # GET bank") == [b"1", None]
+
+
 def test_monitor_shows_no_password(cluster):
     monitor = cluster.line()
     monitor("MONITOR")
