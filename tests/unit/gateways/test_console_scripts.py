@@ -484,6 +484,37 @@ def test_the_page_of_an_observer_does_not_say_that_it_leads_or_passes_its_data_o
     assert text in page
 
 
+OBSERVED = """
+await connect();
+given.nodes[3].observer = true;
+given.shards[0].members.push({ node: 4, role: 'observer' });
+Object.assign(ui, { live: prepare(given), id: 'n4' });
+say(ui.live.truth.advice);
+await draw(NodeView);
+"""
+
+
+def test_a_dead_observer_has_no_replicas_to_rebuild(tab):
+    frame = large_frame(4, 1)
+    frame.nodes[3].state = "dead"
+    _, page = tab(OBSERVED, frame)
+    assert "n4 is dead" in page and "not been rebuilt" not in page
+
+
+def test_an_observer_is_not_called_a_needed_voter_while_the_quorum_is_lost(tab):
+    _, page = tab(OBSERVED, large_frame(4, 1, down=(2, 3)))
+    assert "has no vote" in page and "cannot be spared" not in page
+
+
+@pytest.mark.parametrize(("down", "text"), [((3,), "Start n3 again"), ((), "have caught up")])
+def test_maintenance_does_not_wait_for_a_silent_observer(tab, down, text):
+    frame = large_frame(4, 1, down)
+    frame.nodes[3].seen = "unreachable"
+    frame.nodes[0].may_stop = frame.nodes[1].may_stop = False  # n3 is down or behind.
+    advice, _ = tab(OBSERVED, frame)
+    assert text in advice and "n4" not in advice
+
+
 def test_a_node_that_was_replaced_at_its_address_is_not_to_be_started(tab):
     frame = large_frame(4, 1, down=(3,))
     frame.nodes[3].host = frame.nodes[2].host

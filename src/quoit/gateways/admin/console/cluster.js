@@ -100,12 +100,15 @@ export function NodeView(f) {
   const n = f.nodes.find((one) => one.name === ui.id), time = recent();
   if (!n) return Head({ say: `The cluster has no node ${ui.id}.` });
   const node = n.name, held = n.shards.length, cut = n.shards.filter((s) => s.state === 'cut').length;
+  const noVote = 'As an observer, it has no vote.';
   const head = n.state === 'joining' ? { say: `${node} is joining.`, rest: 'It has not connected yet.' }
-    : n.state === 'dead' ? { say: `${node} is dead.`, rest: held ? `${count(held, 'replica')} of it ${verb(held, 'has', 'have')} not been rebuilt elsewhere.` : 'Other nodes have its data.' }
+    : n.state === 'dead' ? { say: `${node} is dead.`, rest: n.observer ? noVote
+      : held ? `${count(held, 'replica')} of it ${verb(held, 'has', 'have')} not been rebuilt elsewhere.` : 'Other nodes have its data.' }
       : !n.up ? { level: 'warn', say: n.since ? `${node} has been silent for ${span(f.t - n.since)}.` : noAnswer([n]),
         rest: cut ? `${whole(cut)} of its ${count(held, 'shard')} ${verb(cut, 'has', 'have')} stopped.` : 'Its shards go on without it.' }
-        : n.may_stop ? { say: `${node} is ${n.word} and may be stopped.`, rest: n.observer ? 'As an observer, it has no vote.' : `It leads ${n.leads} of its ${count(held, 'shard')}.` }
-          : { level: 'warn', say: `${node} cannot be spared.`, rest: n.stops ? `${count(n.stops, 'shard')} would stop without it.` : 'The cluster has too few voters without it.' };
+        : n.may_stop ? { say: `${node} is ${n.word} and may be stopped.`, rest: n.observer ? noVote : `It leads ${n.leads} of its ${count(held, 'shard')}.` }
+          : n.observer ? { say: `${node} is ${n.word}.`, rest: noVote }
+            : { level: 'warn', say: `${node} cannot be spared.`, rest: n.stops ? `${count(n.stops, 'shard')} would stop without it.` : 'The cluster has too few voters without it.' };
   const offset = n.id === f.asked || n.clock == null ? '–' : `${ms(Math.abs(n.clock))} ${n.clock < 0 ? 'behind' : 'ahead of'} ${f.node(f.asked).name}`;
   const Task = (title, text, command, ...acts) => html`<h2>${title}</h2><p>${text}</p>${command && Command(`quoit node ${command} ${quoted(node)}`)}<p class="pager">${acts}</p>`;
   return html`${Head(head)}<div class="two"><div>

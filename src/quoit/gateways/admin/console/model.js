@@ -94,10 +94,10 @@ export function remedy(shards) {
     : `Start ${names(enough.length ? enough : gone)} again with ${verb(enough.length || gone.length, 'its', 'their')} data.`;
 }
 
-/** What to do about the silent nodes while all shards work. A newer node at the same address may be a replacement. */
+/** What to do about the silent voters while all shards work. A newer node at the same address may be a replacement. */
 function aboutSilent(f, when) {
   const heir = (n) => f.nodes.find((m) => m.up && !m.observer && m.id > n.id && m.host === n.host && m.resp_port === n.resp_port);
-  const old = f.silent.find(heir), rest = f.silent.filter((n) => !heir(n));
+  const silent = f.silent.filter((n) => !n.observer), old = silent.find(heir), rest = silent.filter((n) => !heir(n));
   return [rest.length && `Start ${names(rest)} again with ${verb(rest.length, 'its', 'their')} data${when}.`,
     old && `${heir(old).name} has the address of ${old.name} now. If it is a replacement, decommission ${old.name} and turn rebalance on. `
       + `Otherwise start ${old.name} at another address.`].filter(Boolean).join(' ');
@@ -183,7 +183,7 @@ function truth(f) {
     level: away || risk || tight || removed || !f.record ? 'warn' : 'ok', say,
     brief: away.trim() || record.trim() || tight.trim() || removed.trim() || 'A replica is catching up.',
     rest: live + may + record + tight + removed + (f.hot ? ` Shard ${f.hot.id} does far more work than the others.` : ''),
-    advice: away && risk ? aboutSilent(f, safe.length ? '' : ' before you stop another node')
+    advice: risk && f.silent.some((n) => !n.observer) ? aboutSilent(f, safe.length ? '' : ' before you stop another node')
       : tight ? `Free some disk space on ${names(full)}.` : removed ? 'quoit status says more.' : risk ? 'Wait until all replicas have caught up.'
         : !single || f.all ? '' : voters.length < 3 ? 'With three nodes, the cluster goes on when one fails.'
           : 'For three copies of the data, rebalance must be on and replication_factor 3.',
