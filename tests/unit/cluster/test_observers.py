@@ -298,6 +298,7 @@ def test_previews_do_not_say_that_an_observer_leads_or_passes_its_data_on():
         return " ".join(tell())
 
     assert "no other node gets a copy" in preview("decommission")
+    assert "until you delete its directory" in preview("decommission")
     assert "leads no shard anyway" in preview("drain")
     site.command("drain", "n4")
     assert preview("undrain") == "n4 is live again, and follows every shard while it runs."

@@ -469,7 +469,7 @@ def test_a_peer_with_another_secret_is_not_just_to_be_started(tab):
 
 
 @pytest.mark.parametrize(
-    ("state", "text"), [("live", "deletes its copy"), ("draining", "follows every shard")]
+    ("state", "text"), [("live", "delete its directory"), ("draining", "follows every shard")]
 )
 def test_the_page_of_an_observer_does_not_say_that_it_leads_or_passes_its_data_on(tab, state, text):
     frame = large_frame(4, 1)

@@ -306,8 +306,9 @@ def _observer_text(node: NodeRecord, verb: str) -> str:
         return f"{node.name} keeps its data and its clients. An observer leads no shard anyway."
     if verb == "decommission":
         return (
-            f"If it runs, {node.name} deletes its data and stops. "
-            "It is removed, and no other node gets a copy in its place."
+            f"If it runs, {node.name} drops its replicas and stops. "
+            "It is removed, and no other node gets a copy in its place. "
+            "Its files can contain keys and values until you delete its directory."
         )
     return f"{node.name} is {node.state} again, and follows every shard while it runs."
 

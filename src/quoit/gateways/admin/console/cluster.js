@@ -126,7 +126,7 @@ export function NodeView(f) {
       Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
     n.state === 'dead' && Task('To forget it', 'Do this only if it will not return.', 'remove'),
     n.up && n.state === 'live' && f.here.length > 1 && Task('To take it out of service',
-      n.observer ? 'Decommissioning deletes its copy of the data. It needs no drain.' : 'Draining lets other nodes lead its shards. Decommissioning also moves its data away.',
+      n.observer ? 'Decommission it, and then delete its directory. It needs no drain.' : 'Draining lets other nodes lead its shards. Decommissioning also moves its data away.',
       n.observer ? 'decommission' : 'drain',
       Act('Drain', { action: 'drain', node }, `Drain ${node}`), Act('Decommission', { action: 'decommission', node }, `Decommission ${node}`)),
     ['draining', 'decommissioning'].includes(n.state) && Task('To use it again',
