@@ -103,6 +103,23 @@ def test_nodes_that_join_at_once_find_ports_of_their_own(nodes: Nodes) -> None:
     assert [one["record"]["id"] for one in ask_cluster(first, "/v1/nodes")] == [1, 2, 3]
 
 
+def test_a_node_that_restarts_without_its_name_has_two_names_until_it_gets_it_again(
+    nodes: Nodes,
+) -> None:
+    """docs/reference/settings.md states this limit."""
+    ((resp, admin, peer),) = choose(1, 0)
+    ports = ("--resp-port", str(resp), "--admin-port", str(admin), "--peer-port", str(peer))
+    address = f"127.0.0.1:{admin}"
+    for flags, shown in ((["--name", "db"], "db"), ([], "n1"), (["--name", "db"], "db")):
+        nodes.launch("a", *flags, *ports)
+        nodes.wait_ready("a")
+        until(lambda: ask_cluster(address, "/v1/status")["record_version"])
+        assert ask_cluster(address, "/v1/status")["node_name"] == shown
+        assert ask_cluster(address, "/v1/nodes/1")["record"]["name"] == "db"
+        nodes.running["a"].terminate()
+        nodes.running["a"].wait(PATIENCE_S)
+
+
 def test_an_observer_follows_also_after_a_restart_and_ends_when_it_is_removed(nodes: Nodes) -> None:
     """docs/how-to/far-sites.md"""
     places = choose(2, 0)
