@@ -131,3 +131,20 @@ def test_a_job_is_lost_if_its_reply_has_left_before_the_pop_is_abandoned(
     abandon(quoit_cluster, db, 0.5)
     quoit_cluster.run(2)
     assert db.lrange("jobs", 0, -1) == JOBS[1:]
+
+
+@pytest.mark.parametrize("count", [7, 8, 9])
+def test_a_write_stops_a_pop_on_a_broken_connection_unless_the_name_has_changed(
+    quoit_cluster: SimulatedCluster, monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    """This limit is in what-acknowledged-means.md."""
+    db = quoit_cluster.client()
+    for _ in range(count - 1):
+        abandon(quoit_cluster, db, 0.05)
+    with monkeypatch.context() as patch:
+        patch.setattr(quoit_cluster, "hang_up", lambda *_: None)
+        abandon(quoit_cluster, db, 0.05)
+        db.set("{jobs}state", "idle")
+    quoit_cluster.client().rpush("jobs", *JOBS)
+    quoit_cluster.run(2)
+    assert db.lrange("jobs", 0, -1) == (JOBS[1:] if count == 8 else JOBS)

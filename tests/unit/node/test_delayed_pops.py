@@ -181,3 +181,24 @@ def test_a_job_that_the_client_has_fetched_elsewhere_does_not_go_back():
     assert late._attempts
     cluster.pass_ms(120_000, tick_ms=100)
     assert not (late._attempts or late._requests)
+
+
+@pytest.mark.parametrize("level", [8, 9])
+@pytest.mark.parametrize("again", [0, 1])
+@pytest.mark.parametrize("abandons", [False, True])
+def test_a_repetition_does_not_always_stop_the_pop_on_a_broken_connection(level, again, abandons):
+    """These limits are in what-acknowledged-means.md."""
+    cluster = Cluster()
+    for node in cluster.nodes.values():
+        node.commands.level = node.replicas[0].runner.context.level = level
+    old, new = connection(cluster, 1, again=again), connection(cluster, 2, again=1)
+    old.ask("BLPOP", "queue", "0")
+    new.ask("BLPOP", "queue", "0.2")
+    if abandons:
+        new.node.commands.close_session(new.session)
+    cluster.pass_s(1)
+    producer = Client(cluster, 3)
+    producer.ask("RPUSH", "queue", "job")
+    cluster.pass_s(1)
+    is_lost = level == 8 or (again and abandons)
+    assert producer.ask("LLEN", "queue") == (b":0\r\n" if is_lost else b":1\r\n")

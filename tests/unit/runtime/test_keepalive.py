@@ -1,7 +1,11 @@
 """Connections notice by themselves that the other machine is gone."""
 
 import asyncio
+import ctypes
+import select
 import socket
+import struct
+import sys
 from collections.abc import Iterator
 from typing import Any
 
@@ -89,3 +93,33 @@ def test_sockets_of_a_directory_need_no_probes() -> None:
     with ours, theirs:
         Keepalive().apply(ours)
         assert not ours.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+
+
+def _drop_packets(sock: socket.socket) -> None:
+    """Let the kernel discard all that arrives for this socket."""
+    so_attach_filter, bpf_ret = 26, 6
+    program = ctypes.create_string_buffer(struct.pack("HBBI", bpf_ret, 0, 0, 0))
+    option = struct.pack("HP", 1, ctypes.addressof(program))
+    sock.setsockopt(socket.SOL_SOCKET, so_attach_filter, option)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs socket filters")
+def test_probes_close_only_a_silent_connection_and_its_worker_does_not_learn_that() -> None:
+    """These limits are in limits.md and errors.md."""
+    with (
+        socket.create_server(("127.0.0.1", 0)) as port,
+        socket.create_connection(port.getsockname()) as pipeline,
+        port.accept()[0] as replying,
+        socket.create_connection(port.getsockname()) as worker,
+        port.accept()[0] as silent,
+    ):
+        _drop_packets(pipeline)
+        _drop_packets(worker)
+        replying.sendall(OK)
+        Keepalive().change(1, [(replying, True), (silent, True)])
+        ended = select.poll()
+        for one in (replying, silent, worker):
+            ended.register(one, select.POLLIN)
+        assert [number for number, _ in ended.poll(60_000)] == [silent.fileno()]
+        ended.unregister(silent)
+        assert not ended.poll(500)
