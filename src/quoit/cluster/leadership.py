@@ -46,8 +46,8 @@ class Leadership(Service):
 
     hangs      the disk hangs
     suspended  this node does not campaign, because the disk hangs or the cluster has not begun
-    wanted     shard that this node leads -> its preferred leader, and since when; 0 if it was so at the
-               first check
+    wanted     shard that this node leads or has led -> its preferred leader, and since when; 0 if it was so
+               at the first check
     retries    shard -> when this node may offer it to its preferred leader again, and how long it waited. A
                node that fetches its data cannot take over, and each offer delays the shard's writes
     unproven   shard that was offered to `lead_zones` -> its term, and since when a node there may have led it
@@ -164,13 +164,9 @@ class Leadership(Service):
         own = self.cluster.state.node(self.config.node_id)
         leaves = own is not None and own.state != LIVE
         self._forget_offers(now_us)
-        # An entry of an earlier leadership would make an old change of the record look like a new one.
-        self.wanted = {id: one for id, one in self.wanted.items() if id in self.shards.serving}
+        self._follow_preferences(now_us)
         for replica in self.shards.serving.values():
-            preferred = self.preferred(replica)
-            known = self.wanted.get(replica.id)
-            if known is None or known[0] != preferred:
-                self.wanted[replica.id] = (preferred, now_us if known is not None else 0)
+            preferred, _ = self.wanted[replica.id]
             if leaves:
                 self._give_away(replica, now_us)
             elif heir := self._heir_in_lead_zones(replica, now_us):
@@ -178,6 +174,16 @@ class Leadership(Service):
             elif self._belongs_elsewhere(replica, preferred, now_us):
                 self._offer(replica, preferred, self.config.give_back_after_us, now_us)
                 return
+
+    def _follow_preferences(self, now_us: int) -> None:
+        """Bring `wanted` up to date, also for the shards that this node no longer leads. When it leads one of
+        them again, it can then tell an old change of the record from one that has just happened."""
+        before, self.wanted = self.wanted, {}
+        for shard, replica in self.shards.replicas.items():
+            if shard in before or shard in self.shards.serving:
+                preferred = self.preferred(replica)
+                known, since_us = before.get(shard, (preferred, 0))
+                self.wanted[shard] = (preferred, since_us if known == preferred else now_us)
 
     def _give_up_new_leaderships(self, now_us: int) -> None:
         """Transfer the shards whose first entry waits for this node's disk. A follower may reach a majority

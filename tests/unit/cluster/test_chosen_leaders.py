@@ -25,6 +25,25 @@ def test_a_chosen_leader_stays_although_it_was_preferred_when_it_last_led(site):
     assert site.cluster.leader() == chosen
 
 
+def recommission_at_the_start_of_a_leadership(site, node, leader):
+    """Let `leader` take over, and recommission `node` before the new leader's first check."""
+    service = site.cluster.members[leader].leadership
+    due_us = service.next_check_us
+    site.until(lambda: service.next_check_us != due_us)
+    site.operate("leader", 0, leader)
+    site.command("recommission", f"n{node}")
+    site.wait(3)
+
+
+def test_a_node_that_leads_again_notices_a_new_preferred_leader_in_its_first_second(site):
+    preferred, second, third = site.state.shards[0].replicas
+    site.command("drain", f"n{preferred}")
+    site.wait(3)
+    site.operate("leader", 0, third)
+    recommission_at_the_start_of_a_leadership(site, preferred, second)
+    assert site.cluster.leader() == preferred
+
+
 @pytest.mark.parametrize("event", ["reconnection", "members", "drain", "lead_zones"])
 def test_some_events_return_the_shard_to_its_preferred_leader_early(site, event):
     preferred, chosen, other = site.state.shards[0].replicas
