@@ -44,6 +44,17 @@ def test_a_node_that_leads_again_notices_a_new_preferred_leader_in_its_first_sec
     assert site.cluster.leader() == preferred
 
 
+def test_a_node_that_leads_for_the_first_time_misses_such_a_change(site):
+    preferred, _, third = site.state.shards[0].replicas
+    site.command("drain", f"n{preferred}")
+    site.wait(3)
+    recommission_at_the_start_of_a_leadership(site, preferred, third)
+    assert site.cluster.leader() == third
+    site.operate("leader", 0, preferred)
+    site.wait(3)
+    assert site.cluster.leader() == preferred
+
+
 @pytest.mark.parametrize("event", ["reconnection", "members", "drain", "lead_zones"])
 def test_some_events_return_the_shard_to_its_preferred_leader_early(site, event):
     preferred, chosen, other = site.state.shards[0].replicas
