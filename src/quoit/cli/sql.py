@@ -2,13 +2,14 @@
 
 import errno
 import os
-import shutil
+import secrets
 import sqlite3
-import tempfile
-from contextlib import closing, suppress
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Annotated, NoReturn
+from typing import IO, Annotated, NoReturn
 
 import redis
 import typer
@@ -32,7 +33,7 @@ from quoit.cli.shared import (
 from quoit.cli.sqlite_file import MAGIC, Unsuitable, steady
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.sql.transfer import ANY_VERSION, PIECE_BYTES, download, upload
-from quoit.runtime.paths import exists, expanded, is_file
+from quoit.runtime.paths import exists, expanded, is_file, status_of
 
 __all__ = ["main"]
 
@@ -42,6 +43,7 @@ app = new_app(
 
 Name = Annotated[str, typer.Argument(help="The key of the database.")]
 _REPLACE = "--replace overwrites it"
+_ACL = "system.posix_acl_access"
 _USE_URL = "--url names the store"
 
 
@@ -149,13 +151,8 @@ def export(
     if length and server.call("GETRANGE", name, 0, len(MAGIC) - 1) != MAGIC:
         fail(NOT_FOUND, "NOT_FOUND", f"{missing}; the key holds another string", as_json=json)
     try:
-        with tempfile.TemporaryDirectory(prefix=f".{file.name}.", dir=file.parent) as directory:
-            partial_file = Path(directory, "partial")
-            with (
-                partial_file.open("wb") as target,
-                server.failing(),
-                showing("exporting", quiet=json) as show,
-            ):
+        with _draft_of(file) as target:
+            with target, server.failing(), showing("exporting", quiet=json) as show:
 
                 def arrived(done: int) -> None:
                     show(done / max(length, done, 1), done)
@@ -164,10 +161,12 @@ def export(
 
                 version = download(server.client, as_typed(name), target, arrived)
                 target.flush()
+                if replace:
+                    _copy_rights(file, target.fileno())
                 os.fsync(target.fileno())
             if not version:
                 fail(NOT_FOUND, "NOT_FOUND", missing, as_json=json)
-            _publish(partial_file, file, replace, json)
+            _publish(Path(target.name), file, replace, json)
         _sync_names(file.parent)
     except OSError as error:
         _cannot_write(file, error, json)
@@ -189,6 +188,37 @@ def _check_target(file: Path, replace: bool, json: bool) -> None:
             fail(CONFLICT, "CONFLICT", message, "choose another name", as_json=json)
 
 
+@contextmanager
+def _draft_of(file: Path) -> Iterator[IO[bytes]]:
+    """A new file beside `file`, whose temporary name is removed at the end. Raises OSError.
+
+    The owner of the directory can put a link in its place, so change it only through its descriptor."""
+    path = file.with_name(f".{file.name}.{secrets.token_hex(4)}")
+    mode = 0o600 if exists(file) else 0o666
+    with open(path, "xb", opener=partial(os.open, mode=mode)) as draft:
+        try:
+            yield draft
+        finally:
+            path.unlink(missing_ok=True)
+
+
+def _copy_rights(file: Path, descriptor: int) -> None:
+    """Give an open file the permissions, owner and group of `file`, if that exists. Raises OSError."""
+    old = status_of(file)
+    if old is None:
+        return
+    # Only root can set the owner, but each member of the group can set that.
+    with suppress(OSError):
+        os.fchown(descriptor, -1, old.st_gid)
+    if sys.platform == "linux":
+        # Without the access control list, the group would get the rights of the users that it names.
+        with suppress(OSError):
+            os.setxattr(descriptor, _ACL, os.getxattr(file, _ACL))
+    os.fchmod(descriptor, old.st_mode & 0o777)
+    with suppress(OSError):
+        os.fchown(descriptor, old.st_uid, -1)
+
+
 def _publish(complete: Path, file: Path, replace: bool, json: bool) -> None:
     """Give a download its name. Raises OSError."""
     # The file or a journal may have appeared during the download.
@@ -201,13 +231,6 @@ def _publish(complete: Path, file: Path, replace: bool, json: bool) -> None:
         except OSError:
             # Unless the file has just appeared, the file system has no hard links.
             _check_target(file, replace, json)
-    if exists(file):
-        shutil.copymode(file, complete)
-        # Only root can set the owner, but each member of the group can set that.
-        old = file.stat()
-        for user, group in ((-1, old.st_gid), (old.st_uid, -1)):
-            with suppress(OSError):
-                os.chown(complete, user, group)
     complete.replace(file)
 
 

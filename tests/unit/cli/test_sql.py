@@ -6,6 +6,7 @@ import os
 import random
 import shutil
 import sqlite3
+import struct
 import sys
 from contextlib import closing, suppress
 
@@ -451,12 +452,12 @@ def test_a_replaced_file_keeps_its_owner_and_group(
     file.touch(0o640)
     chown(file, 4321, 8765)
 
-    def limited(path, user, group):
+    def limited(descriptor, user, group):
         if user != -1 and not may_give_away:
             raise PermissionError
-        chown(path, user, group)
+        chown(descriptor, user, group)
 
-    monkeypatch.setattr(os, "chown", limited)
+    monkeypatch.setattr(os, "fchown", limited)
     assert sql("export", "shop", file, "--replace") == 0
     assert (file.stat().st_uid, file.stat().st_gid) == (4321 if may_give_away else 0, 8765)
 
@@ -473,3 +474,58 @@ def test_a_python_file_reaches_the_database_only_through_the_shell(sql, tmp_path
     script.write_text("db.execute('create table a(x)'); shell.process_sql('create table b(x)')")
     assert sql("shop", f".read {script}", ".tables") == 0
     assert capsys.readouterr().out == "b\n"
+
+
+@pytest.mark.parametrize("field", ["st_mode", "st_uid", "st_gid"])
+def test_an_export_changes_only_the_file_that_it_has_written(
+    sql, imported, tmp_path, monkeypatch, field
+):
+    file, other = tmp_path / "out.db", tmp_path / "other"
+    other.touch(0o600)
+    file.touch(0o700)
+    with suppress(OSError):
+        os.chown(file, 4321, 8765)
+    before = other.stat()
+
+    def relinked(client, name, target, progress):
+        os.unlink(target.name)
+        os.symlink(other, target.name)
+        return download(client, name, target, progress)
+
+    monkeypatch.setattr("quoit.cli.sql.download", relinked)
+    sql("export", "shop", file, "--replace")
+    assert getattr(other.stat(), field) == getattr(before, field)
+
+
+def test_an_export_over_a_private_file_is_private_from_the_start(
+    sql, imported, tmp_path, monkeypatch
+):
+    def watched(*arguments):
+        assert [path.stat().st_mode & 0o77 for path in tmp_path.glob(".out.db.*")] == [0]
+        return download(*arguments)
+
+    (tmp_path / "out.db").touch(0o600)
+    monkeypatch.setattr("quoit.cli.sql.download", watched)
+    assert sql("export", "shop", tmp_path / "out.db", "--replace") == 0
+
+
+@pytest.mark.parametrize("options", [[], ["--replace"]])
+def test_a_new_export_has_the_usual_mode(sql, imported, tmp_path, options):
+    (tmp_path / "usual").touch()
+    assert sql("export", "shop", tmp_path / "out.db", *options) == 0
+    assert (tmp_path / "out.db").stat().st_mode == (tmp_path / "usual").stat().st_mode
+    assert not list(tmp_path.glob(".out.db.*"))
+
+
+def test_a_replaced_file_keeps_its_access_control_list(sql, imported, tmp_path):
+    file, attribute = tmp_path / "out.db", "system.posix_acl_access"
+    file.touch(0o600)
+    # The result of `setfacl -m u:4321:rw`. The mode becomes 660, although the group has no rights.
+    entries = [(1, 6, -1), (2, 6, 4321), (4, 0, -1), (16, 6, -1), (32, 0, -1)]
+    rights = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
+    try:
+        os.setxattr(file, attribute, rights)
+    except (AttributeError, OSError):
+        pytest.skip("needs access control lists")
+    assert sql("export", "shop", file, "--replace") == 0
+    assert os.getxattr(file, attribute) == rights
