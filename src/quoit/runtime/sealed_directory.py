@@ -25,9 +25,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from quoit.base.errors import BadRequest, DiskFault
-from quoit.runtime.disk import RealDisk
+from quoit.runtime.disk import RealDisk, RealFile
 from quoit.runtime.paths import is_file
-from quoit.storage.small_file import replace_file
 
 __all__ = [
     "advice_for_copy",
@@ -55,6 +54,8 @@ _ADD_KEY, _SET_POLICY, _GET_POLICY = 0xC0506617, 0x800C6613, 0xC0096616
 _BY_IDENTIFIER = 2
 _POLICY_V2, _AES_256_XTS, _AES_256_CTS, _PAD_32 = 2, 1, 4, 3
 _DATA_KEY_BYTES = 64
+_NO_POLICY = (errno.ENODATA, errno.EOPNOTSUPP, errno.ENOTTY, errno.ENOSYS, errno.EINVAL)
+"""The errors for a plain directory, or for a file system that cannot encrypt. Others prove nothing."""
 
 
 def master_key(key: str = "", file: str = "", command: str = "") -> bytes | None:
@@ -102,12 +103,17 @@ def is_sealed(directory: Path) -> bool:
 
 def is_encrypted(directory: Path) -> bool:
     """Whether the kernel encrypts the files in this directory with fscrypt, whoever has set that up."""
+    return _policy_error(directory) is None
+
+
+def _policy_error(directory: Path) -> int | None:
+    """The error number with which the kernel refuses to name the directory's encryption policy, or None."""
     try:
         with _opened(directory) as fd:
             fcntl.ioctl(fd, _GET_POLICY, bytearray(struct.pack("=Q24x", 24)))
-    except OSError:
-        return False
-    return True
+    except OSError as error:
+        return error.errno
+    return None
 
 
 def unseal(directory: Path, master: bytes | None) -> Path:
@@ -179,7 +185,7 @@ def _shows_data(sealed: Path) -> bool:
 def advice_for_copy(directory: Path) -> str:
     """How to start a plain copy of an encrypted directory, or "" if this is no such copy."""
     sealed = directory / _SEALED
-    if not _shows_data(sealed) or is_encrypted(sealed):
+    if not _shows_data(sealed) or _policy_error(sealed) not in _NO_POLICY:
         return ""
     return (
         f"the files in {sealed} are not encrypted, probably because they were copied; "
@@ -303,15 +309,17 @@ def _read(file: Path) -> dict[str, str]:
 def _write(directory: Path, wraps: dict[str, str]) -> None:
     data = json.dumps({"version": 1, "wraps": wraps}).encode() + b"\n"
     owner = (directory / _SEALED).stat()
+    disk = RealDisk(str(directory))
     for file in _FILES:
-        # If root changes the key, the node's user must still be able to read it. `replace_file` fills this
-        # file and renames it.
+        # Unlike `replace_file`, this never opens an existing name, which could be a link to a file of root.
         partial = directory / f"{file}.new"
         partial.unlink(missing_ok=True)
-        if owner.st_uid != os.geteuid():
-            fd = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
-            try:
+        fd = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        with contextlib.closing(RealFile(fd, partial.name)) as draft:
+            if owner.st_uid != os.geteuid():
+                # If root changes the key, the node's user must still be able to read it.
                 os.fchown(fd, owner.st_uid, owner.st_gid)
-            finally:
-                os.close(fd)
-        replace_file(RealDisk(str(directory)), file, data)
+            draft.pwrite(0, data)
+            draft.sync()
+        disk.rename(partial.name, file)
+        disk.sync_directory()

@@ -135,7 +135,9 @@ def test_the_report_names_the_nodes_of_each_kind():
 @pytest.mark.parametrize("code", [errno.ENOTEMPTY, errno.EOPNOTSUPP])
 @pytest.mark.parametrize("key", [KEY.encode(), None])
 def test_a_plain_copy_says_how_to_start_it(sealed, monkeypatch, file, code, key):
-    def refuse(*args):
+    def refuse(fd, request, argument):
+        if code == errno.ENOTEMPTY and request == sealed_directory._GET_POLICY:
+            raise OSError(errno.ENODATA, os.strerror(errno.ENODATA))
         raise OSError(code, os.strerror(code))
 
     inner = sealed / "sealed"
@@ -192,7 +194,7 @@ def test_another_account_is_not_told_that_a_private_directory_has_no_node(tmp_pa
 
 @pytest.fixture
 def plain_copy(sealed, monkeypatch):
-    monkeypatch.setattr(sealed_directory, "is_encrypted", lambda directory: False)
+    monkeypatch.setattr(sealed_directory, "_policy_error", lambda directory: errno.ENODATA)
     (sealed / "sealed" / "node.json").touch()
     return sealed
 
@@ -207,3 +209,33 @@ def test_a_rotation_does_not_claim_that_its_key_protects_a_plain_copy(plain_copy
 def test_a_file_client_is_not_told_that_a_plain_copy_is_encrypted(plain_copy):
     with pytest.raises(BadRequest, match=r"not encrypted.*/sealed"):
         directory_server._lock(plain_copy)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_a_rotation_by_root_writes_only_to_files_that_it_has_created(sealed, monkeypatch):
+    other, partial = sealed / "other", sealed / "key.json.new"
+    other.write_text("unrelated")
+    os.chown(sealed / "sealed", 1234, 5678)
+
+    def relinked(*args):
+        if partial.exists():
+            partial.unlink()
+            partial.symlink_to(other)
+
+    monkeypatch.setattr(os, "fchown", relinked)
+    rotate(sealed, KEY.encode(), b"n" * 32)
+    assert other.read_text() == "unrelated"
+
+
+@pytest.mark.parametrize("code", [errno.EACCES, errno.EPERM, errno.EIO])
+@pytest.mark.parametrize("key", [KEY.encode(), None])
+def test_a_directory_that_cannot_be_examined_is_not_called_a_plain_copy(
+    sealed, monkeypatch, code, key
+):
+    def refuse(*args):
+        raise OSError(code, os.strerror(code))
+
+    (sealed / "sealed" / "node.json").touch()
+    monkeypatch.setattr(fcntl, "ioctl", refuse)
+    with pytest.raises(BadRequest, match=os.strerror(code) if key else "give its key"):
+        unseal(sealed, key)
