@@ -88,3 +88,13 @@ def test_a_restore_that_cannot_write_beside_its_target_says_what_to_do(tmp_path,
     monkeypatch.setattr("tempfile.mkdtemp", mkdtemp)
     with pytest.raises(BackupError, match="name a new directory inside"):
         restore(archive, target)
+
+
+def test_a_restore_replaces_an_empty_target_by_a_private_directory(tmp_path):
+    archive, target = Archive(open_place(str(tmp_path))), tmp_path / "empty"
+    back_up(Cluster(1), archive)
+    target.mkdir(0o750)
+    if os.geteuid() == 0:
+        os.chown(target, 4321, 8765)
+    restore(archive, target)
+    assert (target.stat().st_uid, target.stat().st_mode & 0o777) == (os.geteuid(), 0o700)
