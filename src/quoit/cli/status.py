@@ -27,6 +27,9 @@ from quoit.cluster.disks import is_almost_full
 
 __all__ = ["idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
 
+_HANDOVER_S = 0.3
+"""After this time, a shard that was only changing its leader has one again."""
+
 app = new_app()
 
 
@@ -46,6 +49,9 @@ def status(
     """Show the cluster as one of its nodes sees it. Example: quoit status --check && echo healthy"""
     try:
         found = fetch_status(admin)
+        if check and not sentence(found)[0]:
+            time.sleep(_HANDOVER_S)
+            found = fetch_status(admin)
     except PermissionError as error:
         fail(AUTH, "UNAUTHENTICATED", str(error), as_json=json)
     except (OSError, ValueError) as error:
