@@ -13,9 +13,6 @@ __all__ = ["SECONDS_MAX", "Keepalive"]
 SECONDS_MAX = 32_767
 """The longest time that Linux accepts."""
 _PROBES = 3
-_WORKER_SECONDS = 30
-"""The longest silence of a worker that repeats its pops. It may have gone to another node, and its abandoned
-pop has to end before the receipt that stops it is forgotten (shard/receipts.py)."""
 
 
 class Keepalive:
@@ -35,15 +32,13 @@ class Keepalive:
             self._ports.append(one)
             self.apply(one)
 
-    def change(self, seconds: int, connections: Iterable[tuple[Any, bool]]) -> None:
-        """Change the setting for new connections and for these: (socket, `is_worker`)."""
+    def change(self, seconds: int, connections: Iterable[Any]) -> None:
+        """Change the setting for new connections and for these sockets."""
         self.seconds = seconds
-        for one in self._ports:
+        for one in (*self._ports, *connections):
             self.apply(one)
-        for one, is_worker in connections:
-            self.apply(one, is_worker=is_worker)
 
-    def apply(self, sock: Any, *, is_worker: bool = False) -> None:
+    def apply(self, sock: Any) -> None:
         """Apply the setting to a socket. Does nothing if it is None or not a TCP socket."""
         if (
             sock is None
@@ -53,8 +48,7 @@ class Keepalive:
             return
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, int(self.seconds > 0))
         if self.seconds > 0:
-            seconds = min(self.seconds, _WORKER_SECONDS) if is_worker else self.seconds
-            pause = max(1, seconds // _PROBES)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, seconds)
+            pause = max(1, self.seconds // _PROBES)
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, self.seconds)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, pause)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _PROBES)

@@ -38,7 +38,8 @@ _REPEATS_MAX = 3
 _LATE_US_MAX = (10_000, 300_000, 2_000_000)
 """An abandoned attempt is late by up to one of these times."""
 _KEEPALIVE_US = 60_000_000
-"""After this time, a node has noticed that a connection is abandoned (runtime/keepalive.py)."""
+"""After this time, a node has noticed that a connection is abandoned, as with `tcp-keepalive 30`. With the
+default, a pop can outlive the receipt that stops it, and lose a job (what-acknowledged-means.md)."""
 _LOOK_US = 300_000
 """The pause between two looks of a witness."""
 _LOOKS_MAX = 7

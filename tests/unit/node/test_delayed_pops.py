@@ -202,3 +202,20 @@ def test_a_repetition_does_not_always_stop_the_pop_on_a_broken_connection(level,
     cluster.pass_s(1)
     is_lost = level == 8 or (again and abandons)
     assert producer.ask("LLEN", "queue") == (b":0\r\n" if is_lost else b":1\r\n")
+
+
+@pytest.mark.parametrize(("wait_s", "pause_s", "left"), [(0, 60, 1), (0, 150, 0), (60, 150, 1)])
+def test_a_pop_on_a_broken_connection_can_outlive_the_receipt_that_stops_it(wait_s, pause_s, left):
+    """This limit is in what-acknowledged-means.md."""
+    cluster = Cluster(size=1)
+    old, new = connection(cluster, 1), connection(cluster, 1, again=1)
+    for attempt in (old, new):
+        attempt.ask("BLPOP", "queue", str(wait_s))
+    new.node.commands.close_session(new.session)
+    producer = Client(cluster, 1)
+    for _ in range(pause_s // 5):
+        cluster.pass_ms(5000, tick_ms=100)
+        producer.ask("INCR", "rounds")
+    producer.ask("RPUSH", "queue", "job")
+    cluster.pass_s(1)
+    assert producer.ask("LLEN", "queue") == b":%d\r\n" % left

@@ -70,7 +70,6 @@ class RespConnection(Outlet):
     caching   what CLIENT TRACKING has asked for, or None
     trusted   whether this is a client of the data directory's socket
     no_evict  whether the client stays connected when all clients hold too much memory (room.py)
-    is_worker  whether it counts its commands, and has sent a blocking pop or move (runtime/keepalive.py)
     completing  whether later commands wait for one of the gateway, such as an AUTH or a SELECT in a MULTI
     publishing  (ticket, transaction) while the node runs an EXEC with a PUBLISH; otherwise None
     _eof      whether the client will send nothing more
@@ -94,7 +93,7 @@ class RespConnection(Outlet):
         "_backlog", "_backlog_bytes", "_counted", "_crowded", "_eof", "_gave_way", "_is_paused", "_is_stale",
         "_kept", "_large_waits", "_later", "_ordered", "_parser", "_postponed", "_reading_paused",
         "_running", "_special", "_wants_turn", "caching", "client", "completing", "former", "guest", "host",
-        "is_worker", "multi", "no_evict", "publishing", "rights", "skip", "subscriptions", "trusted", "user",
+        "multi", "no_evict", "publishing", "rights", "skip", "subscriptions", "trusted", "user",
     )  # fmt: skip
 
     def __init__(
@@ -115,7 +114,7 @@ class RespConnection(Outlet):
         self.skip: float = 0
         self.completing = False
         self.publishing: tuple[int, Transaction] | None = None
-        self.no_evict = self.is_worker = False
+        self.no_evict = False
         self._parser = RequestParser(
             settings.bulk_bytes_max,
             settings.inline_bytes_max,
@@ -746,9 +745,6 @@ class RespConnection(Outlet):
     def _count_wait(self, ticket: int, spec: Spec, args: list[bytes]) -> None:
         """Count a command that may block, until it has its reply. The node's limits leave it out."""
         self.may_block(ticket)
-        if not self.is_worker and spec.write and self._sends_again and spec.name != "SQL.BEGIN":
-            self.is_worker = True
-            self.gateway.keepalive.apply(self.socket(), is_worker=True)
         if self._large_waits.add(ticket, spec, args):
             self.holds_more()
 

@@ -238,6 +238,6 @@ def _set(connection: "RespConnection", pairs: list[bytes]) -> bytes:
     if "acllog-max-len" in changes:
         gateway.access.logins.denials.kept = changes["acllog-max-len"]
     if "tcp-keepalive" in changes:
-        sockets = ((client.socket(), client.is_worker) for client in gateway.clients.values())
+        sockets = (client.socket() for client in gateway.clients.values())
         gateway.keepalive.change(changes["tcp-keepalive"], sockets)
     return resp.OK
