@@ -515,6 +515,15 @@ def test_maintenance_does_not_wait_for_a_silent_observer(tab, down, text):
     assert text in advice and "n4" not in advice
 
 
+def test_writes_are_not_said_to_need_an_observer_while_the_record_has_no_leader(tab):
+    frame = large_frame(4, 1)
+    frame.record = False
+    for node in frame.nodes:
+        node.may_stop = False
+    *_, promise = tab(OBSERVED + "say(promises(ui.live).at(-1));", frame)
+    assert promise[1:] == ["good", "each shard can lose a replica"]
+
+
 def test_a_node_that_was_replaced_at_its_address_is_not_to_be_started(tab):
     frame = large_frame(4, 1, down=(3,))
     frame.nodes[3].host = frame.nodes[2].host

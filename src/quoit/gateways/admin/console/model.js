@@ -194,7 +194,7 @@ function truth(f) {
 export function promises(f) {
   const stuck = f.shards.filter((s) => s.stuck).length, tight = f.shards.filter((s) => s.tight).length;
   const one = f.shards.every((s) => s.voters.length === 1);
-  const needed = f.nodes.filter((n) => n.up && !n.may_stop);
+  const needed = f.nodes.filter((n) => f.record && n.up && !n.may_stop);
   const full = f.nodes.filter((n) => n.up && n.leads && (n.full || isAlmostFull(n)));
   const noRoom = f.shards.filter((s) => s.lacksRoom).length;
   return [
