@@ -211,6 +211,9 @@ def _copy_rights(file: Path, descriptor: int) -> None:
     with suppress(OSError):
         os.fchown(descriptor, -1, old.st_gid)
     if sys.platform == "linux":
+        # The new file may have inherited readers from its directory.
+        with suppress(OSError):
+            os.removexattr(descriptor, _ACL)
         # Without the access control list, the group would get the rights of the users that it names.
         with suppress(OSError):
             os.setxattr(descriptor, _ACL, os.getxattr(file, _ACL))

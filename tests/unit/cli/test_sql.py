@@ -517,9 +517,7 @@ def test_a_new_export_has_the_usual_mode(sql, imported, tmp_path, options):
     assert not list(tmp_path.glob(".out.db.*"))
 
 
-def test_a_replaced_file_keeps_its_access_control_list(sql, imported, tmp_path):
-    file, attribute = tmp_path / "out.db", "system.posix_acl_access"
-    file.touch(0o600)
+def allow_another_user(file, attribute):
     # The result of `setfacl -m u:4321:rw`. The mode becomes 660, although the group has no rights.
     entries = [(1, 6, -1), (2, 6, 4321), (4, 0, -1), (16, 6, -1), (32, 0, -1)]
     rights = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
@@ -527,5 +525,21 @@ def test_a_replaced_file_keeps_its_access_control_list(sql, imported, tmp_path):
         os.setxattr(file, attribute, rights)
     except (AttributeError, OSError):
         pytest.skip("needs access control lists")
+    return rights
+
+
+def test_a_replaced_file_keeps_its_access_control_list(sql, imported, tmp_path):
+    file, attribute = tmp_path / "out.db", "system.posix_acl_access"
+    file.touch(0o600)
+    rights = allow_another_user(file, attribute)
     assert sql("export", "shop", file, "--replace") == 0
     assert os.getxattr(file, attribute) == rights
+
+
+def test_a_replaced_file_gets_no_new_readers_from_its_directory(sql, imported, tmp_path):
+    file = tmp_path / "out.db"
+    file.touch(0o640)
+    allow_another_user(tmp_path, "system.posix_acl_default")
+    assert sql("export", "shop", file, "--replace") == 0
+    assert "system.posix_acl_access" not in os.listxattr(file)
+    assert file.stat().st_mode & 0o777 == 0o640
