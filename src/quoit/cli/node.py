@@ -97,8 +97,10 @@ def _done(record: dict[str, Any], text: str, as_json: bool) -> None:
 def drain(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     """Let other nodes lead the node's shards, before maintenance. It keeps its replicas."""
     record = _change(admin, node, "drain", {}, json)
-    _done(record, "is draining: in a few seconds, it hands over each shard that has another live voter; "
-          f"undo it with: quoit node recommission {node}", json)  # fmt: skip
+    effect = "in a few seconds, it hands over each shard that has another live voter"
+    if record.get("observer"):
+        effect = "as an observer, it leads no shard anyway"
+    _done(record, f"is draining: {effect}; undo it with: quoit node recommission {node}", json)
 
 
 @app.command()
