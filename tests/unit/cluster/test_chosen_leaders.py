@@ -72,3 +72,20 @@ def test_some_events_return_the_shard_to_its_preferred_leader_early(site, event)
         site.settings(lead_zones=f"n{preferred}")
     site.wait(3)
     assert site.cluster.leader() == preferred
+
+
+def test_a_node_that_is_chosen_right_after_a_recommission_may_have_to_be_chosen_again(site):
+    preferred, _, chosen = site.state.shards[0].replicas
+    for node in (chosen, preferred):
+        site.operate("leader", 0, node)
+        site.wait(2)
+    site.command("drain", f"n{preferred}")
+    site.wait(3)
+    service = site.cluster.members[chosen].leadership
+    due_us = service.next_check_us
+    site.until(lambda: service.next_check_us != due_us)
+    site.command("recommission", f"n{preferred}")
+    for leader in (preferred, chosen):
+        site.operate("leader", 0, chosen)
+        site.wait(3)
+        assert site.cluster.leader() == leader
