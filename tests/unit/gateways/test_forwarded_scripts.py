@@ -1,0 +1,60 @@
+"""A forwarded transaction carries the sources of its scripts and its user's rules, so short commands can fill
+the queue to the leader."""
+
+import pytest
+
+from quoit.data.rights import rights_of
+from quoit.data.scripts.cache import digest
+from quoit.data.users import Selector, User
+from tests.unit.gateways.harness import encode
+from tests.unit.gateways.test_gone_while_blocked import Host
+from tests.unit.node.harness import Cluster
+
+_BYTES_MAX = 100_000
+_COUNT = 40
+_SHORT = b"return redis.call('INCR', 'n')"
+_LONG = _SHORT + b" " * 4000
+_CALL = encode("EVALSHA", digest(_LONG), 0)
+_TRANSACTION = encode("MULTI") + _CALL + encode("EXEC")
+
+
+@pytest.fixture
+def follower():
+    cluster = Cluster(pending_bytes_max=_BYTES_MAX)
+    if cluster.leader() == 1:
+        cluster.move_leader()
+    host = Host(cluster)
+    host.client().run("EVAL", _LONG, 0)
+    host.client().run("DEL", "n")
+    return host
+
+
+def _forwarded_bytes(host):
+    frames = host.member.node.links.frames.values()
+    return sum(len(word) for frame in frames for *_, args in frame.forwards for word in args)
+
+
+@pytest.mark.parametrize(
+    ("command", "keys"),
+    [(_TRANSACTION, ()), (_CALL, ("~n",)), (encode("EVAL", _SHORT, 0), ("~n", "~" + "x" * 4000))],
+    ids=["multi", "limited-user", "long-rules"],
+)
+def test_a_pipeline_of_scripts_waits_instead_of_filling_the_queue(follower, command, keys):
+    client = follower.client()
+    if keys:
+        user = User(selectors=(Selector(commands=("+@all",), keys=keys),))
+        client.connection.welcome("shop", rights_of("shop", user))
+    client.connection.data_received(command * _COUNT)
+    assert 0 < _forwarded_bytes(follower) < _BYTES_MAX
+    follower.turn()
+    numbers = [int(line[1:]) for line in client.taken().split() if line[:1] == b":"]
+    assert numbers == list(range(1, _COUNT + 1))
+    assert follower.commands.pending_bytes == 0
+
+
+def test_each_client_may_forward_one_script_whatever_their_sources_take_together(follower):
+    for _ in range(_COUNT):
+        follower.client().connection.data_received(_TRANSACTION)
+    assert _forwarded_bytes(follower) > _BYTES_MAX
+    follower.turn()
+    assert follower.client().run("INCRBY", "n", 0) == b":%d\r\n" % _COUNT
