@@ -1,0 +1,42 @@
+"""Denials and the sizes of users differ from those of Redis as docs/how-to/users.md says."""
+
+import pytest
+
+
+@pytest.fixture
+def shop(cluster):
+    cluster.add("shop", "+@all ~shop:*")
+    return cluster.line(1, "shop")
+
+
+def test_only_the_error_of_a_script_adds_a_denial_to_the_log(shop):
+    text = shop("EVAL", "return redis.pcall('GET', 'bank:a').err", 0)
+    assert b"ACL failure" in text
+    assert shop("ACL LOG") == []
+    shop("EVAL", "return redis.error_reply(ARGV[1])", 0, text)
+    assert len(shop("ACL LOG")) == 1
+
+
+@pytest.mark.parametrize("command", ["SORT shop:a BY bank:*", "ZUNION 0 shop:a"])
+def test_a_command_with_unknown_keys_discards_its_transaction(shop, command):
+    for line in ("MULTI", "SET shop:b 1", command):
+        shop(line)
+    assert shop("EXEC").startswith("EXECABORT")
+    assert shop("GET shop:b") is None
+    assert len(shop("ACL LOG")) == 1
+
+
+def test_acl_check_cmd_denies_a_command_without_its_arguments(shop):
+    assert shop("EVAL", "return redis.acl_check_cmd('GET')", 0) is None
+    assert shop("EVAL", "return redis.acl_check_cmd('GET', 'shop:a')", 0) == 1
+
+
+@pytest.mark.parametrize(
+    ("rule", "most"),
+    [("~{}", 1000), ("(~{})", 63), pytest.param(">{}", 16, marks=pytest.mark.slow)],
+)
+def test_a_user_has_a_limited_number_of_rules_selectors_and_passwords(cluster, rule, most):
+    admin = cluster.line()
+    rules = [rule.format(number) for number in range(most + 1)]
+    assert admin("ACL", "SETUSER", "shop", *rules[:most]) == b"OK"
+    assert "at most" in admin("ACL", "SETUSER", "shop", rules[most])
