@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.runtime import erasure
 from quoit.shard import receipts
 from tests.unit.node import harness
 from tests.unit.node.harness import Client
@@ -202,3 +203,18 @@ def test_replies_are_dropped_although_the_clock_was_ahead_during_a_merge():
     kept = [receipt for _, receipt in replica.engine.scan(*receipts.receipts_range(0))]
     assert kept
     assert not any(b"secret" in receipt for receipt in kept)
+
+
+def test_erasure_after_a_jump_of_the_clock_drops_a_new_reply_but_the_write_runs_once():
+    cluster = Cluster()
+    leader = cluster.leader()
+    first, second = Client(cluster, leader), Client(cluster, leader)
+    first.ask("RPUSH", "jobs", "a", "b")
+    count(first, 5)
+    first.ask("LPOP", "jobs")
+    cluster.clocks[leader].ahead_ms = 2 * HOUR_MS
+    cluster.nodes[leader].replicas[0].drop_replies(erasure._REPLY_MS, cluster.clock.us)
+    cluster.pass_ms(100)
+    count(second, 5, again=1)
+    assert second.ask("LPOP", "jobs").startswith(b"-UNKNOWN this was applied long ago")
+    assert second.ask("LLEN", "jobs") == b":1\r\n"
