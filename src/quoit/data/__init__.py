@@ -61,7 +61,7 @@ Where it deviates from Redis 7.2, on purpose:
     one.
   - A node that has just become a shard's leader may answer EVALSHA with NOSCRIPT, as a replica of Redis does.
     In a MULTI, such an EVALSHA makes EXEC answer EXECABORT, and nothing is changed, unless a client has sent
-    the script through the same node before.
+    the script with EVAL through the same node before.
   - After EVAL or EVAL_RO, other nodes may still answer NOSCRIPT. SCRIPT LOAD reaches all leaders. SCRIPT
     FLUSH reaches only these, so a write-all follower may go on answering EVALSHA_RO.
   - In a MULTI, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH use only the cache of the node that runs the

@@ -397,3 +397,16 @@ def test_a_repeated_script_that_copies_a_refusal_of_the_node_gets_unknown_and_ru
     assert connection(cluster, 1).ask(*words) == NOT_FORWARDED
     assert connection(cluster, 2, again=1).ask(*words).startswith(b"-UNKNOWN")
     assert Client(cluster, 1).ask("GET", "n") == b"$1\r\n1\r\n"
+
+
+def test_a_node_does_not_remember_a_script_that_was_only_loaded_through_it():
+    cluster = Cluster()
+    here, successor = cluster.followers()
+    client = Client(cluster, here)
+    call = f"EVALSHA {load(client).decode()} 1 k"
+    for number in range(3):  # These displace the spare copy.
+        client.ask("SCRIPT", "LOAD", f"return {number}" + " " * 800_000)
+    cluster.nodes[cluster.leader()].replicas[0].core.transfer(successor, cluster.clock.us)
+    cluster.pass_s(1)
+    assert cluster.leader() == successor
+    assert client.transact(call).startswith(b"-EXECABORT")
