@@ -38,6 +38,8 @@ import copy
 import email.parser  # noqa: F401
 import encodings.idna  # noqa: F401
 import os
+from contextlib import suppress
+from importlib import import_module
 from typing import Any
 
 import redis
@@ -52,6 +54,10 @@ from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN, AsyncRetry, Retry, async_retry, attach, sync_retry, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
 from quoit.client.versions import ConnectionBase, converted, subscriber_of
+
+# Newer Pythons would import this just as late, when redis-py looks up its own version.
+with suppress(ImportError):
+    import_module("importlib.metadata._adapters")
 
 __all__ = [
     "BROKEN",
