@@ -28,7 +28,7 @@ from quoit.cluster.disks import is_almost_full
 __all__ = ["idle_nodes", "main", "sentence", "state_of", "upgrade_text"]
 
 _HANDOVER_S = 0.3
-"""After this time, a shard that was only changing its leader has one again."""
+"""After this time, a shard that was only changing its leader usually has one again."""
 
 app = new_app()
 

@@ -1,8 +1,8 @@
-"""Forwarded pops for whose replies this node has stopped waiting, usually because it has sent them again.
+"""Tracks forwarded pops that this node no longer waits for, usually because it has sent them again.
 
-Such a copy can still arrive, and take an element, if its node leads again by then. Receipts stop the copies
-of most pops (services/returning.py), but not all of those that a client has numbered. Their late reply is
-then the only sign that an element has to go back.
+Such a copy can still arrive, and take an element, if its receiver leads again by then. Receipts stop the
+copies of most pops (services/returning.py), but not all of those that a client has numbered. Their late reply
+is then the only sign that an element has to go back.
 """
 
 from collections import deque
