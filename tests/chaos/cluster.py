@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -220,6 +221,24 @@ class Cluster:
             if time.monotonic() > deadline:
                 raise Failure("the cluster's level does not rise")
             await asyncio.sleep(0.1)
+
+    async def until_settled(self, within_s: float = CHANGE_S) -> None:
+        """Until every node can lead a shard, and no replica has to move."""
+        deadline = time.monotonic() + within_s
+        while not await self._is_settled():
+            if time.monotonic() > deadline:
+                raise Failure(f"shards still split or move after {within_s:.0f} s")
+            await asyncio.sleep(0.1)
+
+    async def _is_settled(self) -> bool:
+        for node in self.nodes:
+            address = f"{node.host}:{node.admin}"
+            with suppress(AdminError, OSError):  # Only the leader of the record has the plan.
+                shards = (await asyncio.to_thread(ask, address, "/v1/ring"))["shards"]
+                plan = await asyncio.to_thread(ask, address, "/v1/ring/plan")
+                is_busy = plan["job"] or plan["undecided"] or plan["steps"]
+                return len(shards) >= len(self.nodes) and not is_busy
+        return False
 
     async def leaders(self) -> dict[int, list[int]]:
         """Node -> shards that it leads, by its own word."""

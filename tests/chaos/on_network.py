@@ -40,7 +40,9 @@ async def _steady_terms(run: Run, seconds: float) -> None:
 
 
 async def split(run: Run) -> int:
-    """The two nodes that lead most against the three others."""
+    """The node that leads most and another one, against the three others."""
+    # A moving shard has four voters for a while. Neither side has a majority if they are cut in half.
+    await run.cluster.until_settled()
     first = await run.cluster.busiest()
     second = run.others(first)[0]
     minority, majority = [first, second], run.others(first)[1:]
