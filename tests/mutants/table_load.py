@@ -263,4 +263,15 @@ LOAD_MUTANTS = [
         test="tests/unit/gateways/test_killed_pipeline.py"
         "::test_the_waiting_writes_of_a_killed_client_do_not_run",
     ),
+    Mutant(
+        id="xCOPIES1",
+        what="the sources of forwarded scripts do not count, and fill the queue to the leader",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.dispatch",
+        old="self._count_copies(item)",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_forwarded_scripts.py"
+        "::test_a_pipeline_of_scripts_waits_instead_of_filling_the_queue",
+    ),
 ]

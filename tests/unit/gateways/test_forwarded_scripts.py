@@ -58,3 +58,28 @@ def test_each_client_may_forward_one_script_whatever_their_sources_take_together
     assert _forwarded_bytes(follower) > _BYTES_MAX
     follower.turn()
     assert follower.client().run("INCRBY", "n", 0) == b":%d\r\n" % _COUNT
+
+
+@pytest.mark.parametrize("scripts", [0, _COUNT])
+def test_copies_of_scripts_take_room_from_other_clients(follower, scripts):
+    """docs/reference/limits.md states this limit."""
+    follower.client().connection.data_received(_TRANSACTION * scripts)
+    writers = [follower.client() for _ in range(7)]
+    for writer in writers:
+        writer.connection.data_received(encode("SET", "k", b"x" * (_BYTES_MAX // 10)))
+    follower.turn()
+    assert any(writer.taken().startswith(b"-BUSY") for writer in writers) == bool(scripts)
+
+
+def test_without_a_leader_a_pipeline_of_scripts_fails_in_portions(follower):
+    """docs/reference/limits.md states this limit."""
+    follower.cluster.stop(2)
+    follower.cluster.stop(3)
+    follower.cluster.pass_s(1)
+    client, portions = follower.client(), []
+    client.connection.data_received(_TRANSACTION * _COUNT)
+    for _ in range(200):
+        follower.cluster.pass_ms(100)
+        follower.turn()
+        portions.append(client.taken().count(b"-CLUSTERDOWN"))
+    assert max(portions) < sum(portions) == _COUNT

@@ -2,6 +2,8 @@
 
 import pytest
 
+from quoit.node import late_copies
+from quoit.shard.receipts import Once
 from tests.unit.node.harness import Client, Cluster
 from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_late_originals import connection
@@ -219,3 +221,19 @@ def test_a_pop_on_a_broken_connection_can_outlive_the_receipt_that_stops_it(wait
     producer.ask("RPUSH", "queue", "job")
     cluster.pass_s(1)
     assert producer.ask("LLEN", "queue") == b":%d\r\n" % left
+
+
+@pytest.mark.parametrize("limit", [1, 100])
+def test_a_node_forgets_its_oldest_copies_if_it_has_too_many(limit, monkeypatch):
+    """This limit is in what-acknowledged-means.md."""
+    monkeypatch.setattr(late_copies, "_COPIES_MAX", limit)
+    late, looked = late_copies.LateCopies(), []
+    for number in (1, 2):
+        once = Once(b"worker", number, True, True, attempt=number)
+        late.note(number, once, 0)
+        assert late.watch(once, lambda number=number: looked.append(number))
+    late.forget(0)
+    for number in (1, 2):
+        late.answered(number, b"*2\r\n")
+    assert looked == ([2] if limit == 1 else [1, 2])
+    assert list(late._attempts) == looked
