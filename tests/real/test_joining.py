@@ -103,14 +103,12 @@ def test_nodes_that_join_at_once_find_ports_of_their_own(nodes: Nodes) -> None:
     assert [one["record"]["id"] for one in ask_cluster(first, "/v1/nodes")] == [1, 2, 3]
 
 
-def test_a_node_that_restarts_without_its_name_has_two_names_until_it_gets_it_again(
-    nodes: Nodes,
-) -> None:
+def test_a_node_keeps_its_name_and_has_two_if_it_gets_another(nodes: Nodes) -> None:
     """docs/reference/settings.md states this limit."""
     ((resp, admin, peer),) = choose(1, 0)
     ports = ("--resp-port", str(resp), "--admin-port", str(admin), "--peer-port", str(peer))
     address = f"127.0.0.1:{admin}"
-    for flags, shown in ((["--name", "db"], "db"), ([], "n1"), (["--name", "db"], "db")):
+    for flags, shown in ((["--name", "db"], "db"), ([], "db"), (["--name", "other"], "other")):
         nodes.launch("a", *flags, *ports)
         nodes.wait_ready("a")
         until(lambda: ask_cluster(address, "/v1/status")["record_version"])

@@ -18,7 +18,7 @@ from quoit.base.errors import BadRequest, QuoitError
 from quoit.base.version import VERSION
 from quoit.cli.admin_client import AdminError, ask, fetch_status
 from quoit.cli.config import ServeConfig, parse_peer, peer_entry, secret_of
-from quoit.cli.listening import known_cluster
+from quoit.cli.listening import known_cluster, known_name
 from quoit.cli.password import without_password
 from quoit.cluster.member import Member
 from quoit.cluster.observed import fingerprint
@@ -77,6 +77,8 @@ def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
     elif not config.node_id:
         config = msgspec.structs.replace(config, node_id=view.own or 1)
     if known:
+        name = config.name or known_name(config.data_dir, config.node_id)
+        config = msgspec.structs.replace(config, name=name)
         _return_if_recommissioned(config, view)
     if known and config.node_id in view.founders:
         if config.join and not config.peers and _was_always_alone(config.data_dir, view):

@@ -29,6 +29,7 @@ __all__ = [
     "close_all",
     "first_known",
     "known_cluster",
+    "known_name",
     "open_ports",
     "ports_before",
 ]
@@ -53,6 +54,14 @@ def known_cluster(data_dir: str | Path) -> ClusterView | None:
             if any(node.id == own for node in view.nodes):
                 return msgspec.structs.replace(view, own=own)
     return view
+
+
+def known_name(data_dir: str | Path, number: int) -> str:
+    """The name with which this directory's node started last; "" if the directory is new or unreadable."""
+    with suppress(QuoitError, OSError):
+        if view := known_cluster(data_dir):
+            return next((node.name for node in view.nodes if node.id == number), "")
+    return ""
 
 
 def _owner(directory: Path) -> int:

@@ -13,8 +13,8 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     in `quoit serve --help`, and the text under it goes into docs/reference/settings.md."""
 
     name: Annotated[str, Option(help="Name of the node. [default: nID]")] = ""
-    """The node's name in the output of commands. By default it is `n` and the node's number. Give the same
-    name at every start. Otherwise `quoit node` and the console keep the first name, while `quoit status`,
+    """The node's name in the output of commands. By default it is the name of its last start, or `n` and its
+    number. Do not change it later: `quoit node` and the console keep the first name, while `quoit status`,
     `quoit shard` and the check before maintenance know only the new one. Commands also take the number."""
     node_id: Annotated[int, Option(help="Number of the node. [default: 1]")] = 0
     """The node's number in the cluster, from 1. With 0, a node that joins gets a free number, and any other

@@ -15,7 +15,7 @@ import msgspec
 from quoit.base.errors import BadRequest, Corruption
 from quoit.cli.config import STRIDE, ServeConfig, node_options, parse_peer, peer_entry, settled
 from quoit.cli.join import is_removed
-from quoit.cli.listening import PORTS, bind_ports, close_all, first_known, open_ports
+from quoit.cli.listening import PORTS, bind_ports, close_all, first_known, known_name, open_ports
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.paths import exists, expanded, may_exist
@@ -81,11 +81,12 @@ def workers_of(
         _check_listed(listed, ours, zone, partly=bool(base.join) or known)
     configs = []
     for place, number in enumerate(ours):
+        directory = Path(base.data_dir) / f"worker-{place + 1}"
+        usual = (known_name(directory, number) or f"n{number}") if number else ""
         own = {
             **values, "node_id": number, "workers": 1, "zone": zone,
-            "name": f"{base.name}-{place + 1}" if base.name else f"n{number}" if number else "",
-            "data_dir": str(Path(base.data_dir) / f"worker-{place + 1}"),
-            "ready_file": str(Path(base.data_dir) / f"worker-{place + 1}.ready"),
+            "name": f"{base.name}-{place + 1}" if base.name else usual,
+            "data_dir": str(directory), "ready_file": f"{directory}.ready",
         }  # fmt: skip
         for port in PORTS:
             if port in values or number not in listed:

@@ -122,8 +122,13 @@ def _updated(given: PeerAddress, known: PeerAddress | None, own: int) -> PeerAdd
     if given.id == own:
         # Only the settings say where this node is now.
         return msgspec.structs.replace(given, moves=known.moves + (known.place != given.place))
-    zone = given.zone or known.zone
-    return msgspec.structs.replace(given, zone=zone, weight=known.weight, moves=known.moves)
+    return msgspec.structs.replace(
+        given,
+        name=known.name,
+        zone=given.zone or known.zone,
+        weight=known.weight,
+        moves=known.moves,
+    )
 
 
 def _decode(data: bytes) -> ClusterView:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from quoit.cli import join, process, serve
+from quoit.cli import join, process, serve, worker_settings
 from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
 from quoit.cli.securing import plain_is_off
@@ -22,9 +22,9 @@ FOUNDER, JOINED = 1, 2
 Start = Callable[..., NodeConfig]
 
 
-def create(directory: Path, own: int, **settings: Any) -> None:
+def create(directory: Path, own: int, first: str = "n1", **settings: Any) -> None:
     """Give the directory to a node of a cluster that node 1 has founded and node 2 has joined."""
-    nodes = (PeerAddress(FOUNDER, "n1"), PeerAddress(JOINED, "n2"))
+    nodes = (PeerAddress(FOUNDER, first), PeerAddress(JOINED, "n2"))
     node = NodeConfig(node_id=own, cluster_id="local", nodes=nodes, founders=(FOUNDER,), **settings)
     write_view(RealDisk(str(directory)), view_of(completed(node, None), nodes))
 
@@ -172,3 +172,30 @@ def test_the_copy_of_the_identity_names_the_owner_while_the_directory_has_its_lo
     (tmp_path / "log").mkdir()
     (tmp_path / "log" / ("0000000000000001.log" if has_log else "app.log")).touch()
     assert start().node_id == number
+
+
+def names(node: NodeConfig) -> dict[int, str]:
+    return {peer.id: peer.name for peer in node.nodes}
+
+
+@pytest.mark.parametrize("own", [FOUNDER, JOINED])
+def test_a_node_keeps_its_name_until_it_gets_another(
+    own: int, start: Start, tmp_path: Path
+) -> None:
+    create(tmp_path, own)
+    for name in ("db", f"n{own}"):
+        assert names(start("--name", name))[own] == name
+        assert names(start())[own] == name
+
+
+def test_a_node_knows_the_names_of_peers_that_are_down(start: Start, tmp_path: Path) -> None:
+    create(tmp_path, JOINED, first="db")
+    assert names(start()) == {FOUNDER: "db", JOINED: "n2"}
+
+
+def test_workers_keep_their_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker_settings, "open_ports", lambda settings, *_: (settings, {}))
+    for own in (FOUNDER, JOINED):
+        create(tmp_path / f"worker-{own}", own, first="db-1")
+    values = {"data_dir": str(tmp_path), "workers": 2}
+    assert [worker.name for worker in worker_settings.workers_of(values, values)] == ["db-1", "n2"]
