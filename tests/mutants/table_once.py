@@ -692,4 +692,15 @@ ONCE_MUTANTS = [
         test="tests/unit/node/test_refused_repetitions.py::"
         + "test_a_forwarded_write_does_not_run_after_its_client_was_told_that_it_changed_nothing",
     ),
+    Mutant(
+        id="xREADS1",
+        what="a read-only script at the end of a pipeline replaces the receipt of its first write",
+        module="quoit.node.dispatcher",
+        function="Dispatcher.submit_on",
+        old="item.once = self._number_read(session)",
+        new="pass",
+        checks="test",
+        test="tests/unit/gateways/test_read_only_scripts.py"
+        "::test_a_node_repeats_a_pipeline_with_scripts_at_the_next_leader",
+    ),
 ]

@@ -1,0 +1,76 @@
+"""A read-only script runs as a transaction if it names keys of several shards, or if its user has limited
+rights. Its client still takes it for a read."""
+
+import pytest
+
+from quoit.client.kinds import depth_of
+from quoit.data.rights import rights_of
+from quoit.data.users import Selector, User
+from tests.unit.gateways.harness import encode
+from tests.unit.gateways.test_gone_while_blocked import Host
+from tests.unit.node.harness import Cluster
+from tests.unit.node.test_delayed_pops import hand_over
+
+_READ = ("EVAL_RO", "return redis.call('LLEN', KEYS[1])")
+
+
+def limited(host):
+    """A client whose user lacks one right."""
+    client = host.client()
+    user = User(selectors=(Selector(commands=("+@all", "-flushall"), keys=("~*",)),))
+    client.connection.welcome("shop", rights_of("shop", user))
+    return client
+
+
+def _host(leader):
+    host = Host(Cluster(shards=2))
+    hand_over(host.cluster, leader)
+    host.client().run("RPUSH", "b", "one", "two", "three")
+    return host
+
+
+def _send(client, commands, *again):
+    depth = depth_of([command[0] for command in commands])
+    claim = ("CLIENT", "ONCE", "a-worker", 1, "BATCH", depth, "QUIET", *again)
+    client.connection.data_received(b"".join(encode(*one) for one in (claim, *commands)))
+
+
+@pytest.mark.parametrize("leader", [1, 2])
+@pytest.mark.parametrize("pops", [1, 2])
+@pytest.mark.parametrize(("connect", "keys"), [(limited, "b"), (Host.client, "ba")])
+def test_a_script_at_the_end_of_a_pipeline_keeps_the_receipts_of_its_writes(
+    leader, pops, connect, keys
+):
+    host = _host(leader)
+    commands = [("LPOP", "b")] * pops + [(*_READ, len(keys), *keys)]
+    again = ("AGAIN", len(commands), 1)
+    replies = []
+    for options in ((), again, again):
+        client = connect(host)
+        _send(client, commands, *options)
+        host.turn()
+        replies.append(client.taken())
+    assert replies[0].startswith(b"$3\r\none\r\n") and replies[0].endswith(b":%d\r\n" % (3 - pops))
+    assert replies == replies[:1] * 3
+
+
+def test_a_node_repeats_a_pipeline_with_scripts_at_the_next_leader():
+    host = _host(2)
+    client = limited(host)
+    host.cluster.cut = {(2, 1)}
+    _send(client, [("LPOP", "b"), *[(*_READ, 1, "b")] * 2])
+    host.turn()
+    hand_over(host.cluster, 3)
+    host.cluster.pass_s(1)
+    host.turn()
+    assert client.taken() == b"$3\r\none\r\n:2\r\n:2\r\n"
+
+
+def test_the_receipts_of_a_connections_scripts_do_not_pile_up():
+    host = _host(1)
+    client = limited(host)
+    client.run("CLIENT", "ONCE", "a-worker", 1)
+    for _ in range(10):
+        client.connection.data_received(encode("INCR", "{b}n") + encode(*_READ, 1, "b"))
+        host.turn()
+    assert len(host.member.node.replicas[0].receipts._applied) <= 2
