@@ -332,6 +332,10 @@ class Rule(_Connection):
         if name == "EXEC" and is_down:
             # Another node would get the EXEC without the commands that were queued.
             return redis.WatchError(f"nothing of the transaction was run ({text}); begin it again")
+        if self._sent is Sent.READS and text.startswith("UNKNOWN maybe applied"):
+            # Nodes treat a transaction like a write, even if it only reads.
+            self.avoid(is_lost=False)
+            return redis.ConnectionError(text)
         if self._sent not in HARMLESS and numbers.can_repeat():
             if text.startswith("UNKNOWN maybe applied"):
                 numbers.stop_waiting()

@@ -56,6 +56,7 @@ Where it deviates from Redis 7.2, on purpose:
   - If a script's own error begins with BUSY, CLUSTERDOWN, DISKFULL, LOADING, MASTERDOWN or
     `UNKNOWN maybe applied`, it gets the code ERR before that. Clients would otherwise take it for an answer
     of the node. quoit's client still raises OutcomeUnknown for the last one, and for `UNKNOWN this ...`.
+    If a read-only script answers `UNKNOWN maybe applied`, the client tries again and raises ConnectionError.
     An exact copy of the node's error `ERR too much would be sent ...` may become UNKNOWN.
   - Scripts have [limits](limits.md#scripts-and-transactions) of time and memory, so SCRIPT KILL never finds
     one.
