@@ -3,6 +3,7 @@ the queue to the leader."""
 
 import pytest
 
+from quoit.base import limits
 from quoit.data.rights import rights_of
 from quoit.data.scripts.cache import digest
 from quoit.data.users import Selector, User
@@ -83,3 +84,10 @@ def test_without_a_leader_a_pipeline_of_scripts_fails_in_portions(follower):
         follower.turn()
         portions.append(client.taken().count(b"-CLUSTERDOWN"))
     assert max(portions) < sum(portions) == _COUNT
+
+
+def test_a_script_that_is_too_long_displaces_no_other_one(follower, monkeypatch):
+    monkeypatch.setattr(limits, "SCRIPT_BYTES_MAX", 5000)
+    monkeypatch.setattr(limits, "SCRIPTS_BYTES_MAX", 10_000)
+    assert b"too long" in follower.client().run("EVAL", _LONG * 2, 0)
+    assert list(follower.commands.scripts.sources) == [digest(_LONG)]

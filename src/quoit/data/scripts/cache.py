@@ -199,7 +199,7 @@ class ScriptCache:
     def remember(self, args: list[bytes]) -> bytes:
         """Add the script that a command for another node brings, if any. Returns its SHA1, or b""."""
         source = source_in(args)
-        if source is None:
+        if source is None or len(source) > limits.SCRIPT_BYTES_MAX:
             return b""
         name = digest(source)
         self.add(name, source)
