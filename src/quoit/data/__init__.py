@@ -65,6 +65,12 @@ Where it deviates from Redis 7.2, on purpose:
     the script with EVAL through the same node before.
   - After EVAL or EVAL_RO, other nodes may still answer NOSCRIPT. SCRIPT LOAD reaches all leaders. SCRIPT
     FLUSH reaches only these, so a write-all follower may go on answering EVALSHA_RO.
+  - A node that leads no shard keeps the scripts that it has forwarded with EVAL, even after SCRIPT FLUSH. An
+    EVALSHA in a MULTI, or of a user with limited rights, then runs such a script and loads it at the leader.
+    If the first call in the MULTI has invalid arguments, the later ones can get NOSCRIPT. For a forwarded
+    script that does not compile, EVALSHA can give that error instead of NOSCRIPT.
+  - After an EXEC that answers UNKNOWN, a SELECT in it has not changed the connection's database, although the
+    writes may take effect. Select the database again before the next command.
   - In a MULTI, SCRIPT LOAD, SCRIPT EXISTS and SCRIPT FLUSH use only the cache of the node that runs the
     transaction. Send them outside MULTI to reach the leaders of all shards.
     Changes of that cache stay if the transaction begins again, as when a script uses a key of another shard
@@ -92,7 +98,8 @@ Where it deviates from Redis 7.2, on purpose:
   - CLIENT TRACKING with NOLOOP also names the client's own changes.
   - CLIENT TRACKING notes the keys that a script names in KEYS, as Redis 7.0 does, and no others.
   - EVAL_RO, EVALSHA_RO and FCALL_RO may publish. They run again if their reply is lost, so their messages
-    can arrive twice. On several shards, a lost reply above 64 KiB can give UNKNOWN instead.
+    can arrive twice. On several shards, a lost reply above 64 KiB can give UNKNOWN instead. On one shard,
+    that can happen to a user with limited rights, and to a MULTI that only reads.
   - CONFIG SET notify-keyspace-events changes all nodes, until all of them have been restarted. The events for
     new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
     changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
