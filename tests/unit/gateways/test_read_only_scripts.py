@@ -3,8 +3,9 @@ rights. Its client still takes it for a read."""
 
 import pytest
 
-from quoit.client.kinds import depth_of
+from quoit.client.kinds import READS, depth_of
 from quoit.data.rights import rights_of
+from quoit.data.table import COMMANDS
 from quoit.data.users import Selector, User
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
@@ -29,9 +30,9 @@ def _host(leader):
     return host
 
 
-def _send(client, commands, *again):
+def _send(client, commands, *again, number=1):
     depth = depth_of([command[0] for command in commands])
-    claim = ("CLIENT", "ONCE", "a-worker", 1, "BATCH", depth, "QUIET", *again)
+    claim = ("CLIENT", "ONCE", "a-worker", number, "BATCH", depth, "QUIET", *again)
     client.connection.data_received(b"".join(encode(*one) for one in (claim, *commands)))
 
 
@@ -74,3 +75,38 @@ def test_the_receipts_of_a_connections_scripts_do_not_pile_up():
         client.connection.data_received(encode("INCR", "{b}n") + encode(*_READ, 1, "b"))
         host.turn()
     assert len(host.member.node.replicas[0].receipts._applied) <= 2
+
+
+def _reads():
+    """Each data command that the client takes for a read, with keys of one shard and of two."""
+    for name, spec in COMMANDS.items():
+        if spec.name in READS:
+            for words in (["b", "a"], ["b", "1"], ["2", "b", "a"]):
+                count = spec.arity - 1 if spec.arity > 0 else max(-spec.arity - 1, len(words))
+                yield name, *(words + ["1"] * count)[:count]
+    for keys in ("", "b", "ba"):
+        yield "EVAL_RO", "return redis.call('EXISTS', 'a', 'b')", len(keys), *keys
+        yield "EVALSHA_RO", "0" * 40, len(keys), *keys
+        yield "FCALL_RO", "missing", len(keys), *keys
+    lines = (
+        "SORT_RO b ALPHA BY w* GET v*|KEYS *|SCAN 0|SCRIPT LOAD return|SCRIPT FLUSH|SCRIPT EXISTS x|"
+        "XREAD STREAMS {b}s a 0 0|OBJECT HELP|OBJECT ENCODING b|MEMORY USAGE b|XINFO HELP|INFO keyspace"
+    )
+    yield from map(str.split, lines.split("|"))
+
+
+@pytest.mark.parametrize("leader", [1, 2])
+@pytest.mark.parametrize("connect", [limited, Host.client])
+def test_no_read_at_the_end_of_a_pipeline_replaces_the_receipt_of_its_write(leader, connect):
+    host = _host(leader)
+    reads, harmful = list(_reads()), []
+    assert len(reads) > 200
+    for number, read in enumerate(reads, 1):
+        for options in ((), ("AGAIN", 2, 1)):
+            client = connect(host)
+            _send(client, [("INCR", "{b}n"), read], *options, number=2 * number)
+            host.turn()
+            if not client.taken().startswith(b":%d\r\n" % number):
+                harmful.append(read)
+            client.lost()
+    assert not harmful
