@@ -399,6 +399,9 @@ class Store:
             if len(data) <= self.records or expiry.waiting or now_us < expiry.next_us:
                 break
             expiry.tick(now_us)
+        if expiry.waiting:
+            # A read would overtake these deletions, however long ago the keys have expired.
+            self._turns()
         self.records = len(data)
 
     def _remove_gone(self) -> None:

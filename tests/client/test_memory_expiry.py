@@ -1,0 +1,62 @@
+"""A store in memory has no thread that deletes expired keys, so its callers do."""
+
+import secrets
+from collections.abc import Iterator
+from types import SimpleNamespace
+
+import pytest
+import redis
+
+import quoit
+from quoit.runtime.seams import RealClock
+
+
+@pytest.fixture
+def db() -> Iterator[redis.Redis]:
+    with quoit.connect(f"memory:{secrets.token_hex(4)}") as client:
+        client.hset("hash", "field", "value")
+        client.execute_command("HEXPIRE", "hash", 600, "FIELDS", 1, "field")
+        client.set("string", "value", ex=600)
+        yield client
+
+
+@pytest.fixture
+def clock(db: redis.Redis, monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """Stops both clocks directly after the store has looked for expired keys."""
+    times = SimpleNamespace(now_us=RealClock().now_us() + 10**6, wall_ms=RealClock().wall_ms())
+    monkeypatch.setattr(RealClock, "now_us", lambda _: times.now_us)
+    monkeypatch.setattr(RealClock, "wall_ms", lambda _: times.wall_ms)
+    db.ping()
+    return times
+
+
+@pytest.mark.parametrize("command", ["DBSIZE", "EXISTS hash", "GET hash"])
+def test_the_first_read_after_a_pause_sees_nothing_that_has_expired(
+    db: redis.Redis, clock: SimpleNamespace, command: str
+) -> None:
+    clock.now_us += 3600 * 10**6
+    clock.wall_ms += 3600 * 10**3
+    assert not db.execute_command(*command.split())
+
+
+def test_after_a_jump_of_the_clock_keys_count_until_they_are_read(
+    db: redis.Redis, clock: SimpleNamespace
+) -> None:
+    """See docs/how-to/test-your-application.md."""
+    clock.wall_ms += 3600 * 10**3
+    assert (db.dbsize(), db.exists("hash")) == (2, 1)
+    assert (db.get("string"), db.hlen("hash")) == (None, 0)
+    assert (db.dbsize(), db.exists("hash")) == (0, 0)
+
+
+def test_thousands_of_expired_keys_need_several_calls(
+    db: redis.Redis, clock: SimpleNamespace
+) -> None:
+    db.eval("for n = 1, 3000 do redis.call('SET', n, 1, 'EX', 600) end", 0)
+    clock.now_us += 10**6
+    db.ping()
+    clock.now_us += 3600 * 10**6
+    clock.wall_ms += 3600 * 10**3
+    assert db.dbsize()
+    clock.now_us += 3600 * 10**6
+    assert not db.dbsize()
