@@ -23,6 +23,11 @@ Where it deviates from Redis 7.2, on purpose:
   - SCAN looks at no more than 10,000 keys per call, whatever COUNT says, and refuses a negative cursor.
   - The cursors of SCAN and its relatives take only digits, and stream IDs take no spaces. Redis also accepts
     the cursor `+1`, and spaces before an ID.
+  - Sets have no order, and a hash keeps the order of insertion only until it exceeds about 1 KiB. Redis
+    promises no order either, but keeps it in any `listpack`, and sorts an `intset`.
+  - HSCAN, SSCAN and ZSCAN can need several calls once a collection has exceeded about 1 KiB. Redis returns a
+    whole `listpack` or `intset` at once. Always continue until the cursor is 0.
+  - With `~`, XADD and XTRIM may keep another number of surplus entries than Redis does.
   - XADD removes no more than 500,000 old entries per call. The next calls go on until the limit is reached.
   - ZREMRANGEBYSCORE, ZREMRANGEBYLEX, and ZREMRANGEBYRANK with a last rank like -1001 remove more than about
     70,000 members in several steps, and other clients may see a part of it. Not in a script or a MULTI.
