@@ -270,3 +270,14 @@ def test_the_log_names_files_without_the_path_that_only_this_process_can_use(tmp
     events = [call.kwargs for call in quarantine.logger.calls]
     assert [event["reason"] for event in events] == ["block 7 in data/table"] * 2
     assert events[1]["kept"] == "data.damaged"
+
+
+def test_a_rebuild_leaves_the_files_behind_a_link(tmp_path):
+    """See "The wrong directory" in docs/explanation/storage-and-damage.md."""
+    fill(tmp_path)
+    (tmp_path / "data").symlink_to((tmp_path / "data").rename(tmp_path / "elsewhere"))
+    opened(tmp_path).found(EngineDamaged("block 7"), 1000)
+    opened(tmp_path).repair(lambda: Recovery({}), 1)
+    opened(tmp_path).release()
+    assert not (tmp_path / "data").is_symlink()
+    assert kept(tmp_path) == "one"
