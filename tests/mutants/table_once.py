@@ -699,8 +699,7 @@ ONCE_MUTANTS = [
         function="Dispatcher.submit_on",
         old="item.once = self._number_read(session)",
         new="pass",
-        checks="test",
-        test="tests/unit/gateways/test_read_only_scripts.py"
-        "::test_a_node_repeats_a_pipeline_with_scripts_at_the_next_leader",
+        checks="node",
+        scenario="reads-after-the-last-write",
     ),
 ]

@@ -42,6 +42,7 @@ LONG = [
     "pops-at-a-former-leader",
     "power-cut-all",
     "publishes-right-after-its-start",
+    "reads-after-the-last-write",
     "record-out-for-long",
     "redisraft-mix",
     "removed-and-replaced",

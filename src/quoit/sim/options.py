@@ -109,6 +109,7 @@ LIFE = ("join", "absence", "die", "decommission", "remove", "cancel", "set_facto
 """Kinds that happen only in runs about the whole life of a cluster (`_with_life`)."""
 _LIFE_SHARE = 0.2
 """The share of the seeds with such runs."""
+_TRAILING_SHARE = 0.5
 _ABANDONING_SHARE = 0.5
 """The share of the seeds with repeaters or waiters in which these abandon attempts."""
 _OBSERVER_SHARE = 0.3
@@ -157,6 +158,8 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional repeaters that set and delete a key of their own (pipelines.py)."""
     abandoned_attempts: float = 0.0
     """The share of the repeaters' attempts whose replies nobody reads. Many reach their nodes late."""
+    trailing_reads: bool = False
+    """Whether the reads at the end of the repeaters' pipelines get no receipts (repeaters.py)."""
     cachers: int = 0
     """The number of additional clients that keep what they have read (cachers.py)."""
     cached_burst: int = 0
@@ -400,6 +403,8 @@ def draw(
         options = _with_contenders(options)
     if options.repeaters and stream(seed, "abandoned").random() < _ABANDONING_SHARE:
         options = msgspec.structs.replace(options, togglers=8, abandoned_attempts=0.5)
+    if options.repeaters and stream(seed, "trailing").random() < _TRAILING_SHARE:
+        options = msgspec.structs.replace(options, trailing_reads=True)
     if options.waiters and stream(seed, "abandoned pops").random() < _ABANDONING_SHARE:
         options = msgspec.structs.replace(options, abandoned_pops=0.5)
     is_far = not nodes and stream(seed, "observer").random() < _OBSERVER_SHARE

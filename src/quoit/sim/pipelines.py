@@ -9,7 +9,9 @@ expire while transactions hold them.
 
 import msgspec
 
+from quoit.data.table import Spec
 from quoit.node.node import Node
+from quoit.node.session import Session
 from quoit.sim.history import (
     APPEND,
     DEL,
@@ -146,11 +148,16 @@ class Pipeliner(Client):
                 reply = node.commands.submit_transaction(session, ticket, queued)
             else:
                 [(spec, args)] = commands_of(request.operations)
-                reply = node.commands.submit(session, ticket, spec, args)
+                reply = self._submit(node, session, ticket, spec, args)
             if reply is not None:
                 self.fill(ticket, reply)
         if self.sent:
             self._maybe_drop_reply(node, session)
+
+    def _submit(
+        self, node: Node, session: Session, ticket: int, spec: Spec, args: list[bytes]
+    ) -> bytes | None:
+        return node.commands.submit(session, ticket, spec, args)
 
     def fill(self, ticket: int, reply: bytes) -> None:
         """Process the reply to the request with this ticket."""

@@ -12,12 +12,15 @@ Attempts are short, so originals are often still on their way when their repetit
 from copy import copy
 from typing import Any, Self
 
+from quoit.data.table import COMMANDS, Spec
 from quoit.node.node import Node
 from quoit.node.numbering import Claim, Counted
-from quoit.shard.receipts import LEVEL
+from quoit.node.session import Session
+from quoit.shard.receipts import LEVEL, OVERTAKEN
 from quoit.sim.history import UNKNOWN, classify_error
 from quoit.sim.options import stream
 from quoit.sim.pipelines import Pipeliner, Toggler
+from quoit.sim.requests import Unexpected
 from quoit.sim.workload import Client, Workload
 
 __all__ = ["Repeater", "Repeats", "repeaters"]
@@ -31,6 +34,7 @@ _LATE_US_MAX = (1, 1, 600_000, 1_000_000, 3_000_000)
 """How late an abandoned attempt may arrive. It is drawn for each."""
 _GAP_US_MAX = 100_000
 """The longest time between two parts of such an attempt."""
+_READING_SCRIPT = b"return redis.call('GET', KEYS[1])"
 
 
 def repeaters(workload: Workload) -> list["Repeats"]:
@@ -111,8 +115,12 @@ class Repeats(Client):
         count = len(self.sent)
         again = count if self.attempts > 1 else 0
         age_ms = (self.place.now_us - self.began_us) // 1000
-        claim = Claim(self.secret, self.first, depth=count, again=again, age_ms=age_ms)
+        claim = Claim(self.secret, self.first, depth=self._depth(), again=again, age_ms=age_ms)
         self._session(life).numbering = Counted(claim, self.ticket)
+
+    def _depth(self) -> int:
+        """How many commands of the pipeline the nodes have to recognize."""
+        return len(self.sent)
 
     def _abandoned(self) -> Self:
         """A copy of this client that ignores all replies."""
@@ -150,6 +158,8 @@ class Repeats(Client):
             self.sent.pop(ticket, None)
         if ticket not in self.sent or self.pausing:
             return
+        if reply == OVERTAKEN:
+            raise Unexpected(f"{self.name} still waits for a reply whose receipt was replaced")
         self.replies[ticket] = reply
         if len(self.replies) < len(self.sent):
             return
@@ -199,7 +209,26 @@ class Repeats(Client):
 
 
 class Repeater(Repeats, Pipeliner):
-    """A client that repeats pipelines on the keys of the history."""
+    """A client that repeats pipelines on the keys of the history.
+
+    With the option `trailing_reads`, the reads after the last write get no receipts, as in client/kinds.py.
+    Every second client then reads with scripts that run as transactions, like a user with limited rights."""
+
+    def _depth(self) -> int:
+        if not self.workload.options.trailing_reads:
+            return super()._depth()
+        requests = enumerate(self.sent.values(), 1)
+        kept = (place for place, one in requests if one.transaction or one.operations[0].writes)
+        return max(kept, default=1)
+
+    def _submit(
+        self, node: Node, session: Session, ticket: int, spec: Spec, args: list[bytes]
+    ) -> bytes | None:
+        may_be_script = self.workload.options.trailing_reads and spec.name == "GET"
+        if may_be_script and self.number % 2 == 0:
+            words = [b"EVAL_RO", _READING_SCRIPT, b"1", args[1]]
+            return node.commands.submit_script(session, ticket, COMMANDS[words[0]], words)
+        return super()._submit(node, session, ticket, spec, args)
 
 
 class RepeatingToggler(Repeats, Toggler):
