@@ -43,6 +43,7 @@ __all__ = [
     "is_shut_out",
     "joined",
     "must_refuse_plain",
+    "recorded_zone",
     "say_if_spare",
     "spare_text",
     "warn_of_one_copy",
@@ -256,6 +257,18 @@ def is_removed(number: int, directories: Iterable[str]) -> bool:
     """Whether the newest copy of the record in these directories says that the node was removed."""
     node = _newest_record(directories).node(number)
     return node is not None and node.state == REMOVED
+
+
+def recorded_zone(directories: Collection[str]) -> str:
+    """The zone that the cluster's record gives to the first of these workers that is still a member; "" if
+    there is none, or if that cannot be read."""
+    record = _newest_record(directories)
+    for directory in directories:
+        with suppress(QuoitError, OSError):
+            view = known_cluster(directory)
+            if view and (node := record.node(view.own)) and node.state != REMOVED:
+                return node.zone
+    return ""
 
 
 def follows_removed(config: ServeConfig, directories: Iterable[str]) -> bool:

@@ -14,7 +14,7 @@ import msgspec
 
 from quoit.base.errors import BadRequest, Corruption
 from quoit.cli.config import STRIDE, ServeConfig, node_options, parse_peer, peer_entry, settled
-from quoit.cli.join import is_removed
+from quoit.cli.join import is_removed, recorded_zone
 from quoit.cli.listening import PORTS, bind_ports, close_all, first_known, known_name, open_ports
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
@@ -75,7 +75,7 @@ def workers_of(
     # A worker with the number 0 asks the cluster for its number.
     ours = [base.node_id + place if base.node_id else 0 for place in range(base.workers)]
     machine = f"n{base.node_id}" if base.node_id else f"{gethostname()}-{base.peer_port}"
-    zone = base.zone or base.name or machine
+    zone = base.zone or _known_zone(base) or base.name or machine
     known = check_directory(base)
     if listed:
         _check_listed(listed, ours, zone, partly=bool(base.join) or known)
@@ -119,6 +119,16 @@ def workers_of(
             node_options(config)
         workers.append(Worker(config=config, words=_words(flags, config, alone), place=place))
     return workers
+
+
+def _known_zone(base: ServeConfig) -> str:
+    """The zone that the machine has in its cluster. A new worker in another one could get a second copy of a
+    shard. Returns "" if the settings have to decide: the zone must match a list of peers, and a founder that
+    has lost its nodes.json needs the zone with which the cluster was created."""
+    names = _directories(_Machine(base.node_id, base.workers))
+    directories = [str(Path(base.data_dir, name)) for name in names]
+    has_views = all(exists(Path(one, "nodes.json")) for one in directories)
+    return recorded_zone(directories) if not base.peers and (base.join or has_views) else ""
 
 
 def _usual_copies(base: ServeConfig) -> int:

@@ -199,3 +199,36 @@ def test_workers_keep_their_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         create(tmp_path / f"worker-{own}", own, first="db-1")
     values = {"data_dir": str(tmp_path), "workers": 2}
     assert [worker.name for worker in worker_settings.workers_of(values, values)] == ["db-1", "n2"]
+
+
+@pytest.mark.parametrize(
+    ("given", "zone"),
+    [
+        ({"workers": 2}, "db"),
+        ({"workers": 3, "join": "127.0.0.1:1"}, "db"),
+        ({"workers": 3, "join": "127.0.0.1:1", "name": "other"}, "db"),
+        ({"workers": 3, "join": "127.0.0.1:1", "zone": "rack"}, "rack"),
+    ],
+)
+def test_old_and_new_workers_stay_in_the_zone_of_their_machine(
+    given: dict[str, Any], zone: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With two zones, the machine would get two of a shard's three replicas."""
+    monkeypatch.setattr(worker_settings, "open_ports", lambda settings, *_: (settings, {}))
+    nodes = (
+        NodeRecord(id=FOUNDER, name="db-1", zone="former", state=REMOVED),
+        NodeRecord(id=JOINED, name="db-2", zone="db", state=LIVE),
+    )
+    for own in (FOUNDER, JOINED):
+        directory = tmp_path / f"worker-{own}"
+        create(directory, own)
+        write_record(RealDisk(str(directory)), ClusterState(version=1, nodes=nodes))
+    values = {"data_dir": str(tmp_path), **given}
+    workers = worker_settings.workers_of(values, values)
+    assert [worker.config.zone for worker in workers] == [zone] * given["workers"]
+
+
+def test_a_new_machine_has_its_name_as_its_zone(tmp_path: Path) -> None:
+    values = {"data_dir": str(tmp_path), "workers": 2, "name": "db"}
+    workers = worker_settings.workers_of(values, values)
+    assert [(one.name, one.config.zone) for one in workers] == [("db-1", "db"), ("db-2", "db")]
