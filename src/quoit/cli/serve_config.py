@@ -15,7 +15,9 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     name: Annotated[str, Option(help="Name of the node. [default: nID]")] = ""
     """The node's name in the output of commands. By default it is the name of its last start, or `n` and its
     number. Do not change it later: `quoit node` and the console keep the first name, while `quoit status`,
-    `quoit shard` and the check before maintenance know only the new one. Commands also take the number."""
+    `quoit shard` and the check before maintenance know only the new one. Commands also take the number.
+    Nothing checks that the nodes in `peers` have different names. If they share one, use their numbers in
+    commands; that name is also their default zone."""
     node_id: Annotated[int, Option(help="Number of the node. [default: 1]")] = 0
     """The node's number in the cluster, from 1. With 0, a node that joins gets a free number, and any other
     node is 1."""

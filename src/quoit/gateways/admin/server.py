@@ -299,6 +299,10 @@ class _Routes:
         # Full disks must not hold up the restart that gives a node more room.
         full = {} if name else led_without_room(status)
         short = losses(status, node, needs_room=not name)
+        # Founders can share a name, and the caller may mean any of them.
+        for peer in status.peers:
+            if peer.name == name and peer.id != node:
+                short |= losses(status, peer.id)
         lost = {**unserved(status), **leaderless(status), **short, **full}
         if not lost:
             return web.Response(text="ok\n")

@@ -1,6 +1,7 @@
 """What health, status and metrics say while only the cluster's record has lost its majority."""
 
 import pytest
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry, generate_latest
 
 from quoit.base.slots import META_SHARD
@@ -126,3 +127,17 @@ def test_metrics_tell_of_the_record_beside_the_shards(cluster: Cluster) -> None:
     assert 'quoit_shard_has_leader{shard="record"} 0.0' in metrics()
     assert 'quoit_shard_has_leader{shard="0"} 1.0' in metrics()
     assert 'quoit_shard_keys{shard="record"}' not in metrics(), "its value is no key of a client"
+
+
+def test_the_check_before_maintenance_covers_every_node_of_that_name() -> None:
+    """Founders that share a settings file can have the same name."""
+    cluster = make_cluster()
+    cluster.stop(1)
+    cluster.pass_s(3)
+    peers = cluster.members[4].peers.nodes
+    for number in (1, 2):
+        peers[number] = replace(peers[number], name="db")
+    both, stopped = probe(
+        cluster, 4, "/healthz/cluster?maintenance=db", "/healthz/cluster?maintenance=1"
+    )
+    assert (both[0], stopped[0]) == (412, 200)
