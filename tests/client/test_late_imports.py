@@ -1,8 +1,11 @@
-"""A child that is forked while another thread imports a module waits for that import for ever."""
+"""A child that is forked while another thread imports a module waits for that import for ever. Some modules
+cannot be imported at all once the main thread has ended."""
 
 import subprocess
 import sys
 from contextlib import closing
+
+import pytest
 
 from tests.client.fake import FakeNode
 
@@ -26,3 +29,54 @@ def test_the_first_command_for_a_node_imports_nothing():
 
 def test_the_first_command_for_a_directory_imports_nothing(tmp_path):
     assert _imported_by_first_command(f"file:{tmp_path}?idle_s=1") == []
+
+
+_LATE_PROGRAM = """
+import atexit, threading, quoit
+
+def count():
+    print(quoit.connect("memory:").incr("key"))
+
+def outlive():
+    threading.main_thread().join()
+    count()
+"""
+
+
+def _output(program):
+    return subprocess.check_output([sys.executable, "-c", program], text=True).strip()
+
+
+@pytest.mark.parametrize(
+    "start", ["threading.Thread(target=outlive).start()", "atexit.register(count)"]
+)
+def test_the_first_client_can_connect_after_the_main_thread_has_ended(start):
+    assert _output(_LATE_PROGRAM + start) == "1"
+
+
+def test_quoit_can_be_imported_after_the_main_thread_has_ended():
+    program = (
+        "import atexit, threading; atexit.register(lambda: print(__import__('quoit').__name__))"
+    )
+    assert _output(program) == "quoit"
+
+
+_ASYNC_PROGRAM = """
+import asyncio, sys, quoit
+
+async def main():
+    async with quoit.connect_async({url!r}) as db:
+        before = set(sys.modules)
+        await db.set("key", 1)
+        print(*sorted(set(sys.modules) - before))
+
+asyncio.run(main())
+"""
+
+
+def test_the_first_lookup_of_a_host_name_with_asyncio_imports_nothing():
+    """Only older releases of redis-py, such as 7.1, leave the thread pool for asyncio to import."""
+    with closing(FakeNode()) as node:
+        address = node.address.replace("127.0.0.1", "localhost")
+        url = f"redis://{address}?socket_connect_timeout=30"
+        assert _output(_ASYNC_PROGRAM.format(url=url)) == ""
