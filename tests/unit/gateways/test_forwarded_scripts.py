@@ -91,3 +91,33 @@ def test_a_script_that_is_too_long_displaces_no_other_one(follower, monkeypatch)
     monkeypatch.setattr(limits, "SCRIPTS_BYTES_MAX", 10_000)
     assert b"too long" in follower.client().run("EVAL", _LONG * 2, 0)
     assert list(follower.commands.scripts.sources) == [digest(_LONG)]
+
+
+@pytest.mark.parametrize("reads_again", [True, False], ids=["reads", "disconnects"])
+def test_the_scripts_of_a_client_that_stops_reading_slow_down_other_pipelines(
+    follower, reads_again
+):
+    """docs/reference/limits.md states this limit."""
+
+    def accepted_together():
+        before = follower.commands.pending
+        follower.client().connection.data_received(encode("SET", "k", 1) * 10)
+        count = follower.commands.pending - before
+        follower.turn()
+        return count
+
+    stalled = follower.client()
+    stalled.run("SET", "large", b"x" * 1_000_000)
+    stalled.connection.data_received(encode("GET", "large") * 5 + _TRANSACTION * _COUNT)
+    stalled.transport.buffer = follower.gateway.settings.unread_bytes_max + 1
+    stalled.connection.pause_writing()
+    for _ in range(20):
+        follower.cluster.pass_s(1)
+        follower.turn()
+    assert accepted_together() == 1
+    if reads_again:
+        stalled.transport.unjam()
+    else:
+        stalled.connection.connection_lost(None)
+    follower.turn()
+    assert accepted_together() == 10
