@@ -45,6 +45,8 @@ Name = Annotated[str, typer.Argument(help="The key of the database.")]
 _REPLACE = "--replace overwrites it"
 _ACL = "system.posix_acl_access"
 _USE_URL = "--url names the store"
+_DRAFT_LETTERS = 60
+"""A draft keeps so much of a name. Even with four bytes for each letter, it then fits into 255 bytes."""
 
 
 @app.command()
@@ -170,6 +172,13 @@ def export(
         _sync_names(file.parent)
     except OSError as error:
         _cannot_write(file, error, json)
+    if os.path.exists(f"{file}-wal"):
+        # An empty WAL is no reason to refuse, because read-only connections leave one behind.
+        print(
+            f"quoit: warning: {file}-wal exists; if a program has the old file open, its next write would "
+            f"damage the new one; stop it, delete {file}-wal, and export again",
+            file=sys.stderr,
+        )
     _report("Exported", name, file, file.stat().st_size, json)
 
 
@@ -193,7 +202,7 @@ def _draft_of(file: Path) -> Iterator[IO[bytes]]:
     """A new file beside `file`, whose temporary name is removed at the end. Raises OSError.
 
     The owner of the directory can put a link in its place, so change it only through its descriptor."""
-    path = file.with_name(f".{file.name}.{secrets.token_hex(4)}")
+    path = file.with_name(f".{file.name[:_DRAFT_LETTERS]}.{secrets.token_hex(4)}")
     mode = 0o600 if exists(file) else 0o666
     with open(path, "xb", opener=partial(os.open, mode=mode)) as draft:
         try:

@@ -543,3 +543,55 @@ def test_a_replaced_file_gets_no_new_readers_from_its_directory(sql, imported, t
     assert sql("export", "shop", file, "--replace") == 0
     assert "system.posix_acl_access" not in os.listxattr(file)
     assert file.stat().st_mode & 0o777 == 0o640
+
+
+@pytest.mark.parametrize("journal", ["delete", "wal"])
+def test_an_export_warns_of_a_program_that_could_damage_it(
+    sql, imported, tmp_path, capsys, journal
+):
+    file = tmp_path / "out.db"
+    with make(file, f"journal_mode = {journal}") as program:
+        program.execute("pragma wal_checkpoint(truncate)")
+        assert sql("export", "shop", file, "--replace") == 0
+    assert ("would damage" in capsys.readouterr().err) == (journal == "wal")
+
+
+@pytest.mark.parametrize("name", ["x" * 247, "\U0001f600" * 61 + ".db"], ids=["ascii", "wide"])
+def test_an_export_may_have_the_longest_name_that_sqlite_can_use(sql, imported, tmp_path, name):
+    assert sql("export", "shop", tmp_path / name) == 0
+    assert (tmp_path / name).read_bytes() == imported.read_bytes()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs a file of another group")
+def test_the_rights_of_a_group_that_cannot_be_kept_go_to_the_new_group(
+    sql, imported, tmp_path, monkeypatch
+):
+    def refuse(*_):
+        raise PermissionError
+
+    file = tmp_path / "out.db"
+    file.touch()
+    file.chmod(0o640)
+    os.chown(file, -1, 8765)
+    monkeypatch.setattr(os, "fchown", refuse)
+    assert sql("export", "shop", file, "--replace") == 0
+    assert (file.stat().st_gid, file.stat().st_mode & 0o777) == (imported.stat().st_gid, 0o640)
+
+
+@pytest.mark.parametrize("column", ["x collate own unique", "x check(own(x))"])
+def test_only_its_program_can_resize_a_file_that_needs_its_functions(sql, tmp_path, column):
+    file, resized = tmp_path / "in.db", tmp_path / "resized.db"
+    with make(file, "page_size = 1024") as program:
+        program.create_collation("own", lambda *_: 0)
+        program.create_function("own", 1, len)
+        program.execute(f"create table u({column})")
+        assert sql("import", "shop", file) == 2
+        program.executescript(f"pragma page_size = 4096; vacuum into '{resized}'")
+    assert sql("import", "shop", resized) == 0
+
+
+@pytest.mark.parametrize("mode", ["list", "csv"])
+def test_the_shell_prints_a_placeholder_for_a_blob(sql, capsys, mode):
+    assert sql("shop", f".mode {mode}", "select x'41'", ".mode insert", "select x'41'") == 0
+    first, second = capsys.readouterr().out.splitlines()
+    assert first == "<Binary data>" and "X'41'" in second
