@@ -170,3 +170,9 @@ def test_what_cannot_commit_together_is_refused_at_once(
     with pytest.raises(sqlite3.ProgrammingError, match=problem):
         con.redis.execute_command(*words)
     assert not con.in_transaction
+
+
+@pytest.mark.parametrize("name", ["a}b", "a{}b"])
+def test_a_name_that_cannot_be_a_hash_tag_is_not_advised_as_one(url: str, name: str) -> None:
+    with pytest.raises(sqlite3.ProgrammingError, match="cannot be a hash tag"):
+        Connection(url, name).redis.set("k", 1)

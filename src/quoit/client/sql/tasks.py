@@ -67,6 +67,10 @@ class Queued(DataAccessCommands, PubSubCommands):
         for key in keys:
             if key == self._name:
                 raise _refusal(f"{_shown(key)} is the database itself")
+            if b"}" in tag:
+                raise _refusal(
+                    f"{_shown(tag)} cannot be a hash tag; name the database without braces"
+                )
             if hash_tag(key) != tag:
                 raise _refusal(
                     f"the key {_shown(key)} lacks the database's hash tag; "
