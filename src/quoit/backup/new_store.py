@@ -53,7 +53,8 @@ def build_store(
     """Build a store with the users and settings of `old` in a directory that is empty or missing, and return
     the number of its keys. `fill` writes the records and pages as of `moment`, and returns a write counter
     that is not below any of their versions and generations. Raises BackupError or OSError."""
-    directory = directory.resolve()
+    # Before Python 3.13, `resolve` raises RuntimeError for a loop of links.
+    directory = Path(os.path.realpath(directory))
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
         raise Conflict(f"{directory} is not empty, so nothing was restored; name a new directory")
     if os.path.ismount(directory):

@@ -107,6 +107,10 @@ def create(
     every_s = _seconds("--every", every, json) if every else None
     keep_s = max(_seconds("--keep", keep, json), KEEP_MIN_S) if keep else math.inf
     key = _key(key_file, key_command, json)
+    if not place:
+        say("quoit: warning: PLACE is empty, so the backup goes into the current directory")
+    elif "://" not in place:
+        warn_if_address(place, "a directory for backups", "--url names the store")
     is_first = True
 
     def has_backup() -> None:

@@ -13,6 +13,7 @@ from quoit.backup.errors import BackupError, Unavailable
 from quoit.backup.place import open_place
 from quoit.backup.restore import restore
 from quoit.backup.source import Source
+from quoit.cli import backup
 from tests.unit.node.harness import Cluster
 from tests.unit.node.test_history import Through, back_up, restorable, write
 
@@ -98,3 +99,26 @@ def test_a_restore_replaces_an_empty_target_by_a_private_directory(tmp_path):
         os.chown(target, 4321, 8765)
     restore(archive, target)
     assert (target.stat().st_uid, target.stat().st_mode & 0o777) == (os.geteuid(), 0o700)
+
+
+def test_a_restore_into_a_loop_of_links_fails_with_a_message(tmp_path):
+    archive, target = Archive(open_place(str(tmp_path))), tmp_path / "loop"
+    back_up(Cluster(1), archive)
+    target.symlink_to(target)
+    with pytest.raises(BackupError, match="cannot restore into"):
+        restore(archive, target)
+    assert not list(tmp_path.glob(".loop.*"))
+
+
+@pytest.mark.parametrize(("place", "warns"), [("", True), ("file:./b", True), (".", False)])
+def test_a_backup_warns_of_a_place_that_is_probably_a_mistake(
+    tmp_path, monkeypatch, capsys, place, warns
+):
+    client = Through(Cluster(1), 1)
+    client.close = lambda: None
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(backup, "_connect", lambda *_: client)
+    monkeypatch.setattr(Source, "has_lost_keys", lambda _: False)
+    assert backup.main(["create", place, "--url", "file:./unused"]) == 0
+    assert list((tmp_path / place).glob("at-*"))
+    assert ("warning" in capsys.readouterr().err) == warns
