@@ -266,9 +266,9 @@ LOAD_MUTANTS = [
     Mutant(
         id="xCOPIES1",
         what="the sources of forwarded scripts do not count, and fill the queue to the leader",
-        module="quoit.node.dispatcher",
-        function="Dispatcher.dispatch",
-        old="self._count_copies(item)",
+        module="quoit.node.forwarding",
+        function="Forwarder.send",
+        old="owner.hold()",
         new="pass",
         checks="test",
         test="tests/unit/gateways/test_forwarded_scripts.py"

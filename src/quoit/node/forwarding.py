@@ -25,6 +25,7 @@ from quoit.base.slots import DATABASES, META_DB
 from quoit.data.errors import CommandError
 from quoit.data.scripts.cache import ScriptCache
 from quoit.data.table import INTERNAL, Spec
+from quoit.node.attachments import Attachments
 from quoit.node.config import NodeConfig
 from quoit.node.frames import (
     AFTER_WRITE,
@@ -201,13 +202,14 @@ class Forwarder:
     """
 
     __slots__ = (
-        "_by_shard", "_by_shard_id", "_room", "arrived", "forget_us", "late", "network", "next_id", "older",
-        "origins", "patience_us", "sent", "shortened",
+        "_attachments", "_by_shard", "_by_shard_id", "_room", "arrived", "forget_us", "late", "network",
+        "next_id", "older", "origins", "patience_us", "sent", "shortened",
     )  # fmt: skip
 
     def __init__(self, network: Network, first_id: int) -> None:
         self.network = network
         self.sent: dict[int, Sent] = {}
+        self._attachments = Attachments(self.sent, network.config.pending_bytes_max // 8)
         self.late = LateCopies()
         self.next_id = first_id
         self._by_shard: dict[int, list[int]] = {}
@@ -248,6 +250,8 @@ class Forwarder:
             )
             args = [encode_transaction(message)]
             size = len(args[0])
+            if not self._attachments.add(request, size - item.size):
+                owner.hold()
             flags |= TRANSACTION if spec is EXEC else TRANSACTION | SPANNING_FLAG
         elif spec.group == "scripting":
             self.network.scripts.remember(args)
@@ -515,6 +519,7 @@ class Forwarder:
     def expire(self, now_us: int) -> None:
         """Stop waiting for overdue replies."""
         self.late.forget(now_us)
+        self._attachments.forget_answered()
         if now_us >= self.forget_us:
             self.forget_us = now_us + 2 * self.network.outcome_wait_us
             self.older, self.origins = self.origins, {}

@@ -7,6 +7,7 @@ from quoit.base import limits
 from quoit.data.rights import rights_of
 from quoit.data.scripts.cache import digest
 from quoit.data.users import Selector, User
+from quoit.node.attachments import Attachments
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.harness import Cluster
@@ -61,19 +62,16 @@ def test_each_client_may_forward_one_script_whatever_their_sources_take_together
     assert follower.client().run("INCRBY", "n", 0) == b":%d\r\n" % _COUNT
 
 
-@pytest.mark.parametrize("scripts", [0, _COUNT])
-def test_copies_of_scripts_take_room_from_other_clients(follower, scripts):
-    """docs/reference/limits.md states this limit."""
-    follower.client().connection.data_received(_TRANSACTION * scripts)
+def test_copies_of_scripts_take_no_room_from_other_clients(follower):
+    follower.client().connection.data_received(_TRANSACTION * _COUNT)
     writers = [follower.client() for _ in range(7)]
     for writer in writers:
         writer.connection.data_received(encode("SET", "k", b"x" * (_BYTES_MAX // 10)))
     follower.turn()
-    assert any(writer.taken().startswith(b"-BUSY") for writer in writers) == bool(scripts)
+    assert {writer.taken() for writer in writers} == {b"+OK\r\n"}
 
 
-def test_without_a_leader_a_pipeline_of_scripts_fails_in_portions(follower):
-    """docs/reference/limits.md states this limit."""
+def test_without_a_leader_a_pipeline_of_scripts_fails_together(follower):
     follower.cluster.stop(2)
     follower.cluster.stop(3)
     follower.cluster.pass_s(1)
@@ -83,7 +81,7 @@ def test_without_a_leader_a_pipeline_of_scripts_fails_in_portions(follower):
         follower.cluster.pass_ms(100)
         follower.turn()
         portions.append(client.taken().count(b"-CLUSTERDOWN"))
-    assert max(portions) < sum(portions) == _COUNT
+    assert max(portions) == sum(portions) == _COUNT
 
 
 def test_a_script_that_is_too_long_displaces_no_other_one(follower, monkeypatch):
@@ -94,10 +92,9 @@ def test_a_script_that_is_too_long_displaces_no_other_one(follower, monkeypatch)
 
 
 @pytest.mark.parametrize("reads_again", [True, False], ids=["reads", "disconnects"])
-def test_the_scripts_of_a_client_that_stops_reading_slow_down_other_pipelines(
+def test_the_scripts_of_a_client_that_stops_reading_slow_down_no_other_pipeline(
     follower, reads_again
 ):
-    """docs/reference/limits.md states this limit."""
 
     def accepted_together():
         before = follower.commands.pending
@@ -114,10 +111,21 @@ def test_the_scripts_of_a_client_that_stops_reading_slow_down_other_pipelines(
     for _ in range(20):
         follower.cluster.pass_s(1)
         follower.turn()
-    assert accepted_together() == 1
+    assert accepted_together() == 10
     if reads_again:
         stalled.transport.unjam()
     else:
         stalled.connection.connection_lost(None)
     follower.turn()
     assert accepted_together() == 10
+
+
+def test_answered_requests_take_no_room_even_behind_an_unanswered_one():
+    unanswered = {1, 2, 3, 4, 5}
+    attachments = Attachments(unanswered, 2000)
+    assert [attachments.add(request, 1000) for request in (1, 2, 3)] == [True, True, False]
+    unanswered -= {2, 3}
+    attachments.forget_answered()
+    assert attachments.add(4, 1000)
+    unanswered -= {1}
+    assert attachments.add(5, 1000)

@@ -9,7 +9,7 @@ connection. So a node also remembers the scripts that its clients send through i
 their sources to the transactions that it forwards.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from hashlib import sha1
 from itertools import count
 from typing import Any
@@ -223,11 +223,6 @@ class ScriptCache:
                 sent.add(self.remember(args))
             found.append((db, args))
         return found
-
-    def source_bytes(self, commands: Iterable[list[bytes]]) -> int:
-        """About how many bytes `with_sources` adds to these commands."""
-        names = (args[1].lower() for args in commands if args[0][:7].upper() == b"EVALSHA")
-        return sum(len(self.sources.get(name, b"")) for name in dict.fromkeys(names))
 
     def clear(self) -> None:
         """Remove all scripts."""

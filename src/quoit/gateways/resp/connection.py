@@ -431,8 +431,6 @@ class RespConnection(Outlet):
                             reply = run_checked(self, spec, args, ticket, stops=stops)
                             reply = self._muted(reply, ticket, spec.name)
                             special = self._special
-                            if reply is None and self.host.commands.room() == 1:
-                                room = 0  # A script can take far more room than its command.
                             if self.completing or (
                                 spec.handler is None
                                 and commands

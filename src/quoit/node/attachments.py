@@ -1,0 +1,43 @@
+"""Counts what a node adds to the transactions that it forwards: the sources of scripts, and a user's rules.
+
+These can be far larger than the commands, so the limits on waiting commands would not keep them from filling
+the queue to the leader. They take room only while their transactions are under way.
+"""
+
+from collections import deque
+from collections.abc import Container
+
+__all__ = ["Attachments"]
+
+_BYTES_MIN = 256
+"""Any transaction can grow by so much when it is encoded."""
+
+
+class Attachments:
+    """Those of one node.
+
+    _unanswered  the requests that are under way; the forwarder keeps this up to date
+    _sizes       (request, bytes), oldest first, and `_bytes` their sum. Some may have been answered
+    """
+
+    def __init__(self, unanswered: Container[int], bytes_max: int) -> None:
+        self._unanswered = unanswered
+        self._bytes_max = bytes_max
+        self._sizes: deque[tuple[int, int]] = deque()
+        self._bytes = 0
+
+    def add(self, request: int, size: int) -> bool:
+        """This request has grown by so many bytes. Returns whether its pipeline may send more."""
+        if size < _BYTES_MIN:
+            return True
+        while self._sizes and self._sizes[0][0] not in self._unanswered:
+            self._bytes -= self._sizes.popleft()[1]
+        self._sizes.append((request, size))
+        self._bytes += size
+        return self._bytes <= self._bytes_max
+
+    def forget_answered(self) -> None:
+        """If room is short, also forget the requests that were answered before an older one."""
+        if self._bytes > self._bytes_max:
+            self._sizes = deque(one for one in self._sizes if one[0] in self._unanswered)
+            self._bytes = sum(size for _, size in self._sizes)
