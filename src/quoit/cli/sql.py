@@ -226,7 +226,11 @@ def _copy_rights(file: Path, descriptor: int) -> None:
         # Without the access control list, the group would get the rights of the users that it names.
         with suppress(OSError):
             os.setxattr(descriptor, _ACL, os.getxattr(file, _ACL))
-    os.fchmod(descriptor, old.st_mode & 0o777)
+    mode = old.st_mode & 0o777
+    if os.fstat(descriptor).st_gid != old.st_gid:
+        # Another group gets no more than everybody had.
+        mode &= 0o707 | (mode & 0o007) << 3
+    os.fchmod(descriptor, mode)
     with suppress(OSError):
         os.fchown(descriptor, old.st_uid, -1)
 

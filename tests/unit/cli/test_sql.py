@@ -563,19 +563,20 @@ def test_an_export_may_have_the_longest_name_that_sqlite_can_use(sql, imported, 
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs a file of another group")
-def test_the_rights_of_a_group_that_cannot_be_kept_go_to_the_new_group(
-    sql, imported, tmp_path, monkeypatch
+@pytest.mark.parametrize(("old", "new"), [(0o640, 0o600), (0o664, 0o644)])
+def test_the_rights_of_a_group_that_cannot_be_kept_do_not_go_to_the_new_group(
+    sql, imported, tmp_path, monkeypatch, old, new
 ):
     def refuse(*_):
         raise PermissionError
 
     file = tmp_path / "out.db"
     file.touch()
-    file.chmod(0o640)
+    file.chmod(old)
     os.chown(file, -1, 8765)
     monkeypatch.setattr(os, "fchown", refuse)
     assert sql("export", "shop", file, "--replace") == 0
-    assert (file.stat().st_gid, file.stat().st_mode & 0o777) == (imported.stat().st_gid, 0o640)
+    assert (file.stat().st_gid, file.stat().st_mode & 0o777) == (imported.stat().st_gid, new)
 
 
 @pytest.mark.parametrize("column", ["x collate own unique", "x check(own(x))"])
