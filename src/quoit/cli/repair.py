@@ -3,6 +3,7 @@ says what is missing, and goes on without it if asked to."""
 
 import os
 import shutil
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -56,6 +57,7 @@ def repair(
         from quoit.runtime.sealed_directory import why_no_node
 
         fail(NOT_FOUND, "NO_DIRECTORY", why_no_node(directory), as_json=json)
+    _warn_of_links(directory)
     try:
         with _for_owner(directory, owned):
             text = _repair(directory, accept_loss, stop_at_gap)
@@ -67,6 +69,17 @@ def repair(
         print_json("Repair", {"directory": str(directory), "result": text})
     else:
         print(text)
+
+
+def _warn_of_links(directory: Path) -> None:
+    """People check their copies with this command."""
+    for part in (directory / name for name in _PARTS):
+        if os.path.islink(part):
+            print(
+                f"quoit: warning: {part} is a link to {os.path.realpath(part)}; if {directory} is a copy, it "
+                "may share these files with the original, so do not open it, but copy again with cp -RL",
+                file=sys.stderr,
+            )
 
 
 def _view_file(directory: Path) -> Path | None:

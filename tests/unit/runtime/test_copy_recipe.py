@@ -4,6 +4,13 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
+from quoit.cli.main import dispatch
+from quoit.node.config import NodeConfig, PeerAddress
+from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import completed, view_of, write_view
+
 GUIDE = Path(__file__).parents[3] / "docs" / "how-to" / "run-a-cluster.md"
 
 
@@ -16,3 +23,15 @@ def test_a_copy_does_not_share_a_linked_engine_with_the_original(tmp_path):
     subprocess.run(["sh", "-ec", commands], cwd=tmp_path, check=True)
     (tmp_path / "copy" / "data" / "table").unlink()
     assert (tmp_path / "elsewhere" / "table").exists()
+
+
+@pytest.mark.parametrize("part", ["data", "log"])
+def test_repair_warns_of_a_link(part, tmp_path, capsys):
+    copy, nodes = tmp_path / "copy", (PeerAddress(1, "n1"),)
+    node = completed(NodeConfig(node_id=1, cluster_id="local", nodes=nodes), None)
+    write_view(RealDisk(str(copy)), view_of(node, nodes))
+    assert dispatch(["repair", str(copy)]) == 0
+    assert "is a link" not in capsys.readouterr().err
+    (copy / part).symlink_to((copy / part).rename(tmp_path / "elsewhere"))
+    assert dispatch(["repair", str(copy)]) == 0
+    assert f"{part} is a link" in capsys.readouterr().err
