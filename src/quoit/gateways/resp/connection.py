@@ -896,6 +896,9 @@ class RespConnection(Outlet):
         """Treat the client as this user, or as a `guest` that has to log in."""
         if not self.guest and (guest or user != self.user) and None in self._slots:
             self.former[self.user] = self.next_ticket
+        if self.caching is not None and rights is not self.rights:
+            # The client hears nothing of keys that it may not see, so their values would stay for ever.
+            self.host.member.tracking.repeat(self.caching, None)
         self.user, self.rights, self.guest = user, rights, guest
         self.session.rights = rights.encoded if rights is not None else b""
         self._parser.welcome(guest)

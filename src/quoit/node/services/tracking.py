@@ -129,7 +129,7 @@ class Tracking(Service):
         self._has_moved = False
         self._check_us = 0
         self._named: dict[bytes, None] = {}
-        self._again: list[tuple[Cache, list[bytes]]] = []
+        self._again: list[tuple[Cache, list[bytes] | None]] = []
         commands.changed = self.changed
 
     # Clients
@@ -194,8 +194,8 @@ class Tracking(Service):
         if not all(cache in self.readers.get(key, ()) for key in keys):
             self.repeat(cache, keys)
 
-    def repeat(self, cache: Cache, keys: list[bytes]) -> None:
-        """Let the client forget these keys at the next tick."""
+    def repeat(self, cache: Cache, keys: list[bytes] | None) -> None:
+        """Let the client forget these keys, or everything, at the next tick."""
         self._again.append((cache, keys))
 
     def _forget(self, keys: list[bytes] | None) -> None:
