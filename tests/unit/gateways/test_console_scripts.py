@@ -248,12 +248,27 @@ def test_no_promise_about_writes_counts_as_held_while_keys_are_lost(tab):
     assert promise == ["No acknowledged write is lost", "bad"] and "has lost keys" in headline
 
 
-def test_no_shard_can_lose_a_replica_while_another_one_has_a_full_disk(tab):
-    healthy, full = large_frame(4, 2), large_frame(4, 2)
-    for node in full.nodes:
-        node.may_stop = node.id > 2
-    script = "for (const f of given) say(promises(prepare(f)).at(-1)[1]);"
-    assert tab(script, [healthy, full]) == ["good", "warn"]
+@pytest.mark.parametrize("record_leader", [1, 0])
+def test_no_shard_can_lose_a_replica_while_another_one_has_a_full_disk(tab, record_leader):
+    member = large_member(4, 1)
+    member.room.full.add(3)
+    status = member.status()
+    status.shards[0].leader, status.record.leader = 1, record_leader
+    script = "for (const f of given) say(promises(prepare(f)).at(-1).slice(1));"
+    assert tab(script, [large_frame(4, 1), frame_of(member, status)]) == [
+        ["good", "each shard can lose a replica"],
+        ["warn", "writes would stop without n1 or n2"],
+    ]
+
+
+def test_writes_are_not_said_to_need_the_voters_of_the_record(tab):
+    member = large_member(4, 1)
+    status = member.status()
+    status.record.leader, status.record.behind = 1, [3]
+    frame = frame_of(member, status)
+    assert [node.name for node in frame.nodes if not node.may_stop] == ["n1", "n2"]
+    [promise] = tab("say(promises(prepare(given)).at(-1));", frame)
+    assert promise[1:] == ["good", "each shard can lose a replica"]
 
 
 def test_writes_do_not_count_as_possible_while_all_disks_are_full(tab):

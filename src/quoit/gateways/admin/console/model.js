@@ -36,8 +36,7 @@ const PAST = {
 export const inThePast = (text) => text.replace(/(?<![\w-])(?:(?:do|does) not (\w+)|[a-z]+)(?![\w-])/g,
   (word, negated) => (negated ? `did not ${negated}` : Object.hasOwn(PAST, word) ? PAST[word] : word));
 
-/** Add to a frame what the views ask again and again. The state of a shard is one of: cut (too few
- * voters answer), electing, thin (a voter does not answer), moving, whole. */
+/** Add to a frame what the views ask again and again. */
 export function prepare(f) {
   const byId = new Map(f.nodes.map((n) => [n.id, n]));
   f.node = (id) => byId.get(id) ?? { id, name: `node ${id}`, shards: [], word: 'unknown' };
@@ -57,14 +56,17 @@ export function prepare(f) {
     if (!f.node(s.leader).up || (s.leader === f.asked && s.standing < s.needs && !f.all)) s.leader = 0;
     // Just after a split, no voter is known.
     const lacks = s.voters.length ? s.standing < s.needs : f.nodes.some((n) => !n.up);
+    // A shard is cut if too few voters answer, and thin if it works although one does not.
     s.state = lacks && (f.all || !s.leader) ? 'cut' : !s.leader ? 'electing'
       : s.gone.length ? 'thin' : s.copy ? 'moving' : 'whole';
     s.stuck = s.state === 'cut' || !s.leader;
     for (const m of s.members) f.node(m.node).shards.push(s);
     const fit = s.voters.filter((m) => !m.behind && f.node(m.node).up);
     s.tight = fit.length <= s.needs;
-    const isFull = (m) => f.node(m.node).full;
-    s.lacksRoom = s.voters.some(isFull) && fit.filter((m) => !isFull(m)).length < s.needs;
+    const roomy = fit.filter((m) => !f.node(m.node).full);
+    s.lacksRoom = s.voters.some((m) => f.node(m.node).full) && roomy.length < s.needs;
+    // Unlike `may_stop`, this ignores the cluster's record, which clients' writes do not need.
+    if (roomy.length <= s.needs) for (const m of roomy) f.node(m.node).needed = true;
     if (s.tight && !s.stuck) for (const m of fit) f.node(m.node).stops++;
   }
   f.here = f.nodes.filter((n) => n.state !== 'joining' && (n.state !== 'dead' || n.shards.length));
@@ -194,7 +196,7 @@ function truth(f) {
 export function promises(f) {
   const stuck = f.shards.filter((s) => s.stuck).length, tight = f.shards.filter((s) => s.tight).length;
   const one = f.shards.every((s) => s.voters.length === 1);
-  const needed = f.nodes.filter((n) => f.record && n.up && !n.may_stop);
+  const needed = f.nodes.filter((n) => n.needed);
   const full = f.nodes.filter((n) => n.up && n.leads && (n.full || isAlmostFull(n)));
   const noRoom = f.shards.filter((s) => s.lacksRoom).length;
   return [
