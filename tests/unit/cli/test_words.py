@@ -97,6 +97,14 @@ def test_the_sentence_says_that_clients_can_write_only_if_they_can(consensus: st
         assert ("can read and write as usual" in text) == (0 not in stopped and not keeper), text
 
 
+def test_a_record_without_a_leader_does_not_count_in_how_many_nodes_can_be_lost() -> None:
+    status = _spread((2, 3, 4), record=(1, 2))
+    status["peers"][0]["connected"] = False
+    status["record"]["leader"] = 0
+    healthy, text = sentence(status)
+    assert not healthy and "you can lose 1 more node" in text
+
+
 def test_the_record_counts_in_how_many_nodes_can_be_lost() -> None:
     status = _spread((2, 3, 4))
     status["peers"][0]["connected"] = False
