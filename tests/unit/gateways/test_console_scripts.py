@@ -418,6 +418,14 @@ def test_events_that_have_not_arrived_are_not_shown_as_none(tab):
     assert "Loading" in loading and "503" in failed and "Nothing in this time" in empty
 
 
+@pytest.mark.parametrize(("leader", "name"), [(3, "n3"), (9, "node 9")])
+def test_a_former_leader_has_its_name_only_at_moments_when_it_is_a_member(tab, leader, name):
+    event = {"t": 500, "kind": "leader", "shard": 0, "node": leader, "term": 2, "text": ""}
+    script = CHRONICLE + "ui.id = '0'; await draw(ShardView);"
+    [page] = tab(script, {"frame": frame_at(600), "events": [event]})
+    assert f"{name}, term 2" in page
+
+
 def test_the_events_of_one_shard_do_not_pass_for_those_of_the_next(tab):
     script = """
     await connect();
