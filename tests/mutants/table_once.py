@@ -697,7 +697,7 @@ ONCE_MUTANTS = [
         what="a read-only script at the end of a pipeline replaces the receipt of its first write",
         module="quoit.node.dispatcher",
         function="Dispatcher.submit_on",
-        old="item.once = self._number_read(session)",
+        old="item.once = Once(session.reads.place, 0)",
         new="pass",
         checks="node",
         scenario="reads-after-the-last-write",

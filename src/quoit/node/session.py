@@ -9,7 +9,7 @@ again in order.
 from typing import Protocol
 
 from quoit.base import limits
-from quoit.node.numbering import Forwards, Numbering
+from quoit.node.numbering import Numbering, Reads
 from quoit.node.rerouting import may_span
 from quoit.node.router import Router
 from quoit.shard.account import Account
@@ -171,7 +171,7 @@ class Session(Pipeline):
         self.joined: set[int] = set()
         self.watched: Watched = {}
         self.watched_bytes = 0
-        self.reads: Forwards | None = None
+        self.reads: Reads | None = None
 
     def once(self, ticket: int, *, write: bool, blocks: bool = False) -> Once | None:
         """What makes the command with this ticket recognizable, or None. See Numbering."""

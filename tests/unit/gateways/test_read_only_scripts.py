@@ -7,11 +7,13 @@ from quoit.client.kinds import READS, depth_of
 from quoit.data.rights import rights_of
 from quoit.data.table import COMMANDS
 from quoit.data.users import Selector, User
+from quoit.shard import receipts
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.harness import Cluster
 from tests.unit.node.test_delayed_pops import hand_over
 
+_GET = ("EVAL_RO", "return redis.call('GET', KEYS[1])", 1, "b")
 _READ = ("EVAL_RO", "return redis.call('LLEN', KEYS[1])")
 
 
@@ -110,3 +112,54 @@ def test_no_read_at_the_end_of_a_pipeline_replaces_the_receipt_of_its_write(lead
                 harmful.append(read)
             client.lost()
     assert not harmful
+
+
+def _lose_replies(first, second):
+    """The replies to two commands that the node repeats. Only the second one has a receipt, because it shares
+    its batch with another client's DEL."""
+    host = _host(2)
+    client, other = limited(host), host.client()
+    other.run("SET", "b", "old")
+    host.cluster.cut = {(2, 1)}
+    _send(client, [first])
+    host.turn()
+    client.connection.data_received(encode(*second))
+    other.connection.data_received(encode("DEL", "b"))
+    host.turn()
+    hand_over(host.cluster, 3)
+    host.cluster.pass_s(1)
+    host.turn()
+    return client.taken()
+
+
+def test_a_repeated_script_sees_the_repeated_write_before_it():
+    assert _lose_replies(("SETNX", "b", "new"), _GET) == b":1\r\n$3\r\nnew\r\n"
+
+
+def test_a_script_runs_again_although_a_later_one_has_a_receipt():
+    assert _lose_replies(_GET, _GET) == b"$-1\r\n" * 2
+
+
+def test_a_repeated_script_does_not_see_a_later_write_of_a_pipeline_that_was_not_announced():
+    read = (*_GET[:3], "{b}k")
+    assert b"later" not in _lose_replies(read, ("SET", "{b}k", "later"))
+
+
+def test_a_single_script_is_answered_from_its_receipt():
+    assert _lose_replies(("PING",), _GET) == b"+PONG\r\n$3\r\nold\r\n"
+
+
+def test_a_pipeline_of_scripts_displaces_no_job_of_another_client(monkeypatch):
+    monkeypatch.setattr(receipts, "LARGE_BYTES_MAX", 10_000)
+    host = _host(1)
+    reader, writer = limited(host), host.client()
+    writer.run("SET", "b", "x" * 2000)
+    writer.run("RPUSH", "{b}jobs", "one", "two" * 600)
+    reader.run("CLIENT", "ONCE", "a-reader", 1)
+    for options in ((), ("AGAIN", 2, 1)):
+        worker = host.client()
+        _send(worker, [("LPOP", "{b}jobs")] * 2, *options)
+        reader.connection.data_received(encode(*_GET) * 10)
+        host.turn()
+        assert worker.taken().endswith(b"two\r\n")
+        writer.run("INCR", "{b}n")
