@@ -112,6 +112,7 @@ class Rule(_Connection):
     _logs_in   whether the connection is being opened
     _is_sending  whether a command is being sent, so that the connection must not be opened
     _sent      the kind of what was sent last
+    _is_alone  whether that followed no unanswered command, and no other one of the same attempt
     _unread    the number of replies that have yet to be read. It grows before sending and shrinks after
                reading, so an interrupted command never leaves it too small. It is -inf while the server sends
                messages that nobody has asked for
@@ -135,6 +136,7 @@ class Rule(_Connection):
     _logs_in = False
     _is_sending = False
     _sent = Sent.READS
+    _is_alone = True
     _unread: float = 0
     _usual_s = 0.0
     _limits_silence = False
@@ -290,6 +292,8 @@ class Rule(_Connection):
             # A pipeline after a WATCH ends with EXEC.
             self._bound = self._multi = self._multi and name_of(packed.names[-1]) != "EXEC"
         self.numbers.begin(replies, depth, watched=watched)
+        is_first = self.numbers.sends == 1 or not self.numbers.busy
+        self._is_alone = is_first and self._unread == replies
 
     def _with_batch(self, command: Any) -> Any:
         """The packed `command` or pipeline, and before it what lets the node recognize its commands."""
@@ -332,7 +336,7 @@ class Rule(_Connection):
         if name == "EXEC" and is_down:
             # Another node would get the EXEC without the commands that were queued.
             return redis.WatchError(f"nothing of the transaction was run ({text}); begin it again")
-        if self._sent is Sent.READS and text.startswith("UNKNOWN maybe applied"):
+        if self._sent is Sent.READS and self._is_alone and text.startswith("UNKNOWN maybe applied"):
             # Nodes treat a transaction like a write, even if it only reads.
             self.avoid(is_lost=False)
             return redis.ConnectionError(text)
