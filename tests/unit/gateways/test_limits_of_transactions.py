@@ -92,3 +92,20 @@ def test_an_invalid_call_does_not_bring_its_script_to_the_leader(follower):
     hand_over(follower.cluster, 3)
     reply = client.raw(_multi((*_CALL[:2], -1), _CALL, ("INCR", "n")))
     assert b"-NOSCRIPT" in reply and reply.endswith(b":1\r\n")
+
+
+@_READS
+def test_a_read_in_a_transaction_can_run_again_after_a_later_read(follower, read):
+    """docs/explanation/what-acknowledged-means.md states this limit."""
+    cluster, client = follower.cluster, limited(follower)
+    client.run("SET", "a", "x" * 5000)
+    cluster.cut = {(2, 1)}
+    client.connection.data_received(read + encode("STRLEN", "a"))
+    follower.turn()
+    cluster.cut = set()
+    cluster.nodes[2].on_peer(1, False)
+    cluster.nodes[2].on_peer(1, True)
+    follower.client().run("SET", "a", "new")
+    cluster.pass_s(5)
+    follower.turn()
+    assert client.taken().endswith(b"$3\r\nnew\r\n:5000\r\n")
