@@ -9,15 +9,9 @@
 `db` is an ordinary `redis.Redis`. `connect_async` returns a `redis.asyncio.Redis` for the same addresses.
 """
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from quoit.base.version import VERSION as __version__
-
-# redis-py needs this module, which Python refuses to import once the main thread has ended. The first
-# `connect` can come later than that, in another thread or at exit.
-with suppress(RuntimeError):
-    import concurrent.futures.thread  # noqa: F401
 
 if TYPE_CHECKING:
     import redis

@@ -50,8 +50,16 @@ def _output(program):
 @pytest.mark.parametrize(
     "start", ["threading.Thread(target=outlive).start()", "atexit.register(count)"]
 )
-def test_the_first_client_can_connect_after_the_main_thread_has_ended(start):
-    assert _output(_LATE_PROGRAM + start) == "1"
+def test_an_early_import_lets_the_first_client_connect_after_the_main_thread_has_ended(start):
+    """See docs/how-to/errors.md."""
+    assert _output(f"import concurrent.futures.thread{_LATE_PROGRAM}{start}") == "1"
+
+
+def test_gevent_and_eventlet_can_still_patch_after_the_import_of_quoit():
+    """The thread pools would keep a native lock, and two greenlets that take it freeze the process."""
+    program = "import sys; old = set(sys.modules); import quoit; print(*set(sys.modules) - old)"
+    patched = {"concurrent.futures.thread", "logging", "queue", "socket", "ssl", "threading"}
+    assert patched.isdisjoint(_output(program).split())
 
 
 def test_quoit_can_be_imported_after_the_main_thread_has_ended():

@@ -246,7 +246,6 @@ def test_the_seed_is_shown_when_a_test_fails(pytester: pytest.Pytester) -> None:
 @pytest.mark.slow
 def test_the_plugin_costs_pytest_nothing_at_its_start() -> None:
     code = (
-        "import concurrent.futures.thread; "  # `import quoit` needs this (test_late_imports.py).
         "import sys, pytest; before = set(sys.modules); import quoit.cli.testing; "
         "print(*sorted(set(sys.modules) - before))"
     )

@@ -278,4 +278,9 @@ def _async(place: Place) -> dict[str, Any]:
         return {"connection_class": AsyncDirectoryConnection, "directory": place.name}
     from quoit.client.nodes import async_arguments
 
+    # asyncio would import this during the first command, and a child that is forked then could hang. Python
+    # refuses the import once the main thread has ended.
+    with contextlib.suppress(RuntimeError):
+        import concurrent.futures.thread  # noqa: F401
+
     return async_arguments(place)
