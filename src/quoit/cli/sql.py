@@ -4,6 +4,7 @@ import errno
 import os
 import secrets
 import sqlite3
+import struct
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
@@ -44,6 +45,10 @@ app = new_app(
 Name = Annotated[str, typer.Argument(help="The key of the database.")]
 _REPLACE = "--replace overwrites it"
 _ACL = "system.posix_acl_access"
+_ACL_ENTRY = struct.Struct("<HHI")
+"""A tag, the rights, and a user or group. The entries follow a version of four bytes."""
+_ACL_GROUP_OBJ = 4
+"""The tag of the entry for the file's own group."""
 _USE_URL = "--url names the store"
 _DRAFT_LETTERS = 60
 """A draft keeps so much of a name. Even with four bytes for each letter, it then fits into 255 bytes."""
@@ -219,20 +224,29 @@ def _copy_rights(file: Path, descriptor: int) -> None:
     # Only root can set the owner, but each member of the group can set that.
     with suppress(OSError):
         os.fchown(descriptor, -1, old.st_gid)
+    # Another group gets no more than everybody had.
+    most = 0o7 if os.fstat(descriptor).st_gid == old.st_gid else old.st_mode & 0o7
+    mode = old.st_mode & (0o707 | most << 3)
     if sys.platform == "linux":
         # The new file may have inherited readers from its directory.
         with suppress(OSError):
             os.removexattr(descriptor, _ACL)
         # Without the access control list, the group would get the rights of the users that it names.
         with suppress(OSError):
-            os.setxattr(descriptor, _ACL, os.getxattr(file, _ACL))
-    mode = old.st_mode & 0o777
-    if os.fstat(descriptor).st_gid != old.st_gid:
-        # Another group gets no more than everybody had.
-        mode &= 0o707 | (mode & 0o007) << 3
+            os.setxattr(descriptor, _ACL, _with_group_limit(os.getxattr(file, _ACL), most))
+            # The group's bits are now the limit for everybody in the list.
+            mode = old.st_mode & 0o777
     os.fchmod(descriptor, mode)
     with suppress(OSError):
         os.fchown(descriptor, old.st_uid, -1)
+
+
+def _with_group_limit(acl: bytes, most: int) -> bytes:
+    """An access control list like `acl`, in which the file's own group has at most these rights."""
+    return acl[:4] + b"".join(
+        _ACL_ENTRY.pack(tag, rights & most if tag == _ACL_GROUP_OBJ else rights, who)
+        for tag, rights, who in _ACL_ENTRY.iter_unpack(acl[4:])
+    )
 
 
 def _publish(complete: Path, file: Path, replace: bool, json: bool) -> None:

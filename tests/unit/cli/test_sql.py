@@ -517,9 +517,9 @@ def test_a_new_export_has_the_usual_mode(sql, imported, tmp_path, options):
     assert not list(tmp_path.glob(".out.db.*"))
 
 
-def allow_another_user(file, attribute):
+def allow_another_user(file, attribute, group=0):
     # The result of `setfacl -m u:4321:rw`. The mode becomes 660, although the group has no rights.
-    entries = [(1, 6, -1), (2, 6, 4321), (4, 0, -1), (16, 6, -1), (32, 0, -1)]
+    entries = [(1, 6, -1), (2, 6, 4321), (4, group, -1), (16, 6, -1), (32, 0, -1)]
     rights = struct.pack("<I", 2) + b"".join(struct.pack("<HHi", *entry) for entry in entries)
     try:
         os.setxattr(file, attribute, rights)
@@ -534,6 +534,23 @@ def test_a_replaced_file_keeps_its_access_control_list(sql, imported, tmp_path):
     rights = allow_another_user(file, attribute)
     assert sql("export", "shop", file, "--replace") == 0
     assert os.getxattr(file, attribute) == rights
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs a file of another group")
+def test_listed_users_keep_their_rights_if_the_group_cannot_be_kept(
+    sql, imported, tmp_path, monkeypatch
+):
+    def refuse(*_):
+        raise PermissionError
+
+    file, attribute = tmp_path / "out.db", "system.posix_acl_access"
+    file.touch(0o600)
+    without_group = allow_another_user(file, attribute)
+    allow_another_user(file, attribute, group=4)
+    os.chown(file, -1, 8765)
+    monkeypatch.setattr(os, "fchown", refuse)
+    assert sql("export", "shop", file, "--replace") == 0
+    assert os.getxattr(file, attribute) == without_group
 
 
 def test_a_replaced_file_gets_no_new_readers_from_its_directory(sql, imported, tmp_path):
