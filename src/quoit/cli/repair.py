@@ -76,8 +76,16 @@ def _warn_of_links(directory: Path) -> None:
     for part in (directory / name for name in _PARTS):
         if os.path.islink(part):
             print(
-                f"quoit: warning: {part} is a link to {os.path.realpath(part)}; if {directory} is a copy, it "
-                "may share these files with the original, so do not open it, but copy again with cp -RL",
+                f"quoit: warning: {part} is a link to {os.path.realpath(part)}; if {directory} is a copy, "
+                "opening it or using --accept-loss can damage the original, so copy again with cp -RL",
+                file=sys.stderr,
+            )
+    mark = directory / "log" / "synced.mark"
+    with suppress(OSError):
+        if mark.stat().st_nlink > 1:
+            print(
+                f"quoit: warning: {mark} has another hard link, so writes to one of these directories keep "
+                "the other from starting; make copies without hard links",
                 file=sys.stderr,
             )
 
