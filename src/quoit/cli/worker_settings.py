@@ -299,7 +299,10 @@ def _stored(place: Path) -> _Machine | None:
     except (FileNotFoundError, NotADirectoryError):
         return None
     except msgspec.MsgspecError as error:
-        raise Corruption(f"{place / _NAME} cannot be read: {error}") from None
+        raise Corruption(
+            f"{place / _NAME} cannot be read: {error}; delete it, then start with the same --workers, and "
+            "with --node-id and --join as at the machine's first start"
+        ) from None
     except OSError as error:
         raise BadRequest(f"{place / _NAME} cannot be read: {error}") from None
 

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from quoit.base.errors import Corruption
 from quoit.cli import join, process, serve, worker_settings
 from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
@@ -232,3 +233,42 @@ def test_a_new_machine_has_its_name_as_its_zone(tmp_path: Path) -> None:
     values = {"data_dir": str(tmp_path), "workers": 2, "name": "db"}
     workers = worker_settings.workers_of(values, values)
     assert [(one.name, one.config.zone) for one in workers] == [("db-1", "db"), ("db-2", "db")]
+
+
+@pytest.mark.parametrize(("first", "added"), [(1, 3), (0, 0)])
+def test_an_added_worker_gets_a_free_number_only_if_the_first_ones_did(
+    first: int, added: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Another machine may have the next number. See "Use more cores" in docs/how-to/change-a-cluster.md."""
+    monkeypatch.setattr(worker_settings, "open_ports", lambda settings, *_: (settings, {}))
+    for own in (FOUNDER, JOINED):
+        create(tmp_path / f"worker-{own}", own)
+    (tmp_path / "workers.json").write_text(f'{{"node_id": {first}, "workers": 2}}')
+    values = {"data_dir": str(tmp_path), "workers": 3, "join": "127.0.0.1:1"}
+    assert worker_settings.workers_of(values, values)[2].config.node_id == added
+
+
+def test_a_damaged_list_of_workers_says_how_to_replace_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(worker_settings, "open_ports", lambda settings, *_: (settings, {}))
+    create(tmp_path / "worker-1", JOINED)
+    (tmp_path / "workers.json").write_text("x")
+    values = {"data_dir": str(tmp_path), "workers": 2, "join": "127.0.0.1:1"}
+    with pytest.raises(Corruption, match=r"delete it.*--join"):
+        worker_settings.workers_of(values, values)
+    (tmp_path / "workers.json").unlink()
+    assert join.joined(worker_settings.workers_of(values, values)[0].config).node_id == JOINED
+
+
+@pytest.mark.parametrize(("name", "zone"), [("", "n1"), ("db", "db")])
+def test_a_founder_without_its_view_takes_its_zone_from_the_settings(
+    name: str, zone: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The others refuse it unless that is its first zone. See docs/how-to/change-a-cluster.md."""
+    monkeypatch.setattr(worker_settings, "open_ports", lambda settings, *_: (settings, {}))
+    create(tmp_path / "worker-2", JOINED)
+    nodes = (NodeRecord(id=JOINED, name="db-2", zone="db", state=LIVE),)
+    write_record(RealDisk(str(tmp_path / "worker-2")), ClusterState(version=1, nodes=nodes))
+    values = {"data_dir": str(tmp_path), "workers": 2, "name": name}
+    assert worker_settings.workers_of(values, values)[0].config.zone == zone
