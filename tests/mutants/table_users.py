@@ -8,6 +8,7 @@ from tests.mutants.patch import Mutant
 __all__ = ["USER_MUTANTS"]
 
 _SCRIPTS = "tests/users/test_secrecy.py::test_a_script_has_the_rights_of_its_user_in_every_shard"
+_CACHES = "tests/users/test_caches.py::"
 _REVOCATION = "tests/users/test_revocation.py::"
 
 
@@ -218,5 +219,15 @@ USER_MUTANTS = [
         40, "a script lists keys outside its user's prefixes", "data.rights:Rights.sees_matches",
         "pattern.startswith(glob.pattern[:-1])", "True",
         "tests/users/test_secrecy.py::test_a_script_cannot_list_what_may_include_other_keys",
+    ),
+    _mutant(
+        41, "a cache outlives a change of rights", "gateways.resp.connection:RespConnection.welcome",
+        "rights is not self.rights", "False",
+        _CACHES + "test_a_lost_right_empties_the_cache_and_later_changes_stay_hidden",
+    ),
+    _mutant(
+        42, "a late reply stays in a cache without the right", "gateways.resp.caching:Caching.forget",
+        "not all(map(source.sees, keys))", "False",
+        _CACHES + "test_a_redirected_cache_forgets_a_reply_that_comes_after_the_right_was_lost",
     ),
 ]  # fmt: skip

@@ -72,6 +72,27 @@ def test_the_target_of_a_redirection_needs_the_right_to_the_keys(cluster, rule, 
     assert [keys for *_, keys in news(target)] == heard
 
 
+@pytest.mark.parametrize("options", ["", "BCAST"])
+def test_a_redirected_cache_forgets_a_reply_that_comes_after_the_right_was_lost(cluster, options):
+    cluster.add("shop", "+@all ~price")
+    cluster.add("bank", "+@all ~account")
+    cluster.line()("SET price 1")
+    leader, node = cluster.leader("price"), cluster.follower("price")
+    line, target = cluster.line(node, "shop"), cluster.line(node, "shop")
+    target("HELLO 3")
+    assert line(f"CLIENT TRACKING ON REDIRECT {target('CLIENT ID')} {options}") == b"OK"
+    news(target)
+    cluster.pause(leader)
+    line.send("GET price", "AUTH bank any")
+    assert target("AUTH bank any") == b"OK"
+    assert target.take() == FORGET_ALL
+    cluster.resume(leader)
+    assert line.take() == b"1"
+    assert news(target) == [FORGET_ALL]
+    cluster.line()("SET price 2")
+    assert news(target) == []
+
+
 def test_caches_are_emptied_when_tracking_begins_but_not_by_a_flush_without_effect(cluster):
     line, other = cluster.line(2), cluster.line()
     line("HELLO 3")

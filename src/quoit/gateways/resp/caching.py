@@ -175,6 +175,9 @@ class Caching:
                 source.push(message(lost, 3))
             self.broken = True
             return
+        if isinstance(keys, _Repeated) and not all(map(source.sees, keys)):
+            # The client lost a right during its read, and emptied its cache before the reply came.
+            keys = None
         if keys is not None and (source.rights or target.rights):
             keys = [key for key in keys if source.sees(key) and target.sees(key)]
             if not keys:
