@@ -28,6 +28,7 @@ Where it deviates from Redis 7.2, on purpose:
   - HSCAN, SSCAN and ZSCAN can need several calls once a collection has exceeded about 1 KiB. Redis returns a
     whole `listpack` or `intset` at once. Always continue until the cursor is 0.
   - With `~`, XADD and XTRIM may keep another number of surplus entries than Redis does.
+  - The counters of a stream, such as `entries-added`, stop at 2^63 - 1 instead of becoming negative.
   - XADD removes no more than 500,000 old entries per call. The next calls go on until the limit is reached.
   - ZREMRANGEBYSCORE, ZREMRANGEBYLEX, and ZREMRANGEBYRANK with a last rank like -1001 remove more than about
     70,000 members in several steps, and other clients may see a part of it. Not in a script or a MULTI.
