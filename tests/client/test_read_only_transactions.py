@@ -3,6 +3,8 @@
 import asyncio
 
 import pytest
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.simulated import SimulatedCluster
@@ -59,3 +61,63 @@ def test_a_retry_around_several_calls_of_send_command_can_double_a_write():
 
         connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
         assert db.get("a") == b"2"
+
+
+_ALWAYS_S = 1e-9
+"""With this interval, a health check is due before every command."""
+_INTERVALS = pytest.mark.parametrize("interval", [0, _ALWAYS_S])
+_SECONDS = pytest.mark.parametrize("second", [("GET", "a"), ("INCR", "b")], ids=["read", "write"])
+
+
+@_INTERVALS
+@_SECONDS
+def test_unknown_does_not_repeat_an_earlier_write_of_the_same_attempt(interval, second):
+    cluster = SimulatedCluster()
+    with cluster.client(health_check_interval=interval).client() as db:
+        connection = db.connection
+
+        def attempt():
+            connection.send_command("INCR", "a")
+            assert connection.read_response() == 1
+            cluster.partition(1)
+            connection.send_packed_command(connection.pack_commands([["MULTI"], second, ["EXEC"]]))
+            return [connection.read_response() for _ in range(3)]
+
+        with pytest.raises(OutcomeUnknown):
+            connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
+
+
+@_SECONDS
+def test_unknown_does_not_repeat_an_earlier_write_of_the_same_asyncio_attempt(second):
+    cluster = SimulatedCluster()
+
+    async def run():
+        async with cluster.async_client(health_check_interval=_ALWAYS_S) as db:
+            connection = await db.connection_pool.get_connection()
+
+            async def attempt():
+                await connection.send_command("INCR", "a")
+                assert await connection.read_response() == 1
+                cluster.partition(1)
+                await connection.send_packed_command(
+                    connection.pack_commands([["MULTI"], second, ["EXEC"]])
+                )
+                return [await connection.read_response() for _ in range(3)]
+
+            await connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
+
+    with pytest.raises(OutcomeUnknown):
+        asyncio.run(run())
+
+
+@_INTERVALS
+def test_a_read_is_sent_again_after_each_unknown(interval):
+    db = SimulatedCluster().client(node=1, health_check_interval=interval)
+    db.function_load("""#!lua name=flaky
+        local calls = 0
+        redis.register_function{function_name='read', flags={'no-writes'}, callback=function()
+            calls = calls + 1
+            return calls > 2 and calls or redis.error_reply('UNKNOWN maybe applied')
+        end}""")
+    db.set_retry(Retry(NoBackoff(), 2))
+    assert db.fcall_ro("read", 1, "a") == 3

@@ -12,6 +12,7 @@ _NUMBERS = "quoit.client.numbers"
 _RULE = "quoit.client.rule"
 _STORE = "quoit.client.store"
 _TEST_CAREFUL = "tests/client/test_careful.py::"
+_TEST_READS = "tests/client/test_read_only_transactions.py::"
 _TEST_NUMBERS = "tests/client/test_numbers.py::"
 _TEST_MEMORY = "tests/client/test_memory.py::"
 
@@ -888,5 +889,35 @@ CLIENT_MUTANTS = [
         new="{65}",
         checks="test",
         test="tests/client/test_nodes.py::test_an_unreadable_certificate_file_is_named",
+    ),
+    Mutant(
+        id="xALONE1",
+        what="a read's UNKNOWN repeats an earlier write of its attempt",
+        module="quoit.client.rule",
+        function="Rule._begin",
+        old="is_first and ",
+        new="",
+        checks="test",
+        test=_TEST_READS + "test_unknown_does_not_repeat_an_earlier_write_of_the_same_attempt",
+    ),
+    Mutant(
+        id="xALONE2",
+        what="a write's UNKNOWN is taken for that of the read behind it",
+        module="quoit.client.rule",
+        function="Rule._begin",
+        old=" and self._unread == replies",
+        new="",
+        checks="test",
+        test=_TEST_READS + "test_a_write_with_a_read_behind_it_still_raises_outcome_unknown",
+    ),
+    Mutant(
+        id="xALONE3",
+        what="a health check hides the earlier commands of an attempt",
+        module="quoit.client.rule",
+        function="Rule._may_check_health",
+        old="self.numbers.busy and self.numbers.sends",
+        new="False",
+        checks="test",
+        test=_TEST_READS + "test_unknown_does_not_repeat_an_earlier_write_of_the_same_attempt",
     ),
 ]

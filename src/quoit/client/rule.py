@@ -225,6 +225,9 @@ class Rule(_Connection):
         """Whether redis-py may send a PING before the next command. It would get the number of a write that
         is in doubt. If it failed during a login, redis-py would begin another one. After MULTI the server
         would queue it, and its failure before UNWATCH or a read would keep a transaction from ending."""
+        if self.numbers.busy and self.numbers.sends:
+            # After the PING, the next command would count as the first one of its attempt.
+            return False
         if self._multi or (self._bound and sending in HARMLESS):
             return False
         return self.numbers.doubt is None and not self._logs_in
