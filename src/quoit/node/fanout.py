@@ -218,7 +218,7 @@ def await_leader(
 class _Gather(_FanOut):
     """Combines the replies to all parts of a command.
 
-    db, proto  those of the session when the client sent the command
+    db, proto, numbering  those of the session when the client sent the command
     slots      shard -> its first and last slot, when it was asked last
     apart      whether each shard has to change its libraries alone, because a node of an older release leads
                one of them
@@ -227,8 +227,8 @@ class _Gather(_FanOut):
     """
 
     __slots__ = (
-        "apart", "args", "db", "kind", "missing", "parts", "proto", "ran", "shards", "slots",
-        "write",
+        "apart", "args", "db", "kind", "missing", "numbering", "parts", "proto", "ran", "shards",
+        "slots", "write",
     )  # fmt: skip
 
     def __init__(
@@ -238,6 +238,7 @@ class _Gather(_FanOut):
         self.args = args
         self.db = session.db
         self.proto = session.proto
+        self.numbering = session.numbering
         self.kind = spec.fanout
         self.write = spec.write
         self.apart = False
@@ -282,7 +283,7 @@ class _Gather(_FanOut):
         """Let a transaction over all shards change the libraries."""
         command = (0, FUNCTION_ALL, [b"FUNCTION.ALL", *self.args[1:]])
         shards, serving = self.dispatcher.router.all_shards, self.dispatcher.serving
-        once = self.session.once(self.ticket, write=True)
+        once = self.numbering.once(self.ticket, write=True) if self.numbering else None
         home = shards[0]
         if once is None:
             home = next((one for one in shards if one in serving), home)
