@@ -697,9 +697,20 @@ ONCE_MUTANTS = [
         what="a read-only script at the end of a pipeline replaces the receipt of its first write",
         module="quoit.node.dispatcher",
         function="Dispatcher.submit_on",
-        old="item.once = Once(session.reads.place, 0)",
-        new="pass",
+        old="not transaction.is_lone_read",
+        new="True",
         checks="node",
         scenario="reads-after-the-last-write",
+    ),
+    Mutant(
+        id="xREADS2",
+        what="a node does not send a read-only script again after its leader has changed",
+        module="quoit.node.forwarding",
+        function="_is_read",
+        old="return True",
+        new="return False",
+        checks="test",
+        test="tests/unit/gateways/test_read_only_scripts.py"
+        "::test_a_node_repeats_a_pipeline_with_scripts_at_the_next_leader",
     ),
 ]

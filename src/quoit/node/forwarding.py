@@ -548,7 +548,7 @@ class Forwarder:
         for request in sorted(overdue & self.sent.keys()):
             sent = self.sent[request]
             item, owner = sent.item, sent.item.origin.owner
-            may_repeat = item.once is not None or not item.spec.write
+            may_repeat = item.once is not None or _is_read(item)
             is_followed = request < newest.get((sent.shard, owner), 0)
             if may_repeat and is_followed and sent.deadline_us <= now_us < sent.until_us:
                 owner.hold()
@@ -594,7 +594,7 @@ class Forwarder:
         last_write: dict[tuple[int, Any], int] = {}
         for shard in dict.fromkeys(self.sent[one].shard for one in requests if one in self.sent):
             for request, sent in self._sent_for(shard):
-                if sent.item.spec.write:
+                if not _is_read(sent.item):
                     last_write[shard, sent.item.origin.owner] = request
         others = []
         for request in requests:
@@ -609,6 +609,13 @@ class Forwarder:
             del self.sent[request]
             self.network.redispatch(shard, command.item, command.until_us)
         return others
+
+
+def _is_read(item: Item) -> bool:
+    """Whether the item is sent again by the rules for reads."""
+    if item.once is None and type(item.args) is Transaction and item.args.is_lone_read:
+        return True
+    return not item.spec.write
 
 
 def _cannot_wait(spec: Spec, args: list[bytes], flags: int) -> bool:

@@ -8,11 +8,10 @@ sends them again itself.
 from heapq import heappop, heappush
 
 import msgspec
-from msgspec.structs import replace
 
 from quoit.shard.receipts import BLOCKING_PLACES, FIRST_PLACE, Once
 
-__all__ = ["PLACES_MAX", "Claim", "Counted", "Forwards", "Numbering", "Reads"]
+__all__ = ["PLACES_MAX", "Claim", "Counted", "Forwards", "Numbering"]
 
 PLACES_MAX = 0xFFFF
 _BLOCKING_COUNT = 8
@@ -148,36 +147,3 @@ class Forwards(Numbering):
         # A blocking command may have the number that its client has given it.
         if once.place.startswith(self._name):
             heappush(self._free, once.place)
-
-
-class Reads:
-    """The numbers of reads that run as transactions, such as EVAL_RO, after the last write of a pipeline.
-    With its client's number, the receipt of such a read would replace that of the first command.
-
-    place    they all use this one, so that their replies do not displace those of other clients' pops
-    _number  the newest number
-    _last    the ticket of the numbered command that was sent last
-    _write   the greatest ticket that was sent with the client's own number
-    """
-
-    __slots__ = ("_last", "_number", "_write", "place")
-
-    def __init__(self, name: bytes) -> None:
-        self.place = name + FIRST_PLACE
-        self._number = 0
-        self._last = self._write = -1
-
-    def sending(self, once: Once, ticket: int, client: Numbering) -> Once:
-        """A numbered command of the session goes to its leader now. Returns what replaces `once`."""
-        last, self._last = self._last, ticket
-        if once.place != self.place:
-            self._write = max(self._write, ticket)
-            return once
-        if ticket == last:
-            return once
-        if ticket < self._write and (own := client.once(ticket, write=True)):
-            # The client has not announced its pipeline. The later write's receipt has to stop this read.
-            return replace(once, place=own.place, number=own.number)
-        # An earlier command may run again, so the read must not be answered from an older receipt.
-        self._number += 1
-        return replace(once, number=self._number)

@@ -9,7 +9,7 @@ again in order.
 from typing import Protocol
 
 from quoit.base import limits
-from quoit.node.numbering import Numbering, Reads
+from quoit.node.numbering import Numbering
 from quoit.node.rerouting import may_span
 from quoit.node.router import Router
 from quoit.shard.account import Account
@@ -147,12 +147,11 @@ class Session(Pipeline):
     watched   the versions that the next EXEC checks. EXEC and UNWATCH replace the dict, so a late reply to a
               WATCH fills the dict that it was meant for
     watched_bytes  the lengths of the keys in `watched`, unless that is empty
-    reads     numbers the reads that run as transactions, if the client counts its commands
     """
 
     __slots__ = (
         "answered_us", "caches", "db", "ended", "joined", "led_only", "max_age_ms", "proto", "readonly",
-        "reads", "rights", "seen_us", "sink", "unanswered", "watched", "watched_bytes",
+        "rights", "seen_us", "sink", "unanswered", "watched", "watched_bytes",
     )  # fmt: skip
     direct = True
 
@@ -171,7 +170,6 @@ class Session(Pipeline):
         self.joined: set[int] = set()
         self.watched: Watched = {}
         self.watched_bytes = 0
-        self.reads: Reads | None = None
 
     def once(self, ticket: int, *, write: bool, blocks: bool = False) -> Once | None:
         """What makes the command with this ticket recognizable, or None. See Numbering."""

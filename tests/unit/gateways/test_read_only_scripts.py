@@ -7,6 +7,7 @@ from quoit.client.kinds import READS, depth_of
 from quoit.data.rights import rights_of
 from quoit.data.table import COMMANDS
 from quoit.data.users import Selector, User
+from quoit.node.dispatcher import UNKNOWN
 from quoit.shard import receipts
 from tests.unit.gateways.harness import encode
 from tests.unit.gateways.test_gone_while_blocked import Host
@@ -76,7 +77,7 @@ def test_the_receipts_of_a_connections_scripts_do_not_pile_up():
     for _ in range(10):
         client.connection.data_received(encode("INCR", "{b}n") + encode(*_READ, 1, "b"))
         host.turn()
-    assert len(host.member.node.replicas[0].receipts._applied) <= 2
+    assert len(host.member.node.replicas[0].receipts._applied) == 1
 
 
 def _reads():
@@ -115,8 +116,8 @@ def test_no_read_at_the_end_of_a_pipeline_replaces_the_receipt_of_its_write(lead
 
 
 def _lose_replies(first, second):
-    """The replies to two commands that the node repeats. Only the second one has a receipt, because it shares
-    its batch with another client's DEL."""
+    """The replies to two commands that the node repeats. Only the second one can have a receipt, because it
+    shares its batch with another client's DEL."""
     host = _host(2)
     client, other = limited(host), host.client()
     other.run("SET", "b", "old")
@@ -136,7 +137,7 @@ def test_a_repeated_script_sees_the_repeated_write_before_it():
     assert _lose_replies(("SETNX", "b", "new"), _GET) == b":1\r\n$3\r\nnew\r\n"
 
 
-def test_a_script_runs_again_although_a_later_one_has_a_receipt():
+def test_two_scripts_run_again_together():
     assert _lose_replies(_GET, _GET) == b"$-1\r\n" * 2
 
 
@@ -145,8 +146,8 @@ def test_a_repeated_script_does_not_see_a_later_write_of_a_pipeline_that_was_not
     assert b"later" not in _lose_replies(read, ("SET", "{b}k", "later"))
 
 
-def test_a_single_script_is_answered_from_its_receipt():
-    assert _lose_replies(("PING",), _GET) == b"+PONG\r\n$3\r\nold\r\n"
+def test_a_single_script_runs_again_at_the_next_leader():
+    assert _lose_replies(("PING",), _GET) == b"+PONG\r\n$-1\r\n"
 
 
 def test_a_pipeline_of_scripts_displaces_no_job_of_another_client(monkeypatch):
@@ -163,3 +164,73 @@ def test_a_pipeline_of_scripts_displaces_no_job_of_another_client(monkeypatch):
         host.turn()
         assert worker.taken().endswith(b"two\r\n")
         writer.run("INCR", "{b}n")
+
+
+@pytest.mark.parametrize("claim", [("a-worker", 3), ("new-name", 1)])
+@pytest.mark.parametrize("reads", [1, 2])
+def test_a_repeated_script_takes_no_number_from_a_later_claim(claim, reads):
+    host = _host(2)
+    client = limited(host)
+    client.run("SET", "b", "old")
+    host.cluster.cut = {(2, 1)}
+    _send(client, [("INCR", "{b}n")])
+    for command in (*[_GET] * reads, ("CLIENT", "ONCE", *claim, "QUIET"), ("SET", "a", 1)):
+        host.turn()
+        client.connection.data_received(encode(*command))
+    host.turn()
+    hand_over(host.cluster, 3)
+    host.cluster.pass_s(1)
+    host.turn()
+    assert client.taken() == b":1\r\n" + b"$3\r\nold\r\n" * reads + b"+OK\r\n"
+
+
+def _lose_large_reply(first, *, logged):
+    """The replies to `first` and to a script behind it. Only the first one is lost, and another client
+    deletes the key before the node repeats it. `logged` says which share a batch with a write."""
+    host = _host(2)
+    cluster, client, other = host.cluster, limited(host), host.client()
+    other.run("SET", "b", "x" * 2000)
+    client.run("CLIENT", "ONCE", "a-worker", 1)
+    cluster.cut = {(2, 1)}
+    for index, command in enumerate(
+        (first, ("EVAL_RO", "return redis.call('STRLEN', 'b')", 1, "b"))
+    ):
+        client.connection.data_received(encode(*command))
+        if index in logged:
+            other.connection.data_received(encode("INCR", "{b}n"))
+        host.turn()
+    cluster.cut = set()
+    cluster.nodes[2].on_peer(1, False)
+    cluster.nodes[2].on_peer(1, True)
+    host.client().run("DEL", "b")
+    cluster.pass_s(5)
+    host.turn()
+    return client.taken()
+
+
+@pytest.mark.parametrize("logged", [[], [0], [0, 1]])
+def test_a_script_does_not_run_again_after_a_later_one_was_answered(logged):
+    replies = _lose_large_reply(_GET, logged=logged)
+    assert replies.startswith(UNKNOWN) and replies.endswith(b":2000\r\n")
+
+
+def test_a_write_that_changed_nothing_can_run_again_after_a_later_script():
+    """docs/explanation/what-acknowledged-means.md states this limit."""
+    write = ("SET", "b", "new", "NX", "GET")
+    assert _lose_large_reply(write, logged=[1]) == b"$-1\r\n:2000\r\n"
+
+
+def test_a_script_does_not_see_a_later_write_after_an_earlier_one_was_repeated():
+    host = _host(2)
+    client = limited(host)
+    client.run("CLIENT", "ONCE", "a-worker", 1)
+    client.run(*_READ, 1, "b")
+    host.cluster.cut = {(2, 1)}
+    client.connection.data_received(encode("INCR", "a") + encode(*_READ, 1, "b"))
+    host.turn()
+    client.connection.data_received(encode("DEL", "b"))
+    host.turn()
+    hand_over(host.cluster, 3)
+    host.cluster.pass_s(1)
+    host.turn()
+    assert client.taken() == b":1\r\n" + UNKNOWN + b":1\r\n"
