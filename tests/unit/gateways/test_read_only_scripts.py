@@ -2,6 +2,7 @@
 rights. Its client still takes it for a read."""
 
 import pytest
+from msgspec.structs import replace
 
 from quoit.client.kinds import READS, depth_of
 from quoit.data.rights import rights_of
@@ -21,7 +22,9 @@ _READ = ("EVAL_RO", "return redis.call('LLEN', KEYS[1])")
 def limited(host):
     """A client whose user lacks one right."""
     client = host.client()
-    user = User(selectors=(Selector(commands=("+@all", "-flushall"), keys=("~*",)),))
+    user = User(
+        selectors=(Selector(commands=("+@all", "-flushall"), keys=("~*",), channels=("&*",)),)
+    )
     client.connection.welcome("shop", rights_of("shop", user))
     return client
 
@@ -234,3 +237,50 @@ def test_a_script_does_not_see_a_later_write_after_an_earlier_one_was_repeated()
     host.cluster.pass_s(1)
     host.turn()
     assert client.taken() == b":1\r\n" + UNKNOWN + b":1\r\n"
+
+
+@pytest.mark.parametrize(("connect", "keys"), [(limited, "b"), (Host.client, "ba")])
+def test_a_script_whose_reply_is_lost_publishes_twice(connect, keys):
+    """docs/reference/commands.md states this limit."""
+    host = _host(2)
+    cluster, client, listener = host.cluster, connect(host), host.client()
+    listener.run("SUBSCRIBE", "news")
+    cluster.pass_ms(300)
+    cluster.edit = lambda source, target, frame: replace(frame, replies=[])
+    _send(client, [("EVAL_RO", "return redis.call('PUBLISH', 'news', 'hello')", len(keys), *keys)])
+    host.turn()
+    cluster.edit = None
+    hand_over(cluster, 3)
+    cluster.pass_s(1)
+    host.turn()
+    assert client.taken() == b":1\r\n"
+    assert listener.taken().count(b"hello") == 2
+
+
+def test_a_script_gets_unknown_if_its_leader_commits_nothing_for_four_seconds():
+    """docs/how-to/errors.md states this limit."""
+    host = _host(2)
+    cluster, client = host.cluster, limited(host)
+    cluster.held = {1, 2, 3}
+    host.client().connection.data_received(encode("SET", "b", "new"))
+    cluster.pass_s(2)
+    _send(client, [_GET])
+    cluster.pass_ms(2500)
+    cluster.held = set()
+    cluster.pass_s(1)
+    host.turn()
+    assert client.taken() == UNKNOWN
+
+
+@pytest.mark.parametrize("read", [("LLEN", "b"), (*_READ, 1, "b"), (*_READ, 2, "b", "a")])
+def test_a_read_behind_an_answered_write_gets_clusterdown_at_a_node_that_is_cut_off(read):
+    """docs/how-to/errors.md states this limit."""
+    host = _host(2)
+    client = limited(host)
+    _send(client, [("INCR", "a")])
+    host.turn()
+    host.cluster.cut = {(1, 2), (2, 1), (1, 3), (3, 1)}
+    client.connection.data_received(encode(*read))
+    host.cluster.pass_s(8)
+    host.turn()
+    assert client.taken().startswith(b":1\r\n-CLUSTERDOWN")
