@@ -10,11 +10,11 @@ from collections.abc import Container
 __all__ = ["Attachments"]
 
 _BYTES_MIN = 256
-"""Any transaction can grow by so much when it is encoded."""
+"""Smaller additions are ignored, because encoding alone can add this much to a transaction."""
 
 
 class Attachments:
-    """Those of one node.
+    """Tracks how many bytes one node has added to its unanswered requests.
 
     _unanswered  the requests that are under way; the forwarder keeps this up to date
     _sizes       (request, bytes), oldest first, and `_bytes` their sum. Some may have been answered
@@ -27,7 +27,7 @@ class Attachments:
         self._bytes = 0
 
     def add(self, request: int, size: int) -> bool:
-        """This request has grown by so many bytes. Returns whether its pipeline may send more."""
+        """Record that `size` bytes were added to a request. Returns whether its pipeline may send more."""
         if size < _BYTES_MIN:
             return True
         while self._sizes and self._sizes[0][0] not in self._unanswered:
