@@ -600,7 +600,7 @@ MUTANTS = [
     Mutant(
         id="xG3c",
         what="what comes behind a refused command of its pipeline is run",
-        module="quoit.node.forwarding",
+        module="quoit.node.receiver",
         function="RemoteOrigin.refuse",
         old="self.hold()",
         new="pass",
@@ -672,8 +672,8 @@ MUTANTS = [
     Mutant(
         id="xF3",
         what="a leader runs a pipeline's reads however many replies wait",
-        module="quoit.node.forwarding",
-        function="Forwarder._run",
+        module="quoit.node.receiver",
+        function="Receiver._run",
         old="if not origin.may_run:",
         new="if origin.has_moved:",
         checks="MEM",

@@ -72,8 +72,8 @@ LOAD_MUTANTS = [
     Mutant(
         id="xH7",
         what="a leader that was frozen runs old commands of other nodes",
-        module="quoit.node.forwarding",
-        function="Forwarder.give_up",
+        module="quoit.node.receiver",
+        function="Receiver.give_up",
         old="if peer not in (0, sender):",
         new="if True:",
         checks="test",
@@ -113,8 +113,8 @@ LOAD_MUTANTS = [
     Mutant(
         id="xH11",
         what="a script goes on although its client's node has given it up",
-        module="quoit.node.forwarding",
-        function="Forwarder.give_up",
+        module="quoit.node.receiver",
+        function="Receiver.give_up",
         old="origin.given_up += 1",
         new="pass",
         checks="test",

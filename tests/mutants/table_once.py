@@ -664,7 +664,7 @@ ONCE_MUTANTS = [
     Mutant(
         id="xBurstGoesOn",
         what="commands that arrive behind a refused repetition run before its original",
-        module="quoit.node.forwarding",
+        module="quoit.node.receiver",
         function="RemoteOrigin.note_refusal",
         old="self.hold()",
         new="pass",

@@ -70,8 +70,8 @@ TESTED_MUTANTS = [
     Mutant(
         id="xZ7",
         what="commands that wait for a later turn outlive their connection",
-        module="quoit.node.forwarding",
-        function="Forwarder.give_up",
+        module="quoit.node.receiver",
+        function="Receiver.give_up",
         old="if peer not in (0, sender):",
         new="if peer:",
         checks="test",

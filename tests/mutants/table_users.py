@@ -30,7 +30,7 @@ USER_MUTANTS = [
         "self.rights", 'b""', _SCRIPTS,
     ),
     _mutant(
-        3, "a forwarded script loses its rights", "node.forwarding:Forwarder._received_transaction",
+        3, "a forwarded script loses its rights", "node.receiver:Receiver._received_transaction",
         "message.rights", 'b""', _SCRIPTS,
     ),
     _mutant(

@@ -195,7 +195,7 @@ WAITING_MUTANTS = [
     Mutant(
         id="xW6",
         what="a node of an older release gets an answer that only newer nodes understand",
-        module="quoit.node.forwarding",
+        module="quoit.node.receiver",
         function="_cannot_wait",
         old="return spec.waits(args) is not None",
         new="return False",

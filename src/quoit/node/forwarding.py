@@ -1,30 +1,23 @@
-"""Forwards commands to the node that leads their shard, and runs those that other nodes forward to this one.
+"""Forwards commands to the node that leads their shard. receiver.py is the other end.
 
 If the connection breaks or the reply does not come in time, the outcome of a write is unknown. The node sends
 it again, because the leader recognizes it (shard/receipts.py). While some nodes have an older release, it is
 sent again only if the other node refused it, which proves that nothing was proposed. Otherwise the client is
 told that the outcome is unknown.
 
-A pipeline's commands keep their order, because they run in bursts (session.py). The leader's node keeps an
-account for each pipeline of another node (`RemoteOrigin`). After it has refused a command, or sent more
-replies than a client should get at once, it refuses the pipeline's commands until the next burst.
+A pipeline's commands keep their order, because they run in bursts (session.py).
 
 A read is sent again only if no later write of its session is in progress and no later command of its session
 was answered. Otherwise the read could see changes that were made after those commands.
 """
 
-from collections import deque
 from typing import Any, Protocol
 
 import msgspec
 
 from quoit.base import limits
-from quoit.base.errors import Overloaded, PeerFault
 from quoit.base.seams import Clock, Rng
-from quoit.base.slots import DATABASES, META_DB
-from quoit.data.errors import CommandError
 from quoit.data.scripts.cache import ScriptCache
-from quoit.data.table import INTERNAL, Spec
 from quoit.node.attachments import Attachments
 from quoit.node.config import NodeConfig
 from quoit.node.frames import (
@@ -37,28 +30,22 @@ from quoit.node.frames import (
     SPANNING_FLAG,
     THROTTLED,
     TRANSACTION,
-    Forward,
+    WATCH_VERSIONS,
     Frame,
     TransactionForward,
-    decode_once,
-    decode_transaction,
     encode_once,
     encode_transaction,
     fits,
 )
 from quoit.node.late_copies import LateCopies
 from quoit.node.numbering import Forwards
-from quoit.node.session import FIRST_WAITING, Pipeline, Session
-from quoit.shard.account import Account
-from quoit.shard.batch import EXEC, SPANNING, VERSIONS, Transaction, find
-from quoit.shard.items import Item, Origin
+from quoit.node.session import Pipeline, Session
+from quoit.shard.batch import EXEC, SPANNING, VERSIONS, Transaction
+from quoit.shard.items import Item
 from quoit.shard.receipts import LEVEL, Once
-from quoit.wire import resp
 
-__all__ = ["NOT_FORWARDED", "Forwarder", "RemoteOrigin"]
+__all__ = ["NOT_FORWARDED", "Forwarder"]
 
-WATCH_VERSIONS = 4
-"""Forward flag: the reply is the versions of the keys (WATCH)."""
 NOT_FORWARDED = (
     b"-ERR too much would be sent to the shard's leader (at most %d MiB, including the names of watched "
     b"keys), nothing was changed; use fewer or shorter keys\r\n" % (limits.FRAME_BYTES_MAX >> 20)
@@ -72,11 +59,7 @@ _TOO_LARGE_APPLIED = (
     b"-UNKNOWN this was applied, but its reply is too large to be forwarded from the node that leads this "
     b"key's shard\r\n"
 )
-_CANNOT_WAIT = (
-    b"-ERR BLOCK is possible when this node has been upgraded; repeat the command without it\r\n"
-)
 _UNKNOWN = b"-UNKNOWN maybe applied"
-_BUSY = b"-BUSY too many commands wait on this node, nothing was changed; try again\r\n"
 
 
 class Network(Protocol):
@@ -108,14 +91,6 @@ class Network(Protocol):
         """Run the item again in a later burst. It was provably not applied. See Dispatcher.redispatch."""
         ...
 
-    def receive(self, shard: int, item: Item, after_write: bool) -> bool:
-        """Run a peer's command. False if this node does not lead the shard. May raise Overloaded."""
-        ...
-
-    def leader_of(self, shard: int) -> int:
-        """The shard's leader as far as this node knows, or 0."""
-        ...
-
 
 class Sent(msgspec.Struct):
     """A command that was sent to another node and has no reply so far."""
@@ -131,79 +106,21 @@ class Sent(msgspec.Struct):
     """The parts of a large reply that have arrived."""
 
 
-class RemoteOrigin(Origin, Account):
-    """The account of a pipeline on the node `peer`. It sends replies there.
-
-    burst        the burst of the newest command
-    has_moved    whether this node has refused a command of that burst because it does not lead the shard
-    first        the newest command before which everything had been answered
-    given_up     how often `peer` may have given up the commands that it had sent before (Dispatcher.give_up)
-    """
-
-    __slots__ = ("burst", "first", "given_up", "has_moved", "network", "peer")
-
-    def __init__(self, network: Network, peer: int) -> None:
-        super().__init__()
-        self.network = network
-        self.peer = peer
-        self.burst = -1
-        self.has_moved = False
-        self.given_up = 0
-        self.first = 0
-
-    @property
-    def owner(self) -> Account:
-        return self
-
-    def begin_burst(self) -> None:
-        super().begin_burst()
-        self.has_moved = False
-
-    def deliver(self, ticket: int, reply: bytes) -> None:
-        replies = self.network.outgoing(self.peer).replies
-        size = len(reply)
-        if size <= limits.FRAME_BYTES_SOFT:
-            replies.append((ticket, reply))
-            return
-        # An end without parts means that the reply is too large.
-        if size <= limits.FORWARDED_REPLY_BYTES_MAX:
-            step = limits.FRAME_BYTES_SOFT
-            replies.extend((-ticket, reply[at : at + step]) for at in range(0, size, step))
-        replies.append((-ticket, b""))
-
-    def note_refusal(self, once: Once | None) -> None:
-        """A command gets an error without having run. If it is a repetition, the rest of the burst goes
-        back, because the original could still run after it."""
-        if once is not None and once.is_again:
-            self.hold()
-
-    def refuse(self, ticket: int, leader: int) -> bool:
-        self.hold()
-        self.has_moved = self.has_moved or leader != THROTTLED
-        self.network.outgoing(self.peer).refused.append((ticket, leader))
-        return True
-
-
 class Forwarder:
-    """Both ends of forwarding on one node.
+    """Sends commands to other nodes, and waits for their replies.
 
     sent      request id -> command that has no reply so far, oldest first
     late      the pops that have left `sent` without a reply
-    origins   (peer, id of a pipeline there) -> its account
-    older     the accounts that were not used since `forget_us` was last set. At `forget_us` they are dropped,
-              because by then their peers wait for no reply
     shortened (deadline, request ids): writes whose leader has been replaced, with their earlier deadline
     patience_us  no command is overdue before this time, because a node was busy with one long command. Its
               leader may need that node to commit it
-    arrived   (peer, commands) that wait for a later turn, because there were too many for this one
-    _room     how many more commands of peers this turn may run
     next_id   the id of the next request. Ids are never reused, not even after a restart
     _by_shard  shard -> the ids that were in `sent` while `next_id` was `_by_shard_id`. Some may have left it
     """
 
     __slots__ = (
-        "_attachments", "_by_shard", "_by_shard_id", "_room", "arrived", "forget_us", "late", "network",
-        "next_id", "older", "origins", "patience_us", "sent", "shortened",
+        "_attachments", "_by_shard", "_by_shard_id", "late", "network", "next_id", "patience_us", "sent",
+        "shortened",
     )  # fmt: skip
 
     def __init__(self, network: Network, first_id: int) -> None:
@@ -214,13 +131,8 @@ class Forwarder:
         self.next_id = first_id
         self._by_shard: dict[int, list[int]] = {}
         self._by_shard_id = first_id
-        self.origins: dict[tuple[int, int], RemoteOrigin] = {}
-        self.older: dict[tuple[int, int], RemoteOrigin] = {}
-        self.forget_us = 0
         self.shortened: list[tuple[int, list[int]]] = []
         self.patience_us = 0
-        self.arrived: deque[tuple[int, list[Forward]]] = deque()
-        self._room = limits.TURN_COMMANDS_MAX
 
     def send(
         self, owner: Pipeline, shard: int, peer: int, item: Item, after_write: bool, until_us: int
@@ -285,132 +197,6 @@ class Forwarder:
                 return None
             owner.numbering = Forwards(self.network.rng.randrange(0, 1 << 64).to_bytes(8, "big"))
         return owner.numbering.forwarded(request)
-
-    # On the leader's node
-
-    def received(self, peer: int, frame: Frame) -> None:
-        """Run the commands that `peer` forwarded, as far as this turn has time for them."""
-        self.arrived.append((peer, frame.forwards))
-        self._run_arrived()
-
-    def give_up(self, peer: int) -> None:
-        """See Dispatcher.give_up."""
-        for accounts in (self.origins, self.older):
-            for origin in accounts.values():
-                if peer in (0, origin.peer):
-                    origin.given_up += 1
-        arrived, self.arrived = self.arrived, deque()
-        for sender, forwards in arrived:
-            if peer not in (0, sender):
-                self.arrived.append((sender, forwards))
-                continue
-            for request, shard, flags, _, _ in forwards:
-                self._account(sender, flags).refuse(request, self.network.leader_of(shard))
-
-    def next_turn(self) -> bool:
-        """A turn ends, and there is time for more commands. Returns whether some have waited for that."""
-        if self.arrived:
-            self._run_arrived()
-        self._room = limits.TURN_COMMANDS_MAX
-        return bool(self.arrived)
-
-    def _run_arrived(self) -> None:
-        while self.arrived and self._room > 0:
-            peer, forwards = self.arrived.popleft()
-            if len(forwards) > self._room:
-                self.arrived.appendleft((peer, forwards[self._room :]))
-                forwards = forwards[: self._room]
-            self._room -= len(forwards)
-            self._run(peer, forwards)
-
-    def _run(self, peer: int, forwards: list[Forward]) -> None:
-        for request, shard, flags, db, args in forwards:
-            origin = self._account(peer, flags)
-            if not flags & FOLLOWS:
-                origin.first = request
-            if not origin.may_run:
-                moved = origin.has_moved
-                origin.refuse(request, self.network.leader_of(shard) if moved else THROTTLED)
-                continue
-            once = None
-            if flags & ONCE and args:
-                *args, last = args
-                once = decode_once(last)
-            if flags & TRANSACTION and args:
-                kind = SPANNING if flags & SPANNING_FLAG else EXEC
-                try:
-                    message = decode_transaction(args[0])
-                except PeerFault as error:
-                    origin.deliver(request, resp.error(f"EXECABORT {error}"))
-                    continue
-                self._received_transaction(origin, kind, message, once, flags, db)
-                continue
-            spec = VERSIONS if flags & WATCH_VERSIONS else find(args[0]) if args else None
-            known = 0 <= db < DATABASES or (db == META_DB and args[0] in INTERNAL)
-            if spec is None or not known:
-                origin.deliver(request, resp.error("ERR this node does not know that command"))
-                continue
-            if spec.waits is not None and _cannot_wait(spec, args, flags):
-                origin.deliver(request, _CANNOT_WAIT)
-                continue
-            item = Item(origin, request, spec, args, db, 3 if flags & PROTO3 else 2, once)
-            self._receive(origin, shard, item, bool(flags & AFTER_WRITE))
-
-    def _account(self, peer: int, flags: int) -> RemoteOrigin:
-        """The account of the pipeline that sent a command with these flags."""
-        key = (peer, flags >> SESSION_SHIFT)
-        origin = self.origins.get(key)
-        if origin is None:
-            origin = self.older.pop(key, None) or RemoteOrigin(self.network, peer)
-            self.origins[key] = origin
-        # This number includes the pipeline's id, which does not change.
-        burst = flags >> BURST_SHIFT
-        if origin.burst != burst:
-            origin.burst = burst
-            if not origin.under_way:
-                # If commands are still under way, a connection broke, and their replies still use memory.
-                origin.begin_burst()
-        return origin
-
-    def _received_transaction(
-        self,
-        origin: RemoteOrigin,
-        kind: Spec,
-        message: TransactionForward,
-        once: Once | None,
-        flags: int,
-        first_db: int,
-    ) -> None:
-        commands: list[tuple[int, Spec, list[bytes]]] = []
-        for db, args in message.commands:
-            spec = find(args[0]) if args else None
-            if spec is None or not 0 <= db < DATABASES:
-                text = "EXECABORT this node does not know one of the commands"
-                origin.deliver(message.request, resp.error(text))
-                return
-            if message.alone and _cannot_wait(spec, args, flags):
-                origin.deliver(message.request, _CANNOT_WAIT)
-                return
-            commands.append((db, spec, args))
-        if not all(0 <= db < DATABASES for db, _, _ in message.watched):
-            origin.deliver(message.request, resp.error("EXECABORT there is no such database"))
-            return
-        watched = {(db, key): version for db, key, version in message.watched}
-        transaction = Transaction(watched, commands, message.alone, message.rights)
-        item = Item(origin, message.request, kind, transaction, first_db, message.proto, once)
-        self._receive(origin, message.shard, item, True)
-
-    def _receive(self, origin: RemoteOrigin, shard: int, item: Item, after_write: bool) -> None:
-        try:
-            accepted = self.network.receive(shard, item, after_write)
-        except Overloaded:
-            origin.note_refusal(item.once)
-            origin.deliver(item.ticket, _BUSY)
-            return
-        if not accepted:
-            origin.refuse(item.ticket, self.network.leader_of(shard))
-
-    # On the client's node
 
     def answered(self, frame: Frame) -> list[tuple[int, int]]:
         """Handle the replies and refusals in `frame`. Return (shard, leader or 0) for each refusal by a node
@@ -520,9 +306,6 @@ class Forwarder:
         """Stop waiting for overdue replies."""
         self.late.forget(now_us)
         self._attachments.forget_answered()
-        if now_us >= self.forget_us:
-            self.forget_us = now_us + 2 * self.network.outcome_wait_us
-            self.older, self.origins = self.origins, {}
         overdue: list[int] = []
         while self.shortened and self.shortened[0][0] <= now_us:
             overdue += self.shortened.pop(0)[1]
@@ -616,14 +399,3 @@ def _is_read(item: Item) -> bool:
     if item.once is None and type(item.args) is Transaction and item.args.is_lone_read:
         return True
     return not item.spec.write
-
-
-def _cannot_wait(spec: Spec, args: list[bytes], flags: int) -> bool:
-    """Whether a command that would wait comes from a node of an older release, which knows only XREAD and
-    XREADGROUP without BLOCK and would pass the answer for nodes on to its client."""
-    if spec.waits is None or flags >> SESSION_SHIFT >= FIRST_WAITING:
-        return False
-    try:
-        return spec.waits(args) is not None
-    except CommandError:
-        return False

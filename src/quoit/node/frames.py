@@ -30,6 +30,7 @@ __all__ = [
     "SESSION_SHIFT",
     "SPANNING_FLAG",
     "TRANSACTION",
+    "WATCH_VERSIONS",
     "CoreMessage",
     "Forward",
     "Frame",
@@ -47,6 +48,8 @@ PROTO3 = 1
 """Forward flag: the client speaks RESP3."""
 AFTER_WRITE = 2
 """Forward flag: the read comes after an unanswered write of its session, so it must join a batch."""
+WATCH_VERSIONS = 4
+"""Forward flag: the reply is the versions of the keys (WATCH)."""
 TRANSACTION = 8
 """Forward flag: the command is an EXEC, and its only argument is an encoded TransactionForward."""
 SPANNING_FLAG = 16

@@ -334,7 +334,7 @@ class Node:
             return TurnEffects([], [], None, [], flush)
         self._ticked = False
         now = self.clock.now_us()
-        more = commands.forwarder.next_turn()
+        more = commands.receiver.next_turn()
         more = (bool(commands.parked) and commands.parking.release(now)) or more
         if self.due or self.links.to_self or self.shards.have_changed or not self.left_out:
             for _ in range(_ROUNDS_MAX):
@@ -449,7 +449,7 @@ class Node:
         links, commands = self.links, self.commands
         if links.frames or links.overtaking or commands.replies or commands.parked:
             return True
-        if commands.forwarder.arrived or self.disk.is_withheld:
+        if commands.receiver.arrived or self.disk.is_withheld:
             return True
         return bool(self.disk.updates or self.due or self.beating or links.to_self)
 

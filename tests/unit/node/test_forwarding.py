@@ -473,20 +473,20 @@ def test_a_leader_refuses_forwarded_commands_beyond_twice_its_own_bound():
 
 
 def test_a_peer_that_restarted_counts_its_bursts_anew():
-    forwarder = Cluster().nodes[1].commands.forwarder
-    forwarder._account(2, 7 << SESSION_SHIFT | 500 << BURST_SHIFT).hold()
-    assert forwarder._account(2, 7 << SESSION_SHIFT | 1 << BURST_SHIFT).may_run
+    receiver = Cluster().nodes[1].commands.receiver
+    receiver._account(2, 7 << SESSION_SHIFT | 500 << BURST_SHIFT).hold()
+    assert receiver._account(2, 7 << SESSION_SHIFT | 1 << BURST_SHIFT).may_run
 
 
 def test_a_burst_owes_what_an_earlier_one_still_holds():
     """Its connection broke. The replies stay in memory until their batch is decided."""
-    forwarder = Cluster().nodes[1].commands.forwarder
-    account = forwarder._account(2, 7 << SESSION_SHIFT | 1 << BURST_SHIFT)
+    receiver = Cluster().nodes[1].commands.receiver
+    account = receiver._account(2, 7 << SESSION_SHIFT | 1 << BURST_SHIFT)
     account.sent()
     account.hold()
-    assert not forwarder._account(2, 7 << SESSION_SHIFT | 2 << BURST_SHIFT).may_run
+    assert not receiver._account(2, 7 << SESSION_SHIFT | 2 << BURST_SHIFT).may_run
     account.came_back()
-    assert forwarder._account(2, 7 << SESSION_SHIFT | 3 << BURST_SHIFT).may_run
+    assert receiver._account(2, 7 << SESSION_SHIFT | 3 << BURST_SHIFT).may_run
 
 
 def test_a_refused_command_is_not_sent_again_and_again_while_its_leader_is_busy(cluster):

@@ -169,12 +169,12 @@ def test_a_leader_that_was_frozen_runs_no_old_command_of_another_node():
     cluster = Cluster()
     leader = cluster.leader()
     client = Client(cluster, cluster.follower())
-    forwarder = cluster.nodes[leader].commands.forwarder
-    forwarder._room = 0
+    receiver = cluster.nodes[leader].commands.receiver
+    receiver._room = 0
     client.send("SET", "k", "old")
     for frame in cluster.nodes[client.number].end_turn().frames:
         cluster.deliver(client.number, *frame)
-    assert forwarder.arrived
+    assert receiver.arrived
     cluster.members[leader].long_work.was_away(8_000_000, cluster.clock.us, frozen=True)
     cluster.run()
     reader = Client(cluster, leader)

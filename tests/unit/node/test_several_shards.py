@@ -267,7 +267,7 @@ def test_reads_over_several_shards_leave_nothing_behind_at_the_leaders():
     client = Client(cluster, cluster.follower())
     for _ in range(10):
         assert client.ask("MGET", *"abcdefgh") == b"*8\r\n" + 8 * b"$-1\r\n"
-    accounts = [node.commands.forwarder.origins for node in cluster.nodes.values()]
+    accounts = [node.commands.receiver.origins for node in cluster.nodes.values()]
     assert max(map(len, accounts)) <= 2
 
 
