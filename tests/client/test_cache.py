@@ -779,7 +779,7 @@ def test_the_end_of_the_change_feed_does_not_come_from_the_cache(tmp_path: Path)
 
 def test_a_cache_needs_no_poll(monkeypatch: pytest.MonkeyPatch, node: FakeNode) -> None:
     """Eventlet removes select.poll."""
-    monkeypatch.setattr("quoit.client.versions.select", object())
+    monkeypatch.setattr("quoit.client.news.select", object())
     node.answers.append(b"$1\r\n1\r\n")
     db = quoit.connect(f"redis://{node.address}", protocol=3, cache_config=cache.CacheConfig())
     assert [db.get("a"), db.get("a")] == [b"1", b"1"]

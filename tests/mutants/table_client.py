@@ -353,8 +353,8 @@ CLIENT_MUTANTS = [
     Mutant(
         id="xA11",
         what="redis-py's cache keeps the values of an interrupted connection for ever",
-        module="quoit.client.versions",
-        function="ConnectionBase.forget_cached",
+        module="quoit.client.news",
+        function="NewsReader.forget_cached",
         old="if forget is not None:",
         new="if False:",
         checks="test",

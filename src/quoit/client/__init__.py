@@ -12,6 +12,8 @@ interrupts.py        finds exceptions of the program's signal handlers in errors
 numbers.py           numbers the commands, so that nodes recognize them
 packing.py           packs commands, even while signals arrive
 duplex.py            reads replies while a long pipeline is being sent
+caching.py           adapts redis-py's client-side cache; news.py reads which of its keys have changed
+versions.py          adds what older releases of redis-py lack
 nodes.py             connections to a cluster
 frozen.py            moves asyncio subscribers away from a frozen node
 max_age.py           lets reads return old data, but none that are older than what the client has seen

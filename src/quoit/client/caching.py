@@ -13,8 +13,8 @@ from redis.cache import CacheEntryStatus, CacheKey
 from redis.connection import CacheProxyConnection
 
 from quoit.client.interrupts import raise_own
+from quoit.client.news import NEWS
 from quoit.client.versions import (
-    NEWS,
     cache_can_return,
     cache_options,
     cache_words,

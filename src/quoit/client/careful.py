@@ -50,10 +50,11 @@ from quoit.client.clock import real_s
 from quoit.client.duplex import while_reading
 from quoit.client.interrupts import raise_own
 from quoit.client.kinds import READS, Sent, effective_name, kind_of, name_of, state_words
+from quoit.client.news import NewsReader
 from quoit.client.packing import Packer
 from quoit.client.retries import BROKEN, AsyncRetry, Retry, async_retry, attach, sync_retry, unknown
 from quoit.client.rule import CLOSED, Rule, checking_subscriber, has_subscriber
-from quoit.client.versions import ConnectionBase, converted, subscriber_of
+from quoit.client.versions import converted, subscriber_of
 
 # Newer Pythons would import this just as late, when redis-py looks up its own version.
 with suppress(ImportError):
@@ -76,7 +77,7 @@ def _is_of_closed_socket(error: AttributeError) -> bool:
     return error.obj is None and error.name is not None
 
 
-class Careful(Rule, ConnectionBase):
+class Careful(Rule, NewsReader):
     """A mixin for connections of redis.Redis. List it before their class."""
 
     _retry: Retry

@@ -9,15 +9,15 @@ from redis.connection import AbstractConnection
 
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.memory_channel import LOST, SILENT, Channel, Common, is_news
+from quoit.client.news import NewsReader
 from quoit.client.packing import Packer, as_pipeline
 from quoit.client.retries import SingleAttempt
 from quoit.client.signals import uninterrupted
-from quoit.client.versions import ConnectionBase
 
 __all__ = ["MemoryConnection"]
 
 
-class MemoryConnection(Common, ConnectionBase, AbstractConnection):
+class MemoryConnection(Common, NewsReader, AbstractConnection):
     """A connection for redis.Redis. It feeds the node's replies directly to redis-py's parser, which saves a
     GET a third of its time."""
 

@@ -9,8 +9,6 @@ import errno
 import functools
 import inspect
 import os
-import select
-import socket
 import threading
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
@@ -40,7 +38,6 @@ else:
 __all__ = [
     "ASYNC_OPTIONS",
     "NAMELESS",
-    "NEWS",
     "NOT_ENOUGH_DATA",
     "OPENS_UNDER_LOCK",
     "OPTIONS",
@@ -53,6 +50,7 @@ __all__ = [
     "cache_can_return",
     "cache_options",
     "cache_words",
+    "cached_command",
     "converted",
     "growing_pause",
     "subscriber_behind",
@@ -184,8 +182,6 @@ _CACHE_CONFUSES_NUMBERS = redis.VERSION < (8, 2) or redis.__version__.startswith
 """Whether the cache takes 1 and 1.0 for the same argument."""
 _CACHE_MEASURES_REPLIES = (7, 2) <= redis.VERSION < (8,)
 """Whether the cache takes the length of each reply that it returns."""
-NEWS = object()
-"""What a parser returns after it has given the cache a message. None could be a reply."""
 
 
 def cache_can_return(reply: Any) -> bool:
@@ -216,7 +212,7 @@ def _as_text(key: Any) -> Any:
     return repr(key) if isinstance(key, (int, float)) else key
 
 
-def _words_of(key: Any) -> tuple[Any, ...]:
+def cached_command(key: Any) -> tuple[Any, ...]:
     """The command whose reply the cache keeps under `key`."""
     return tuple(key.redis_args if _CACHE_KNOWS_WORDS else key.redis_keys[-1])
 
@@ -351,14 +347,11 @@ class _Rules:
 class ConnectionBase(_Rules, _Sync):
     """The base of synchronous connections.
 
-    has_cache  whether the connection belongs to redis-py's cache (caching.py)
-    _cache_lock  what other threads hold while they read its news, if it does
     is_spent   whether the pool replaces the connection when it comes back, because it has served a PubSub.
                Another thread may still read from it or open it again
     was_subscriber  whether a PubSub is giving the connection back to the pool
     """
 
-    has_cache = False
     is_spent = False
     was_subscriber = False
 
@@ -371,82 +364,6 @@ class ConnectionBase(_Rules, _Sync):
             (usual or super()._deregister_connect_callback)(callback)
 
         _deregister_connect_callback = deregister_connect_callback
-
-    def serve_cache(self, lock: Any) -> None:
-        """Note that the connection belongs to the cache, and let exceptions pass its parser. Newer parsers
-        only log what is raised while the cache handles a message, and return None, which could be a reply."""
-        self.has_cache = True
-        self._cache_lock = lock
-        parser: Any = self._parser
-        usual: Any = getattr(parser, "handle_push_response", None)
-
-        def handle(message: Any, *args: Any, **options: Any) -> Any:
-            if message[0] in (b"invalidate", "invalidate"):
-                return parser.invalidation_push_handler_func(message)
-            return usual(message, *args, **options)
-
-        parser.handle_push_response = handle
-
-    def await_readers(self) -> None:
-        """Wait until no other thread reads this connection's news. Such a thread has changed the socket's
-        time-out, and could receive a reply."""
-        if self.has_cache:
-            with self._cache_lock:
-                pass
-
-    def read_news(self, *args: Any, **options: Any) -> Any:
-        """Give the cache the next message and return NEWS, or return the next reply."""
-        try:
-            return super().read_response(*args, **{**options, "push_request": True})
-        except BaseException:
-            # The message may have been read, and not handled completely.
-            self.forget_cached()
-            raise
-
-    def read_past_news(self, *args: Any, **options: Any) -> Any:
-        """Return the next reply, and give the cache the news before it. redis-py's parsers call themselves
-        after each message, so a thousand of them would end in RecursionError."""
-        while (reply := self.read_news(*args, **options)) is NEWS:
-            pass
-        return reply
-
-    def forget_cached(self) -> None:
-        """Empty redis-py's cache. Call this before the connection is opened again, because the node will not
-        know what the cache contains, and after an error reply."""
-        forget = getattr(self._parser, "invalidation_push_handler_func", None)  # since 5.3
-        if forget is not None:
-            forget([b"invalidate", None])
-
-    def pass_time(self) -> None:
-        """Let keys expire before the cache answers a read. A server does that by itself."""
-
-    def is_cached_socket(self) -> bool:
-        """Whether this is a plain socket with a cache, which several threads may read at once."""
-        handler = getattr(self._parser, "invalidation_push_handler_func", None)
-        reader = getattr(self._parser, "_reader", None)
-        sock: object = self._sock
-        # Eventlet removes poll(), and replaces the class of sockets.
-        is_plain = type(sock) is socket.socket and hasattr(select, "poll")
-        return handler is not None and reader is not None and is_plain
-
-    def has_input(self) -> bool:
-        """Like `can_read`, for such a socket. redis-py 8.1 also peeks at the data. If another thread has just
-        read them, it waits for more while it holds the cache's lock, which that thread needs."""
-        parser: Any = self._parser
-        poll = select.poll()
-        poll.register(parser._sock, select.POLLIN)
-        return bool(parser._reader.has_data() or poll.poll(0))
-
-    def unsent(self) -> tuple[Any, ...] | None:
-        """The command that redis-py's cache has not sent, or None if there is none. It expected to have the
-        value, which another thread has not got yet or has removed. It will not keep the reply."""
-        handler = getattr(self._parser, "invalidation_push_handler_func", None)
-        cached: Any = getattr(handler, "__self__", None)
-        key = getattr(cached, "_current_command_cache_key", None)
-        if key is None:
-            return None
-        cached._current_command_cache_key = None
-        return _words_of(key)
 
     if not TYPE_CHECKING and (_LISTENERS_TIME_OUT or _MISSES_DEATHS):
 
