@@ -137,8 +137,8 @@ TRANSACTION_MUTANTS = [
     Mutant(
         id="xT5b",
         what="a decision is forgotten before all participants have confirmed it",
-        module=_COORDINATOR,
-        function="Coordinator._forget",
+        module="quoit.node.services.completion",
+        function="Completion.go_on",
         old="len(committed.confirmed) == len(others)",
         new="True",
         checks="SER",

@@ -16,6 +16,7 @@ from typing import Any
 import quoit
 from quoit.client import directory_server
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.node.links import Links
 from quoit.node.services.coordinator import Coordinator
 from quoit.node.services.participant import End
 from quoit.runtime.directory import connected_socket
@@ -123,17 +124,17 @@ def write(directory: Path) -> None:
 
 def die_with_transactions() -> None:
     """Tell nobody that a transaction is decided, and die when one more is prepared in the first shard."""
-    send, voted = Coordinator._send, Coordinator._voted
+    send, voted = Links.send, Coordinator._voted
 
-    def send_less(self: Any, shard: int, message: Any) -> Any:
-        return False if isinstance(message, End) else send(self, shard, message)
+    def send_less(self: Any, peer: int, service: int, message: Any, **options: Any) -> Any:
+        return None if isinstance(message, End) else send(self, peer, service, message, **options)
 
     def vote_or_die(self: Any, message: Any, running: Any) -> None:
         if any(b"undecided" in key for part in running.parts.values() for _, key in part.keys):
             os._exit(0)
         voted(self, message, running)
 
-    Coordinator._send = send_less  # type: ignore[method-assign]
+    Links.send = send_less  # type: ignore[method-assign]
     Coordinator._voted = vote_or_die  # type: ignore[method-assign]
 
 

@@ -301,7 +301,7 @@ def _left_on(member):
     """The unfinished work of a node."""
     shards = member.node.shards
     work = {
-        "transactions": member.coordinator.running or member.coordinator.committed,
+        "transactions": member.coordinator.running or member.coordinator.completion.committed,
         "questions about transactions": member.participant.asked,
         "splits or merges": member.splitting.splits,
         "snapshots to send": member.snapshots.sending or member.snapshots.queue,

@@ -140,4 +140,4 @@ def test_a_decision_whose_client_got_no_outcome_leaves_nothing_in_memory():
     assert cluster.leader() == here
     assert client.ask("MGET", *keys) == b"*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
     coordinator = cluster.members[here].coordinator
-    assert coordinator.running == coordinator.committed == {}
+    assert coordinator.running == coordinator.completion.committed == {}

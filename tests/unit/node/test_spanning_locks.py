@@ -294,4 +294,4 @@ def test_a_former_leader_that_learns_of_its_decision_does_not_remember_it():
     cluster.edit = None
     cluster.pass_s(3)
     assert client.replies[ticket] == OK
-    assert not coordinator.committed
+    assert not coordinator.completion.committed
