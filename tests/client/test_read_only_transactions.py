@@ -43,26 +43,6 @@ def test_a_write_with_a_read_behind_it_still_raises_outcome_unknown():
             db.connection.read_response()
 
 
-def test_a_retry_around_several_calls_of_send_command_can_double_a_write():
-    """docs/how-to/errors.md states this limit."""
-    cluster = SimulatedCluster()
-    victims = [1]
-    with cluster.client().client() as db:
-        db.set("a", 0)
-        connection = db.connection
-
-        def attempt():
-            connection.send_command("INCR", "a")
-            cluster.run(0.1)
-            connection.send_command("GET", "a")
-            if victims:
-                cluster.kill(victims.pop())
-            return connection.read_response(), connection.read_response()
-
-        connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
-        assert db.get("a") == b"2"
-
-
 _ALWAYS_S = 1e-9
 """With this interval, a health check is due before every command."""
 _INTERVALS = pytest.mark.parametrize("interval", [0, _ALWAYS_S])

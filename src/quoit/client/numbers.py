@@ -48,6 +48,7 @@ class Numbers:
            would take any other command for one of them
     sends  how often something was sent in its present attempt. Libraries may send several commands, of which
            only the first can be recognized in the next attempt
+    is_past_write  whether that attempt has gone on after a write, which the next one would run again
     _name      what nodes call the connection. Whoever knows it could read its replies
     _next      the number of the next command
     _first     that of the first command that was sent last; _count: how many there were
@@ -64,12 +65,13 @@ class Numbers:
 
     __slots__ = (
         "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_lead_s", "_left", "_name",
-        "_next", "_pause_s", "_watched", "busy", "doubt", "known", "owed", "sends", "skips", "wait_ms",
-        "waited_s", "waits",
+        "_next", "_pause_s", "_watched", "busy", "doubt", "is_past_write", "known", "owed", "sends",
+        "skips", "wait_ms", "waited_s", "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
         self.wait_ms = 0
+        self.is_past_write = False
         self.rename()
 
     def rename(self) -> None:

@@ -89,6 +89,7 @@ class Retry(RetryBase):
                     raise
 
         numbers.busy = True
+        numbers.is_past_write = False
         numbers.sends = 0
         try:
             if deadline is not None:
@@ -153,6 +154,7 @@ class AsyncRetry(AsyncRetryBase):
                     raise
 
         numbers.busy = True
+        numbers.is_past_write = False
         numbers.sends = 0
         try:
             if deadline is not None:
@@ -238,6 +240,7 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
     patience_s, numbers, deadline = policy.patience_s, policy.numbers, policy.deadline
     until_s = real_s() + patience_s
     failures = 0
+    is_nested = numbers is not None and numbers.busy
 
     def should_retry(error: Exception) -> bool:
         nonlocal failures, until_s
@@ -249,6 +252,9 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
         if numbers is not None:
             numbers.waited_s = 0.0
         if _is_final(policy, error):
+            return False
+        if numbers is not None and numbers.is_past_write and not is_nested:
+            numbers.doubt = error
             return False
         # Another task of a subscriber may have ended the deadline.
         if deadline is not None and deadline.is_running():

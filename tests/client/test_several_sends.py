@@ -1,0 +1,84 @@
+"""A library may send several commands in one attempt. Nodes would recognize none of them in the next one."""
+
+import asyncio
+
+import pytest
+
+from quoit.client.errors import OutcomeUnknown
+from quoit.client.simulated import SimulatedCluster
+
+_READ, _WRITE = ("GET", "a"), ("INCR", "a")
+_FAULTS = pytest.mark.parametrize("fault", ["kill", "partition"])
+
+
+def _send_each(cluster, db, commands, fault):
+    """Send the commands in one attempt. In the first attempt, their node fails before the last command."""
+    victims, connection = [1], db.connection
+
+    def attempt():
+        for place, words in enumerate(commands, 1):
+            if fault and victims and place == len(commands):
+                getattr(cluster, fault)(victims.pop())
+                cluster.run(6)
+            connection.send_command(*words)
+            reply = connection.read_response()
+        return reply
+
+    return connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
+
+
+@_FAULTS
+@pytest.mark.parametrize("later", [[_READ], [_READ, _READ], [("INCR", "b")]])
+def test_an_attempt_that_fails_after_its_write_is_not_repeated(fault, later):
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        with pytest.raises(OutcomeUnknown):
+            _send_each(cluster, db, [_WRITE, *later], fault)
+        assert db.get("a") == b"1"
+
+
+@_FAULTS
+def test_an_asyncio_attempt_that_fails_after_its_write_is_not_repeated(fault):
+    cluster = SimulatedCluster()
+
+    async def run():
+        async with cluster.async_client() as db:
+            connection = await db.connection_pool.get_connection()
+
+            async def attempt():
+                await connection.send_command(*_WRITE)
+                assert await connection.read_response() == 1
+                getattr(cluster, fault)(1)
+                cluster.run(6)
+                await connection.send_command(*_READ)
+                await connection.read_response()
+
+            await connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
+
+    with pytest.raises(OutcomeUnknown):
+        asyncio.run(run())
+
+
+@_FAULTS
+def test_an_attempt_with_reads_is_repeated_although_an_earlier_call_has_written(fault):
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        _send_each(cluster, db, [_WRITE, _READ, _WRITE], None)
+        assert _send_each(cluster, db, [_READ, _READ], fault) == b"2"
+
+
+def test_a_health_check_does_not_make_a_write_the_first_command_of_its_attempt():
+    """The read would get the write's number in the next attempt, and the write a new one."""
+    cluster = SimulatedCluster()
+    with cluster.client(health_check_interval=1e-9).client() as db:
+        connection = db.connection
+
+        def attempt():
+            connection.send_command(*_READ)
+            connection.read_response()
+            cluster.partition(1)
+            connection.send_command(*_WRITE)
+            connection.read_response()
+
+        with pytest.raises(OutcomeUnknown):
+            connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
