@@ -10,19 +10,29 @@ import pytest
 
 from quoit.cli.main import dispatch
 from quoit.node.config import NodeConfig, PeerAddress
+from quoit.quorum.agreement import EMPTY, Entry
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import completed, view_of, write_view
+from quoit.storage.api import ShardUpdate
+from quoit.storage.log import Log
+from quoit.storage.recovery import look_at
+from tests.unit.storage.helpers import write
 
 GUIDE = Path(__file__).parents[3] / "docs" / "how-to" / "run-a-cluster.md"
 
 
+def run_recipe(place):
+    """Run the guide's commands without their last check, and return the exit code."""
+    (commands,) = re.findall(r"(mkdir [^`]*)quoit repair copy", GUIDE.read_text())
+    return subprocess.run(["sh", "-c", f"{commands}true"], cwd=place, check=False).returncode
+
+
 def test_a_copy_does_not_share_a_linked_engine_with_the_original(tmp_path):
-    (commands,) = re.findall(r"(?s)(mkdir -p copy/log\n.*?)quoit repair copy", GUIDE.read_text())
     for name in ("data/log/synced.mark", "data/log/1.log", "data/node.json", "elsewhere/table"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()
     (tmp_path / "data" / "data").symlink_to(tmp_path / "elsewhere")
-    subprocess.run(["sh", "-ec", commands], cwd=tmp_path, check=True)
+    assert run_recipe(tmp_path) == 0
     (tmp_path / "copy" / "data" / "table").unlink()
     assert (tmp_path / "elsewhere" / "table").exists()
 
@@ -55,3 +65,40 @@ def test_repair_warns_of_a_copy_that_consists_of_hard_links(store, tmp_path, cap
     shutil.copytree(store, tmp_path / "copy", copy_function=os.link)
     assert dispatch(["repair", str(tmp_path / "copy")]) == 0
     assert "hard link" in capsys.readouterr().err
+
+
+def append(directory, indexes):
+    """Open the log as a start does, and pause after each entry."""
+    log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
+    for index in indexes:
+        write(log, ShardUpdate(0, None, [Entry(index, 1, EMPTY, b"")], None, None))
+        yield
+    log.close()
+
+
+def last_index(directory):
+    return look_at(RealDisk(str(directory / "log"))).scans[0].last_index
+
+
+@pytest.mark.parametrize("writes", [1, 2])
+def test_the_commands_refuse_to_overwrite_an_earlier_copy(writes, store, tmp_path):
+    """The segment that the first check has added would hide all later writes."""
+    running = append(store.rename(tmp_path / "data"), range(1, 2 + writes))
+    next(running)
+    check = ["repair", str(tmp_path / "copy")]
+    assert run_recipe(tmp_path) == 0
+    assert dispatch(check) == 0
+    list(running)
+    status = run_recipe(tmp_path)
+    assert dispatch(check) == 0
+    assert last_index(tmp_path / "copy") == 1
+    assert status != 0
+
+
+def test_a_copy_that_is_put_over_the_original_does_not_undo_later_writes(store, tmp_path):
+    list(append(store, [1]))
+    copy = shutil.copytree(store, tmp_path / "copy")
+    list(append(store, [2]))
+    shutil.copytree(copy, store, dirs_exist_ok=True)
+    assert dispatch(["repair", str(store)]) == 0
+    assert (last_index(copy), last_index(store)) == (1, 2)
