@@ -132,6 +132,18 @@ def test_the_files_still_belong_to_the_user_of_the_node_after_root_has_repaired_
     assert foreign.stat().st_uid == 0
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can use the files of another user")
+@pytest.mark.parametrize("part", ["data", "log"])
+def test_root_gives_no_files_away_behind_a_link(directory: Path, part: str) -> None:
+    """The node's user decides where the link leads. See docs/explanation/storage-and-damage.md."""
+    target = (directory / part).rename(directory / "elsewhere")
+    (directory / part).symlink_to(target)
+    for path in (directory, *directory.rglob("*")):
+        os.chown(path, 1234, 5678)
+    assert main.dispatch(["repair", str(directory)]) == 0
+    assert 0 in {path.stat().st_uid for path in target.iterdir()}
+
+
 def test_a_node_with_peers_is_left_alone(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -1,5 +1,8 @@
 """What is noted of damage, what is set aside, and when a node gives up."""
 
+import errno
+from pathlib import Path
+
 import pytest
 from structlog.testing import CapturingLogger
 
@@ -280,4 +283,21 @@ def test_a_rebuild_leaves_the_files_behind_a_link(tmp_path):
     opened(tmp_path).repair(lambda: Recovery({}), 1)
     opened(tmp_path).release()
     assert not (tmp_path / "data").is_symlink()
+    assert kept(tmp_path) == "one"
+
+
+def test_a_damaged_engine_at_a_mount_point_stops_each_start_until_it_is_moved(
+    tmp_path, monkeypatch
+):
+    def refuse(old, new):
+        raise OSError(errno.EBUSY, "Device or resource busy")
+
+    fill(tmp_path)
+    opened(tmp_path).found(EngineDamaged("block 7"), 1000)
+    with monkeypatch.context() as mounted:
+        mounted.setattr(Path, "rename", refuse)
+        for _ in range(2):
+            with pytest.raises(DiskFault, match="Device or resource busy"):
+                opened(tmp_path).repair(lambda: Recovery({}), 1)
+    opened(tmp_path).repair(lambda: Recovery({}), 1)
     assert kept(tmp_path) == "one"
