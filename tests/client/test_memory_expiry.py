@@ -60,3 +60,13 @@ def test_thousands_of_expired_keys_need_several_calls(
     assert db.dbsize()
     clock.now_us += 3600 * 10**6
     assert not db.dbsize()
+
+
+def test_the_store_gets_ahead_of_a_frozen_clock(db: redis.Redis, clock: SimpleNamespace) -> None:
+    """See docs/how-to/test-your-application.md."""
+    db.set("early", "value", ex=1)
+    clock.now_us += 2 * 10**6
+    assert not db.exists("early")
+    db.set("late", "value", ex=1800)
+    clock.wall_ms += 1801 * 10**3
+    assert db.exists("late")
