@@ -97,6 +97,8 @@ Where it deviates from Redis 7.2, on purpose:
   - CLIENT ONCE exists only here. With it, a client names its connection and numbers its commands, so that
     nodes recognize the writes that it sends again.
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected.
+  - CLIENT PAUSE WRITE also holds every FUNCTION command, and EVAL, EVALSHA and FCALL of code with the flag
+    `no-writes`. It does not hold PFCOUNT, and lets EVAL_RO, EVALSHA_RO and FCALL_RO publish.
   - SLOWLOG lists what this node has run as a shard's leader, whichever node the client used.
   - If XREAD with `+` waits for an empty stream, it returns all entries that have come, not only the last.
   - A RESP3 client can get its own message before the reply to its PUBLISH. The pattern `*` also matches a
@@ -121,6 +123,11 @@ Where it deviates from Redis 7.2, on purpose:
     MEMORY USAGE. They cannot ask for the HELP of a command that they cannot call.
   - The settings of `cjson` and the seed of `math.randomseed` last only until the script or the call ends.
     Strings, `_G` and libraries such as `math` hide their metatables. A script may assign to KEYS and ARGV.
+  - A script may assign to `_G` and to any global that it has used, and may change `_G` and the libraries with
+    `rawset` or `table.insert`. Other scripts do not see that. `redis` and `server` are two different tables,
+    and `table.foreach` finds nothing in a library.
+  - If `pcall` catches a table whose `err` is a number, it returns the table instead of the number.
+  - Scripts cannot call READONLY or READWRITE.
   - The top level of a library may use globals such as `error`, which Redis offers only to its functions.
   - The flags and named arguments of `redis.register_function` are lower case, and `function_name` and
     `description` cannot be numbers. The names of a library's functions must differ in more than case.

@@ -63,3 +63,44 @@ def test_acl_check_cmd_accepts_an_unknown_subcommand(client):
 
 def test_evalsha_looks_for_its_script_before_it_checks_the_number_of_keys(client):
     assert client.run("EVALSHA", digest(_SOURCE), -1).startswith(b"-NOSCRIPT")
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "local used = type; type = 1; return type",
+        "_G = 1; return _G",
+        "rawset(_G, 'x', 1); return x",
+        "table.insert(math, 7); return #math",
+        "return redis ~= server",
+        "return not table.foreach(math, type)",
+    ],
+)
+def test_each_run_of_a_script_has_globals_of_its_own(client, source):
+    for _ in range(2):
+        assert client.run("EVAL", source, 0) == b":1\r\n"
+    unchanged = "return type(_G) == 'table' and #math == 0 and not rawget(_G, 'x')"
+    assert client.run("EVAL", unchanged, 0) == b":1\r\n"
+
+
+def test_pcall_returns_a_table_whose_error_is_a_number(client):
+    assert client.run("EVAL", "return select(2, pcall(error, {err = 7})).err", 0) == b":7\r\n"
+
+
+@pytest.mark.parametrize("name", ["READONLY", "READWRITE"])
+def test_a_script_cannot_choose_the_age_of_its_reads(client, name):
+    assert b"not allowed from script" in client.run("EVAL", f"redis.call('{name}')", 0)
+
+
+@pytest.mark.parametrize(
+    ("command", "reply"),
+    [
+        (("EVAL", "#!lua flags=no-writes\nreturn 1", 0), b""),
+        (("FUNCTION", "LIST"), b""),
+        (("PFCOUNT", "a"), b":0\r\n"),
+        (("EVAL_RO", "return redis.call('PUBLISH', 'news', 1)", 0), b":0\r\n"),
+    ],
+)
+def test_a_pause_of_writes_looks_only_at_the_name_of_a_command(client, command, reply):
+    assert client.run("CLIENT", "PAUSE", 1000, "WRITE") == b"+OK\r\n"
+    assert client.run(*command) == reply

@@ -1,0 +1,55 @@
+"""A script can write and then return an error. The guides to errors and to tests state these limits."""
+
+import pytest
+import redis
+
+from quoit.client.errors import OutcomeUnknown
+from quoit.client.simulated import SimulatedCluster
+
+_SOURCE = "redis.call('INCR', KEYS[1]) return {err = ARGV[1]}"
+
+
+@pytest.mark.parametrize(
+    ("error", "raised"),
+    [
+        ("DENIED by me", redis.ResponseError),
+        ("ERR unknown command in the job", OutcomeUnknown),
+        ("NOAUTH for you", OutcomeUnknown),
+        ("NOPERM for you", OutcomeUnknown),
+    ],
+)
+def test_the_error_of_a_repeated_script_can_look_like_a_refusal(error, raised, monkeypatch):
+    cluster = SimulatedCluster()
+    db = cluster.client()
+    db.set("n", 0)
+
+    def lose(connection, *args, **options):
+        monkeypatch.undo()
+        cluster.run(0.3)
+        connection.disconnect()
+        raise redis.ConnectionError("the reply got lost")
+
+    monkeypatch.setattr(redis.connection.AbstractConnection, "read_response", lose)
+    with pytest.raises(raised):
+        db.eval(_SOURCE, 1, "n", error)
+    assert db.get("n") == b"1"
+
+
+def test_a_protocol_error_of_a_script_hides_the_other_replies_of_its_pipeline():
+    db = SimulatedCluster().client()
+    db.rpush("jobs", "one", "two")
+    pipe = db.pipeline(transaction=False).lpop("jobs")
+    with pytest.raises(OutcomeUnknown):
+        pipe.eval(_SOURCE, 1, "n", "ERR Protocol error").get("n").execute(raise_on_error=False)
+    assert db.llen("jobs") == 1
+
+
+def test_lose_reply_skips_a_script_that_returns_an_error():
+    cluster = SimulatedCluster()
+    db = cluster.client()
+    cluster.lose_reply()
+    with pytest.raises(redis.ResponseError, match="DENIED"):
+        db.eval(_SOURCE, 1, "n", "DENIED by me")
+    with pytest.raises(OutcomeUnknown):
+        db.incr("n")
+    assert db.get("n") == b"2"
