@@ -222,9 +222,12 @@ class LocalCluster:
         """Describe one more node in cluster.json without starting it. It will join the cluster when it is
         started. If the first node has the default ports, the new one gets those of its number if they are
         free."""
+        used = self._used_numbers()
         with self._locked():
             self.reload()
             number = max(node["id"] for node in self.nodes) + 1
+            while number in used:
+                number += 1
             resp, admin, peer = default_ports(number)
             usual = self.nodes[0]["resp"] == f"127.0.0.1:{default_ports(1)[0]}"
             # The ports of a stopped node are free, but it needs them again.
@@ -247,6 +250,12 @@ class LocalCluster:
             self.nodes.append(node)
             self._save()
         return node
+
+    def _used_numbers(self) -> set[int]:
+        """The numbers that the cluster has given out, also to nodes that cluster.json does not list because
+        somebody started them with `quoit serve --join`."""
+        answers = filter(None, self.statuses().values())
+        return {peer["id"] for status in answers for peer in status["peers"]}.union(self.removed())
 
     def withdraw(self, node: dict[str, Any]) -> None:
         """Stop and forget a node that `add` described, unless it has joined the cluster."""

@@ -399,6 +399,17 @@ def test_a_new_node_joins_at_one_that_answers(
     assert COMMAND(answering, answering.add())[-2:] == ["--join", answering.nodes[1]["admin"]]
 
 
+def test_a_new_node_skips_the_numbers_of_nodes_that_joined_by_themselves(
+    answering: LocalCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    answering.start()
+    status = answering.status(answering.nodes[0])
+    assert status is not None
+    status["peers"].append({"id": 5, "name": "far", "connected": False})
+    monkeypatch.setattr(answering, "removed", lambda: [4])
+    assert answering.add()["id"] == 6
+
+
 def test_a_paused_node_is_shown_as_such_and_not_waited_for(
     answering: LocalCluster, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
