@@ -1,5 +1,6 @@
 """`quoit node` lists the cluster's nodes, changes them, and removes them."""
 
+import math
 import sys
 from typing import Annotated, Any
 from urllib.parse import quote
@@ -151,6 +152,10 @@ def set_node(
     if not body:
         fail(USAGE, "USAGE", "nothing to set", f"quoit node set {node} --zone Z --weight W",
              as_json=json)  # fmt: skip
+    if weight is not None and not math.isfinite(weight):  # JSON cannot express it.
+        from quoit.cluster.fields import unfit_weight
+
+        fail(USAGE, "BAD_REQUEST", unfit_weight(weight), as_json=json)
     record = _change(admin, node, "set", body, json)
     _done(record, f"has zone {record['zone'] or '(its own)'}, weight {record['weight']:g}", json)
 
