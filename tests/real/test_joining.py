@@ -154,3 +154,24 @@ def test_an_observer_follows_also_after_a_restart_and_ends_when_it_is_removed(no
     nodes.launch("near", "--observer", *near)
     assert nodes.running["near"].wait(PATIENCE_S)
     assert "cannot become an observer" in (nodes.place / "near.out").read_text()
+
+
+def port_flags(ports: tuple[int, int, int]) -> list[str]:
+    resp, admin, peer = map(str, ports)
+    return ["--resp-port", resp, "--admin-port", admin, "--peer-port", peer]
+
+
+def test_a_node_without_a_number_warns_that_it_takes_the_zone_of_entry_one(nodes: Nodes) -> None:
+    """docs/reference/settings.md states this limit."""
+    (resp, admin, peer), second, third = choose(3, 0)
+    first, peers = f"127.0.0.1:{admin}", ("--peers", f"1=127.0.0.1:{peer}/{resp}/{admin}@rack1")
+    for name, flags in (
+        ("a", []),
+        ("b", ["--join", first, *port_flags(second)]),
+        ("c", ["--join", first, *port_flags(third), "--zone", "rack3"]),
+    ):
+        nodes.launch(name, *peers, *flags)
+        nodes.wait_ready(name)
+        assert ("from entry 1" in (nodes.place / f"{name}.out").read_text()) == (name == "b")
+    zones = [one["record"]["zone"] for one in ask_cluster(first, "/v1/nodes")]
+    assert zones == ["rack1", "rack1", "rack3"]

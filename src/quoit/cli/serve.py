@@ -73,6 +73,11 @@ def serve(
         settings = settled(values)
         if not settings.password and os.path.isfile(settings.password_file):
             _warn(f"{settings.password_file} is empty, so it sets no password")
+        if settings.join and settings.zone and not (settings.node_id or values.get("zone")):
+            _warn(
+                f"without node_id, the zone {settings.zone} comes from entry 1 of peers; if that is wrong, "
+                "set zone, and correct a node that has joined with: quoit node set NODE --zone ZONE"
+            )
         if settings.workers > 1:
             passed = {**flags, **({"config": config} if config else {})}
             check_files({**named, "config": config}, _warn)

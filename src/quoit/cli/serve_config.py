@@ -82,7 +82,8 @@ class ServeConfig(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     ] = []
     """`ID=HOST:PEERPORT[/RESPPORT[/ADMINPORT]][@ZONE]` for every node, including this one, with the address
     at which the others reach it. This node takes its own ports and its zone from the list, unless you also
-    set them separately."""
+    set them separately. If you leave out `node_id` and `auto_join`, it takes those of entry 1, even if it
+    joins or its directory has another number."""
     join: Annotated[str, Option(help="Join the cluster of the node with this admin address.")] = ""
     """The admin address of any node of a running cluster that this node should join. The node gets the
     cluster's settings from there. You need it only once, but a node that was away for long can use it again
