@@ -1,6 +1,7 @@
 """Three nodes on one machine by the plain commands: only the first one is told its ports."""
 
 import os
+import shutil
 import subprocess
 import sys
 import time
@@ -175,3 +176,59 @@ def test_a_node_without_a_number_warns_that_it_takes_the_zone_of_entry_one(nodes
         assert ("from entry 1" in (nodes.place / f"{name}.out").read_text()) == (name == "b")
     zones = [one["record"]["zone"] for one in ask_cluster(first, "/v1/nodes")]
     assert zones == ["rack1", "rack1", "rack3"]
+
+
+def test_a_name_is_free_only_after_a_removal_and_a_returning_node_needs_its_new_one(
+    nodes: Nodes,
+) -> None:
+    """docs/how-to/change-a-cluster.md states both limits."""
+    ports = choose(3, 0)
+    first = f"127.0.0.1:{ports[0][1]}"
+    _, old, new = ([*port_flags(one), "--join", first, "--observer"] for one in ports)
+    nodes.launch("a", *port_flags(ports[0]))
+    nodes.wait_ready("a")
+    nodes.launch("old", *old, "--name", "db")
+    nodes.wait_ready("old")
+    until(lambda: ask_cluster(first, "/v1/nodes/db")["record"]["state"] == "live")
+    nodes.running["old"].terminate()
+    nodes.running["old"].wait(PATIENCE_S)
+    nodes.launch("new", *old, "--name", "db")
+    assert nodes.running["new"].wait(PATIENCE_S)
+    assert "choose another --name" in (nodes.place / "new.out").read_text()
+    ask_cluster(first, "/v1/nodes/db/remove", {})
+    nodes.launch("new", *new, "--name", "db")
+    nodes.wait_ready("new")
+    assert ask_cluster(first, "/v1/nodes/2/recommission", {})["name"] == "db-2"
+
+    def names() -> list[str]:
+        return [one["name"] for one in ask_cluster(first, "/v1/status")["peers"]]
+
+    for flags, shown in (([], "db"), (["--name", "db-2"], "db-2")):
+        nodes.launch("old", *old, *flags)
+        nodes.wait_ready("old")
+        until(lambda shown=shown: names() == ["n1", shown, "db"])
+        nodes.running["old"].terminate()
+        nodes.running["old"].wait(PATIENCE_S)
+
+
+def test_a_named_machine_that_lost_a_workers_directory_starts_only_without_join(
+    nodes: Nodes,
+) -> None:
+    """docs/how-to/change-a-cluster.md states this limit."""
+    ports = choose(6, 0)
+    first = f"127.0.0.1:{ports[0][1]}"
+    machine = [*port_flags(ports[1]), "--name", "db", "--workers", "2"]
+    join = ["--join", first, "--observer"]
+    nodes.launch("a", *port_flags(ports[0]))
+    nodes.wait_ready("a")
+    nodes.launch("b", *machine, *join)
+    nodes.wait_ready("b")
+    until(lambda: ask_cluster(first, "/v1/nodes/db-2")["record"]["state"] == "live")
+    nodes.running["b"].terminate()
+    nodes.running["b"].wait(PATIENCE_S)
+    shutil.rmtree(nodes.place / "b" / "worker-2")
+    nodes.launch("b", *machine, *join)
+    assert nodes.running["b"].wait(PATIENCE_S)
+    assert "already called db-2" in (nodes.place / "b.out").read_text()
+    nodes.launch("b", *machine)
+    nodes.wait_ready("b")
