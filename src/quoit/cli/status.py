@@ -233,6 +233,9 @@ def idle_nodes(status: dict[str, Any]) -> list[str]:
     """The names of live nodes that hold no data because there are fewer replicas than nodes. A node that has
     just joined is not among them if replicas will move to it."""
     live = [peer for peer in _voting(status) if peer["connected"] and peer.get("state") != "dead"]
+    # Until a new node has the cluster's record, only the shards tell it which peers are observers.
+    observers = {node for one in status["shards"] for node in one.get("observers", ())}
+    live = [peer for peer in live if peer["id"] not in observers]
     if status.get("job") or sum(len(one["replicas"]) for one in status["shards"]) >= len(live):
         return []
     keeping = {

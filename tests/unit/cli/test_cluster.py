@@ -20,6 +20,7 @@ from quoit.cli.cluster import LocalCluster, NoSuchNode
 from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
 from quoit.cli.ports import choose, cluster_ports, default_ports
+from quoit.cli.status import idle_nodes
 from quoit.cluster.state import LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.keys import key_fits
 from quoit.runtime.disk import RealDisk
@@ -408,6 +409,12 @@ def test_a_new_node_skips_the_numbers_of_nodes_that_joined_by_themselves(
     status["peers"].append({"id": 5, "name": "far", "connected": False})
     monkeypatch.setattr(answering, "removed", lambda: [4])
     assert answering.add()["id"] == 6
+
+
+def test_a_new_node_without_the_record_does_not_call_an_observer_idle() -> None:
+    peers = [{"id": one, "name": f"n{one}", "connected": True} for one in (1, 2, 3)]
+    shard = {"replicas": [1], "learners": [], "observers": [2]}
+    assert idle_nodes({"peers": peers, "shards": [shard]}) == ["n3"]
 
 
 def test_a_paused_node_is_shown_as_such_and_not_waited_for(
