@@ -211,10 +211,9 @@ def test_a_name_is_free_only_after_a_removal_and_a_returning_node_needs_its_new_
         nodes.running["old"].wait(PATIENCE_S)
 
 
-def test_a_named_machine_that_lost_a_workers_directory_starts_only_without_join(
+def test_a_named_machine_that_lost_a_workers_directory_runs_its_other_workers(
     nodes: Nodes,
 ) -> None:
-    """docs/how-to/change-a-cluster.md states this limit."""
     ports = choose(6, 0)
     first = f"127.0.0.1:{ports[0][1]}"
     machine = [*port_flags(ports[1]), "--name", "db", "--workers", "2"]
@@ -228,7 +227,6 @@ def test_a_named_machine_that_lost_a_workers_directory_starts_only_without_join(
     nodes.running["b"].wait(PATIENCE_S)
     shutil.rmtree(nodes.place / "b" / "worker-2")
     nodes.launch("b", *machine, *join)
-    assert nodes.running["b"].wait(PATIENCE_S)
-    assert "already called db-2" in (nodes.place / "b.out").read_text()
-    nodes.launch("b", *machine)
     nodes.wait_ready("b")
+    assert "already called db-2" in (nodes.place / "b.out").read_text()
+    assert "worker_not_started" in (nodes.place / "b.out").read_text()

@@ -38,7 +38,6 @@ from quoit.wire.handshake import join_proof, secrets_in
 __all__ = [
     "check_new",
     "find_others",
-    "follows_removed",
     "is_removed",
     "is_shut_out",
     "joined",
@@ -269,16 +268,6 @@ def recorded_zone(directories: Collection[str]) -> str:
             if view and (node := record.node(view.own)) and node.state != REMOVED:
                 return node.zone
     return ""
-
-
-def follows_removed(config: ServeConfig, directories: Iterable[str]) -> bool:
-    """Whether this worker has not joined yet, and has the address of a removed node and of no other. False if
-    that cannot be read."""
-    with suppress(QuoitError, OSError):
-        nodes, address = _newest_record(directories).nodes, (config.host, config.peer_port)
-        states = {node.state for node in nodes if (node.host, node.peer_port) == address}
-        return states == {REMOVED} and known_cluster(config.data_dir) is None
-    return False
 
 
 def _newest_record(directories: Iterable[str]) -> ClusterState:

@@ -23,7 +23,7 @@ from quoit.base.errors import QuoitError
 from quoit.cli.banner import machine_banner
 from quoit.cli.config import WORKER, ServeConfig
 from quoit.cli.interpreter import python
-from quoit.cli.join import follows_removed, is_shut_out
+from quoit.cli.join import is_shut_out
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
@@ -32,6 +32,7 @@ from quoit.cli.worker_settings import Worker, remember_workers
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view
 from quoit.runtime.output import Output
+from quoit.runtime.paths import may_exist
 from quoit.runtime.process import ignore_hangup
 
 __all__ = ["marked", "run_workers"]
@@ -45,6 +46,7 @@ STOP_S = 20.0
 KILLED_S = 5.0
 """How long the supervisor then waits for them. The kernel ends no process that waits for a disk."""
 _POLL_S = 0.05
+_NOT_ADDED = "see its error above; the other workers go on, and the next start tries again"
 
 logger = structlog.get_logger("quoit")
 
@@ -78,8 +80,9 @@ class _Process:
     up        set as soon as the worker has started once
     begins    whether the process has not started to serve clients so far
     wait_s    the delay before the restart after the next crash
-    shut_out  whether the cluster had removed or refused the worker when it last ended; the machine does
-              without it then
+    shut_out  whether the cluster had removed or refused the worker when it last ended, or it could not be
+              added; the machine does without it then
+    has_data  whether the worker had run before the supervisor started
     """
 
     def __init__(self, worker: Worker, output: Output) -> None:
@@ -92,6 +95,7 @@ class _Process:
         self.begins = False
         self.wait_s = BACKOFF_FIRST_S
         self.shut_out = False
+        self.has_data = may_exist(Path(worker.config.data_dir, "node.json"))
 
     async def run(self, log_format: str) -> int:
         """Start the worker, wait until it ends, and return its exit code, which is negative after a
@@ -218,17 +222,19 @@ class _Supervisor:
             if process.process is not None:
                 process.process.send_signal(number)
 
-    def _is_shut_out(self, process: _Process, *, has_failed: bool = False) -> bool:
+    def _is_shut_out(self, process: _Process) -> bool:
         machine = [one.worker.config.data_dir for one in self.processes]
-        if has_failed and follows_removed(process.worker.config, machine):
-            # Its directory was deleted, and `join` may be left over from the first start.
-            return True
         return is_shut_out(process.worker.config.data_dir, machine)
 
     @property
     def _members(self) -> list[_Process]:
         """The workers that the cluster has neither removed nor refused."""
         return [process for process in self.processes if not process.shut_out]
+
+    def _is_being_added(self, process: _Process) -> bool:
+        """Whether the worker has yet to join, while the cluster depends on the data of others here."""
+        joins = bool(self.settings.join) and not (process.has_data or process.up.is_set())
+        return joins and any(other.has_data for other in self._members)
 
     def _are_up(self) -> bool:
         return all(process.up.is_set() for process in self._members)
@@ -251,9 +257,13 @@ class _Supervisor:
                     logger.error("worker_not_started", worker=process.name, reason=str(error))
             if self.stop.is_set():
                 break
-            process.shut_out = self._is_shut_out(process, has_failed=code > 0)
+            process.shut_out = self._is_shut_out(process)
             if code == OK or (process.shut_out and self._members):
                 logger.warning("worker_stopped", worker=process.name)
+                break
+            if code > 0 and self._is_being_added(process):
+                process.shut_out = True
+                logger.error("worker_not_started", worker=process.name, reason=_NOT_ADDED)
                 break
             if code > 0 and (process.shut_out or not process.up.is_set()):
                 # The worker has printed the reason, and a restart would fail in the same way.

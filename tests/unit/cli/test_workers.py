@@ -169,20 +169,16 @@ def test_a_machine_becomes_ready_without_a_worker_that_was_removed_or_refused(
 
 
 @pytest.mark.parametrize(
-    ("states", "goes_on"),
-    [([REMOVED], True), ([], False), ([LIVE], False), ([REMOVED, LIVE], False)],
+    ("with_data", "join", "goes_on"),
+    [("1", "there", True), ("1", "", False), ("", "there", False), ("12", "there", False)],
 )
-def test_a_worker_that_cannot_join_stops_the_others_unless_it_follows_a_removed_one(
-    states: list[str], goes_on: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+def test_a_new_worker_that_cannot_join_does_not_stop_those_with_data(
+    with_data: str, join: str, goes_on: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    old = ServeConfig(data_dir=str(tmp_path / "1"), peer_port=1)
-    new = ServeConfig(data_dir=str(tmp_path / "2"), peer_port=11)
-    nodes = [
-        NodeRecord(id=number, name=f"n{number}", state=state, host=new.host, peer_port=11)
-        for number, state in enumerate(states, 2)
-    ]
-    nodes.append(NodeRecord(id=9, name="n9", state=REMOVED, host="elsewhere", peer_port=11))
-    write_record(RealDisk(old.data_dir), ClusterState(version=5, nodes=tuple(nodes)))
+    old, new = (ServeConfig(data_dir=str(tmp_path / name), join=join) for name in "12")
+    for name in with_data:
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "node.json").touch()
 
     async def fails(process: Any, log_format: str) -> int:
         return USAGE
