@@ -119,3 +119,17 @@ def test_a_blocking_command_extends_the_time_for_sending_the_rest_of_its_pipelin
         with suppress(quoit.OutcomeUnknown):
             pipeline.execute()
         assert (time_outs.pop(), connection.socket_timeout) == (120, 100)
+
+
+@pytest.mark.parametrize("options", [{}, {"parser_class": _RESP3Parser}], ids=["hiredis", "python"])
+def test_replies_keep_their_order_if_several_pipelines_are_sent_before_the_first_read(
+    options: dict[str, Any],
+) -> None:
+    node = FakeNode(*_answers(), *reversed(_answers()))
+    with quoit.connect(f"redis://{node.address}", single_connection_client=True, **options) as db:
+        connection: Any = db.connection
+        for _ in range(2):
+            connection.send_packed_command(connection.pack_commands([("ECHO", VALUE)] * COUNT))
+        numbers = [int(connection.read_response()[-6:]) for _ in range(2 * COUNT)]
+        assert numbers == [*range(COUNT), *reversed(range(COUNT))]
+        assert db.set("k", "v") is True

@@ -112,7 +112,11 @@ def _send(parser: Any, sock: socket.socket, chunks: list[bytes]) -> Iterator[byt
             sock.sendall(rest)
     if replies:
         # redis-py's own parser has the socket in a buffer object.
-        _Received(parser if hasattr(parser, "read_from_socket") else parser._buffer, replies)
+        holder = parser if hasattr(parser, "read_from_socket") else parser._buffer
+        if isinstance(earlier := holder._sock, _Received):
+            earlier.replies.extend(replies)
+        else:
+            _Received(holder, replies)
     yield from ()
 
 
