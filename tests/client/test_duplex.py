@@ -133,3 +133,8 @@ def test_replies_keep_their_order_if_several_pipelines_are_sent_before_the_first
         numbers = [int(connection.read_response()[-6:]) for _ in range(2 * COUNT)]
         assert numbers == [*range(COUNT), *reversed(range(COUNT))]
         assert db.set("k", "v") is True
+
+
+def test_a_long_pipeline_accepts_a_time_out_of_a_year(connect: Connect) -> None:
+    db = connect(f"redis://{FakeNode().address}", socket_timeout=365 * 86400)
+    assert db.pipeline(transaction=False).set("a", VALUE).set("b", VALUE).execute() == [True] * 2

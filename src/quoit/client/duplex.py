@@ -29,6 +29,8 @@ _BUFFERED_BYTES = 64 * 1024
 _READ_BYTES = 64 * 1024
 _UNLIMITED = 1 << 60
 _RECORD_BYTES = 16 * 1024
+_POLL_MS_MAX = 2**31 - 1
+"""poll() refuses a longer time-out. This is almost 25 days."""
 
 
 class _Received:
@@ -97,7 +99,7 @@ def _send(parser: Any, sock: socket.socket, chunks: list[bytes]) -> Iterator[byt
     for chunk in chunks:
         rest = memoryview(chunk)
         while rest and not has_ended:
-            events = poll.poll(None if timeout_s is None else timeout_s * 1000)
+            events = poll.poll(None if timeout_s is None else min(timeout_s * 1000, _POLL_MS_MAX))
             if not events:
                 raise TimeoutError
             if events[0][1] & ~select.POLLOUT:
