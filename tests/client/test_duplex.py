@@ -138,3 +138,22 @@ def test_replies_keep_their_order_if_several_pipelines_are_sent_before_the_first
 def test_a_long_pipeline_accepts_a_time_out_of_a_year(connect: Connect) -> None:
     db = connect(f"redis://{FakeNode().address}", socket_timeout=365 * 86400)
     assert db.pipeline(transaction=False).set("a", VALUE).set("b", VALUE).execute() == [True] * 2
+
+
+def test_a_long_pipeline_is_sent_again_if_another_thread_has_just_closed_its_client(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    node = FakeNode()
+    node.once = b":1\r\n"
+    send = duplex._send
+
+    def close_and_send(*args: Any) -> Any:
+        monkeypatch.setattr(duplex, "_send", send)
+        db.close()
+        yield from send(*args)
+
+    monkeypatch.setattr(duplex, "_send", close_and_send)
+    with quoit.connect(f"redis://{node.address}") as db:
+        pipeline = db.pipeline(transaction=False).set("a", VALUE).set("b", VALUE)
+        assert pipeline.execute() == [True] * 2
+    assert node.names == [b"SET"] * 2

@@ -94,7 +94,10 @@ def _send(parser: Any, sock: socket.socket, chunks: list[bytes]) -> Iterator[byt
     # TLS reports no progress before it has sent all that it was given, so it gets one record at a time.
     most = _RECORD_BYTES if isinstance(sock, ssl.SSLSocket) else None
     poll = select.poll()
-    poll.register(sock, select.POLLIN | select.POLLOUT)
+    if (descriptor := sock.fileno()) < 0:
+        # Another thread or a finalizer has closed the socket. `register` would raise ValueError.
+        raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+    poll.register(descriptor, select.POLLIN | select.POLLOUT)
     has_ended = False
     for chunk in chunks:
         rest = memoryview(chunk)
