@@ -1,5 +1,6 @@
 """Long pipelines on a server that reads no further while its replies are not read."""
 
+import asyncio
 import socket
 from collections.abc import Callable
 from contextlib import suppress
@@ -157,3 +158,45 @@ def test_a_long_pipeline_is_sent_again_if_another_thread_has_just_closed_its_cli
         pipeline = db.pipeline(transaction=False).set("a", VALUE).set("b", VALUE)
         assert pipeline.execute() == [True] * 2
     assert node.names == [b"SET"] * 2
+
+
+def test_a_client_reads_while_it_sends_a_pipeline_in_one_chunk() -> None:
+    node = FakeNode(*_answers())
+    with quoit.connect(f"redis://{node.address}", single_connection_client=True) as db:
+        connection: Any = db.connection
+        chunks = connection.pack_commands([("ECHO", VALUE)] * COUNT)
+        connection.send_packed_command([b"".join(chunks)])
+        assert [int(connection.read_response()[-6:]) for _ in range(COUNT)] == list(range(COUNT))
+
+
+def test_an_asyncio_client_reads_while_it_sends_a_pipeline_behind_unread_replies() -> None:
+    node = FakeNode(*_answers())
+
+    async def exchange() -> list[int]:
+        url = f"redis://{node.address}"
+        async with quoit.connect_async(url, single_connection_client=True) as db:
+            connection: Any = db.connection
+            await connection.send_packed_command(connection.pack_commands([("GET", "k")] * 10))
+            async with asyncio.timeout(30):
+                while connection._writer.transport.is_reading():
+                    await asyncio.sleep(0.001)
+            rest = [("ECHO", VALUE)] * (COUNT - 10)
+            await connection.send_packed_command(connection.pack_commands(rest))
+            return [int((await connection.read_response())[-6:]) for _ in range(COUNT)]
+
+    assert asyncio.run(exchange()) == list(range(COUNT))
+
+
+def test_single_commands_time_out_if_the_program_reads_no_replies() -> None:
+    """docs/how-to/errors.md states this limit."""
+    node = FakeNode(*_answers()[:1] * 10 * COUNT)
+    with quoit.connect(f"redis://{node.address}", single_connection_client=True) as db:
+        connection: Any = db.connection
+        connection._sock.settimeout(0.2)
+
+        def send_all() -> None:
+            for _ in range(10 * COUNT):
+                connection.send_command("ECHO", VALUE)
+
+        with pytest.raises(redis.TimeoutError):
+            send_all()

@@ -20,6 +20,8 @@ from typing import Any
 
 import redis
 
+from quoit.client.packing import PackedPipeline
+
 __all__ = ["send_in_parts", "while_reading"]
 
 _CHUNKS = 8
@@ -73,7 +75,9 @@ class _Received:
 
 def _is_long(chunks: list[bytes]) -> bool:
     """Whether the server may stop reading the chunks because its replies to the first ones are unread."""
-    return len(chunks) > 1 and sum(map(len, chunks)) > _BUFFERED_BYTES
+    # A library may have joined all its commands into one chunk.
+    has_several = len(chunks) > 1 or (isinstance(chunks, PackedPipeline) and len(chunks.names) > 1)
+    return has_several and sum(map(len, chunks)) > _BUFFERED_BYTES
 
 
 def while_reading(connection: Any, chunks: Iterable[bytes]) -> Iterable[bytes]:
@@ -152,6 +156,9 @@ async def send_in_parts(connection: Any, chunks: Any) -> None:
     # asyncio receives while it sends, but only until this limit is reached.
     limit, reader._limit = reader._limit, _UNLIMITED
     try:
+        if isinstance(reader, asyncio.StreamReader):
+            # The unread replies to earlier commands may have reached the limit already.
+            reader._maybe_resume_transport()  # type: ignore[attr-defined]
         for start in range(0, len(chunks), _CHUNKS):
             if connection._reader is not reader:
                 raise redis.ConnectionError("the connection was closed while a pipeline was sent")
