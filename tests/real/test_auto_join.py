@@ -12,6 +12,7 @@ import msgspec
 import pytest
 import redis
 
+from quoit.cli import audit
 from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.credentials import known
 from quoit.cli.ports import choose
@@ -182,3 +183,20 @@ def test_a_needed_node_stays_until_another_is_back_or_until_a_second_signal(
     stop_while_needed(2, away=3)
     machines.running[2].terminate()
     assert machines.running[2].wait(PATIENCE_S) == 0
+
+
+def test_the_audit_log_of_a_replaced_disk_is_gone_without_a_warning(
+    machines: Machines, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def output_of(command: str) -> str:
+        assert audit.main([command, "--admin", f"127.0.0.1:{machines.admin}"]) == 0
+        return capsys.readouterr().out
+
+    sure(lambda: machines.client(2).execute_command("ACL", "SETUSER", "shop"))
+    assert "user=shop" in output_of("show")
+    machines.lose(2)
+    machines.start(2)
+    machines.wait_whole(1, 4, 3)
+    machines.wait_for(2, '"ready"')
+    assert "user=shop" not in output_of("show")
+    assert output_of("verify").startswith("intact")
