@@ -84,3 +84,14 @@ def test_a_slow_change_does_not_bring_back_the_password_of_its_node(cluster):
     passwords.at_once(*held.pop())
     assert slow.take() == b"OK"
     assert accepted(cluster, 1) == "new"
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_a_new_password_in_the_settings_counts_only_until_default_is_changed(cluster, is_changed):
+    assert not is_changed or admin(cluster, 1)("ACL SETUSER default -flushall") == b"OK"
+    cluster.kill(1)
+    cluster.restart(1)
+    access = cluster.served[1].gateway.access
+    access.logins, access.users = Logins(b"new", passwords.at_once), None
+    cluster.run(3)
+    assert accepted(cluster, 1) == ("own" if is_changed else "new")
