@@ -40,3 +40,26 @@ def test_a_user_has_a_limited_number_of_rules_selectors_and_passwords(cluster, r
     rules = [rule.format(number) for number in range(most + 1)]
     assert admin("ACL", "SETUSER", "shop", *rules[:most]) == b"OK"
     assert "at most" in admin("ACL", "SETUSER", "shop", rules[most])
+
+
+def test_a_selector_is_added_only_once(shop):
+    assert shop("ACL SETUSER bank (~bank:*) (~bank:*)") == b"OK"
+    assert len(shop("ACL GETUSER bank")[-1]) == 1
+
+
+def test_a_subscriber_that_logs_in_without_the_right_to_its_channel_is_disconnected(cluster, shop):
+    line = cluster.line()
+    line("HELLO 3")
+    line("SUBSCRIBE news")
+    assert line("AUTH shop any") == b"OK"
+    assert line.take(1) is ... and line.pipe.closed
+
+
+def test_a_monitor_sees_denied_commands_but_no_log_ins_and_can_write(cluster, shop):
+    monitor = cluster.line()
+    assert monitor("MONITOR") == b"OK"
+    for command in ("GET bank:a", "AUTH shop any", "HELLO 2", "ACL WHOAMI", "CONFIG GET port"):
+        shop(command)
+    seen = [line.partition(b"] ")[2] for line in iter(lambda: monitor.take(0.5), ...)]
+    assert seen == [b'"GET" "bank:a"', b'"CONFIG" "GET" "port"']
+    assert b"OK" in (monitor("SET shop:a 1"), monitor.take())
