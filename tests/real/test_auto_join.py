@@ -185,18 +185,20 @@ def test_a_needed_node_stays_until_another_is_back_or_until_a_second_signal(
     assert machines.running[2].wait(PATIENCE_S) == 0
 
 
-def test_the_audit_log_of_a_replaced_disk_is_gone_without_a_warning(
+def test_audit_says_that_the_log_of_a_replaced_disk_is_gone(
     machines: Machines, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def output_of(command: str) -> str:
         assert audit.main([command, "--admin", f"127.0.0.1:{machines.admin}"]) == 0
-        return capsys.readouterr().out
+        return "".join(capsys.readouterr())
 
     sure(lambda: machines.client(2).execute_command("ACL", "SETUSER", "shop"))
     assert "user=shop" in output_of("show")
+    assert "not included" not in output_of("verify")
     machines.lose(2)
     machines.start(2)
     machines.wait_whole(1, 4, 3)
     machines.wait_for(2, '"ready"')
     assert "user=shop" not in output_of("show")
+    assert all("not included" in output_of(command) for command in ("show", "verify"))
     assert output_of("verify").startswith("intact")

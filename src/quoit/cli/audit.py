@@ -3,13 +3,14 @@
 import json as json_module
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Annotated, Any
 
 import typer
 
 from quoit.base.words import count
-from quoit.cli.admin_client import ask, download
+from quoit.cli.admin_client import AdminError, ask, download
 from quoit.cli.cluster_client import DEFAULT, Admin, AsJson
 from quoit.cli.every_node import Place, ask_each, places
 from quoit.cli.shared import FAILED, OK, UNHEALTHY, new_app, print_json, run_app
@@ -42,6 +43,7 @@ def show(
             print("\n".join(map(_text, events)) or "the audit log is empty")
         for name, reason in silent.items():
             print(f"quoit: the lines of {name} are missing; {reason}", file=sys.stderr)
+        _name_removed(admin)
     return UNHEALTHY if silent else OK
 
 
@@ -69,7 +71,16 @@ def verify(admin: Admin = DEFAULT, json: AsJson = False) -> int:
             f"{verdict}: {count(check.lines, 'line')} of {count(len(read), 'node')}, compared with "
             f"{count(check.witnessed, 'note')} of their peers"
         )
+        _name_removed(admin)
     return FAILED if problems else UNHEALTHY if silent else OK
+
+
+def _name_removed(admin: str) -> None:
+    """Say which nodes have left the cluster with their logs, if the node at `admin` can tell."""
+    with suppress(AdminError, OSError, ValueError):
+        records = [node["record"] for node in ask(admin, "/v1/nodes?all")]
+        if names := ", ".join(one["name"] for one in records if one["state"] == "removed"):
+            print(f"quoit: the logs of removed nodes are not included: {names}", file=sys.stderr)
 
 
 def _files(node: Place) -> list[str]:
