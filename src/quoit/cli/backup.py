@@ -59,10 +59,11 @@ app = new_app(
 
 Where = Annotated[str, typer.Argument(metavar="PLACE", help="A directory, or s3://BUCKET/FOLDER.")]
 KeyFile = Annotated[
-    str, typer.Option(envvar="QUOIT_KEY_FILE", help="File with the key of encrypted backups.")
+    str | None,
+    typer.Option(envvar="QUOIT_KEY_FILE", help="File with the key of encrypted backups."),
 ]
 KeyCommand = Annotated[
-    str, typer.Option(envvar="QUOIT_KEY_COMMAND", help="Command that prints that key.")
+    str | None, typer.Option(envvar="QUOIT_KEY_COMMAND", help="Command that prints that key.")
 ]
 AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")]
 
@@ -70,6 +71,9 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _ANSWER_S = 30.0
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+_KEY_VARIABLES = ("QUOIT_KEY", "QUOIT_KEY_FILE", "QUOIT_KEY_COMMAND")
+_LIKE_REMOTE = re.compile(r"(?!file:)[\w.@-]+:\D")
+"""An address for scp, or that of a bucket with a slash missing. A time such as 10:15 does not match."""
 _AGAIN_S = 60.0
 """With --every, a run that has failed is repeated after this time at the latest."""
 _LOST = (
@@ -99,18 +103,18 @@ def create(
         str,
         typer.Option(metavar="TIME", help="Remove what no restore to the last 12h, 7d... needs."),
     ] = "",
-    key_file: KeyFile = "",
-    key_command: KeyCommand = "",
+    key_file: KeyFile = None,
+    key_command: KeyCommand = None,
     json: AsJson = False,
 ) -> None:
     """Make a backup. The first one copies everything, later ones only what is new."""
     every_s = _seconds("--every", every, json) if every else None
     keep_s = max(_seconds("--keep", keep, json), KEEP_MIN_S) if keep else math.inf
     key = _key(key_file, key_command, json)
-    if not place:
-        say("quoit: warning: PLACE is empty, so the backup goes into the current directory")
-    elif "://" not in place:
-        warn_if_address(place, "a directory for backups", "--url names the store")
+    if key is None and "" in (key_file, key_command, *map(os.environ.get, _KEY_VARIABLES)):
+        say("quoit: warning: the key's option or variable is empty, so the backup is not encrypted")
+    if "://" not in place:
+        _warn_of_directory(place)
     is_first = True
 
     def has_backup() -> None:
@@ -176,7 +180,7 @@ def create(
 
 @app.command()
 def ls(
-    place: Where, key_file: KeyFile = "", key_command: KeyCommand = "", json: AsJson = False
+    place: Where, key_file: KeyFile = None, key_command: KeyCommand = None, json: AsJson = False
 ) -> None:
     """List the backups, and the times that a restore can choose."""
     key = _key(key_file, key_command, json)
@@ -189,7 +193,7 @@ def ls(
 
 @app.command()
 def verify(
-    place: Where, key_file: KeyFile = "", key_command: KeyCommand = "", json: AsJson = False
+    place: Where, key_file: KeyFile = None, key_command: KeyCommand = None, json: AsJson = False
 ) -> None:
     """Read every object, and say which times can be restored. Fails if something is damaged."""
     key = _key(key_file, key_command, json)
@@ -213,8 +217,8 @@ def restore(
             "--json. Default: the newest backup."
         ),
     ] = "",
-    key_file: KeyFile = "",
-    key_command: KeyCommand = "",
+    key_file: KeyFile = None,
+    key_command: KeyCommand = None,
     json: AsJson = False,
 ) -> None:
     """Create a store with the data, the users and the settings of a backup."""
@@ -232,10 +236,23 @@ def restore(
     print_next(directory, needed_tls=restored.needed_tls, was_encrypted=key is not None)
 
 
-def _key(file: str, command: str, as_json: bool) -> bytes | None:
+def _warn_of_directory(place: str) -> None:
+    """Warn if the user has probably meant something else than this directory."""
+    if not place:
+        say("quoit: warning: PLACE is empty, so the backup goes into the current directory")
+    elif _LIKE_REMOTE.match(place):
+        say(
+            "quoit: warning: PLACE is taken as a directory on this machine; to keep backups elsewhere, "
+            "write s3://BUCKET/FOLDER or mount a disk"
+        )
+    else:
+        warn_if_address(place, "a directory for backups", "--url names the store")
+
+
+def _key(file: str | None, command: str | None, as_json: bool) -> bytes | None:
     given = "" if file or command else os.environ.get("QUOIT_KEY", "")
     try:
-        return master_key(given, expanded(file), command)
+        return master_key(given, expanded(file or ""), command or "")
     except BadRequest as error:
         fail(shared.USAGE, "USAGE", str(error), as_json=as_json)
 

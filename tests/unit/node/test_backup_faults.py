@@ -110,15 +110,41 @@ def test_a_restore_into_a_loop_of_links_fails_with_a_message(tmp_path):
     assert not list(tmp_path.glob(".loop.*"))
 
 
-@pytest.mark.parametrize(("place", "warns"), [("", True), ("file:./b", True), (".", False)])
-def test_a_backup_warns_of_a_place_that_is_probably_a_mistake(
-    tmp_path, monkeypatch, capsys, place, warns
-):
+@pytest.fixture
+def warnings_of(tmp_path, monkeypatch, capsys):
+    """Runs `quoit backup create`, which has to succeed, and returns its standard error."""
     client = Through(Cluster(1), 1)
     client.close = lambda: None
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(backup, "_connect", lambda *_: client)
     monkeypatch.setattr(Source, "has_lost_keys", lambda _: False)
-    assert backup.main(["create", place, "--url", "file:./unused"]) == 0
-    assert list((tmp_path / place).glob("at-*"))
-    assert ("warning" in capsys.readouterr().err) == warns
+
+    def run(place, *options):
+        assert backup.main(["create", place, "--url", "file:./unused", *options]) == 0
+        assert list((tmp_path / place).glob("at-*"))
+        return capsys.readouterr().err
+
+    return run
+
+
+@pytest.mark.parametrize("place", ["", "file:./b", "s3:/backups", "ada@host:b", "host:/b"])
+def test_a_backup_warns_of_a_place_that_is_probably_a_mistake(warnings_of, place):
+    assert warnings_of(place).count("warning") == 1
+
+
+@pytest.mark.parametrize("place", [".", "./host:/b", "monday-10:15"])
+def test_a_backup_does_not_warn_of_an_ordinary_place(warnings_of, place):
+    assert "warning" not in warnings_of(place)
+
+
+@pytest.mark.parametrize("option", ["--key-file", "--key-command"])
+def test_a_backup_warns_of_an_empty_option_for_its_key(warnings_of, option):
+    assert "not encrypted" in warnings_of("b", option, "")
+
+
+@pytest.mark.parametrize("variable", ["QUOIT_KEY", "QUOIT_KEY_FILE", "QUOIT_KEY_COMMAND"])
+def test_a_backup_warns_of_an_empty_variable_for_its_key(warnings_of, monkeypatch, variable):
+    monkeypatch.setenv(variable, "")
+    assert "not encrypted" in warnings_of("plain")
+    monkeypatch.setenv("QUOIT_KEY", "k" * 32)
+    assert "warning" not in warnings_of("encrypted")
