@@ -45,6 +45,8 @@ __all__ = ["build_store"]
 _RECORDS = 5000
 _START_S = 120.0
 _POLL_S = 0.005
+_NAME_LETTERS = 58
+"""An unfinished store keeps so much of its name, which then fits into 255 bytes in any alphabet."""
 
 
 def build_store(
@@ -98,8 +100,9 @@ def build_store(
 
 def _create_beside(directory: Path) -> Path:
     """Create the directory in which the store is built. Raises BackupError or OSError."""
+    prefix = f".{directory.name[:_NAME_LETTERS]}.restoring-"
     try:
-        return Path(tempfile.mkdtemp(prefix=f".{directory.name}.restoring-", dir=directory.parent))
+        return Path(tempfile.mkdtemp(prefix=prefix, dir=directory.parent))
     except OSError as error:
         if error.errno not in (errno.EACCES, errno.EROFS) or not os.access(directory, os.W_OK):
             raise

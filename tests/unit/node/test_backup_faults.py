@@ -148,3 +148,10 @@ def test_a_backup_warns_of_an_empty_variable_for_its_key(warnings_of, monkeypatc
     assert "not encrypted" in warnings_of("plain")
     monkeypatch.setenv("QUOIT_KEY", "k" * 32)
     assert "warning" not in warnings_of("encrypted")
+
+
+def test_a_restore_accepts_a_target_with_a_long_name(tmp_path):
+    archive, target = Archive(open_place(str(tmp_path))), tmp_path / ("x" * 250)
+    back_up(Cluster(1), archive)
+    restore(archive, target)
+    assert (target / "log").is_dir()
