@@ -531,3 +531,49 @@ def test_the_last_option_counts_even_before_sqlalchemy_2_0_11(
     address = make_url("quoit:///shop?store=memory:&timeout=10&timeout=20")
     args, options = Dialect().create_connect_args(address)
     assert (args, options["timeout"]) == (["memory:", "shop"], 20)
+
+
+def test_a_savepoint_does_not_hide_why_its_transaction_has_failed(url, process) -> None:
+    writer = process()
+    writer.executescript("create table t(x); create table u(x)")
+    with Session(create_engine(f"quoit:///shop?store={url}&cache_mb=0.001")) as session:
+        with pytest.raises(exc.OperationalError, match="is locked"), session.begin_nested():
+            session.execute(text("select * from t"))
+            writer.execute("insert into u values(1)")
+            session.execute(text("select * from u"))
+        with pytest.raises(exc.OperationalError, match="has failed"):
+            session.commit()
+        session.rollback()
+        assert session.scalar(text("select x from u")) == 1
+
+
+_DJANGO_NESTED = """
+import pytest, quoit
+from django.conf import settings
+settings.configure(DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": "memory:/shop"}})
+from django.db import OperationalError, connection, transaction
+
+def interrupt():
+    raise KeyboardInterrupt
+
+cursor, hooks = connection.cursor(), []
+cursor.execute("create table t(x)")
+connection.connection.create_function("interrupt", 0, interrupt)
+with pytest.raises(KeyboardInterrupt), transaction.atomic(), transaction.atomic():
+    cursor.execute("select interrupt()")
+with pytest.raises(OperationalError, match="has failed"), transaction.atomic():
+    cursor.execute("insert into t values(1)")
+    connection.redis.rpush("{shop}mails", 1)
+    transaction.on_commit(lambda: hooks.append(1))
+    with pytest.raises(KeyboardInterrupt), transaction.atomic():
+        cursor.execute("select interrupt()")
+with transaction.atomic():
+    cursor.execute("insert into t values(2)")
+assert cursor.execute("select x from t").fetchall() == [(2,)]
+assert not hooks and not quoit.connect("memory:").exists("{shop}mails")
+"""
+
+
+@pytest.mark.long
+def test_an_atomic_block_raises_if_its_transaction_has_failed_in_an_inner_one() -> None:
+    _run(_DJANGO_NESTED)

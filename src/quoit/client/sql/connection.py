@@ -214,6 +214,11 @@ class Connection:
         return self._in_turn(lambda session: session.in_transaction)
 
     @property
+    def has_failed(self) -> bool:
+        """Whether the open transaction has failed. It has no savepoints then, and cannot commit."""
+        return self._in_turn(lambda session: session.has_failed)
+
+    @property
     def total_changes(self) -> int:
         """How many rows the connection has inserted, changed or deleted."""
         return self._in_turn(lambda session: session.counters.total())

@@ -106,10 +106,14 @@ class Session:
             self._leave()
 
     @property
+    def has_failed(self) -> bool:
+        """Whether a transaction is open that accepts only ROLLBACK."""
+        return self._failure is not None or (self._unfinished and self._explicit)
+
+    @property
     def in_transaction(self) -> bool:
         """Whether the program has to commit or roll back."""
-        failed = self._failure is not None or (self._unfinished and self._explicit)
-        return failed or self.sqlite.in_transaction
+        return self.has_failed or self.sqlite.in_transaction
 
     def turn(self) -> AbstractContextManager[object]:
         """A lock that keeps other threads out between a look at `in_transaction` and the calls that depend

@@ -78,6 +78,11 @@ class Dialect(SQLiteDialect_pysqlite):
         _begin(connection.connection, "DEFERRED")
         super().do_savepoint(connection, name)
 
+    def do_rollback_to_savepoint(self, connection: Any, name: str) -> None:
+        # The refusal would replace the error that says why the transaction has failed.
+        if not connection.connection.has_failed:
+            super().do_rollback_to_savepoint(connection, name)
+
     def do_commit(self, dbapi_connection: Any) -> None:
         # After a commit that has failed, SQLAlchemy may give the connection to its pool as it is.
         try:

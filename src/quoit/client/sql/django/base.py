@@ -157,6 +157,20 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
         """Even a store in memory keeps its data when a connection closes."""
         return False
 
+    def _savepoint_rollback(self, sid: str) -> None:
+        # After a refusal, Django would roll back the outer block without any error. Its commit raises one.
+        if not self._has_failed():
+            super()._savepoint_rollback(sid)
+
+    def _savepoint_commit(self, sid: str) -> None:
+        # Django also releases a savepoint after a rollback to it.
+        if not self._has_failed():
+            super()._savepoint_commit(sid)
+
+    def _has_failed(self) -> bool:
+        with self.wrap_database_errors:
+            return self.connection is not None and bool(self.connection.has_failed)
+
     def _commit(self) -> None:
         try:
             super()._commit()
