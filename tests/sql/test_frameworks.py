@@ -577,3 +577,18 @@ assert not hooks and not quoit.connect("memory:").exists("{shop}mails")
 @pytest.mark.long
 def test_an_atomic_block_raises_if_its_transaction_has_failed_in_an_inner_one() -> None:
     _run(_DJANGO_NESTED)
+
+
+@pytest.mark.parametrize(("mode", "left"), [("", [1]), ("immediate", [])])
+def test_with_a_transaction_mode_a_migration_cannot_turn_foreign_keys_off(url, con, mode, left):
+    con.executescript("""
+        create table parent(id integer primary key, y); insert into parent values(1, 1);
+        create table child(x references parent on delete cascade); insert into child values(1)""")
+    engine = create_engine(f"quoit:///shop?store={url}&transaction_mode={mode}")
+    sqlalchemy.event.listen(engine, "connect", lambda new, _: new.execute("pragma foreign_keys=on"))
+    with engine.begin() as connection:
+        operations = Operations(MigrationContext.configure(connection))
+        operations.execute("pragma foreign_keys=off")
+        with operations.batch_alter_table("parent") as batch:
+            batch.drop_column("y")
+    assert column(con, "select x from child") == left
