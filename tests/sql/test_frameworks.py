@@ -592,3 +592,28 @@ def test_with_a_transaction_mode_a_migration_cannot_turn_foreign_keys_off(url, c
         with operations.batch_alter_table("parent") as batch:
             batch.drop_column("y")
     assert column(con, "select x from child") == left
+
+
+_DJANGO_WITHOUT_NAME = """
+import os, types
+from django.conf import settings
+settings.configure()
+from quoit.client.sql.django.validation import DatabaseValidation
+
+def warnings(name):
+    connection = types.SimpleNamespace(settings_dict={"NAME": name}, alias="default")
+    return [one.id for one in DatabaseValidation(connection).check()]
+
+os.makedirs("var/store")
+open("var/store/node.json", "w").close()
+for name in "file:./data", f"file:{os.getcwd()}/data?wait=3", "file:var/store":
+    assert warnings(name) == ["quoit.W002"], name
+for name in "file:./data/shop", "file:var/store/shop", "memory:/data":
+    assert not warnings(name), name
+"""
+
+
+@pytest.mark.long
+def test_django_warns_of_a_directory_without_the_name_of_a_database(tmp_path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    _run(_DJANGO_WITHOUT_NAME)

@@ -22,11 +22,34 @@ class DatabaseValidation(BaseDatabaseValidation):  # type: ignore[misc]
     """`connection.validation`."""
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
-        """A warning for each cache whose `clear()` would delete the SQL database."""
+        """Warnings of settings that put the SQL database at risk."""
         try:
-            own = _places(split(self.connection.settings_dict["NAME"])[0])
+            store, name = split(self.connection.settings_dict["NAME"])
         except ImproperlyConfigured:
             return []  # Connecting reports it.
+        return self._check_directory(store, name) + self._check_caches(store)
+
+    def _check_directory(self, store: str, name: str) -> list[checks.CheckMessage]:
+        """A warning if NAME seems to be only the address of a store, such as `file:./data`."""
+        with suppress(ValueError, OSError):
+            place = parse(store)
+            directory = os.path.realpath(place.name)
+            is_above_store = os.path.exists(os.path.join(directory, name, "node.json"))
+            if place.kind == DIRECTORY and (directory == os.getcwd() or is_above_store):
+                return [
+                    checks.Warning(
+                        f"NAME of {self.connection.alias!r} means the database {name!r} in a store that "
+                        f"keeps its files in {directory}",
+                        hint="If NAME is the address of your store, add the name of a database, as in "
+                        "file:./data/shop. `quoit sql export` and `import` move existing tables.",
+                        id="quoit.W002",
+                    )
+                ]
+        return []
+
+    def _check_caches(self, store: str) -> list[checks.CheckMessage]:
+        """A warning for each cache whose `clear()` would delete the SQL database."""
+        own = _places(store)
         return [
             checks.Warning(
                 f"clear() of the cache {alias!r} would delete the database {self.connection.alias!r}, "
