@@ -24,6 +24,11 @@ _OFFERED = frozenset((
     "output", "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
 ))  # fmt: skip
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
+_CREATION = (
+    "iif(type = 'table' and name in (select name from pragma_table_list where type = 'shadow'), "
+    "'CREATE TABLE IF NOT EXISTS' || substr(sql, length('CREATE TABLE ')), sql)"
+)
+"""The statement for an object. A virtual table creates its shadow tables by itself."""
 _NAMES = (
     "select name from sqlite_master union select c.name from sqlite_master t, pragma_table_info(t.name) c "
     "where t.type = 'table'"
@@ -170,7 +175,7 @@ class SqlShell(Shell):
 
     def command_schema(self, cmd: list[str]) -> None:
         """schema ?TABLE?: Shows the statements that create the database, or a table"""
-        self._list("sql", "sql is not null order by rowid", cmd, _with_semicolon)
+        self._list(_CREATION, "sql is not null order by rowid", cmd, _with_semicolon)
 
 
 def _with_semicolon(sql: str) -> str:

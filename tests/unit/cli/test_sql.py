@@ -613,3 +613,11 @@ def test_the_shell_prints_a_placeholder_for_a_blob(sql, capsys, mode):
     assert sql("shop", f".mode {mode}", "select x'41'", ".mode insert", "select x'41'") == 0
     first, second = capsys.readouterr().out.splitlines()
     assert first == "<Binary data>" and "X'41'" in second
+
+
+@pytest.mark.parametrize("module", ["fts5(a)", "rtree(id, low, high)"])
+def test_the_schema_of_a_virtual_table_can_be_run(sql, capsys, module):
+    assert sql("shop", f"create virtual table v using {module}", ".schema") == 0
+    schema = capsys.readouterr().out
+    assert sql("copy", schema, ".schema") == 0
+    assert capsys.readouterr().out == schema
