@@ -49,7 +49,7 @@ def test_the_password_goes_to_other_nodes_with_tls_if_the_address_has_https(
             return 421, json.dumps({"error": {"admin": "b.test:7400", "leader": 2}}).encode()
         if connection.host == "b.test" and "Authorization" in headers and path != "/livez":
             with_tls.append(connection._tls is not None)
-        return 200, json.dumps({**STATUS, "files": []}).encode()
+        return 200, json.dumps([] if path == "/v1/nodes?all" else {**STATUS, "files": []}).encode()
 
     monkeypatch.setattr(admin_client, "_exchange", exchange)
     for module in (admin_client, cluster_client):
