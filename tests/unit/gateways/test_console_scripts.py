@@ -709,3 +709,18 @@ def test_a_view_shows_the_figures_of_an_earlier_visit_only_if_the_node_is_silent
     first, second = tab(script, silent)
     assert "7 tasks wait" in first
     assert ("7 tasks wait" in second) == silent
+
+
+@pytest.mark.parametrize(
+    ("size", "text"), [(None, ", \N{EN DASH}"), (0, ", 0 B"), (81_000, ", 81 kB")]
+)
+def test_the_ring_does_not_show_a_shard_of_unknown_size_as_empty(tab, size, text):
+    script = """
+    Map.groupBy ??= (items, of) => items.reduce( // Node.js 20 lacks it.
+      (map, item, i) => map.set(of(item, i), [...map.get(of(item, i)) ?? [], item]), new Map());
+    const { Ring } = await import('./ring.js');
+    given.frame.shards[0].bytes = given.size;
+    say(textOf(Ring(prepare(given.frame), 0)));
+    """
+    (ring,) = tab(script, {"frame": frame_at(60), "size": size})
+    assert ring.endswith(text)

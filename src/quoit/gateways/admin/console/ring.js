@@ -76,7 +76,7 @@ export function Ring(f, slot) {
   const chosen = ui.marked?.sector ?? sectors.findIndex((s) => s.lo <= slot && slot <= s.hi), said = sectors[chosen];
   const stuck = sum(sectors, (s) => s.stuck), moving = sum(f.shards, (s) => !!s.copy);
   const lines = said ? [said.one ? 'shard' : 'shards', said.one ? said.shards[0].id : said.shards.length, said.state,
-    `${short(said.ops)}/s, ${bytes(sum(said.shards, (s) => s.bytes))}`]
+    `${short(said.ops)}/s, ${bytes(said.shards.some((s) => s.bytes == null) ? null : sum(said.shards, (s) => s.bytes))}`]
     : ['', whole(stuck || f.shards.length), verb(stuck || f.shards.length, 'shard', 'shards'), stuck ? 'stopped' : moving ? `${moving} moving` : ''];
   const focus = (e) => mark({ sector: [...e.currentTarget.querySelectorAll('.sector')].indexOf(e.target) })();
   return html`<div class="ring-box" onkeyup=${focus}><svg class="ring" viewBox="0 0 600 600" role="group" aria-label="Ring; the arrow keys go round">
