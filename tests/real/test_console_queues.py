@@ -45,3 +45,25 @@ def test_a_result_with_many_false_beginnings_counts_for_its_queue(tmp_path):
         db.set("arq:result:a", result)
         (queue,) = Browser(cluster.nodes[0]["admin"]).get("/v1/queues")["queues"]
         assert (queue["name"], queue["failed"]) == ("mail", 1)
+
+
+def test_celery_tasks_of_every_priority_count_unless_their_keys_are_unknown(tmp_path):
+    """Celery writes these keys with the options `priority_steps`, `sep` and `global_keyprefix`."""
+    cases = [
+        ("", "\x06\x16", [("mail", 10, 1)], True),
+        ("", ":", [("mail", 10, 1)], True),
+        ("", "::", [], False),
+        ("", "|", [], False),
+        ("shop:", "\x06\x16", [], True),
+    ]
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        browser = Browser(cluster.nodes[0]["admin"])
+        for prefix, sep, queues, complete in cases:
+            db.flushdb()
+            db.sadd(f"{prefix}_kombu.binding.tasks", sep.join(["route", "", "mail"]))
+            db.hset(f"{prefix}unacked", "a", '[{"headers":{}},"tasks","route"]')
+            for key in ("mail", *(f"mail{sep}{priority}" for priority in range(1, 10))):
+                db.rpush(prefix + key, "task")
+            found = browser.get("/v1/queues")
+            assert [(q["name"], q["waiting"], q["running"]) for q in found["queues"]] == queues
+            assert found["complete"] == complete

@@ -33,7 +33,8 @@ _READ_BYTES_MAX = 16 * 1024 * 1024
 
 _BINDING, _CELERY_RESULT = b"_kombu.binding.", b"celery-task-meta-"
 _SEPARATOR = b"\x06\x16"
-_PRIORITIES = (b"", *(_SEPARATOR + b"%d" % step for step in (3, 6, 9)))
+_PRIORITIES = range(1, 10)
+"""Celery's `priority_steps` can give each a list of its own. Priority 0 uses the queue's name."""
 _CELERY_FAILED = re.compile(rb'^\{"status": ?"FAILURE"|^\x80.{0,20}status\x94\x8c\x07FAILURE', re.S)
 _CELERY_QUEUE = re.compile(rb'"queue": ?"([^"\\]*)"')
 _ARQ_RUNNING, _ARQ_RESULT, _ARQ_HEALTH = b"arq:in-progress:", b"arq:result:", b":health-check"
@@ -161,18 +162,21 @@ class _Survey:
 
     async def celery(self) -> list[Queue]:
         routes: dict[tuple[bytes, bytes], bytes] = {}
+        separators: dict[bytes, set[bytes]] = {}
         for exchange in sorted({b"celery", *self._after(_BINDING, _QUEUES_MAX)}):
             if exchange.endswith(b".pidbox") or exchange == b"celeryev":
                 continue  # These carry the workers' commands and events.
             for binding in await self._members(_BINDING + exchange):
-                routing_key, name = (
-                    binding.partition(_SEPARATOR)[0],
-                    binding.rpartition(_SEPARATOR)[2],
-                )
+                if (parts := _split_binding(binding)) is None:
+                    self.complete = False
+                    continue
+                routing_key, separator, name = parts
+                separators.setdefault(name, set()).add(separator)
                 routes[exchange, routing_key] = routes[b"", name] = name
         found = {}
         for name in self._first(sorted(set(routes.values())), _QUEUES_MAX):
-            lengths = await self._each([("LLEN", name + step) for step in _PRIORITIES])
+            lists = [b"%b%b%d" % (name, sep, n) for sep in separators[name] for n in _PRIORITIES]
+            lengths = await self._each([("LLEN", key) for key in (name, *lists)])
             waiting = None if lengths[0] is None else sum(filter(None, lengths))
             found[name] = Queue("celery", shown(name), shown(name), waiting)
         if found:
@@ -293,6 +297,19 @@ class _Survey:
         since_s = next((max(0.0, float(ms)) / 1000 for job, ms in jobs if job not in own), None)
         queue.oldest_s = self._age_s(since_s)
         return queue, [job for job in running if job not in own]
+
+
+def _split_binding(binding: bytes) -> tuple[bytes, bytes, bytes] | None:
+    """The routing key, separator and queue of a binding of Celery, or None if the separator is unknown.
+
+    Celery joins the routing key, a pattern (empty except for topics) and the queue with its option `sep`.
+    """
+    if _SEPARATOR in binding:
+        return binding.partition(_SEPARATOR)[0], _SEPARATOR, binding.rpartition(_SEPARATOR)[2]
+    if binding.count(b"::") == 1:
+        routing_key, name = binding.split(b"::")
+        return routing_key, b":", name
+    return None
 
 
 def _arq_queue_of(tail: bytes) -> bytes | None:
