@@ -547,7 +547,7 @@ def test_a_savepoint_does_not_hide_why_its_transaction_has_failed(url, process) 
         assert session.scalar(text("select x from u")) == 1
 
 
-_DJANGO_NESTED = """
+_DJANGO_INTERRUPT = """
 import pytest, quoit
 from django.conf import settings
 settings.configure(DATABASES={"default": {"ENGINE": "quoit.client.sql.django", "NAME": "memory:/shop"}})
@@ -559,6 +559,9 @@ def interrupt():
 cursor, hooks = connection.cursor(), []
 cursor.execute("create table t(x)")
 connection.connection.create_function("interrupt", 0, interrupt)
+"""
+
+_DJANGO_NESTED = """
 with pytest.raises(KeyboardInterrupt), transaction.atomic(), transaction.atomic():
     cursor.execute("select interrupt()")
 with pytest.raises(OperationalError, match="has failed"), transaction.atomic():
@@ -576,7 +579,7 @@ assert not hooks and not quoit.connect("memory:").exists("{shop}mails")
 
 @pytest.mark.long
 def test_an_atomic_block_raises_if_its_transaction_has_failed_in_an_inner_one() -> None:
-    _run(_DJANGO_NESTED)
+    _run(_DJANGO_INTERRUPT + _DJANGO_NESTED)
 
 
 @pytest.mark.parametrize(("mode", "left"), [("", [1]), ("immediate", [])])
@@ -617,3 +620,27 @@ for name in "file:./data/shop", "file:var/store/shop", "memory:/data":
 def test_django_warns_of_a_directory_without_the_name_of_a_database(tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
     _run(_DJANGO_WITHOUT_NAME)
+
+
+_DJANGO_RELEASE = """
+from contextlib import nullcontext
+
+# Without autocommit, the outermost block is a savepoint, whose release commits.
+transaction.set_autocommit(False)
+for inner in nullcontext, transaction.atomic, nullcontext:
+    transaction.clean_savepoints()
+    with pytest.raises(OperationalError, match="has failed"), transaction.atomic():
+        cursor.execute("insert into t values(1)")
+        with pytest.raises(KeyboardInterrupt), inner():
+            cursor.execute("select interrupt()")
+    transaction.rollback()
+with transaction.atomic():
+    cursor.execute("insert into t values(2)")
+transaction.rollback()
+assert cursor.execute("select x from t").fetchall() == [(2,)]
+"""
+
+
+@pytest.mark.long
+def test_django_does_not_release_a_savepoint_of_a_failed_transaction() -> None:
+    _run(_DJANGO_INTERRUPT + _DJANGO_RELEASE)

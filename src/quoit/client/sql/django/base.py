@@ -119,6 +119,8 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     ops_class = _Operations
     validation_class = DatabaseValidation
     transaction_mode: str | None
+    _abandoned: str | None = None
+    """The savepoint of a failed transaction that Django has rolled back to, and is about to release."""
 
     @property
     def redis(self) -> Queued:
@@ -159,12 +161,15 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
 
     def _savepoint_rollback(self, sid: str) -> None:
         # After a refusal, Django would roll back the outer block without any error. Its commit raises one.
-        if not self._has_failed():
+        if self._has_failed():
+            self._abandoned = sid
+        else:
             super()._savepoint_rollback(sid)
 
     def _savepoint_commit(self, sid: str) -> None:
-        # Django also releases a savepoint after a rollback to it.
-        if not self._has_failed():
+        # Django also releases a savepoint after a rollback to it. Other releases must report the failure.
+        abandoned, self._abandoned = self._abandoned, None
+        if sid != abandoned or not self._has_failed():
             super()._savepoint_commit(sid)
 
     def _has_failed(self) -> bool:
