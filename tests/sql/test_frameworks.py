@@ -644,3 +644,18 @@ assert cursor.execute("select x from t").fetchall() == [(2,)]
 @pytest.mark.long
 def test_django_does_not_release_a_savepoint_of_a_failed_transaction() -> None:
     _run(_DJANGO_INTERRUPT + _DJANGO_RELEASE)
+
+
+_DJANGO_MIGRATION = """
+with pytest.raises(KeyboardInterrupt), connection.schema_editor() as editor:
+    editor.execute("drop table t")
+    editor.execute("select interrupt()")
+assert not connection.in_atomic_block
+assert cursor.execute("select x from t").fetchall() == []
+assert cursor.execute("pragma foreign_keys").fetchall() == [(1,)]
+"""
+
+
+@pytest.mark.long
+def test_a_failed_migration_raises_its_own_error_and_is_rolled_back() -> None:
+    _run(_DJANGO_INTERRUPT + _DJANGO_MIGRATION)

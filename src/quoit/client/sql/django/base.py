@@ -14,7 +14,8 @@ from typing import Any, Self
 import django
 from django import db
 from django.core.exceptions import ImproperlyConfigured
-from django.db.backends.sqlite3 import base, client, features, operations
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
+from django.db.backends.sqlite3 import base, client, features, operations, schema
 from django.db.backends.sqlite3._functions import register
 from django.utils.asyncio import async_unsafe
 
@@ -108,11 +109,25 @@ class _Operations(operations.DatabaseOperations):  # type: ignore[misc]
             return tuple(local.execute("SELECT QUOTE(?)", (one,)).fetchone()[0] for one in params)
 
 
+class _SchemaEditor(schema.DatabaseSchemaEditor):  # type: ignore[misc]
+    """`connection.schema_editor()`."""
+
+    def __exit__(self, *error: object) -> None:
+        if self.connection._has_failed():
+            # Django would check the foreign keys first. That refusal would hide the error, and prevent the
+            # rollback.
+            BaseDatabaseSchemaEditor.__exit__(self, *error)
+            self.connection.enable_constraint_checking()
+        else:
+            super().__exit__(*error)
+
+
 class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     """`django.db.connection`."""
 
     display_name = "SQLite in quoit"
     Database = dbapi
+    SchemaEditorClass = _SchemaEditor
     client_class = _Client
     creation_class = DatabaseCreation
     features_class = _Features
