@@ -659,3 +659,64 @@ assert cursor.execute("pragma foreign_keys").fetchall() == [(1,)]
 @pytest.mark.long
 def test_a_failed_migration_raises_its_own_error_and_is_rolled_back() -> None:
     _run(_DJANGO_INTERRUPT + _DJANGO_MIGRATION)
+
+
+@pytest.mark.parametrize("driver", ["quoit", "sqlite"])
+def test_a_session_block_ends_silently_after_a_caught_error_of_a_flush(url, tmp_path, driver):
+    class Row(declarative_base()):
+        __tablename__ = "t"
+        x = Column(Integer, primary_key=True)
+
+    place = f"shop?store={url}&" if driver == "quoit" else f"{tmp_path}/shop?"
+    engine = create_engine(f"{driver}:///{place}timeout=0")
+    Row.metadata.create_all(engine)
+    with engine.connect() as writer, Session(engine) as session:
+
+        def fail() -> None:
+            session.add(Row(x=1))
+            with pytest.raises(exc.OperationalError, match="is locked"):
+                session.begin_nested()
+
+        writer.execute(text("begin immediate"))
+        with session.begin():
+            fail()
+        assert session.get(Row, 1) is None
+        fail()
+        with pytest.raises(exc.PendingRollbackError):
+            session.commit()
+    engine.dispose()
+
+
+_DJANGO_CAUGHT = {
+    "no savepoint": """
+with transaction.atomic():
+    cursor.execute("insert into t values(1)")
+    with pytest.raises(KeyboardInterrupt), transaction.atomic(savepoint=False):
+        cursor.execute("select interrupt()")
+assert cursor.execute("select x from t").fetchall() == []
+""",
+    "second commit": """
+from unittest import mock
+
+transaction.set_autocommit(False)
+cursor.execute("insert into t values(1)")
+with mock.patch("quoit.client.sql.remote.Remote.commit", side_effect=quoit.OutcomeUnknown("")):
+    with pytest.raises(quoit.OutcomeUnknown):
+        transaction.commit()
+transaction.commit()
+assert cursor.execute("select x from t").fetchall() == []
+""",
+    "foreign keys": """
+with pytest.raises(OperationalError, match="nothing of"), connection.schema_editor():
+    connection.redis.lset("{shop}missing", 0, 1)
+assert cursor.execute("pragma foreign_keys").fetchall() == [(0,)]
+connection.close()
+assert connection.cursor().execute("pragma foreign_keys").fetchall() == [(1,)]
+""",
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("case", _DJANGO_CAUGHT)
+def test_django_goes_on_silently_after_a_caught_error(case: str) -> None:
+    _run(_DJANGO_INTERRUPT + _DJANGO_CAUGHT[case])
