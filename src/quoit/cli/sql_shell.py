@@ -24,9 +24,9 @@ _OFFERED = frozenset((
     "output", "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
 ))  # fmt: skip
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
+_IS_SHADOW = "type = 'table' and name in (select name from pragma_table_list where type = 'shadow')"
 _CREATION = (
-    "iif(type = 'table' and name in (select name from pragma_table_list where type = 'shadow'), "
-    "'CREATE TABLE IF NOT EXISTS' || substr(sql, length('CREATE TABLE ')), sql)"
+    f"iif({_IS_SHADOW}, 'CREATE TABLE IF NOT EXISTS' || substr(sql, length('CREATE TABLE ')), sql)"
 )
 """The statement for an object. A virtual table creates its shadow tables by itself."""
 _NAMES = (
@@ -175,7 +175,8 @@ class SqlShell(Shell):
 
     def command_schema(self, cmd: list[str]) -> None:
         """schema ?TABLE?: Shows the statements that create the database, or a table"""
-        self._list(_CREATION, "sql is not null order by rowid", cmd, _with_semicolon)
+        # VACUUM moves a virtual table behind its shadow tables, but it has to be created first.
+        self._list(_CREATION, f"sql is not null order by {_IS_SHADOW}, rowid", cmd, _with_semicolon)
 
 
 def _with_semicolon(sql: str) -> str:

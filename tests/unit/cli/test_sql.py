@@ -616,8 +616,9 @@ def test_the_shell_prints_a_placeholder_for_a_blob(sql, capsys, mode):
 
 
 @pytest.mark.parametrize("module", ["fts5(a)", "rtree(id, low, high)"])
-def test_the_schema_of_a_virtual_table_can_be_run(sql, capsys, module):
-    assert sql("shop", f"create virtual table v using {module}", ".schema") == 0
+@pytest.mark.parametrize("then", ["", "vacuum"])
+def test_the_schema_of_a_virtual_table_can_be_run(sql, capsys, module, then):
+    assert sql("shop", f"create virtual table v using {module}; {then}", ".schema") == 0
     schema = capsys.readouterr().out
     assert sql("copy", schema, ".schema") == 0
     assert capsys.readouterr().out == schema
