@@ -200,5 +200,6 @@ def test_audit_says_that_the_log_of_a_replaced_disk_is_gone(
     machines.wait_whole(1, 4, 3)
     machines.wait_for(2, '"ready"')
     assert "user=shop" not in output_of("show")
-    assert all("not included" in output_of(command) for command in ("show", "verify"))
+    for command in ("show", "verify"):
+        assert "not included: m2 (node 2)" in output_of(command).splitlines()[-1]
     assert output_of("verify").startswith("intact")

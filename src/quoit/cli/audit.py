@@ -79,7 +79,9 @@ def _name_removed(admin: str) -> None:
     """Say which nodes have left the cluster with their logs, if the node at `admin` can tell."""
     with suppress(AdminError, OSError, ValueError):
         records = [node["record"] for node in ask(admin, "/v1/nodes?all")]
-        if names := ", ".join(one["name"] for one in records if one["state"] == "removed"):
+        removed = [one for one in records if one["state"] == "removed"]
+        # A node that has replaced another one can have the same name.
+        if names := ", ".join(f"{one['name']} (node {one['id']})" for one in removed):
             print(f"quoit: the logs of removed nodes are not included: {names}", file=sys.stderr)
 
 
