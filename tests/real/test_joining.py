@@ -230,3 +230,35 @@ def test_a_named_machine_that_lost_a_workers_directory_runs_its_other_workers(
     nodes.wait_ready("b")
     assert "already called db-2" in (nodes.place / "b.out").read_text()
     assert "worker_not_started" in (nodes.place / "b.out").read_text()
+
+
+def test_a_machine_is_not_ready_while_a_lost_worker_has_the_only_copy(nodes: Nodes) -> None:
+    """docs/how-to/change-a-cluster.md states this limit."""
+    ports = choose(6, 0)
+    first = f"127.0.0.1:{ports[0][1]}"
+    machine = [*port_flags(ports[1]), "--name", "db", "--workers", "2", "--join", first]
+    nodes.launch("a", *port_flags(ports[0]), "--replication-factor", "1", "--shards", "3")
+    nodes.wait_ready("a")
+    nodes.launch("b", *machine)
+    nodes.wait_ready("b")
+    number = ask_cluster(first, "/v1/nodes/db-2")["record"]["id"]
+
+    def has_an_only_copy() -> bool:
+        status = ask_cluster(first, "/v1/status")
+        return not status.get("job") and [number] in [one["replicas"] for one in status["shards"]]
+
+    def restart_after_renaming(old: str, new: str) -> None:
+        nodes.running["b"].terminate()
+        nodes.running["b"].wait(PATIENCE_S)
+        shutil.rmtree(nodes.place / new, ignore_errors=True)
+        (nodes.place / old).rename(nodes.place / new)
+        nodes.launch("b", *machine)
+
+    until(has_an_only_copy)
+    restart_after_renaming("b/worker-2", "away")
+    until(lambda: "worker_not_started" in (nodes.place / "b.out").read_text())
+    time.sleep(3)
+    assert nodes.running["b"].poll() is None
+    assert not (nodes.place / "b.ready").exists()
+    restart_after_renaming("away", "b/worker-2")
+    nodes.wait_ready("b")

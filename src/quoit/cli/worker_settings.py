@@ -6,6 +6,7 @@ Its ports are 10 * (k - 1) higher than the machine's, unless a list of peers nam
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
+from itertools import zip_longest
 from pathlib import Path
 from socket import gethostname
 from typing import Any
@@ -18,6 +19,7 @@ from quoit.cli.join import is_removed, recorded_zone
 from quoit.cli.listening import PORTS, bind_ports, close_all, first_known, known_name, open_ports
 from quoit.node.config import PeerAddress
 from quoit.runtime.disk import RealDisk
+from quoit.runtime.nodes_file import ClusterView
 from quoit.runtime.paths import exists, expanded, may_exist
 from quoit.storage.small_file import replace_file
 
@@ -144,7 +146,15 @@ def _strangers(base: ServeConfig, configs: list[ServeConfig]) -> list[ServeConfi
     _, view = first_known(base.data_dir, base.workers)
     if view is None:
         return [] if base.node_id else new
-    return [config for config in new if config.node_id not in view.founders]
+    founders = _possible_founders(view, base.node_id)
+    return [config for config in new if config.node_id not in founders]
+
+
+def _possible_founders(view: ClusterView, first: int) -> list[int]:
+    """The founders that may be workers of the machine whose first number is `first`. A machine's founders all
+    began in one zone."""
+    zones = dict(zip_longest(view.founders, view.founder_zones))
+    return [one for one in view.founders if first not in zones or zones[one] == zones[first]]
 
 
 def check_files(values: Mapping[str, Any], warn: Callable[[str], object]) -> None:
@@ -278,9 +288,12 @@ def _can_shrink(place: Path, found: _Machine, wanted: _Machine) -> bool:
     if any(_is_a_node(place / name) for name in _directories(found)[wanted.workers :]):
         return False
     _, view = first_known(place, wanted.workers)
+    if view is None:
+        return False
     # A new cluster waits for all of its founders.
+    founders = _possible_founders(view, found.node_id)
     numbers = range(found.node_id + wanted.workers, found.node_id + found.workers)
-    return view is not None and not (found.node_id and any(n in view.founders for n in numbers))
+    return not (found.node_id and any(n in founders for n in numbers))
 
 
 def _is_a_node(directory: Path) -> bool:

@@ -266,3 +266,59 @@ def test_a_removed_worker_that_had_joined_is_replaced_only_with_join(tmp_path: P
     assert [one.name for one in workers_of({}, values)] == ["worker-1"]
     _, new = workers_of({}, {**values, "join": f"127.0.0.1:{admin}"})
     assert new.config.node_id == 0, "it asks for a new number"
+
+
+def raised_founders(tmp_path: Path, zones: str) -> dict[str, Any]:
+    """The former settings of a machine with founders 1 and 2, after it was started with four workers. `zones`
+    has a letter for each founder of the cluster."""
+    values: dict[str, Any] = {"data_dir": str(tmp_path), "workers": 2}
+    for worker in workers_of({}, values):
+        node = msgspec.structs.replace(
+            node_options(worker.config).node,
+            founders=tuple(range(1, len(zones) + 1)),
+            founder_zones=tuple(zones),
+        )
+        write_view(RealDisk(worker.config.data_dir), view_of(node, node.nodes))
+        Path(worker.config.data_dir, "node.json").touch()
+    remember_workers(ServeConfig(data_dir=str(tmp_path), node_id=1, workers=4))
+    return values
+
+
+def test_a_machine_goes_back_after_it_asked_for_the_number_of_another_founder(
+    tmp_path: Path,
+) -> None:
+    assert len(workers_of({}, raised_founders(tmp_path, "aabb"))) == 2
+
+
+def test_a_new_worker_does_not_pass_for_the_founder_on_another_machine(tmp_path: Path) -> None:
+    raised = raised_founders(tmp_path, "aabb") | {"workers": 4}
+    assert [one.config.node_id for one in workers_of({}, raised)] == [1, 2]
+    joining = workers_of({}, raised | {"join": "there:1"})
+    assert [len(one.config.peers) for one in joining] == [2, 2, 0, 0]
+
+
+def test_a_founder_in_the_same_zone_bars_the_way_back_until_the_file_is_deleted(
+    tmp_path: Path,
+) -> None:
+    """docs/how-to/change-a-cluster.md states this limit."""
+    former = raised_founders(tmp_path, "aaa")
+    with pytest.raises(BadRequest, match="data of 4 workers"):
+        workers_of({}, former)
+    (tmp_path / "workers.json").unlink()
+    assert len(workers_of({}, former)) == 2
+
+
+def test_a_machine_cannot_go_back_if_a_later_worker_has_joined(tmp_path: Path) -> None:
+    """docs/how-to/change-a-cluster.md states this limit."""
+    former = raised_founders(tmp_path, "aa")
+    (tmp_path / "worker-4").mkdir()
+    (tmp_path / "worker-4" / "node.json").touch()
+    with pytest.raises(BadRequest, match="data of 4 workers"):
+        workers_of({}, former)
+    assert [one.config.node_id for one in workers_of({}, former | {"workers": 4})] == [1, 2, 4]
+
+
+def test_new_workers_of_a_founder_ask_for_fixed_numbers_without_a_node_id(tmp_path: Path) -> None:
+    """docs/how-to/change-a-cluster.md states this limit."""
+    raised = raised_founders(tmp_path, "aa") | {"workers": 4, "join": "there:1"}
+    assert "--node-id 3" in " ".join(workers_of({}, raised)[2].words)
