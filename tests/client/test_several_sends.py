@@ -1,8 +1,12 @@
 """A library may send several commands in one attempt. Nodes would recognize none of them in the next one."""
 
 import asyncio
+from functools import partial
 
 import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.simulated import SimulatedCluster
@@ -82,3 +86,78 @@ def test_a_health_check_does_not_make_a_write_the_first_command_of_its_attempt()
 
         with pytest.raises(OutcomeUnknown):
             connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
+
+
+def _retrying(connection, attempt):
+    return connection.retry.call_with_retry(attempt, lambda error: connection.disconnect())
+
+
+_ONLY_TIME_OUTS = {"retry": Retry(NoBackoff(), 3, (redis.TimeoutError,))}
+
+
+@pytest.mark.parametrize(("options", "is_nested"), [({}, True), (_ONLY_TIME_OUTS, False)])
+def test_unknown_after_a_write_ends_any_policy(options, is_nested):
+    cluster = SimulatedCluster()
+    with cluster.client(**options).client() as db:
+        connection = db.connection
+
+        def attempt():
+            connection.send_command(*_WRITE)
+            assert connection.read_response() == 1
+            cluster.partition(1)
+            connection.send_packed_command(connection.pack_commands([["MULTI"], _READ, ["EXEC"]]))
+            return [connection.read_response() for _ in range(3)]
+
+        with pytest.raises(OutcomeUnknown):
+            _retrying(connection, partial(_retrying, connection, attempt) if is_nested else attempt)
+
+
+# docs/how-to/errors.md states the following limits.
+
+
+def test_a_policy_that_ignores_broken_connections_does_not_tell_of_an_earlier_write():
+    cluster = SimulatedCluster()
+    with cluster.client(**_ONLY_TIME_OUTS).client() as db:
+        with pytest.raises(redis.ConnectionError) as caught:
+            _send_each(cluster, db, [_WRITE, _READ], "kill")
+        assert not isinstance(caught.value, OutcomeUnknown)
+        assert db.get("a") == b"1"
+
+
+def test_a_retry_inside_another_one_can_double_a_write():
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        attempt = partial(_send_each, cluster, db, [_WRITE, _READ], "kill")
+        assert _retrying(db.connection, attempt) == b"2"
+
+
+def test_an_error_from_elsewhere_repeats_the_write_of_an_attempt():
+    errors = [redis.ConnectionError("another server has failed")]
+    with SimulatedCluster().client().client() as db:
+
+        def attempt():
+            db.connection.send_command(*_WRITE)
+            db.connection.read_response()
+            if errors:
+                raise errors.pop()
+
+        _retrying(db.connection, attempt)
+        assert db.get("a") == b"2"
+
+
+def test_a_retry_around_a_method_of_the_client_can_double_a_later_write(monkeypatch):
+    """The connection counts the first write twice, and the node once."""
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        parse = db.parse_response
+
+        def lose_reply(*args, **options):
+            monkeypatch.undo()
+            cluster.run(0.5)
+            db.connection.disconnect()
+            return parse(*args, **options)
+
+        monkeypatch.setattr(db, "parse_response", lose_reply)
+        assert _retrying(db.connection, partial(db.incr, "a")) == 1
+        monkeypatch.setattr(db, "parse_response", lose_reply)
+        assert db.incr("b") == 2

@@ -922,4 +922,14 @@ CLIENT_MUTANTS = [
         test="tests/client/test_several_sends.py::"
         "test_an_attempt_that_fails_after_its_write_is_not_repeated",
     ),
+    Mutant(
+        id="xALONE4",
+        what="a read's UNKNOWN repeats an earlier write of a nested attempt",
+        module="quoit.client.rule",
+        function="Rule._begin",
+        old="is_first and ",
+        new="",
+        checks="test",
+        test="tests/client/test_several_sends.py::test_unknown_after_a_write_ends_any_policy",
+    ),
 ]

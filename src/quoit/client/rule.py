@@ -112,7 +112,7 @@ class Rule(_Connection):
     _logs_in   whether the connection is being opened
     _is_sending  whether a command is being sent, so that the connection must not be opened
     _sent      the kind of what was sent last
-    _is_alone  whether that followed no unanswered command
+    _is_alone  whether that followed no unanswered command, and no other one of the same attempt
     _unread    the number of replies that have yet to be read. It grows before sending and shrinks after
                reading, so an interrupted command never leaves it too small. It is -inf while the server sends
                messages that nobody has asked for
@@ -298,7 +298,8 @@ class Rule(_Connection):
             # A pipeline after a WATCH ends with EXEC.
             self._bound = self._multi = self._multi and name_of(packed.names[-1]) != "EXEC"
         self.numbers.begin(replies, depth, watched=watched)
-        self._is_alone = self._unread == replies
+        is_first = self.numbers.sends == 1 or not self.numbers.busy
+        self._is_alone = is_first and self._unread == replies
 
     def _with_batch(self, command: Any) -> Any:
         """The packed `command` or pipeline, and before it what lets the node recognize its commands."""
