@@ -112,6 +112,23 @@ def test_unknown_after_a_write_ends_any_policy(options, is_nested):
             _retrying(connection, partial(_retrying, connection, attempt) if is_nested else attempt)
 
 
+def test_a_retry_around_a_method_of_the_client_does_not_double_a_later_write(monkeypatch):
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        parse = db.parse_response
+
+        def lose_reply(*args, **options):
+            monkeypatch.undo()
+            cluster.run(0.5)
+            db.connection.disconnect()
+            return parse(*args, **options)
+
+        monkeypatch.setattr(db, "parse_response", lose_reply)
+        assert _retrying(db.connection, partial(db.incr, "a")) == 1
+        monkeypatch.setattr(db, "parse_response", lose_reply)
+        assert db.incr("b") == 1
+
+
 # docs/how-to/errors.md states the following limits.
 
 
@@ -143,21 +160,3 @@ def test_an_error_from_elsewhere_repeats_the_write_of_an_attempt():
 
         _retrying(db.connection, attempt)
         assert db.get("a") == b"2"
-
-
-def test_a_retry_around_a_method_of_the_client_can_double_a_later_write(monkeypatch):
-    """The connection counts the first write twice, and the node once."""
-    cluster = SimulatedCluster()
-    with cluster.client().client() as db:
-        parse = db.parse_response
-
-        def lose_reply(*args, **options):
-            monkeypatch.undo()
-            cluster.run(0.5)
-            db.connection.disconnect()
-            return parse(*args, **options)
-
-        monkeypatch.setattr(db, "parse_response", lose_reply)
-        assert _retrying(db.connection, partial(db.incr, "a")) == 1
-        monkeypatch.setattr(db, "parse_response", lose_reply)
-        assert db.incr("b") == 2

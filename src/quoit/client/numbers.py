@@ -98,6 +98,9 @@ class Numbers:
     def begin(self, count: int, depth: int, *, watched: bool) -> None:
         """`count` commands are about to be sent on an open connection. If they were sent before, they keep
         their numbers."""
+        if self.owed and self.sends and count == self._count == 1:
+            # A nested retry policy repeats the command. The node gives it its former number.
+            self._next = self._first
         self.owed = False
         self.sends += 1
         self.waits = self.skips = False
