@@ -112,21 +112,54 @@ def test_unknown_after_a_write_ends_any_policy(options, is_nested):
             _retrying(connection, partial(_retrying, connection, attempt) if is_nested else attempt)
 
 
-def test_a_retry_around_a_method_of_the_client_does_not_double_a_later_write(monkeypatch):
+def _lose_next_reply(cluster, connection):
+    def read_response(*args, **options):
+        del connection.read_response
+        cluster.run(0.5)
+        connection.disconnect()
+        return connection.read_response(*args, **options)
+
+    # Otherwise a reply of the login would get lost.
+    connection.connect()
+    connection.read_response = read_response
+
+
+def _send_together(connection, commands):
+    """Send the commands as a pipeline with the retry policy, and return the last reply."""
+
+    def attempt():
+        connection.send_packed_command(connection.pack_commands(commands))
+        return [connection.read_response() for _ in commands][-1]
+
+    return _retrying(connection, attempt)
+
+
+def test_a_retry_around_a_method_of_the_client_does_not_double_a_later_write():
     cluster = SimulatedCluster()
     with cluster.client().client() as db:
-        parse = db.parse_response
-
-        def lose_reply(*args, **options):
-            monkeypatch.undo()
-            cluster.run(0.5)
-            db.connection.disconnect()
-            return parse(*args, **options)
-
-        monkeypatch.setattr(db, "parse_response", lose_reply)
+        _lose_next_reply(cluster, db.connection)
         assert _retrying(db.connection, partial(db.incr, "a")) == 1
-        monkeypatch.setattr(db, "parse_response", lose_reply)
+        _lose_next_reply(cluster, db.connection)
         assert db.incr("b") == 1
+
+
+@pytest.mark.parametrize("commands", [[["MULTI"], _WRITE, ["EXEC"]], [_WRITE, _READ]])
+def test_a_nested_retry_of_a_pipeline_does_not_double_a_later_write(commands):
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        _lose_next_reply(cluster, db.connection)
+        _retrying(db.connection, partial(_send_together, db.connection, commands))
+        _lose_next_reply(cluster, db.connection)
+        assert db.incr("a") == 2
+
+
+def test_a_retry_around_a_blocking_pop_gets_the_job_whose_reply_was_lost():
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        db.rpush("jobs", "first", "second")
+        _lose_next_reply(cluster, db.connection)
+        assert _retrying(db.connection, partial(db.blpop, "jobs", 1)) == (b"jobs", b"first")
+        assert db.lrange("jobs", 0, -1) == [b"second"]
 
 
 # docs/how-to/errors.md states the following limits.
@@ -146,6 +179,14 @@ def test_a_retry_inside_another_one_can_double_a_write():
     with cluster.client().client() as db:
         attempt = partial(_send_each, cluster, db, [_WRITE, _READ], "kill")
         assert _retrying(db.connection, attempt) == b"2"
+
+
+def test_a_retry_inside_another_one_can_double_the_write_of_a_pipeline():
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        _lose_next_reply(cluster, db.connection)
+        attempt = partial(_send_together, db.connection, [_READ, _WRITE])
+        assert _retrying(db.connection, attempt) == 2
 
 
 def test_an_error_from_elsewhere_repeats_the_write_of_an_attempt():

@@ -932,4 +932,26 @@ CLIENT_MUTANTS = [
         checks="test",
         test="tests/client/test_several_sends.py::test_unknown_after_a_write_ends_any_policy",
     ),
+    Mutant(
+        id="xNESTED1",
+        what="a nested retry sends a blocking pop again under a new number",
+        module="quoit.client.numbers",
+        function="Numbers.begin",
+        old="elif self._left",
+        new="if self._left",
+        checks="test",
+        test="tests/client/test_several_sends.py::"
+        + "test_a_retry_around_a_blocking_pop_gets_the_job_whose_reply_was_lost",
+    ),
+    Mutant(
+        id="xNESTED2",
+        what="the connection counts a transaction twice if a nested retry repeats it",
+        module="quoit.client.numbers",
+        function="Numbers.begin",
+        old="count == self._count",
+        new="count == self._count == 1",
+        checks="test",
+        test="tests/client/test_several_sends.py::"
+        + "test_a_nested_retry_of_a_pipeline_does_not_double_a_later_write",
+    ),
 ]

@@ -98,16 +98,17 @@ class Numbers:
     def begin(self, count: int, depth: int, *, watched: bool) -> None:
         """`count` commands are about to be sent on an open connection. If they were sent before, they keep
         their numbers."""
-        if self.owed and self.sends and count == self._count == 1:
-            # A nested retry policy repeats the command. The node gives it its former number.
-            self._next = self._first
+        is_expected = self.owed and count == self._count and depth == 1
         self.owed = False
         self.sends += 1
         self.waits = self.skips = False
         if self.sends > 1:
             self.doubt = None
         if self.doubt is None:
-            if self._left and self.known and count == depth == 1:
+            if is_expected and self.sends > 1:
+                # A nested retry policy repeats the commands. The node gives them their former numbers.
+                self._next = self._first
+            elif self._left and self.known and count == depth == 1:
                 self._skip()
             self._first = self._next
             self._next += count
