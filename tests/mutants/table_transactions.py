@@ -459,4 +459,37 @@ TRANSACTION_MUTANTS = [
         test="tests/unit/node/test_lost_votes.py::"
         + "test_a_transaction_with_a_pattern_does_not_lock_all_keys_again_if_a_vote_is_slow",
     ),
+    Mutant(
+        id="xFAILED1",
+        what="a late script answers with its own error although its writes are dropped",
+        module=_COORDINATOR,
+        function="_has_failed",
+        old="effects.items or ",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_late_scripts.py::"
+        + "test_a_late_script_loses_its_error_after_any_kind_of_effect",
+    ),
+    Mutant(
+        id="xFAILED2",
+        what="a late script answers with its own error although its flush is dropped",
+        module=_COORDINATOR,
+        function="_has_failed",
+        old=" or effects.ranges",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_late_scripts.py::"
+        + "test_a_late_script_loses_its_error_after_any_kind_of_effect",
+    ),
+    Mutant(
+        id="xFAILED3",
+        what="a late script answers with its own error although its messages are dropped",
+        module=_COORDINATOR,
+        function="_has_failed",
+        old=" or has_published",
+        new="",
+        checks="test",
+        test="tests/unit/gateways/test_late_scripts.py::"
+        + "test_a_late_script_loses_its_error_after_any_kind_of_effect",
+    ),
 ]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.shard.borrowed import Borrowed
 from tests.unit.gateways.test_gone_while_blocked import Host
 from tests.unit.node.harness import Cluster
 
@@ -34,3 +35,21 @@ def test_a_late_script_does_not_answer_as_if_it_had_written(first, result):
 @_BEGINNINGS
 def test_a_late_script_that_fails_keeps_its_error(first):
     assert b"my mistake" in _run_late(first, "error('my mistake')")
+
+
+@pytest.mark.parametrize("call", ["'SET', 'a', 2", "'FLUSHDB'", "'PUBLISH', 'c', ''"])
+def test_a_late_script_loses_its_error_after_any_kind_of_effect(call, monkeypatch):
+    host = Host(Cluster(size=1, shards=2))
+    client = host.client()
+    client.run("SET", "a", 1)
+    run = Borrowed.run
+
+    def run_and_freeze(*args):
+        result = run(*args)
+        host.cluster.clock.us += 7_000_000
+        return result
+
+    monkeypatch.setattr(Borrowed, "run", run_and_freeze)
+    source = f"redis.call({call}) return {{err = 'DENIED by me'}}"
+    assert b"nothing was changed" in client.run("EVAL", source, 2, "a", "b")
+    assert client.run("GET", "a") == b"$1\r\n1\r\n"
