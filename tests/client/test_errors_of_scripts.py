@@ -2,6 +2,8 @@
 
 import pytest
 import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
 
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.simulated import SimulatedCluster
@@ -14,8 +16,10 @@ _SOURCE = "redis.call('INCR', KEYS[1]) return {err = ARGV[1]}"
     [
         ("DENIED by me", redis.ResponseError),
         ("ERR unknown command in the job", OutcomeUnknown),
+        ("LOADING my data", redis.ResponseError),
         ("NOAUTH for you", OutcomeUnknown),
         ("NOPERM for you", OutcomeUnknown),
+        ("WRONGPASS for you", OutcomeUnknown),
     ],
 )
 def test_the_error_of_a_repeated_script_can_look_like_a_refusal(error, raised, monkeypatch):
@@ -33,6 +37,15 @@ def test_the_error_of_a_repeated_script_can_look_like_a_refusal(error, raised, m
     with pytest.raises(raised):
         db.eval(_SOURCE, 1, "n", error)
     assert db.get("n") == b"1"
+
+
+@pytest.mark.parametrize(("code", "runs"), [("DENIED", b"1"), ("NOPERM", b"2"), ("READONLY", b"2")])
+def test_retry_on_error_runs_a_script_again_if_redis_py_knows_its_code(code, runs):
+    retry = Retry(NoBackoff(), 1)
+    db = SimulatedCluster().client(retry=retry, retry_on_error=[redis.ResponseError])
+    with pytest.raises(redis.ResponseError):
+        db.eval(_SOURCE, 1, "n", f"{code} for you")
+    assert db.get("n") == runs
 
 
 def test_a_protocol_error_of_a_script_hides_the_other_replies_of_its_pipeline():
