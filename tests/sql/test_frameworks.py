@@ -720,3 +720,55 @@ assert connection.cursor().execute("pragma foreign_keys").fetchall() == [(1,)]
 @pytest.mark.parametrize("case", _DJANGO_CAUGHT)
 def test_django_goes_on_silently_after_a_caught_error(case: str) -> None:
     _run(_DJANGO_INTERRUPT + _DJANGO_CAUGHT[case])
+
+
+_DJANGO_OUTAGE = """
+import redis
+from unittest import mock
+
+outage = mock.patch("quoit.client.sql.remote.Remote._call", side_effect=redis.ConnectionError)
+with pytest.raises(OperationalError), connection.schema_editor() as editor:
+    editor.execute("drop table t")
+    outage.start()
+    with mock.patch("quoit.client.sql.shared.Shared.prolong", side_effect=redis.ConnectionError):
+        editor.execute("select 1")
+outage.stop()
+assert connection.cursor().execute("select x from t").fetchall() == []
+assert connection.cursor().execute("pragma foreign_keys").fetchall() == [(1,)]
+"""
+
+
+@pytest.mark.long
+def test_foreign_keys_are_on_after_an_outage_in_the_middle_of_a_migration() -> None:
+    _run(_DJANGO_INTERRUPT + _DJANGO_OUTAGE)
+
+
+_DJANGO_EDITOR_ENDS = {
+    "before": """
+import quoit.sql
+
+writer = quoit.sql.connect("memory:", "shop")
+writer.execute("begin immediate")
+cursor.execute("pragma busy_timeout=0")
+with pytest.raises(OperationalError, match="is locked"), connection.schema_editor():
+    pass
+""",
+    "after": """
+import redis
+from unittest import mock
+
+outage = mock.patch("quoit.client.sql.remote.Remote._call", side_effect=redis.ConnectionError)
+with pytest.raises(OperationalError, match="nothing of"), connection.schema_editor() as editor:
+    editor.execute("insert into t values(1)")
+    transaction.on_commit(outage.start)
+outage.stop()
+assert cursor.execute("select x from t").fetchall() == [(1,)]
+""",
+}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("when", _DJANGO_EDITOR_ENDS)
+def test_a_failure_just_outside_a_migration_leaves_foreign_keys_off(when: str) -> None:
+    check = 'assert cursor.execute("pragma foreign_keys").fetchall() == [(0,)]'
+    _run(_DJANGO_INTERRUPT + _DJANGO_EDITOR_ENDS[when] + check)

@@ -116,8 +116,13 @@ class _SchemaEditor(schema.DatabaseSchemaEditor):  # type: ignore[misc]
         if self.connection._has_failed():
             # Django would check the foreign keys first. That refusal would hide the error, and prevent the
             # rollback.
-            BaseDatabaseSchemaEditor.__exit__(self, *error)
-            self.connection.enable_constraint_checking()
+            try:
+                BaseDatabaseSchemaEditor.__exit__(self, *error)
+                self.connection.enable_constraint_checking()
+            except BaseException:
+                # Foreign keys are still off, and even a PRAGMA needs the store. A new connection has them on.
+                self.connection.close()
+                raise
         else:
             super().__exit__(*error)
 
