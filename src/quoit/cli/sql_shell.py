@@ -24,7 +24,12 @@ _OFFERED = frozenset((
     "output", "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
 ))  # fmt: skip
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
-_IS_SHADOW = "type = 'table' and name in (select name from pragma_table_list where type = 'shadow')"
+_IS_SHADOW = (
+    "type = 'table' and name in (select name from pragma_table_list where type = 'shadow') "
+    # SQLite goes by the name alone, but a full-text table with this option does not create its content table.
+    "and name collate nocase not in "
+    "(select name || '_content' from sqlite_master where replace(sql, ' ', '') like '%content=%')"
+)
 _CREATION = (
     f"iif({_IS_SHADOW}, 'CREATE TABLE IF NOT EXISTS' || substr(sql, length('CREATE TABLE ')), sql)"
 )

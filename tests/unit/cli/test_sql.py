@@ -622,3 +622,15 @@ def test_the_schema_of_a_virtual_table_can_be_run(sql, capsys, module, then):
     schema = capsys.readouterr().out
     assert sql("copy", schema, ".schema") == 0
     assert capsys.readouterr().out == schema
+
+
+@pytest.mark.parametrize("module", ["fts5(a, content = 'v_content')", "fts4(content=v_content)"])
+@pytest.mark.parametrize("then", ["", "vacuum"])
+def test_the_schema_creates_external_content_before_it_is_used(sql, capsys, module, then):
+    script = f"""
+        create table v_content(a); create index i on v_content(a); create virtual table V using {module};
+        create trigger g after insert on v_content begin select 1; end; {then}"""
+    assert sql("shop", script, ".schema") == 0
+    schema = capsys.readouterr().out
+    assert sql("copy", schema, ".schema") == 0
+    assert capsys.readouterr().out == schema
