@@ -218,3 +218,27 @@ def test_erasure_after_a_jump_of_the_clock_drops_a_new_reply_but_the_write_runs_
     count(second, 5, again=1)
     assert second.ask("LPOP", "jobs").startswith(b"-UNKNOWN this was applied long ago")
     assert second.ask("LLEN", "jobs") == b":1\r\n"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("change", [merge, lambda one: one.move_leader(1)], ids=["merge", "leader"])
+def test_a_shard_that_is_ahead_forgets_the_time_since_its_last_write(change):
+    cluster = Cluster()
+    split(cluster)
+    cluster.err(1)
+    client, key = Client(cluster, 1), key_in(cluster, 1)
+    client.ask("SET", key, "v", "EX", "60")
+    cluster.pass_s(5)
+    assert seconds(client, key) == 55
+    change(cluster)
+    assert seconds(client, key) == 60
+
+
+def test_a_leader_stays_ahead_although_nothing_was_written_under_the_wrong_clock():
+    cluster = Cluster()
+    client, clock = Client(cluster, 1), cluster.clocks[cluster.leader()]
+    clock.ahead_ms = HOUR_MS
+    cluster.pass_s(2)
+    clock.ahead_ms = 0
+    assert client.ask("SET", "k", "v", "PXAT", str(clock.wall_ms() + HOUR_MS // 2)) == OK
+    assert client.ask("EXISTS", "k") == b":0\r\n"
