@@ -228,11 +228,11 @@ class _Supervisor:
 
     @property
     def _members(self) -> list[_Process]:
-        """The workers that the cluster has neither removed nor refused."""
+        """The workers that were not removed or refused, and have not failed to join."""
         return [process for process in self.processes if not process.shut_out]
 
     def _is_being_added(self, process: _Process) -> bool:
-        """Whether the worker has yet to join, while the cluster depends on the data of others here."""
+        """Whether the worker has yet to join, and other workers of this machine already have data."""
         joins = bool(self.settings.join) and not (process.has_data or process.up.is_set())
         return joins and any(other.has_data for other in self._members)
 
