@@ -162,6 +162,47 @@ def test_a_retry_around_a_blocking_pop_gets_the_job_whose_reply_was_lost():
         assert db.lrange("jobs", 0, -1) == [b"second"]
 
 
+def test_a_nested_retry_does_not_repeat_an_attempt_that_fails_after_its_write():
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        with pytest.raises(OutcomeUnknown):
+            _retrying(db.connection, partial(_send_each, cluster, db, [_WRITE, _READ], "kill"))
+        assert db.get("a") == b"1"
+
+
+def test_a_nested_retry_applies_the_write_of_a_pipeline_once():
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+        _lose_next_reply(cluster, db.connection)
+        attempt = partial(_send_together, db.connection, [_READ, _WRITE])
+        assert _retrying(db.connection, attempt) == 1
+
+
+def test_a_write_after_a_nested_read_is_not_the_first_command_of_its_attempt():
+    cluster = SimulatedCluster()
+    with cluster.client(retry=Retry(NoBackoff(), 2)).client() as db:
+
+        def attempt():
+            db.get("a")
+            _lose_next_reply(cluster, db.connection)
+            db.connection.send_command(*_WRITE)
+            db.connection.read_response()
+
+        with pytest.raises(OutcomeUnknown):
+            _retrying(db.connection, attempt)
+        assert db.get("a") == b"1"
+
+
+def test_an_attempt_is_not_repeated_if_a_nested_retry_gives_up_after_a_write():
+    def broken():
+        raise redis.ConnectionError
+
+    with SimulatedCluster().client(retry=Retry(NoBackoff(), 2)).client() as db:
+        with pytest.raises(OutcomeUnknown):
+            _retrying(db.connection, lambda: (db.incr("a"), _retrying(db.connection, broken)))
+        assert db.get("a") == b"1"
+
+
 # docs/how-to/errors.md states the following limits.
 
 
@@ -172,21 +213,6 @@ def test_a_policy_that_ignores_broken_connections_does_not_tell_of_an_earlier_wr
             _send_each(cluster, db, [_WRITE, _READ], "kill")
         assert not isinstance(caught.value, OutcomeUnknown)
         assert db.get("a") == b"1"
-
-
-def test_a_retry_inside_another_one_can_double_a_write():
-    cluster = SimulatedCluster()
-    with cluster.client().client() as db:
-        attempt = partial(_send_each, cluster, db, [_WRITE, _READ], "kill")
-        assert _retrying(db.connection, attempt) == b"2"
-
-
-def test_a_retry_inside_another_one_can_double_the_write_of_a_pipeline():
-    cluster = SimulatedCluster()
-    with cluster.client().client() as db:
-        _lose_next_reply(cluster, db.connection)
-        attempt = partial(_send_together, db.connection, [_READ, _WRITE])
-        assert _retrying(db.connection, attempt) == 2
 
 
 def test_an_error_from_elsewhere_repeats_the_write_of_an_attempt():

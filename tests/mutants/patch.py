@@ -80,4 +80,4 @@ def _find(mutant: Mutant) -> FunctionType:
     if isinstance(found, staticmethod | classmethod):
         found = found.__func__
     invariant(isinstance(found, FunctionType), "a mutant patches a function", id=mutant.id)
-    return found  # type: ignore[no-any-return]
+    return inspect.unwrap(found)  # type: ignore[no-any-return]

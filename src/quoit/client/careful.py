@@ -98,6 +98,7 @@ class Careful(Rule, NewsReader):
             or (self._age_ms and self._is_behind())
         ):
             self._start_anew()
+        self.numbers.is_shared = self.numbers.busy and has_subscriber(self)
         return self._retry
 
     @retry.setter
@@ -263,6 +264,7 @@ class Careful(Rule, NewsReader):
             self.connect_check_health(check_health=False, retry_socket_connect=False)
         if check_health and self._may_check_health(sending):
             self.check_health()
+            self.numbers.sends = 0  # No PING will precede a repeated write.
         # If a signal handler raises an exception from here on, the connection is not used any more. Otherwise
         # the two sides could count differently.
         self._unread += replies

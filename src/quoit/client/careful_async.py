@@ -89,6 +89,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
     def retry(self) -> AsyncRetry:
         if self._is_interrupted() or self._is_foreign() or (self._age_ms and self._is_behind()):
             self._start_anew()
+        self.numbers.is_shared = self.numbers.busy and has_subscriber(self)
         return self._retry
 
     @retry.setter
@@ -280,6 +281,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             await self.connect_check_health(check_health=False, retry_socket_connect=False)
         if check_health and self._may_check_health(sending):
             await self.check_health()
+            self.numbers.sends = 0
         writer: Any = self._writer
         if writer is None:
             # Another task has closed the connection after the last reply of the login had arrived.

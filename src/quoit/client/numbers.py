@@ -49,6 +49,7 @@ class Numbers:
     sends  how often something was sent in its present attempt. Libraries may send several commands, of which
            only the first can be recognized in the next attempt
     is_past_write  whether that attempt has gone on after a write, which the next one would run again
+    is_shared  whether that attempt belongs to a subscriber, whose tasks and threads share it
     _name      what nodes call the connection. Whoever knows it could read its replies
     _next      the number of the next command
     _first     that of the first command that was sent last; _count: how many there were
@@ -65,13 +66,13 @@ class Numbers:
 
     __slots__ = (
         "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_lead_s", "_left", "_name",
-        "_next", "_pause_s", "_watched", "busy", "doubt", "is_past_write", "known", "owed", "sends",
-        "skips", "wait_ms", "waited_s", "waits",
+        "_next", "_pause_s", "_watched", "busy", "doubt", "is_past_write", "is_shared", "known", "owed",
+        "sends", "skips", "wait_ms", "waited_s", "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
         self.wait_ms = 0
-        self.is_past_write = False
+        self.is_past_write = self.is_shared = False
         self.rename()
 
     def rename(self) -> None:
@@ -98,17 +99,13 @@ class Numbers:
     def begin(self, count: int, depth: int, *, watched: bool) -> None:
         """`count` commands are about to be sent on an open connection. If they were sent before, they keep
         their numbers."""
-        is_expected = self.owed and count == self._count and depth == 1
         self.owed = False
         self.sends += 1
         self.waits = self.skips = False
         if self.sends > 1:
             self.doubt = None
         if self.doubt is None:
-            if is_expected and self.sends > 1:
-                # A nested retry policy repeats the commands. The node gives them their former numbers.
-                self._next = self._first
-            elif self._left and self.known and count == depth == 1:
+            if self._left and self.known and count == depth == 1:
                 self._skip()
             self._first = self._next
             self._next += count

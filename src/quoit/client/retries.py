@@ -1,8 +1,9 @@
 """When a command is sent again, and when the program gets an error instead."""
 
 import asyncio
+import contextlib
 import math
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, TypeVar
 
 import redis
@@ -73,11 +74,6 @@ class Retry(RetryBase):
         should_retry = _retry_rule(self, is_retryable)
         if numbers is None:
             return super().call_with_retry(do, fail, should_retry, with_failure_count)
-        if numbers.busy:
-            try:
-                return super().call_with_retry(do, fail, should_retry, with_failure_count)
-            finally:
-                numbers.sends = 0
 
         def failed(*facts: Any) -> None:
             numbers.sends = 0
@@ -88,6 +84,9 @@ class Retry(RetryBase):
                 if numbers.doubt is None and not _is_final(self, facts[0]):
                     raise
 
+        if numbers.busy:
+            with _nested(numbers, has_written=self.has_written):
+                return super().call_with_retry(do, failed, should_retry, with_failure_count)
         numbers.busy = True
         numbers.is_past_write = False
         numbers.sends = 0
@@ -95,15 +94,10 @@ class Retry(RetryBase):
             if deadline is not None:
                 deadline.begin()
             return super().call_with_retry(do, failed, should_retry, with_failure_count)
-        except BROKEN as error:
-            if numbers.doubt is None or isinstance(error, OutcomeUnknown):
-                raise
-            raise unknown(error) from None
-        except TooLate as late:
-            raise (late.error if numbers.doubt is None else unknown(late.error)) from None
         except Exception as error:
-            if numbers.doubt is not None and is_failed_login(error):
-                raise unknown(error) from error
+            _raise_doubt(numbers, error)
+            if isinstance(error, TooLate):
+                raise error.error from None
             raise
         finally:
             numbers.busy = False
@@ -135,15 +129,6 @@ class AsyncRetry(AsyncRetryBase):
         should_retry = _retry_rule(self, is_retryable)
         if numbers is None:
             return await super().call_with_retry(do, fail, should_retry, with_failure_count)
-        if numbers.busy:
-            try:
-                return await super().call_with_retry(do, fail, should_retry, with_failure_count)
-            except TooLate as late:
-                if self._task == id(asyncio.current_task()):
-                    raise
-                raise late.error from None
-            finally:
-                numbers.sends = 0
 
         async def failed(*facts: Any) -> None:
             numbers.sends = 0
@@ -153,6 +138,16 @@ class AsyncRetry(AsyncRetryBase):
                 if numbers.doubt is None and not _is_final(self, facts[0]):
                     raise
 
+        if numbers.busy:
+            try:
+                with _nested(numbers, has_written=self.has_written):
+                    return await super().call_with_retry(
+                        do, failed, should_retry, with_failure_count
+                    )
+            except TooLate as late:
+                if self._task == id(asyncio.current_task()):
+                    raise
+                raise late.error from None
         numbers.busy = True
         numbers.is_past_write = False
         numbers.sends = 0
@@ -161,15 +156,10 @@ class AsyncRetry(AsyncRetryBase):
                 deadline.begin()
                 self._task = id(asyncio.current_task())
             return await super().call_with_retry(do, failed, should_retry, with_failure_count)
-        except BROKEN as error:
-            if numbers.doubt is None or isinstance(error, OutcomeUnknown):
-                raise
-            raise unknown(error) from None
-        except TooLate as late:
-            raise (late.error if numbers.doubt is None else unknown(late.error)) from None
         except Exception as error:
-            if numbers.doubt is not None and is_failed_login(error):
-                raise unknown(error) from error
+            _raise_doubt(numbers, error)
+            if isinstance(error, TooLate):
+                raise error.error from None
             raise
         finally:
             numbers.busy = False
@@ -224,6 +214,44 @@ def attach(policy: Retry | AsyncRetry, numbers: Numbers, deadline: Deadline | No
         policy._backoff = Pauses(policy._backoff, deadline)
 
 
+@contextlib.contextmanager
+def _nested(numbers: Numbers, *, has_written: bool) -> Iterator[None]:
+    """Give a retry inside another one attempts of its own. What it has sent then counts for the outer
+    attempt. `has_written` tells whether the last commands before it include a write."""
+    sends = numbers.sends
+    if numbers.is_shared or (numbers.doubt is not None and not sends):
+        # Another task of a subscriber may outlast the outer retry. Otherwise this only opens the connection
+        # on which the outer retry will repeat its write.
+        try:
+            yield
+        finally:
+            numbers.sends = 0
+        return
+    is_past_write = numbers.is_past_write or (sends > 0 and has_written)
+    numbers.sends, numbers.is_past_write, numbers.doubt = 0, False, None
+    try:
+        yield
+    except Exception as error:
+        _raise_doubt(numbers, error)
+        raise
+    finally:
+        numbers.sends += sends
+        numbers.is_past_write |= is_past_write
+        numbers.doubt = None
+
+
+def _raise_doubt(numbers: Numbers, error: Exception) -> None:
+    """Raise OutcomeUnknown if `error` ends the attempts at a write that may have been applied."""
+    if numbers.doubt is None or isinstance(error, OutcomeUnknown):
+        return
+    if isinstance(error, TooLate):
+        raise unknown(error.error) from None
+    if isinstance(error, BROKEN):
+        raise unknown(error) from None
+    if is_failed_login(error):
+        raise unknown(error) from error
+
+
 def _is_final(policy: Retry | AsyncRetry, error: Exception) -> bool:
     """Whether the program has to get `error` itself. Since 8.2, redis-py asks the rule of the program's
     policy first. If that refuses, it calls `fail`, which would turn the error into a WatchError."""
@@ -240,7 +268,6 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
     patience_s, numbers, deadline = policy.patience_s, policy.numbers, policy.deadline
     until_s = real_s() + patience_s
     failures = 0
-    is_nested = numbers is not None and numbers.busy
 
     def should_retry(error: Exception) -> bool:
         nonlocal failures, until_s
@@ -253,7 +280,7 @@ def _retry_rule(policy: Retry | AsyncRetry, is_retryable: _RetryRule | None) -> 
             numbers.waited_s = 0.0
         if _is_final(policy, error):
             return False
-        if numbers is not None and numbers.is_past_write and not is_nested:
+        if numbers is not None and numbers.is_past_write:
             numbers.doubt = error
             return False
         # Another task of a subscriber may have ended the deadline.
