@@ -1,27 +1,13 @@
 """A cluster of real node processes on this machine, for `quoit local` and `quoit demo`.
 
-`DIR/cluster.json` describes the nodes:
-
-    {"cluster_id": ..., "shards": ..., "consensus": ..., "quorum": ...,
-     "nodes": [{"name", "id", "pid", "resp", "peer", "admin", "data"}]}
-
-Addresses are written as host:port. The pid is that of the node's latest process, or 0 if it never started.
-A node with a port for clients of Redis Cluster also has "cluster", with the address of that port. A node that
-`add` has created also has "joins": true, and one that its peers reach at another address has that as "via".
-Each node writes its output to `DIR/nX/log.txt`.
+local_description.py says which nodes there are. Each node writes its output to `DIR/nX/log.txt`.
 
 The system may have given a recorded pid to another process. Before this module signals a process, it checks
 in /proc that the command line is that of the node.
 """
 
 import contextlib
-import fcntl
-import itertools
-import json
 import os
-import re
-import secrets
-import shlex
 import signal
 import subprocess
 import sysconfig
@@ -32,79 +18,39 @@ from typing import Any
 
 from quoit.base.errors import BadRequest, QuoitError
 from quoit.cli.admin_client import AdminError, ask
-from quoit.cli.config import settled
 from quoit.cli.credentials import known
 from quoit.cli.interpreter import python
-from quoit.cli.ports import choose, cluster_ports, default_ports, in_use
+from quoit.cli.local_description import DIRECTORY, LocalDescription, NoSuchNode
+from quoit.cli.ports import in_use
 from quoit.cli.shared import fetch_status
 from quoit.cluster.levels import HOLDS
 from quoit.cluster.state import REMOVED, ClusterState
 from quoit.gateways.admin.keys import key_of
 from quoit.runtime.disk import RealDisk
-from quoit.runtime.paths import expanded
 from quoit.runtime.record_file import read_record
 from quoit.wire.handshake import PROTOCOL
 
 __all__ = ["DIRECTORY", "LocalCluster", "NoSuchNode", "NotAllStarted"]
-
-DIRECTORY = Path("quoit-local")
-"""The default directory of `quoit local`."""
 
 START_S = 60.0
 STOP_S = 15.0
 _POLL_S = 0.03
 
 
-class NoSuchNode(BadRequest):
-    """The cluster has no node of that name."""
-
-
 class NotAllStarted(BadRequest):
     """Some nodes did not start. The others keep running."""
 
 
-class LocalCluster:
+class LocalCluster(LocalDescription):
     """The cluster in a directory.
 
-    data     the content of cluster.json, which is empty before `create`
     _is_new  whether this object has started the cluster's first process, and has yet to wait for the level
     """
 
     def __init__(self, directory: Path) -> None:
-        self._given = directory
-        self.directory = Path(expanded(str(directory))).resolve()
-        self.file = self.directory / "cluster.json"
-        self.data: dict[str, Any] = {}
         self._children: list[subprocess.Popen[bytes]] = []
         self._is_new = False
-        self.reload()
-
-    def hint(self, words: str) -> str:
-        """The command line `quoit local WORDS` for this cluster, for messages."""
-        place = "" if self._given == DIRECTORY else f" --dir {shlex.quote(str(self._given))}"
-        return f"quoit local {words}{place}"
-
-    def reload(self) -> None:
-        """Read cluster.json again, because another process may have restarted nodes."""
-        try:
-            self.data = json.loads(self.file.read_text())
-        except FileNotFoundError:
-            self.data = {}
-        except (OSError, ValueError) as error:
-            raise BadRequest(f"{self.file} cannot be read: {error}") from None
-        if not isinstance(self.data, dict) or (
-            "nodes" in self.data and "cluster_id" not in self.data
-        ):
-            raise BadRequest(f"{self.file} was not written by `quoit local`; choose another --dir")
-        for node in self.nodes:
-            # The directory may have been moved since the file was written.
-            node["data"] = str(self.directory / node["name"])
-
-    @property
-    def nodes(self) -> list[dict[str, Any]]:
-        """Every node that the cluster ever had, including removed ones."""
-        found: list[dict[str, Any]] = self.data.get("nodes", [])
-        return found
+        super().__init__(directory)
 
     @property
     def members(self) -> list[dict[str, Any]]:
@@ -145,111 +91,9 @@ class LocalCluster:
                 f", and `quoit node recommission {node['name']}` takes this one back"
             )
 
-    def node(self, name: str) -> dict[str, Any]:
-        """The node with this name (`n2`) or number (`2`). Raises NoSuchNode."""
-        for node in self.nodes:
-            if name in (node["name"], str(node["id"])):
-                return node
-        names = ", ".join(node["name"] for node in self.nodes) or "none"
-        raise NoSuchNode(f"there is no node {name!r} in {self.directory}; there are: {names}")
-
-    def create(
-        self,
-        count: int,
-        base_port: int = 0,
-        shards: int = 1,
-        consensus: str = "raft",
-        quorum: str = "majority",
-        *,
-        prefer_defaults: bool = False,
-    ) -> None:
-        """Describe a new cluster in cluster.json without starting it. The nodes get ports from `base_port`
-        up. If that is 0 they get the default ports, provided that `prefer_defaults` is set and all of them
-        are free, and otherwise any free ones. Raises BadRequest if a value is invalid, or if a file would
-        be overwritten."""
-        if count < 1:
-            raise BadRequest("a cluster needs at least one node")
-        secret = self.directory / "secret"
-        is_left = _is_local_secret(secret)
-        for path in (self.file,) if is_left else (self.file, secret):
-            if os.path.lexists(path):
-                raise BadRequest(
-                    f"{path} exists, and a new cluster would overwrite it; nothing was changed; choose "
-                    "another --dir"
-                )
-        settled(
-            {"shards": shards, "consensus": consensus, "quorum": quorum}
-        )  # This raises BadRequest.
-        ports = [default_ports(number) for number in range(1, count + 1)]
-        if base_port or not prefer_defaults or in_use(itertools.chain(*ports)):
-            ports = choose(count, base_port)
-        nodes = [
-            {
-                "name": f"n{number}",
-                "id": number,
-                "pid": 0,
-                "resp": f"127.0.0.1:{resp}",
-                "peer": f"127.0.0.1:{peer}",
-                "admin": f"127.0.0.1:{admin}",
-                "data": str(self.directory / f"n{number}"),
-            }
-            for number, (resp, admin, peer) in enumerate(ports, start=1)
-        ]
-        if not base_port:
-            for node, port in zip(nodes, cluster_ports(ports), strict=True):
-                node["cluster"] = f"127.0.0.1:{port}"
-        cluster_id = f"local-{secrets.token_hex(4)}"
-        self.data = {
-            "cluster_id": cluster_id, "shards": shards, "consensus": consensus, "quorum": quorum,
-            "nodes": nodes,
-        }  # fmt: skip
-        try:
-            self.directory.mkdir(parents=True, exist_ok=True)
-            if not is_left:
-                secret.touch(mode=0o600)
-                secret.write_text(secrets.token_hex(16))
-            self._save()
-        except OSError as error:
-            raise BadRequest(f"cannot create a cluster in {self.directory}: {error}") from None
-
-    def divert(self, ports: dict[int, int]) -> None:
-        """Let the nodes with these numbers be reached through other ports. Call this before they start."""
-        for node in self.nodes:
-            node["via"] = f"127.0.0.1:{ports[node['id']]}"
-        self._save()
-
     def add(self) -> dict[str, Any]:
-        """Describe one more node in cluster.json without starting it. It will join the cluster when it is
-        started. If the first node has the default ports, the new one gets those of its number if they are
-        free."""
-        used = self._used_numbers()
-        with self._locked():
-            self.reload()
-            number = max(node["id"] for node in self.nodes) + 1
-            while number in used:
-                number += 1
-            resp, admin, peer = default_ports(number)
-            usual = self.nodes[0]["resp"] == f"127.0.0.1:{default_ports(1)[0]}"
-            # The ports of a stopped node are free, but it needs them again.
-            taken = {
-                int(node[name].rpartition(":")[2])
-                for node in self.nodes
-                for name in ("resp", "admin", "peer", "cluster")
-                if name in node
-            }
-            is_free = usual and not in_use((resp, admin, peer))
-            while not is_free or taken & {resp, admin, peer}:
-                ((resp, admin, peer),), is_free = choose(1, 0), True
-            node = {
-                "name": f"n{number}", "id": number, "pid": 0, "resp": f"127.0.0.1:{resp}",
-                "peer": f"127.0.0.1:{peer}", "admin": f"127.0.0.1:{admin}",
-                "data": str(self.directory / f"n{number}"), "joins": True,
-            }  # fmt: skip
-            if "cluster" in self.nodes[0]:
-                node["cluster"] = f"127.0.0.1:{cluster_ports([(resp, admin, peer)], taken)[0]}"
-            self.nodes.append(node)
-            self._save()
-        return node
+        """Describe one more node without starting it. It will join the cluster when it is started."""
+        return self._add(self._used_numbers())
 
     def _used_numbers(self) -> set[int]:
         """The numbers that the cluster has given out, also to nodes that cluster.json does not list because
@@ -262,27 +106,12 @@ class LocalCluster:
         if self._has_joined(node):
             return
         self.stop(node)
-        with self._locked():
-            self.reload()
-            self.data["nodes"] = [one for one in self.nodes if one["id"] != node["id"]]
-            self._save()
+        self._forget(node)
 
     def _has_joined(self, node: dict[str, Any]) -> bool:
         from quoit.runtime.nodes_file import view_file
 
         return view_file(node["data"]) is not None
-
-    def _save(self) -> None:
-        partial = self.file.with_suffix(".new")
-        partial.write_text(json.dumps(self.data, indent=2) + "\n")
-        partial.replace(self.file)
-
-    @contextlib.contextmanager
-    def _locked(self) -> Iterator[None]:
-        """Let only one process at a time change cluster.json."""
-        with open(self.directory / "cluster.lock", "w") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)
-            yield
 
     # Processes
 
@@ -344,23 +173,6 @@ class LocalCluster:
             self._save()
         # Popen returns a moment before the kernel shows the new command line, by which `running` knows it.
         _until(lambda: self.running(node) or process.poll() is not None, 1.0)
-
-    def _refresh_nodes(self) -> None:
-        """Take the list of nodes and their pids from cluster.json, which other processes may have changed.
-        Unlike `reload`, this updates the nodes that callers hold."""
-        held = {node["id"]: node for node in self.nodes}
-        stored = LocalCluster(self.directory).nodes
-        for node in stored:
-            held.setdefault(node["id"], node)["pid"] = node["pid"]
-        self.data["nodes"] = [held[node["id"]] for node in stored]
-
-    def _free_address(self) -> str:
-        """Another address for clients of Redis Cluster. They learn of it from any node, so it may change."""
-        own = {_port(node[kind]) for node in self.nodes for kind in ("resp", "admin", "peer", "cluster")
-               if kind in node}  # fmt: skip
-        while str(port := choose(1, 0)[0][0]) in own:
-            pass
-        return f"127.0.0.1:{port}"
 
     def _spawn(self, node: dict[str, Any]) -> "subprocess.Popen[bytes]":
         data = Path(node["data"])
@@ -566,15 +378,6 @@ class LocalCluster:
 def _level_will_rise(status: dict[str, Any]) -> bool:
     held_by = (status.get("upgrade") or {}).get("held_by", {})
     return status.get("level", PROTOCOL) < PROTOCOL and HOLDS not in held_by.values()
-
-
-def _is_local_secret(path: Path) -> bool:
-    """Whether an earlier local cluster has left this file. Any other secret must not go to nodes that have no
-    password."""
-    try:
-        return path.is_file() and re.fullmatch(rb"[0-9a-f]{32}", path.read_bytes()) is not None
-    except OSError:
-        return False
 
 
 def _arguments(pid: int) -> list[bytes]:

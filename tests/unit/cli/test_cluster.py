@@ -16,6 +16,7 @@ import pytest
 
 from quoit.base.errors import BadRequest
 from quoit.cli import cluster as module
+from quoit.cli import local_description
 from quoit.cli.cluster import LocalCluster, NoSuchNode
 from quoit.cli.credentials import known
 from quoit.cli.main import dispatch
@@ -104,10 +105,12 @@ def test_a_cluster_gets_the_default_ports_if_it_prefers_them_and_all_are_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     taken: list[int] = []
-    monkeypatch.setattr(module, "in_use", lambda ports: [port for port in ports if port in taken])
+    monkeypatch.setattr(
+        local_description, "in_use", lambda ports: [port for port in ports if port in taken]
+    )
     # An added node must not get the ports of a stopped one, although they are free.
     free = itertools.cycle([(1, 2, 3), (1, 2, 3), (4, 5, 6)])
-    monkeypatch.setattr(module, "choose", lambda count, base_port: [next(free)] * count)
+    monkeypatch.setattr(local_description, "choose", lambda count, base_port: [next(free)] * count)
 
     def ports(name: str, *, prefer_defaults: bool) -> list[str]:
         cluster = LocalCluster(tmp_path / name)
