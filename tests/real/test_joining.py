@@ -262,3 +262,21 @@ def test_a_machine_is_not_ready_while_a_lost_worker_has_the_only_copy(nodes: Nod
     assert not (nodes.place / "b.ready").exists()
     restart_after_renaming("away", "b/worker-2")
     nodes.wait_ready("b")
+
+
+def test_a_new_worker_joins_when_the_node_at_its_address_is_back(nodes: Nodes) -> None:
+    ports = choose(9, 0)
+    first = f"127.0.0.1:{ports[0][1]}"
+    machine = [*port_flags(ports[1]), "--name", "db", "--join", first, "--observer", "--workers"]
+    nodes.launch("a", *port_flags(ports[0]))
+    nodes.wait_ready("a")
+    nodes.launch("b", *machine, "2")
+    nodes.wait_ready("b")
+    for name in "ba":
+        nodes.running[name].terminate()
+        nodes.running[name].wait(PATIENCE_S)
+    nodes.launch("b", *machine, "3")
+    until(lambda: "will try again" in (nodes.place / "b.out").read_text())
+    nodes.launch("a", *port_flags(ports[0]))
+    until((nodes.place / "b" / "worker-3" / "node.json").exists)
+    until(lambda: ask_cluster(first, "/v1/nodes/db-3")["record"]["state"] == "live")

@@ -36,6 +36,7 @@ from quoit.storage.small_file import read_file, replace_file
 from quoit.wire.handshake import join_proof, secrets_in
 
 __all__ = [
+    "NotNow",
     "check_new",
     "find_others",
     "is_removed",
@@ -57,6 +58,10 @@ _TIMING = ("election_timeout_ms", "heartbeat_ms", "lease")
 """The settings that a node gets from the cluster only if it has none of its own."""
 
 logger = structlog.get_logger("quoit")
+
+
+class NotNow(BadRequest):
+    """The node could not join, because no node answered or the cluster's record had no leader."""
 
 
 def joined(config: ServeConfig, given: Collection[str] = ()) -> ServeConfig:
@@ -372,9 +377,10 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
     except PermissionError as error:
         raise BadRequest(str(error)) from None
     except AdminError as error:
-        raise BadRequest(f"the cluster does not let this node join: {error}") from None
+        kind = NotNow if error.status == 503 else BadRequest
+        raise kind(f"the cluster does not let this node join: {error}") from None
     except (OSError, ValueError) as error:
-        raise BadRequest(
+        raise NotNow(
             f"no node of a cluster answers at {without_password(config.join)}: {error}; give --join the "
             "admin address of a running node, such as 127.0.0.1:7400"
         ) from None

@@ -12,12 +12,12 @@ import typer
 
 from quoit.base.errors import QuoitError
 from quoit.cli.auto_join import placed
-from quoit.cli.config import SECRET_CHARACTERS_MIN, ServeConfig, is_exposed, merged, settled
-from quoit.cli.join import joined, must_refuse_plain
+from quoit.cli.config import SECRET_CHARACTERS_MIN, WORKER, ServeConfig, is_exposed, merged, settled
+from quoit.cli.join import NotNow, joined, must_refuse_plain
 from quoit.cli.key import unsealed
 from quoit.cli.listening import Unusable, known_cluster, open_ports
 from quoit.cli.securing import protect
-from quoit.cli.shared import FAILED, USAGE, new_app, run_app
+from quoit.cli.shared import CONNECT, FAILED, USAGE, new_app, run_app
 from quoit.cli.shown_settings import shown_settings
 from quoit.cli.worker_settings import check_directory, check_files, check_free, workers_of
 from quoit.runtime.foreign_data import keep_foreign_data
@@ -97,6 +97,8 @@ def serve(
             options.shown = partial(shown_settings, settings, tuple(flags), tuple(named))
     except (QuoitError, OSError) as error:
         print(f"quoit: {error}", file=sys.stderr)
+        if isinstance(error, NotNow) and WORKER in os.environ:
+            return CONNECT  # The supervisor may try again.
         return FAILED if isinstance(error, Unusable | OSError) else USAGE
     if settings.workers > 1:
         from quoit.cli.workers import run_workers

@@ -27,7 +27,7 @@ from quoit.cli.join import is_shut_out
 from quoit.cli.logs import configure_logging
 from quoit.cli.ready import NOTIFY, remove_ready_file, say_ready, say_stopping
 from quoit.cli.securing import Protection
-from quoit.cli.shared import FAILED, OK
+from quoit.cli.shared import CONNECT, FAILED, OK, USAGE
 from quoit.cli.worker_settings import Worker, remember_workers
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import read_view
@@ -47,6 +47,7 @@ KILLED_S = 5.0
 """How long the supervisor then waits for them. The kernel ends no process that waits for a disk."""
 _POLL_S = 0.05
 _NOT_ADDED = "see its error above; the other workers go on, and the next start tries again"
+_NOT_YET = "see its error above; the other workers go on, and this one will try again"
 
 logger = structlog.get_logger("quoit")
 
@@ -83,6 +84,7 @@ class _Process:
     shut_out  whether the cluster had removed or refused the worker when it last ended, or it could not be
               added; the machine does without it then
     has_data  whether the worker had run before the supervisor started
+    is_kept   whether it runs, or will be started again
     """
 
     def __init__(self, worker: Worker, output: Output) -> None:
@@ -95,6 +97,7 @@ class _Process:
         self.begins = False
         self.wait_s = BACKOFF_FIRST_S
         self.shut_out = False
+        self.is_kept = True
         self.has_data = may_exist(Path(worker.config.data_dir, "node.json"))
 
     async def run(self, log_format: str) -> int:
@@ -263,20 +266,35 @@ class _Supervisor:
                 break
             if code > 0 and self._is_being_added(process):
                 process.shut_out = True
-                logger.error("worker_not_started", worker=process.name, reason=_NOT_ADDED)
+                if await self._may_join_later(process, code):
+                    continue
                 break
             if code > 0 and (process.shut_out or not process.up.is_set()):
                 # The worker has printed the reason, and a restart would fail in the same way.
-                self._end(code)
+                self._end(USAGE if code == CONNECT else code)
                 break
             if time.monotonic() - began >= STEADY_S:
                 process.wait_s = BACKOFF_FIRST_S
             logger.error(
                 "worker_crashed", worker=process.name, how=how, restart_in_s=process.wait_s
             )
-            with contextlib.suppress(TimeoutError):
-                await asyncio.wait_for(self.stop.wait(), process.wait_s)
-            process.wait_s = min(2 * process.wait_s, BACKOFF_MAX_S)
+            await self._pause(process)
+        process.is_kept = False
+
+    async def _may_join_later(self, process: _Process, code: int) -> bool:
+        """Report a failed join, and wait for the next attempt if there is one. A refusal is final: the worker
+        would otherwise join as soon as somebody decommissions the node whose name it wants."""
+        reason = _NOT_YET if code == CONNECT else _NOT_ADDED
+        logger.error("worker_not_started", worker=process.name, reason=reason)
+        if code != CONNECT:
+            return False
+        await self._pause(process)
+        return any(other.is_kept for other in self._members)
+
+    async def _pause(self, process: _Process) -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self.stop.wait(), process.wait_s)
+        process.wait_s = min(2 * process.wait_s, BACKOFF_MAX_S)
 
     def _end(self, code: int) -> None:
         if not self.stop.is_set():

@@ -190,6 +190,29 @@ def test_a_new_worker_that_cannot_join_does_not_stop_those_with_data(
     assert (supervisor.code, len(supervisor._members)) == ((0, 1) if goes_on else (USAGE, 2))
 
 
+@pytest.mark.parametrize(("other_runs", "left"), [(True, 0), (False, 2)])
+def test_a_new_worker_that_gets_no_answer_tries_again_while_another_one_runs(
+    other_runs: bool, left: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
+    (tmp_path / "node.json").touch()
+    old, new = (ServeConfig(data_dir=str(tmp_path / name), join="there") for name in ("", "2"))
+    codes = [workers.CONNECT, workers.CONNECT, 0]
+
+    async def runs(process: Any, log_format: str) -> int:
+        return 0 if process.has_data else codes.pop(0)
+
+    async def keep() -> None:
+        for process in supervisor.processes[other_runs:]:
+            await supervisor._keep(process)
+
+    monkeypatch.setattr(workers._Process, "run", runs)
+    machine = [Worker(config=config, words=[]) for config in (old, new)]
+    supervisor = workers._Supervisor(machine, old, Output(io.StringIO()))
+    asyncio.run(keep())
+    assert (supervisor.code, len(codes)) == (0, left)
+
+
 def test_a_worker_that_is_being_taken_back_starts_but_the_machine_does_not_wait_for_it(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
