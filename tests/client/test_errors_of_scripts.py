@@ -7,6 +7,7 @@ from redis.retry import Retry
 
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.simulated import SimulatedCluster
+from quoit.node.fanout import MOVING
 
 _SOURCE = "redis.call('INCR', KEYS[1]) return {err = ARGV[1]}"
 
@@ -39,12 +40,22 @@ def test_the_error_of_a_repeated_script_can_look_like_a_refusal(error, raised, m
     assert db.get("n") == b"1"
 
 
-@pytest.mark.parametrize(("code", "runs"), [("DENIED", b"1"), ("NOPERM", b"2"), ("READONLY", b"2")])
-def test_retry_on_error_runs_a_script_again_if_redis_py_knows_its_code(code, runs):
+@pytest.mark.parametrize(
+    ("error", "runs"),
+    [
+        *(
+            (f"{code} for you", b"1")
+            for code in ("DENIED", "NOPERM", "OOM", "READONLY", "TRYAGAIN")
+        ),
+        ("READONLY You can't write against a read only replica.", b"2"),
+        (MOVING[1:-2], b"2"),
+    ],
+)
+def test_retry_on_error_runs_a_script_again_only_after_the_words_of_a_refusal(error, runs):
     retry = Retry(NoBackoff(), 1)
     db = SimulatedCluster().client(retry=retry, retry_on_error=[redis.ResponseError])
     with pytest.raises(redis.ResponseError):
-        db.eval(_SOURCE, 1, "n", f"{code} for you")
+        db.eval(_SOURCE, 1, "n", error)
     assert db.get("n") == runs
 
 

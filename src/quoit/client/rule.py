@@ -5,6 +5,7 @@ Nothing here sends or receives, so synchronous and asyncio connections share it.
 
 import math
 import os
+import re
 import select
 import sys
 from asyncio import StreamWriter
@@ -44,6 +45,11 @@ _BEFORE_RECEIPTS = (
 )  # fmt: skip
 """Parts of other errors that a node sends without looking whether a write has run before. The first attempt
 may have met other rights, other limits or another release."""
+_BEFORE_SCRIPTS = re.compile(
+    "No matching script|shards are splitting|the slots of this shard|No permissions to|User .* has no perm"
+    "|You can't write against|command not allowed when used memory"
+)
+"""How nodes and Redis servers begin to say that a script has written nothing, after the code."""
 CLOSED = "the connection was closed while a command was being sent"
 
 
@@ -65,6 +71,14 @@ def _ignores_receipts(error: redis.ResponseError) -> bool:
     # redis-py removes NOPERM from the beginning of the text.
     is_denied = isinstance(error, redis.exceptions.NoPermissionError)
     return is_denied or any(part in str(error) for part in _BEFORE_RECEIPTS)
+
+
+def _refuses_script(error: redis.ResponseError) -> bool:
+    """Whether `error` comes from the server. The code does not tell, because a script can return most codes
+    after it has written."""
+    is_down = isinstance(error, redis.exceptions.ClusterDownError)
+    is_known = type(error) is not redis.ResponseError
+    return is_down or (is_known and _BEFORE_SCRIPTS.match(str(error)) is not None)
 
 
 def _refused(sent: Sent, error: redis.ResponseError, unread: float) -> Exception:
@@ -333,7 +347,7 @@ class Rule(_Connection):
         text, numbers = str(error), self.numbers
         is_down = isinstance(error, redis.exceptions.ClusterDownError)
         name = name_of(self._name)
-        is_result = name in SCRIPTS and type(error) is redis.ResponseError
+        is_result = name in SCRIPTS and not _refuses_script(error)
         if self._sent is Sent.ATOMIC and self._unread == 0 and not is_result:
             # This is the reply to a single write or to EXEC, so nothing was changed.
             self._retry.has_written = False
