@@ -116,7 +116,9 @@ def test_a_write_that_was_refused_as_a_whole_is_retried_if_the_caller_wants_that
 @pytest.mark.parametrize("name", ["EVAL", "EVALSHA", "FCALL", "eval", "FCALL limit"])
 def test_a_script_that_returns_an_error_is_not_retried(connect: Connect, name: str) -> None:
     """Its writes stay. Only an error that servers raise themselves proves that it has not run."""
-    node = FakeNode(b"-READONLY this is a replica\r\n", b"-LIMIT too many requests\r\n")
+    node = FakeNode(
+        b"-READONLY You can't write against a replica\r\n", b"-LIMIT too many requests\r\n"
+    )
     db = connect(f"redis://{node.address}", retry_on_error=[redis.ResponseError])
     with pytest.raises(redis.ResponseError, match="too many requests"):
         db.execute_command(name, "limit", 1, "n")
