@@ -772,3 +772,53 @@ assert cursor.execute("select x from t").fetchall() == [(1,)]
 def test_a_failure_just_outside_a_migration_leaves_foreign_keys_off(when: str) -> None:
     check = 'assert cursor.execute("pragma foreign_keys").fetchall() == [(0,)]'
     _run(_DJANGO_INTERRUPT + _DJANGO_EDITOR_ENDS[when] + check)
+
+
+_DJANGO_EDITOR_FAILS = {
+    "in deferred SQL": """
+with pytest.raises(KeyboardInterrupt), connection.schema_editor() as editor:
+    editor.execute("drop table t")
+    editor.deferred_sql.append("select interrupt()")
+""",
+    "before deferred SQL": """
+with pytest.raises(OperationalError, match="has failed"), connection.schema_editor() as editor:
+    editor.execute("drop table t")
+    editor.deferred_sql.append("select 1")
+    with pytest.raises(KeyboardInterrupt):
+        editor.execute("select interrupt()")
+""",
+    "in the check of foreign keys": """
+import redis
+from unittest import mock
+
+outage = mock.patch("quoit.client.sql.shared.Shared.prolong", side_effect=redis.ConnectionError)
+with pytest.raises(OperationalError), connection.schema_editor() as editor:
+    editor.execute("drop table t")
+    outage.start()
+outage.stop()
+""",
+    "inside an atomic block": """
+with connection.constraint_checks_disabled():
+    with pytest.raises(OperationalError, match="has failed"), transaction.atomic():
+        cursor.execute("insert into t values(1)")
+        with pytest.raises(OperationalError), connection.schema_editor() as editor:
+            editor.execute("select interrupt()")
+""",
+    "without autocommit": """
+transaction.set_autocommit(False)
+with pytest.raises(OperationalError), connection.schema_editor() as editor:
+    editor.execute("select interrupt()")
+""",
+}
+
+_DJANGO_IS_LIKE_NEW = """
+assert transaction.get_autocommit()
+assert connection.cursor().execute("select x from t").fetchall() == []
+assert connection.cursor().execute("pragma foreign_keys").fetchall() == [(1,)]
+"""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("where", _DJANGO_EDITOR_FAILS)
+def test_a_failed_migration_is_reported_and_leaves_a_working_connection(where: str) -> None:
+    _run(_DJANGO_INTERRUPT + _DJANGO_EDITOR_FAILS[where] + _DJANGO_IS_LIKE_NEW)

@@ -113,18 +113,29 @@ class _SchemaEditor(schema.DatabaseSchemaEditor):  # type: ignore[misc]
     """`connection.schema_editor()`."""
 
     def __exit__(self, *error: object) -> None:
-        if self.connection._has_failed():
-            # Django would check the foreign keys first. That refusal would hide the error, and prevent the
-            # rollback.
-            try:
+        has_failed = self.connection._has_failed()
+        try:
+            if has_failed:
+                # Django would check the foreign keys first. That refusal would hide the error, and prevent
+                # the rollback.
                 BaseDatabaseSchemaEditor.__exit__(self, *error)
                 self.connection.enable_constraint_checking()
-            except BaseException:
-                # Foreign keys are still off, and even a PRAGMA needs the store. A new connection has them on.
-                self.connection.close()
-                raise
-        else:
-            super().__exit__(*error)
+            else:
+                super().__exit__(*error)
+        except BaseException as failure:
+            if has_failed or self.connection._has_failed():
+                self._abandon(failure)
+            raise
+
+    def _abandon(self, failure: BaseException) -> None:
+        """Clean up after a failed transaction has kept the editor from ending in order."""
+        # Django leaves its block open if a last statement fails, and never reconnects inside a block.
+        if self.atomic_migration and self.atomic in self.connection.atomic_blocks:
+            self.atomic.__exit__(type(failure), failure, failure.__traceback__)
+        # Foreign keys are still off, and even a PRAGMA needs the store. A new connection has them on. But the
+        # program's own block needs this one, or it would end silently without its writes.
+        if not self.connection.in_atomic_block:
+            self.connection.close()
 
 
 class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
