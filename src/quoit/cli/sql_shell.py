@@ -24,14 +24,17 @@ _OFFERED = frozenset((
     "output", "print", "prompt", "quit", "read", "schema", "separator", "tables", "width",
 ))  # fmt: skip
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
-_IS_SHADOW = (
-    "type = 'table' and name in (select name from pragma_table_list where type = 'shadow') "
-    # SQLite goes by the name alone, but a full-text table with this option does not create its content table.
-    "and name collate nocase not in "
-    "(select name || '_content' from sqlite_master where replace(sql, ' ', '') like '%content=%')"
+_OF_SHADOW = (
+    "tbl_name collate nocase in (select name from temp.pragma_table_list t where type = 'shadow' "
+    # FTS4 reads the columns of an external content table, so that stays in its place. `_` matches a quote.
+    "and not exists (select 1 from sqlite_master, (select '' as mark union select '_') where "
+    "replace(sql, ' ', '') like replace('CREATE VIRTUAL %content=' || mark || t.name || '%', ' ', '')))"
 )
+"""Whether an object is a shadow table, or an index or trigger of one. SQLite goes by the name alone, so the
+user may have created that table."""
 _CREATION = (
-    f"iif({_IS_SHADOW}, 'CREATE TABLE IF NOT EXISTS' || substr(sql, length('CREATE TABLE ')), sql)"
+    f"iif(type = 'table' and {_OF_SHADOW}, "
+    "'CREATE TABLE IF NOT EXISTS' || substr(sql, length('CREATE TABLE ')), sql)"
 )
 """The statement for an object. A virtual table creates its shadow tables by itself."""
 _NAMES = (
@@ -181,7 +184,7 @@ class SqlShell(Shell):
     def command_schema(self, cmd: list[str]) -> None:
         """schema ?TABLE?: Shows the statements that create the database, or a table"""
         # VACUUM moves a virtual table behind its shadow tables, but it has to be created first.
-        self._list(_CREATION, f"sql is not null order by {_IS_SHADOW}, rowid", cmd, _with_semicolon)
+        self._list(_CREATION, f"sql is not null order by {_OF_SHADOW}, rowid", cmd, _with_semicolon)
 
 
 def _with_semicolon(sql: str) -> str:

@@ -634,3 +634,50 @@ def test_the_schema_creates_external_content_before_it_is_used(sql, capsys, modu
     schema = capsys.readouterr().out
     assert sql("copy", schema, ".schema") == 0
     assert capsys.readouterr().out == schema
+
+
+@pytest.mark.parametrize(
+    "rest",
+    [
+        "fts5(a, b unindexed, content='', contentless_unindexed=1)",
+        "fts3(a, content='')",
+        "fts5(content='', contentless_unindexed=1, a, v_content unindexed)",
+        "fts5(a); create table pragma_table_list(a)",
+        "fts5(a -- , content=t\n)",
+        "fts4(a /* , content=t */)",
+        "fts5(content); create table t(a); "
+        "create trigger v after update on t begin update v set content = new.a; end",
+        "fts5(a); create index i on v_content(c0)",
+        "fts5(a, columnsize=0); create table v_docsize(a); "
+        "create trigger g after insert on V_DOCSIZE begin select 1; end",
+    ],
+)
+@pytest.mark.parametrize("then", ["", "vacuum"])
+def test_the_schema_can_be_run_whoever_created_a_shadow_table(sql, capsys, rest, then):
+    assert sql("shop", f"create virtual table v using {rest}; {then}", ".schema") == 0
+    schema = capsys.readouterr().out
+    assert sql("copy", schema, ".schema") == 0
+    assert capsys.readouterr().out == schema
+
+
+@pytest.mark.parametrize(
+    ("lines", "output"),
+    [
+        ([".mode csv", "select null, ''"], ",\n"),
+        (["create temp table t(a)", ".tables", ".schema"], ""),
+        (["create table t(a unique)", ".indices"], ""),
+    ],
+)
+def test_the_shell_shows_less_than_that_of_sqlite3(sql, capsys, lines, output):
+    assert sql("shop", *lines) == 0
+    assert capsys.readouterr().out == output
+
+
+def test_a_script_that_turns_bail_off_succeeds_despite_errors(sql, monkeypatch):
+    monkeypatch.setattr(sys, "stdin", io.StringIO(".bail off\nselect nothing_here;\n"))
+    assert sql("shop") == 0
+
+
+def test_a_hash_sign_begins_no_comment(sql, monkeypatch):
+    monkeypatch.setattr(sys, "stdin", io.StringIO("# a note\nselect 1;\n"))
+    assert sql("shop") == 1
