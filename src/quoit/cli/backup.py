@@ -69,6 +69,8 @@ AsJson = Annotated[bool, typer.Option("--json", help="Machine-readable output.")
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 _MICROSECOND = timedelta(microseconds=1)
+_MOMENT_DIGITS = 16
+"""A number with fewer digits is before 2002, so the user has probably meant seconds or milliseconds."""
 _ANSWER_S = 30.0
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _KEY_VARIABLES = ("QUOIT_KEY", "QUOIT_KEY_FILE", "QUOIT_KEY_COMMAND")
@@ -94,20 +96,22 @@ def create(
         float, typer.Option(min=0, help="Seconds to wait for a shard without a leader.")
     ] = WAIT_S,
     every: Annotated[
-        str,
+        str | None,
         typer.Option(
             metavar="TIME", help="Go on until stopped, with a backup every 30s, 5m, 1h..."
         ),
-    ] = "",
+    ] = None,
     keep: Annotated[
-        str,
+        str | None,
         typer.Option(metavar="TIME", help="Remove what no restore to the last 12h, 7d... needs."),
-    ] = "",
+    ] = None,
     key_file: KeyFile = None,
     key_command: KeyCommand = None,
     json: AsJson = False,
 ) -> None:
     """Make a backup. The first one copies everything, later ones only what is new."""
+    _warn_if_empty("--every", every, "only one backup is made")
+    _warn_if_empty("--keep", keep, "no old backup is removed")
     every_s = _seconds("--every", every, json) if every else None
     keep_s = max(_seconds("--keep", keep, json), KEEP_MIN_S) if keep else math.inf
     key = _key(key_file, key_command, json)
@@ -211,18 +215,19 @@ def restore(
     place: Where,
     directory: Annotated[str, typer.Argument(help="A new or empty directory for the store.")],
     at: Annotated[
-        str,
+        str | None,
         typer.Option(
             help='A time such as "2026-12-17 10:15", local unless it has an offset, or a moment from '
             "--json. Default: the newest backup."
         ),
-    ] = "",
+    ] = None,
     key_file: KeyFile = None,
     key_command: KeyCommand = None,
     json: AsJson = False,
 ) -> None:
     """Create a store with the data, the users and the settings of a backup."""
     warn_if_address(directory, "a new directory", "`quoit copy` brings its keys into another store")
+    _warn_if_empty("--at", at, "the newest backup is restored")
     moment = _moment(at, json) if at else None
     key = _key(key_file, key_command, json)
     with building(), _errors(place, json), showing("restoring", quiet=json) as progress:
@@ -234,6 +239,12 @@ def restore(
     keys = "1 key" if restored.keys == 1 else f"{restored.keys:,} keys"
     print(f"restored {keys} as of {_time(restored.moment)}")
     print_next(directory, needed_tls=restored.needed_tls, was_encrypted=key is not None)
+
+
+def _warn_if_empty(option: str, value: str | None, effect: str) -> None:
+    """An empty value usually comes from a variable that a script has not set."""
+    if value == "":
+        say(f"quoit: warning: {option} is empty, so {effect}")
 
 
 def _warn_of_directory(place: str) -> None:
@@ -394,6 +405,11 @@ def _time(moment: int) -> str:
 def _moment(text: str, as_json: bool) -> int:
     try:
         if text.isdecimal() and len(text) > len("YYYYMMDD"):
+            if len(text) < _MOMENT_DIGITS:
+                say(
+                    "quoit: warning: --at takes a number as microseconds since 1970, "
+                    f"so it means {_time(int(text))}"
+                )
             return int(text)
         return (datetime.fromisoformat(text).astimezone() - _EPOCH) // _MICROSECOND
     except (ValueError, OverflowError):

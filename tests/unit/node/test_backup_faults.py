@@ -155,3 +155,23 @@ def test_a_restore_accepts_a_target_with_a_long_name(tmp_path):
     back_up(Cluster(1), archive)
     restore(archive, target)
     assert (target / "log").is_dir()
+
+
+@pytest.mark.parametrize("option", ["--every", "--keep"])
+def test_a_backup_warns_of_an_empty_length_of_time(warnings_of, option):
+    assert f"{option} is empty" in warnings_of("b", option, "")
+
+
+@pytest.mark.parametrize("options", [[], ["--at", ""]])
+def test_a_restore_warns_of_an_empty_time(warnings_of, capsys, options):
+    warnings_of("b")
+    assert backup.main(["restore", "b", "then", *options]) == 0
+    assert ("--at is empty" in capsys.readouterr().err) == bool(options)
+
+
+@pytest.mark.parametrize(
+    ("at", "warns"), [("1798251902", True), ("1798251902162", True), ("1798251902161999", False)]
+)
+def test_a_restore_names_the_unit_if_a_number_is_too_small(tmp_path, capsys, at, warns):
+    assert backup.main(["restore", str(tmp_path), str(tmp_path / "then"), "--at", at]) != 0
+    assert ("microseconds" in capsys.readouterr().err) == warns
