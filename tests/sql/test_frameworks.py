@@ -706,13 +706,6 @@ with mock.patch("quoit.client.sql.remote.Remote.commit", side_effect=quoit.Outco
 transaction.commit()
 assert cursor.execute("select x from t").fetchall() == []
 """,
-    "foreign keys": """
-with pytest.raises(OperationalError, match="nothing of"), connection.schema_editor():
-    connection.redis.lset("{shop}missing", 0, 1)
-assert cursor.execute("pragma foreign_keys").fetchall() == [(0,)]
-connection.close()
-assert connection.cursor().execute("pragma foreign_keys").fetchall() == [(1,)]
-""",
 }
 
 
@@ -753,12 +746,16 @@ cursor.execute("pragma busy_timeout=0")
 with pytest.raises(OperationalError, match="is locked"), connection.schema_editor():
     pass
 """,
+    "commit": """
+with pytest.raises(OperationalError, match="nothing of"), connection.schema_editor():
+    connection.redis.lset("{shop}missing", 0, 1)
+""",
     "after": """
 import redis
 from unittest import mock
 
 outage = mock.patch("quoit.client.sql.remote.Remote._call", side_effect=redis.ConnectionError)
-with pytest.raises(OperationalError, match="nothing of"), connection.schema_editor() as editor:
+with connection.schema_editor() as editor:
     editor.execute("insert into t values(1)")
     transaction.on_commit(outage.start)
 outage.stop()
@@ -769,8 +766,8 @@ assert cursor.execute("select x from t").fetchall() == [(1,)]
 
 @pytest.mark.long
 @pytest.mark.parametrize("when", _DJANGO_EDITOR_ENDS)
-def test_a_failure_just_outside_a_migration_leaves_foreign_keys_off(when: str) -> None:
-    check = 'assert cursor.execute("pragma foreign_keys").fetchall() == [(0,)]'
+def test_foreign_keys_are_on_after_a_failure_at_the_ends_of_a_migration(when: str) -> None:
+    check = 'assert cursor.execute("pragma foreign_keys").fetchall() == [(1,)]'
     _run(_DJANGO_INTERRUPT + _DJANGO_EDITOR_ENDS[when] + check)
 
 
@@ -808,6 +805,9 @@ with connection.constraint_checks_disabled():
 transaction.set_autocommit(False)
 with pytest.raises(OperationalError), connection.schema_editor() as editor:
     editor.execute("select interrupt()")
+assert not transaction.get_autocommit()
+transaction.rollback()
+transaction.set_autocommit(True)
 """,
 }
 

@@ -238,7 +238,9 @@ class Session:
         """Run a statement with the locks that it needs. Returns its result, or its own error."""
         file = self._file
         file.denied = apsw.SQLITE_LOCK_NONE
-        if self._snapshot is None and word not in _CONTROL:
+        # Django turns foreign keys on after a migration. An error then would say that nothing was applied.
+        is_local = word in _CONTROL or (word == "PRAGMA" and text.pragma_in(sql) == b"foreign_keys")
+        if self._snapshot is None and not is_local:
             # This is only a guess. If SQLite needs more, the file denies it, and the statement starts again.
             file.denied = apsw.SQLITE_LOCK_RESERVED if word in _WRITES else apsw.SQLITE_LOCK_SHARED
         elif word == "BEGIN" and not self._explicit:

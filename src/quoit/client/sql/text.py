@@ -5,7 +5,16 @@ from collections.abc import Iterator
 
 import apsw
 
-__all__ = ["creates_temporary", "keyword", "name_in", "savepoint_in", "split", "stripped", "words"]
+__all__ = [
+    "creates_temporary",
+    "keyword",
+    "name_in",
+    "pragma_in",
+    "savepoint_in",
+    "split",
+    "stripped",
+    "words",
+]
 
 _COMMENT = r"--[^\n]*|/\*.*?(?:\*/|\Z)"
 _QUOTED = r"""(?:'[^']*')+|(?:"[^"]*")+|(?:`[^`]*`)+|\[[^\]]*\]"""
@@ -38,6 +47,11 @@ def creates_temporary(sql: str) -> bool:
     """Whether a CREATE has the keyword TEMP, or a name that begins with `temp`, like `temp.t`."""
     others = (name for name in map(name_in, words(sql)) if name not in _BEFORE_NAME)
     return next(others, None) in (b"temp", b"temporary")
+
+
+def pragma_in(sql: str) -> bytes:
+    """The word after PRAGMA, which is its name unless it has a schema."""
+    return b"".join(map(name_in, words(sql)[1:2]))
 
 
 def savepoint_in(sql: str) -> bytes:

@@ -112,30 +112,30 @@ class _Operations(operations.DatabaseOperations):  # type: ignore[misc]
 class _SchemaEditor(schema.DatabaseSchemaEditor):  # type: ignore[misc]
     """`connection.schema_editor()`."""
 
-    def __exit__(self, *error: object) -> None:
-        has_failed = self.connection._has_failed()
+    def __enter__(self) -> Any:
         try:
-            if has_failed:
+            return super().__enter__()
+        except BaseException:
+            self.connection._restore_foreign_keys()
+            raise
+
+    def __exit__(self, *error: object) -> None:
+        connection = self.connection
+        try:
+            if connection._has_failed():
                 # Django would check the foreign keys first. That refusal would hide the error, and prevent
                 # the rollback.
                 BaseDatabaseSchemaEditor.__exit__(self, *error)
-                self.connection.enable_constraint_checking()
+                connection.enable_constraint_checking()
             else:
                 super().__exit__(*error)
         except BaseException as failure:
-            if has_failed or self.connection._has_failed():
-                self._abandon(failure)
+            # Django leaves its block open if a last statement fails, and never reconnects inside a block.
+            is_open = self.atomic_migration and self.atomic in connection.atomic_blocks
+            if is_open and connection._has_failed():
+                self.atomic.__exit__(type(failure), failure, failure.__traceback__)
+            connection._restore_foreign_keys()
             raise
-
-    def _abandon(self, failure: BaseException) -> None:
-        """Clean up after a failed transaction has kept the editor from ending in order."""
-        # Django leaves its block open if a last statement fails, and never reconnects inside a block.
-        if self.atomic_migration and self.atomic in self.connection.atomic_blocks:
-            self.atomic.__exit__(type(failure), failure, failure.__traceback__)
-        # Foreign keys are still off, and even a PRAGMA needs the store. A new connection has them on. But the
-        # program's own block needs this one, or it would end silently without its writes.
-        if not self.connection.in_atomic_block:
-            self.connection.close()
 
 
 class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
@@ -152,6 +152,7 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     transaction_mode: str | None
     _abandoned: str | None = None
     """The savepoint of a failed transaction that Django has rolled back to, and is about to release."""
+    _owes_foreign_keys = False
 
     @property
     def redis(self) -> Queued:
@@ -178,6 +179,7 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
             **{**conn_params, "url": with_password(conn_params["url"], self.settings_dict)}
         )
         register(connection)
+        self._owes_foreign_keys = False
         for command in ("PRAGMA foreign_keys = ON", *self.init_commands):
             if command.strip():
                 connection.execute(command)
@@ -206,6 +208,18 @@ class DatabaseWrapper(base.DatabaseWrapper):  # type: ignore[misc]
     def _has_failed(self) -> bool:
         with self.wrap_database_errors:
             return self.connection is not None and bool(self.connection.has_failed)
+
+    def _restore_foreign_keys(self) -> None:
+        """Turn foreign keys on after a failed migration. A failed transaction has to be rolled back first."""
+        if self.connection is not None and not self.in_atomic_block:
+            self._owes_foreign_keys = self._has_failed()
+            if not self._owes_foreign_keys:
+                self.connection.execute("PRAGMA foreign_keys = ON")
+
+    def _rollback(self) -> None:
+        super()._rollback()
+        if self._owes_foreign_keys:
+            self._restore_foreign_keys()
 
     def _commit(self) -> None:
         try:
