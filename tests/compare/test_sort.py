@@ -1,8 +1,10 @@
 """SORT and SORT_RO."""
 
+from itertools import product
+
 import pytest
 
-from tests.compare.real import SEEDS, Connection, commands, compare, random_commands
+from tests.compare.real import MAX, SEEDS, Connection, commands, compare, random_commands
 from tests.unit.data.conftest import Shard
 
 MANY = " ".join(str(number * 7919 % 1000) for number in range(300))
@@ -98,3 +100,14 @@ def test_a_script_gets_a_set_in_alphabetic_order_despite_nosort(shard, real_port
     source = b"return redis.call('SORT', KEYS[1], 'BY', 'nosort', unpack(ARGV))"
     for key in (b"s", b"l"):
         compare(shard, real, [b"EVAL", source, b"1", key, *options.split()])
+
+
+@pytest.mark.parametrize("size", [3, 600])
+def test_a_limit_without_sorting(shard, real_port, size):
+    real = Connection(real_port)
+    numbers = [b"%d" % number for number in range(size)]
+    compare(shard, real, [b"RPUSH", b"l", *numbers])
+    compare(shard, real, [b"ZADD", b"z", *sorted(numbers * 2)])
+    bounds = [b"%d" % number for number in (-2, 0, 1, size - 1, size, size + 1, MAX)]
+    for key, order, start, count in product([b"l", b"z"], [b"ASC", b"DESC"], bounds, bounds):
+        compare(shard, real, [b"SORT", key, b"BY", b"nosort", order, b"LIMIT", start, count])

@@ -28,6 +28,10 @@ ZADD zset 5 new
 ZINCRBY zset 20000 member50000
 ZREM zset member50000
 ZCARD zset
+SORT list BY nosort LIMIT 50000 10
+SORT list BY nosort DESC LIMIT 0 10
+SORT zset BY nosort LIMIT 50000 10
+SORT zset BY nosort DESC LIMIT 0 10
 """
 
 

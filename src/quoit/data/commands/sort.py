@@ -1,5 +1,6 @@
 """SORT and SORT_RO return the sorted elements of a collection, or the values of keys named after them."""
 
+from itertools import islice
 from math import isinf
 
 import msgspec
@@ -77,21 +78,23 @@ def _keys(args: list[bytes]) -> list[bytes]:
     return args[1:2] + target
 
 
-def _elements(view: View, db: int, key: bytes, descending: bool) -> tuple[int, list[bytes]]:
-    """(type, elements in stored order). A sorted set is ordered by score."""
-    record = view.get(db, key)
-    if record is None:
-        return LIST, []
-    type_ = record.type & TYPE
-    if type_ == LIST:
-        found = list(List(view, db, key).walk())
-    elif type_ == SORTED_SET:
-        found = [member for member, _ in SortedSet(view, db, key).walk()]
-    elif type_ == SET:
-        return SET, [member for member, _ in Map(view, db, key, SET).items()]
+def _limited(length: int, options: _Options) -> range:
+    """The positions that LIMIT selects among `length` elements."""
+    rest = range(length)[max(options.start, 0) :]
+    return rest if options.count < 0 else rest[: options.count]
+
+
+def _in_stored_order(values: List | SortedSet, wanted: range, descending: bool) -> list[bytes]:
+    """The elements at some positions, which count from the end if `descending`. A sorted set is ordered by
+    score."""
+    if not wanted:
+        return []
+    first = len(values) - wanted.stop if descending else wanted.start
+    if isinstance(values, List):
+        found = list(islice(values.walk(first), len(wanted)))
     else:
-        raise CommandError(WRONGTYPE)
-    return type_, found[::-1] if descending else found
+        found = [member for member, _ in islice(values.walk(first), len(wanted))]
+    return found[::-1] if descending else found
 
 
 def _place(view: View, pattern: bytes, element: bytes) -> tuple[bytes, bytes]:
@@ -155,18 +158,34 @@ def _sorted(view: View, db: int, elements: list[bytes], options: _Options) -> li
     return [one for _, one in sorted_in_runs(numbers, view.spend, reverse=options.descending)]
 
 
+def _elements(view: View, key: bytes, options: _Options, context: Context) -> list[bytes]:
+    """The elements that LIMIT selects, in the order of the result."""
+    db = context.db
+    record = view.get(db, key)
+    type_ = LIST if record is None else record.type & TYPE
+    if type_ == SET:
+        elements = [member for member, _ in Map(view, db, key, SET).items()]
+    elif type_ in (LIST, SORTED_SET):
+        values = List(view, db, key) if type_ == LIST else SortedSet(view, db, key)
+        if options.keeps_order:
+            return _in_stored_order(values, _limited(len(values), options), options.descending)
+        elements = _in_stored_order(values, range(len(values)), options.descending)
+    else:
+        raise CommandError(WRONGTYPE)
+    if not options.keeps_order:
+        _require(view, db, [options.by], elements)
+        elements = _sorted(view, db, elements, options)
+    elif options.target is not None or context.in_script:
+        # A set has no order of its own. Redis sorts a result that may be stored, so that replicas agree.
+        elements = sorted_in_runs(elements, view.spend, reverse=options.descending)
+    wanted = _limited(len(elements), options)
+    return elements[wanted.start : wanted.stop]
+
+
 def _sort(view: View, args: list[bytes], context: Context, storing: bool) -> bytes:
     options = _options(args, storing)
     db = context.db
-    type_, elements = _elements(view, db, args[1], options.descending)
-    if type_ == SET and options.keeps_order and (options.target is not None or context.in_script):
-        # A set has no order of its own. Redis sorts a result that may be stored, so that replicas agree.
-        elements = sorted_in_runs(elements, view.spend, reverse=options.descending)
-    elif not options.keeps_order:
-        _require(view, db, [options.by], elements)
-        elements = _sorted(view, db, elements, options)
-    start = max(options.start, 0)
-    elements = elements[start:] if options.count < 0 else elements[start : start + options.count]
+    elements = _elements(view, args[1], options, context)
     gets = options.gets or [b"#"]
     _require(view, db, gets, elements)
     values = bounded(_named(view, db, pattern, element) for element in elements for pattern in gets)
