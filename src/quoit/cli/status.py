@@ -232,6 +232,8 @@ def sentence(status: dict[str, Any]) -> tuple[bool, str]:
 def idle_nodes(status: dict[str, Any]) -> list[str]:
     """The names of live nodes that hold no data because there are fewer replicas than nodes. A node that has
     just joined is not among them if replicas will move to it."""
+    if not all(shard["replicas"] for shard in status["shards"]):
+        return []  # The voters of that shard are unknown, so any node may have its data.
     live = [peer for peer in _voting(status) if peer["connected"] and peer.get("state") != "dead"]
     # Until a new node has the cluster's record, only the shards tell it which peers are observers.
     observers = {node for one in status["shards"] for node in one.get("observers", ())}

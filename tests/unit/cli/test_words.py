@@ -111,6 +111,13 @@ def test_the_record_counts_in_how_many_nodes_can_be_lost() -> None:
     assert "you can lose no more nodes" in sentence(status)[1]
 
 
+def test_no_node_is_called_empty_while_the_voters_of_a_shard_are_unknown() -> None:
+    """A damaged only voter never leads, so a node that has restarted does not hear of its shard."""
+    status = _spread((1, 2, 3), (4,))
+    status["shards"][1].update(id=-1, leader=0, replicas=[])
+    assert idle_nodes(status) == []
+
+
 def test_a_node_that_no_replica_is_left_for_is_told() -> None:
     assert idle_nodes(_spread((1, 2, 3))) == ["n4"]
     assert idle_nodes(_spread((2, 3, 4))) == [], "n1 keeps the cluster's record"
