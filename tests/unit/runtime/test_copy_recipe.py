@@ -1,6 +1,7 @@
 """The commands with which docs/how-to/run-a-cluster.md copies a store with one node."""
 
 import os
+import random
 import re
 import shutil
 import subprocess
@@ -8,12 +9,15 @@ from pathlib import Path
 
 import pytest
 
+from quoit.base.errors import EngineDamaged
 from quoit.cli.main import dispatch
+from quoit.data.keys import physical_key
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.quorum.agreement import EMPTY, Entry
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import completed, view_of, write_view
 from quoit.storage.api import ShardUpdate
+from quoit.storage.engine import RocksEngine
 from quoit.storage.log import Log
 from quoit.storage.recovery import look_at
 from tests.unit.storage.helpers import write
@@ -102,3 +106,32 @@ def test_a_copy_that_is_put_over_the_original_does_not_undo_later_writes(store, 
     shutil.copytree(copy, store, dirs_exist_ok=True)
     assert dispatch(["repair", str(store)]) == 0
     assert (last_index(copy), last_index(store)) == (1, 2)
+
+
+@pytest.mark.parametrize(
+    "name", ["log/whole-pages", "audit", "has-password", "password", "secret", "ca.pem"]
+)
+def test_the_guide_names_what_its_commands_leave_out(name, store, tmp_path):
+    (store.rename(tmp_path / "data") / name).touch()
+    assert run_recipe(tmp_path) == 0
+    assert not (tmp_path / "copy" / name).exists()
+    section = GUIDE.read_text().partition("### A store with one node")[2].partition("\n## ")[0]
+    assert f"`{name}`" in section
+
+
+def test_repair_does_not_notice_a_damaged_value(store):
+    data, draw = store / "data", random.Random(1)
+    values = {physical_key(0, b"%d" % number): draw.randbytes(4000) for number in range(200)}
+    engine = RocksEngine(str(data), RealDisk(str(data)).free_bytes)
+    engine.write([([], values)])
+    engine.flush()
+    engine.close()
+    (table,) = data.glob("*.sst")
+    with table.open("r+b") as file:
+        file.seek(400_000)
+        file.write(bytes(4096))
+    assert dispatch(["repair", str(store)]) == 0
+    engine = RocksEngine(str(data), RealDisk(str(data)).free_bytes)
+    with pytest.raises(EngineDamaged):
+        list(map(engine.get, values))
+    engine.close()
