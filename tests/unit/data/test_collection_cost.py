@@ -1,5 +1,7 @@
 """What commands on large collections cost, in pages that are read and written."""
 
+from zlib import crc32
+
 import pytest
 from tests.unit.data.conftest import Shard
 
@@ -154,3 +156,24 @@ def test_the_size_of_a_large_value_is_estimated_from_a_few_pages(key, monkeypatc
         estimated = int(shard.run("MEMORY", "USAGE", key, *options)[1:])
         assert 0.9 < estimated / counted < 1.1
     assert shard.engine.read <= 4 * 70
+
+
+def test_members_that_end_with_their_own_crc32_share_one_page():
+    """docs/reference/limits.md states this limit."""
+    frames = [b"frame%04d" % number for number in range(500)]
+    names = [frame + crc32(frame).to_bytes(4, "little") for frame in frames]
+    raw, encoded = CountingShard(), CountingShard()
+    raw.run("SADD", "set", *names)
+    encoded.run("SADD", "set", *(name.hex() for name in names))
+    assert raw.engine.written == 1
+    assert encoded.engine.written > 30
+
+
+@pytest.mark.parametrize("command", ["EXPIRE key 200", "PERSIST key", "GETEX key EX 200"])
+def test_a_new_expiry_time_writes_a_whole_string_again(command):
+    """docs/reference/commands.md states this difference from Redis."""
+    shard = Shard()
+    shard.run("SET", "key", bytes(100_000), "EX", 100)
+    shard.view.begin_batch(shard.now_ms, shard.seq, shard.counts)
+    shard.handle(command.encode().split())
+    assert shard.view.size > 100_000
