@@ -5,13 +5,13 @@ import os
 import shutil
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quoit.base.errors import BadRequest, Corruption, DataLost, QuoitError
+from quoit.base.errors import BadRequest, Corruption, DataLost, EngineDamaged, QuoitError
 from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, fail, new_app, print_json, run_app
 from quoit.runtime.paths import exists, expanded, may_exist
 
@@ -45,6 +45,12 @@ def repair(
         ),
     ] = False,
     json: Annotated[bool, typer.Option("--json", help="Machine-readable output.")] = False,
+    read_data: Annotated[
+        bool,
+        typer.Option(
+            "--read-data", help="First read all stored data, and fail if any are damaged."
+        ),
+    ] = False,
 ) -> None:
     """Check the log of a node without peers, and repair it. Example: quoit repair ./data
 
@@ -60,7 +66,7 @@ def repair(
     _warn_of_links(directory)
     try:
         with _for_owner(directory, owned):
-            text = _repair(directory, accept_loss, stop_at_gap)
+            text = _repair(directory, accept_loss, stop_at_gap, read_data=read_data)
     except DataLost as error:
         fail(CONFLICT, "DATA_LOST", str(error), as_json=json)
     except (QuoitError, OSError) as error:
@@ -124,7 +130,9 @@ def _give(name: str, place: int, owner: os.stat_result, *, is_folder: bool) -> N
             os.chown(name, owner.st_uid, owner.st_gid, dir_fd=place, follow_symlinks=False)
 
 
-def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
+def _repair(
+    directory: Path, accept_loss: bool, stop_at_gap: bool, *, read_data: bool = False
+) -> str:
     """Repair the directory, and return what happened as text for people."""
     from quoit.runtime.alone import open_log
     from quoit.runtime.directory import take_over
@@ -160,6 +168,8 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
         has_log = any(directory.glob("log/[0-9]*.log"))
         data = directory / "data"
         check_manifest(data)
+        if read_data and exists(data / "CURRENT"):
+            _read_all(data)
         kept = _keep(directory) if accept_loss else None
         # RocksDB would create a missing folder without syncing its parent.
         disk = RealDisk(str(data))
@@ -188,6 +198,21 @@ def _repair(directory: Path, accept_loss: bool, stop_at_gap: bool) -> str:
     if kept is not None:
         shutil.rmtree(kept)
     return text
+
+
+def _read_all(data: Path) -> None:
+    """Raise BadRequest if a table is damaged. RocksDB checks every block that it reads."""
+    from quoit.storage.engine import RocksEngine
+
+    try:
+        with closing(RocksEngine(str(data), read_only=True)) as engine:
+            for _ in engine.scan(b"", b"\xff"):
+                pass
+    except EngineDamaged as error:
+        raise BadRequest(
+            f"the data are damaged ({error}); nothing was changed. If this is a copy, delete it and copy "
+            "again. Otherwise restore a backup, or start the node, which salvages what it can"
+        ) from None
 
 
 def _doubts(bridged: "Bridged", path: Path) -> list[str]:

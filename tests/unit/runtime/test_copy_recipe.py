@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from quoit.base.errors import EngineDamaged
 from quoit.cli.main import dispatch
 from quoit.data.keys import physical_key
 from quoit.node.config import NodeConfig, PeerAddress
@@ -119,19 +118,18 @@ def test_the_guide_names_what_its_commands_leave_out(name, store, tmp_path):
     assert f"`{name}`" in section
 
 
-def test_repair_does_not_notice_a_damaged_value(store):
+def test_repair_notices_a_damaged_value_if_it_reads_the_data(store, capsys):
     data, draw = store / "data", random.Random(1)
     values = {physical_key(0, b"%d" % number): draw.randbytes(4000) for number in range(200)}
     engine = RocksEngine(str(data), RealDisk(str(data)).free_bytes)
     engine.write([([], values)])
     engine.flush()
     engine.close()
+    assert dispatch(["repair", str(store), "--read-data"]) == 0
     (table,) = data.glob("*.sst")
     with table.open("r+b") as file:
         file.seek(400_000)
         file.write(bytes(4096))
     assert dispatch(["repair", str(store)]) == 0
-    engine = RocksEngine(str(data), RealDisk(str(data)).free_bytes)
-    with pytest.raises(EngineDamaged):
-        list(map(engine.get, values))
-    engine.close()
+    assert dispatch(["repair", str(store), "--read-data"]) == 1
+    assert "the data are damaged" in capsys.readouterr().err
