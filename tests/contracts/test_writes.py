@@ -115,6 +115,15 @@ def test_expiry_and_flushes_ask_no_contract_and_keep_it(db):
     assert seen(db) == ["k2 false c"]
 
 
+def test_a_contract_checks_what_an_earlier_one_wrote_only_if_the_command_wrote_its_key(db):
+    db.function_load(library("a", "redis.call('SET', 'b', -1)", "copy"))
+    db.function_load(library("b", "return redis.error_reply('REFUSED ' .. new)", "check"))
+    with pytest.raises(redis.ResponseError, match="REFUSED -1"):
+        db.mset({"a": 1, "b": 5})
+    db.set("a", 1)
+    assert db.get("b") == b"-1"
+
+
 def test_a_contract_changes_the_write_and_is_not_asked_again(db):
     db.function_load(library("name:*", "redis.call('SET', key, new .. '!')"))
     db.set("name:1", "Ada")

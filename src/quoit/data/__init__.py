@@ -129,6 +129,7 @@ Where it deviates from Redis 7.2, on purpose:
     `rawset` or `table.insert`. Other scripts do not see that. `redis` and `server` are two different tables,
     and `table.foreach` finds nothing in a library.
   - If `pcall` catches a table whose `err` is a number, it returns the table instead of the number.
+  - Line breaks at the end of a returned `{err = ...}` become spaces. Redis removes them.
   - Scripts cannot call READONLY or READWRITE.
   - The top level of a library may use globals such as `error`, which Redis offers only to its functions.
   - The flags and named arguments of `redis.register_function` are lower case, and `function_name` and

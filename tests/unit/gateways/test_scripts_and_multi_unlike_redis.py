@@ -104,3 +104,7 @@ def test_a_script_cannot_choose_the_age_of_its_reads(client, name):
 def test_a_pause_of_writes_looks_only_at_the_name_of_a_command(client, command, reply):
     assert client.run("CLIENT", "PAUSE", 1000, "WRITE") == b"+OK\r\n"
     assert client.run(*command) == reply
+
+
+def test_a_line_break_at_the_end_of_a_returned_error_becomes_a_space(client):
+    assert client.run("EVAL", r"return {err = 'NO stock\n'}", 0) == b"-NO stock \r\n"
