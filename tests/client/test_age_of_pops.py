@@ -3,6 +3,7 @@
 import pytest
 
 import quoit
+from quoit.client.numbers import Numbers
 from quoit.client.retries import sync_retry
 from quoit.client.simulated import SimulatedCluster
 from quoit.shard.receipts import Receipts
@@ -10,7 +11,6 @@ from quoit.shard.receipts import Receipts
 pytestmark = pytest.mark.slow
 
 _OUTAGE_S = 150
-_AGE_RESTARTS = pytest.mark.xfail(strict=True, reason="each UNKNOWN sets the command's age to 0")
 
 
 @pytest.fixture
@@ -51,7 +51,6 @@ def _consumer(cluster, *, is_one_way, **options):
     return db
 
 
-@_AGE_RESTARTS
 @pytest.mark.parametrize("line", ["BLPOP jobs 0", "BLMOVE jobs {jobs}taken LEFT LEFT 5"])
 def test_a_pop_does_not_run_again_after_a_long_partition(cluster, line):
     db = _consumer(cluster, is_one_way=False, wait=300)
@@ -60,7 +59,6 @@ def test_a_pop_does_not_run_again_after_a_long_partition(cluster, line):
     assert cluster.client(cluster.leader("jobs")).lrange("jobs", 0, -1) == [b"second"]
 
 
-@_AGE_RESTARTS
 def test_a_pop_with_the_usual_patience_does_not_outlast_a_long_cut_in_one_direction(cluster):
     with pytest.raises(quoit.OutcomeUnknown):
         _consumer(cluster, is_one_way=True).blpop("jobs", 5)
@@ -71,3 +69,16 @@ def test_a_pop_that_does_not_block_ends_after_a_minute(cluster):
     with pytest.raises(quoit.OutcomeUnknown):
         _consumer(cluster, is_one_way=False, wait=300).lpop("jobs")
     assert 60 < cluster.now < 80
+
+
+@pytest.mark.parametrize(("lasts_s", "age_s"), [(1, 2), (6, 0)])
+def test_a_pop_goes_on_ageing_while_its_connections_break_early(cluster, lasts_s, age_s):
+    numbers = Numbers()
+    for _ in range(3):
+        numbers.sends = 0
+        numbers.begin(1, 1, watched=False)
+        numbers.waits = True
+        cluster.run(lasts_s)
+        numbers.stop_waiting()
+        numbers.doubt = ConnectionError()
+    assert round(numbers.claim()[-1] / 1000) == age_s

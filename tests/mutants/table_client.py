@@ -933,6 +933,16 @@ CLIENT_MUTANTS = [
         test="tests/client/test_several_sends.py::test_unknown_after_a_write_ends_any_policy",
     ),
     Mutant(
+        id="xPOPAGE1",
+        what="each failed repetition makes a blocking pop young again, so it outlives its receipt",
+        module="quoit.client.numbers",
+        function="Numbers.stop_waiting",
+        old="self.doubt is not None and",
+        new="False and",
+        checks="test",
+        test="tests/client/test_age_of_pops.py::test_a_pop_does_not_run_again_after_a_long_partition",
+    ),
+    Mutant(
         id="xNESTED1",
         what="what a nested retry has sent does not count for the outer attempt",
         module="quoit.client.retries",

@@ -27,6 +27,9 @@ _ASK_AGAIN_MAX_S = 300.0
 """An upgraded one may do so only after a day."""
 _BLOCKING_COUNT = 8
 """How many receipts the nodes keep for the blocking commands of a connection."""
+_GIVES_UP_S = 5.0
+"""A node that cannot look for a receipt usually answers UNKNOWN within this time."""
+_GIVES_UP_MAX_S = 15.0
 _RETURN_S = 70.0
 """A node tries for 30 seconds to learn what a command has taken, and as long to put it back."""
 
@@ -57,6 +60,7 @@ class Numbers:
     _watched   whether they contain an EXEC that depends on a WATCH
     _began_s   when they were sent first; _age_ms: how long ago that was at the latest `claim`
     _lead_s    how far the wall clock was ahead of the monotonic one then. That grows while the machine sleeps
+    _resent_s  when they were last sent again
     waits      whether that is a blocking command; waited_s: how long it had waited when its connection broke
     _left      remainder of a number -> until when it is skipped
     skips      whether the node must be told the name and number of the command that is being sent
@@ -66,8 +70,8 @@ class Numbers:
 
     __slots__ = (
         "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_lead_s", "_left", "_name",
-        "_next", "_pause_s", "_watched", "busy", "doubt", "is_past_write", "is_shared", "known", "owed",
-        "sends", "skips", "wait_ms", "waited_s", "waits",
+        "_next", "_pause_s", "_resent_s", "_watched", "busy", "doubt", "is_past_write", "is_shared",
+        "known", "owed", "sends", "skips", "wait_ms", "waited_s", "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -85,7 +89,7 @@ class Numbers:
         self._count = self._depth = 1
         self._left: dict[int, float] = {}
         self._watched = self.waits = self.skips = False
-        self._began_s = self._lead_s = self.waited_s = 0.0
+        self._began_s = self._resent_s = self._lead_s = self.waited_s = 0.0
         self._age_ms = 0
         self._due_s = math.inf
         self._pause_s = _ASK_AGAIN_S
@@ -114,6 +118,8 @@ class Numbers:
             self._watched = watched
             self._began_s = real_s()
             self._lead_s = _wall_s() - self._began_s
+        else:
+            self._resent_s = real_s()
 
     def _skip(self) -> None:
         now_s = real_s()
@@ -131,13 +137,18 @@ class Numbers:
         if self.waits:
             self._left = self._left | {self._first % _BLOCKING_COUNT: real_s() + _RETURN_S}
 
-    def stop_waiting(self) -> None:
-        """The connection broke, or the node gave up. If a blocking command has taken something, it did so
-        just now, because its reply would have come at once."""
+    def stop_waiting(self, *, gave_up: bool = False) -> None:
+        """The connection broke, or the node `gave_up`. If a blocking command has taken something, it did so
+        just now, because its reply would have come at once. But a repetition that ends early may not have
+        reached the receipt of an earlier attempt, which goes on ageing."""
         self.leave()
         if self.waits:
             now_s = real_s()
-            self.waited_s, self._began_s = now_s - self._began_s, now_s
+            early_s = _GIVES_UP_MAX_S if gave_up else _GIVES_UP_S
+            if self.doubt is not None and now_s < self._resent_s + early_s:
+                self.waited_s = now_s - self._resent_s
+            else:
+                self.waited_s, self._began_s = now_s - self._began_s, now_s
 
     def can_repeat(self) -> bool:
         """Whether the commands that were sent last can be sent again, and somebody will do so. Libraries that

@@ -362,7 +362,7 @@ class Rule(_Connection):
             return redis.ConnectionError(text)
         if self._sent not in HARMLESS and numbers.can_repeat():
             if text.startswith("UNKNOWN maybe applied"):
-                numbers.stop_waiting()
+                numbers.stop_waiting(gave_up=True)
                 numbers.doubt = error
             if numbers.doubt is not None and (is_down or text.startswith(_PROVE_NOTHING)):
                 self.avoid(is_lost=False)
