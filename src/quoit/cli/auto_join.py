@@ -94,7 +94,9 @@ def placed(values: dict[str, Any]) -> dict[str, Any]:
             return own | {"node_id": entry.id, "join": ""}
         check_new(directory)  # Joining would remove the node whose data these are.
         others = [_admin_of(one) for one in founders if one is not entry]
-        return own | {"peers": [], "join": _first_ready([config.join] if config.join else others)}
+        # `join` alone is not enough, because it may name this very machine.
+        admins = list(dict.fromkeys(filter(None, (config.join, *others))))
+        return own | {"peers": [], "join": _first_ready(admins)}
     if view.own in view.founders:
         if "host" in values and entry is None:
             _warn_if_listed_elsewhere(view.own, config.host, founders)

@@ -261,3 +261,13 @@ def test_the_proof_of_the_secret_covers_the_wish_to_replace_a_node() -> None:
     proofs = [join_proof(b"s", "c", one) for one in requests]
     assert proofs[0] == proofs[1]
     assert len(set(proofs)) == 3
+
+
+@pytest.mark.parametrize("host", ["b.test", "d.test"])
+def test_the_machine_that_join_names_returns_after_the_loss_of_its_disk(
+    tmp_path: Path, ready: set[str], host: str
+) -> None:
+    """All machines have the same settings, so `join` is the own address of one of them."""
+    ready.remove("b.test:8400")
+    (tmp_path / "refused-1").mkdir()
+    assert config_at(tmp_path, host, join=f"{host}:8400").join == "c.test:7400"
