@@ -1,5 +1,6 @@
 """With `auto_join`, nodes that have the same settings find their places."""
 
+import asyncio
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -271,3 +272,31 @@ def test_the_machine_that_join_names_returns_after_the_loss_of_its_disk(
     ready.remove("b.test:8400")
     (tmp_path / "refused-1").mkdir()
     assert config_at(tmp_path, host, join=f"{host}:8400").join == "c.test:7400"
+
+
+def test_a_new_node_needs_join_once_all_listed_machines_are_gone(
+    tmp_path: Path, ready: set[str]
+) -> None:
+    """A limit: docs/how-to/run-a-cluster.md"""
+    ready.clear()
+    ready.add("e.test:7400")
+    with pytest.raises(Unusable, match="no other node is ready"):
+        config_at(tmp_path, "d.test")
+    assert config_at(tmp_path, "d.test", join="e.test:7400").join == "e.test:7400"
+
+
+def test_an_empty_listed_machine_asks_only_listed_ones_whether_it_was_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A limit: docs/how-to/run-a-cluster.md"""
+    asked: list[str] = []
+
+    def ask(admin: str, path: str) -> None:
+        asked.append(admin)
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(auto_join, "ask", ask)
+    monkeypatch.setattr(auto_join, "_WATCH_S", 0)
+    config = config_at(tmp_path, "b.test", join="e.test:7400")
+    assert not asyncio.run(auto_join.removed_by(config, lambda: len(asked) == 4))
+    assert asked == ["a.test:7400", "c.test:7400"] * 2

@@ -129,6 +129,16 @@ def test_a_request_to_join_is_known_by_its_random_text(state):
     assert (number, again.node(4).state, again.node(5).name) == (5, "removed", "big")
 
 
+def test_a_node_without_a_name_leaves_an_entry_if_it_loses_its_disk_while_joining(state):
+    """A limit: docs/how-to/run-a-cluster.md"""
+    for request in ("lost disk", "new disk"):
+        node = NodeRecord(id=0, name="", peer_port=1, request=request)
+        state = change_cluster(state, Join(node), 2000)
+    state = change_cluster(state, NodeSeen(state.node(5)), 3000)
+    assert (state.node(4).state, state.node(5).state) == ("joining", "live")
+    assert change_cluster(state, SetState(4, "removed"), 4000).node(4).state == "removed"
+
+
 def test_a_token_is_good_until_its_end(state):
     record = NodeRecord(id=0, name="")
     refused(state, Join(record, "aa"), "quoit node token")
