@@ -104,13 +104,12 @@ def test_a_dead_node_is_replaced(operator: Operator, load: Load) -> None:
 def test_a_local_node_that_has_lost_its_directory_is_replaced(
     operator: Operator, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The error names a flag that `quoit local` does not have. docs/reference/cli.md"""
     operator.local("add")
     operator.quoit("job", "wait")
     operator.local("kill", "n4")
     shutil.rmtree(operator.place / "n4")
     assert dispatch(["local", "restart", "n4", "--dir", str(operator.place)]) == 1
-    assert "leave --node-id out" in capsys.readouterr().err
+    assert "and then `quoit node decommission n4`" in capsys.readouterr().err
     operator.local("add")
     operator.quoit("node", "decommission", "n4")
     operator.check_whole(["n1", "n2", "n3", "n5"])

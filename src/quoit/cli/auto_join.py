@@ -233,6 +233,7 @@ def _first_ready(admins: list[str]) -> str:
         if time.monotonic() > deadline:
             raise Unusable(
                 "this node has to join the cluster, but no other node is ready; check that they run, and "
-                f"that they have the same secret and cluster_id{''.join(reasons)}"
+                "that they have the same secret and cluster_id; if they were all removed, set join to the "
+                f"admin address of another node{''.join(reasons)}"
             )
         time.sleep(_ASK_AGAIN_S)

@@ -364,7 +364,12 @@ class LocalCluster(LocalDescription):
         except OSError:
             return "it has no log"
         said = [line for line in lines if line.startswith("quoit: ")] or lines
-        return said[-1].removeprefix("quoit: ") if said else "its log is empty"
+        if not said:
+            return "its log is empty"
+        reason, advice, _ = said[-1].removeprefix("quoit: ").partition("leave --node-id out")
+        if advice:
+            reason += f"run `{self.hint('add')}`, and then `quoit node decommission {node['name']}`"
+        return reason
 
     def leader(self, shard: int) -> dict[str, Any] | None:
         """The node that says it leads `shard`, or None."""
