@@ -1,5 +1,6 @@
 """Asks each node of a cluster at its own admin port, for what only the node itself knows."""
 
+from collections import Counter
 from collections.abc import Callable
 from functools import cache
 from typing import Any, NamedTuple, TypeVar
@@ -7,7 +8,15 @@ from typing import Any, NamedTuple, TypeVar
 from quoit.cli.admin_client import AdminError, ask
 from quoit.cli.cluster_client import as_safe_as, ask_cluster
 
-__all__ = ["Place", "admin_of", "ask_each", "has_other_directory", "places", "with_scheme"]
+__all__ = [
+    "Place",
+    "admin_of",
+    "ask_each",
+    "distinct_names",
+    "has_other_directory",
+    "places",
+    "with_scheme",
+]
 
 T = TypeVar("T")
 
@@ -39,18 +48,27 @@ def admin_of(peer: dict[str, Any], admin: str) -> str:
     return with_scheme(admin, f"{host}:{peer['admin_port']}")
 
 
+def distinct_names(peers: list[dict[str, Any]]) -> list[str]:
+    """The names of these peers. Founders can share a name, and then get their numbers beside it."""
+    counts = Counter(peer["name"] for peer in peers)
+    return [
+        f"{peer['name']} (node {peer['id']})" if counts[peer["name"]] > 1 else peer["name"]
+        for peer in peers
+    ]
+
+
 def places(admin: str, *, as_json: bool) -> list[Place]:
     """All nodes that the node at `admin` knows. Ends the command if that one does not answer."""
     status = ask_cluster(admin, "/v1/status", as_json=as_json)
     return [
         Place(
             peer["id"],
-            peer["name"],
+            name,
             admin if peer["id"] == status["node_id"] else admin_of(peer, admin),
             "" if _is_live(peer) else status["cluster_id"],
             peer.get("directory", ""),
         )
-        for peer in status["peers"]
+        for peer, name in zip(status["peers"], distinct_names(status["peers"]), strict=True)
     ]
 
 

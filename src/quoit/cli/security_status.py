@@ -12,7 +12,7 @@ from quoit.base.words import count
 from quoit.cli.admin_client import AdminError, ask, is_here, look_here
 from quoit.cli.cert import expiry_text
 from quoit.cli.credentials import known
-from quoit.cli.every_node import has_other_directory
+from quoit.cli.every_node import distinct_names, has_other_directory
 
 __all__ = ["Report", "lines_of", "security_lines"]
 
@@ -46,7 +46,7 @@ def security_lines(admin: str, status: dict[str, Any]) -> list[str]:
         look_here(admin)
     with ThreadPoolExecutor(_AT_ONCE) as threads:
         reports = threads.map(partial(_report, admin, own), status["peers"])
-        names = [peer["name"] for peer in status["peers"]]
+        names = distinct_names(status["peers"])
         return lines_of(dict(zip(names, reports, strict=True)), time.time())
 
 

@@ -10,6 +10,7 @@ from quoit.cli import (
     audit,
     cluster_client,
     every_node,
+    key,
     security_status,
     shard,
     shard_work,
@@ -137,3 +138,35 @@ def test_no_node_of_another_store_answers_for_one_that_is_away(known, own, is_it
     assert list(silent) == ([] if is_itself else ["n1"])
     report = security_status._report("b.test:7400", security_status.Report(here, {}), away)
     assert (report is not None) == is_itself
+
+
+@pytest.fixture
+def namesakes(monkeypatch):
+    """The status of two founders with one name. Only the second one encrypts and erases its files."""
+    tls = {"enabled": False, "missing": "", "problem": ""}
+    peers = [{**peer, "name": "db"} for peer in PEERS]
+    status = {**STATUS, "peers": peers, "node_name": "db", "tls": tls}
+    status |= {"users_checksum": 1, "record_version": 1}
+
+    def ask(admin, path):
+        is_first = admin.startswith("a.test")
+        if path == "/v1/status":
+            return {**status, "node_id": 1 if is_first else 2}
+        return {"encryption": not is_first, "erased_ms": 0, "erase_problem": "full" * is_first}
+
+    monkeypatch.setattr(every_node, "ask_cluster", lambda *_, **__: status)
+    monkeypatch.setattr(security_status, "is_here", lambda _: True)
+    for module in (key, security_status):
+        monkeypatch.setattr(module, "ask", ask)
+    return status
+
+
+def test_key_status_shows_the_failure_of_a_node_that_shares_its_name(namesakes, capsys):
+    assert key.main(["status", "--admin", "a.test:7400"]) == 6
+    assert "db (node 1) not" in capsys.readouterr().out
+
+
+def test_status_shows_the_security_of_each_node_that_shares_its_name(namesakes):
+    assert security_status.security_lines("a.test:7400", namesakes) == [
+        "data at rest: db (node 2) encrypted (fscrypt), db (node 1) not"
+    ]
