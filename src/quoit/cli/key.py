@@ -2,6 +2,7 @@
 module also opens such a directory for `quoit serve`."""
 
 import os
+from collections.abc import Callable
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -23,7 +24,7 @@ app = new_app("Manage the keys of encrypted data directories.", group=True)
 _KEY_SETTINGS = ("key", "key_file", "key_command")
 
 
-def unsealed(values: dict[str, Any]) -> dict[str, Any]:
+def unsealed(values: dict[str, Any], warn: Callable[[str], object]) -> dict[str, Any]:
     """The values of `quoit serve` without the key, and with the directory that it opens as `data_dir`. Raises
     BadRequest."""
     rest = {name: value for name, value in values.items() if name not in _KEY_SETTINGS}
@@ -33,6 +34,8 @@ def unsealed(values: dict[str, Any]) -> dict[str, Any]:
     master = sealed_directory.master_key(key, expanded(file), command)
     outer = expanded(str(values.get("data_dir", ServeConfig().data_dir)))
     directory = sealed_directory.unseal(Path(outer), master)
+    if master is None and any(name in values for name in _KEY_SETTINGS):
+        warn("the key's setting or variable is empty, so this node does not encrypt its directory")
     return rest if master is None else {**rest, "data_dir": str(directory)}
 
 

@@ -68,7 +68,7 @@ def serve(
     flags = {name: value for name, value in given.items() if value not in (None, [])}
     try:
         named = merged(flags, None, config, _warn)
-        protection = protect(placed(unsealed(named)), flags)
+        protection = protect(placed(unsealed(named, _warn)), flags)
         values = protection.values
         settings = settled(values)
         if not settings.password and os.path.isfile(settings.password_file):

@@ -340,3 +340,23 @@ def test_peers_that_are_no_list_are_an_invalid_setting(value: str, tmp_path: Pat
 @pytest.mark.parametrize("name", ["QUOIT_SOURCE_PASSWORD", "QUOIT_TARGET_PASSWORD"])
 def test_a_node_starts_in_the_shell_of_a_copy(name: str) -> None:
     assert load({}, {name: "secret"}) == load({}, {})
+
+
+@pytest.mark.parametrize(
+    ("variables", "flags", "warns"),
+    [
+        ({"QUOIT_KEY": ""}, [], True), ({}, ["--key-file", ""], True), ({}, ["--key-command", ""], True),
+        ({}, [], False), ({"QUOIT_KEY": "k" * 32}, ["--key-file", ""], False),
+    ],
+)  # fmt: skip
+def test_an_empty_key_leaves_the_data_unencrypted_only_with_a_warning(
+    variables, flags, warns, tmp_path, capsys, monkeypatch
+):
+    """`QUOIT_KEY=$(command)` is empty if the command fails."""
+    monkeypatch.setattr(serve, "open_ports", lambda settings, values: (settings, {}))
+    monkeypatch.setattr("quoit.cli.process.run_node", lambda *_: 0)
+    monkeypatch.setattr("quoit.runtime.sealed_directory.unseal", lambda path, key: path)
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    assert serve.main(["--data-dir", str(tmp_path / "data"), *flags]) == 0
+    assert ("does not encrypt" in capsys.readouterr().err) == warns
