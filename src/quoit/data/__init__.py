@@ -101,6 +101,9 @@ Where it deviates from Redis 7.2, on purpose:
   - MONITOR and CLIENT PAUSE concern the node to which the client is connected.
   - CLIENT PAUSE WRITE also holds every FUNCTION command, and EVAL, EVALSHA and FCALL of code with the flag
     `no-writes`. It does not hold PFCOUNT, and lets EVAL_RO, EVALSHA_RO and FCALL_RO publish.
+  - During CLIENT PAUSE, keys go on expiring and sending their events. AUTH, CLIENT, HELLO, QUIT and SELECT
+    never wait. A forbidden command gets its NOPERM only after the pause, and INFO does not count paused
+    clients in `blocked_clients`.
   - SLOWLOG lists what this node has run as a shard's leader, whichever node the client used.
   - If XREAD with `+` waits for an empty stream, it returns all entries that have come, not only the last.
   - A RESP3 client can get its own message before the reply to its PUBLISH. The pattern `*` also matches a
