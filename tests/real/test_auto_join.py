@@ -18,6 +18,8 @@ from quoit.cli.credentials import known
 from quoit.cli.ports import choose
 from quoit.gateways.admin.keys import key_of
 from quoit.gateways.admin.nodes import Joins
+from quoit.runtime.disk import RealDisk
+from quoit.storage.peer_marks import PeerMarks, read_peer_marks
 from quoit.wire.handshake import join_proof
 from tests.real.nodes import PATIENCE_S, sure, until
 
@@ -35,12 +37,15 @@ class Machines:
     def start(self, *machines: int) -> None:
         peers = (f"{one}=127.0.0.{one}:{self.peer}/{self.resp}/{self.admin}" for one in (1, 2, 3))
         shared = {"QUOIT_PEERS": ",".join(peers), "QUOIT_SECRET": "s" * 32}
+        ports = {"peer": self.peer, "resp": self.resp, "admin": self.admin}
         for one in machines:
             words = [
                 sys.executable, "-m", "quoit", "serve", "--auto-join", "--stop-wait-s", "1000",
                 "--name", f"m{one}", "--host", f"127.0.0.{one}", "--admin-host", f"127.0.0.{one}",
                 "--data-dir", str(self.place / f"m{one}"),
             ]  # fmt: skip
+            if one > 3:  # The founders have their ports from the list.
+                words += [f"--{name}-port={port}" for name, port in ports.items()]
             with open(self.place / f"m{one}.log", "wb") as log:
                 self.running[one] = subprocess.Popen(
                     words, env={**os.environ, **shared}, stdout=log, stderr=log
@@ -203,3 +208,41 @@ def test_audit_says_that_the_log_of_a_replaced_disk_is_gone(
     for command in ("show", "verify"):
         assert "not included: m2 (node 2)" in output_of(command).splitlines()[-1]
     assert output_of("verify").startswith("intact")
+
+
+def _leave_a_disk_behind(machines: Machines) -> None:
+    """End the cluster, and keep only the disk of a fourth machine that has met all founders."""
+    machines.start(4)
+    machines.wait_whole(1, 2, 3, 4)
+    disk = RealDisk(str(machines.place / "m4"))
+    until(lambda: len((read_peer_marks(disk) or PeerMarks()).marks) == 3, "the saved marks")
+    machines.kill(4)
+    machines.lose(1, 2, 3)
+
+
+def test_a_disk_of_an_earlier_cluster_stops_the_founders_of_a_new_one(machines: Machines) -> None:
+    """docs/how-to/kubernetes.md states this limit, and the way back."""
+    _leave_a_disk_behind(machines)
+    machines.start(1, 2, 3)
+    machines.wait_whole(1, 2, 3)
+    sure(lambda: machines.client(1).set("key", "new"))
+    machines.start(4)
+    for one in (1, 2, 3):
+        machines.wait_for(one, "stopped itself: refused by node 4")
+    machines.kill(1, 2, 3, 4)
+    machines.start(1)
+    assert machines.running[1].wait(PATIENCE_S) == 1
+    for one in (1, 2, 3):
+        (machines.place / f"m{one}" / "peers.json").unlink()
+    machines.start(1, 2, 3)
+    assert sure(lambda: machines.client(1).get("key")) == b"new"
+
+
+def test_a_new_cluster_id_keeps_a_disk_of_an_earlier_cluster_out(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _leave_a_disk_behind(machines)
+    monkeypatch.setenv("QUOIT_CLUSTER_ID", "second")
+    machines.start(1, 2, 3, 4)
+    machines.wait_for(4, "the cluster is 'local', not 'second'")
+    machines.wait_whole(1, 2, 3)
