@@ -85,6 +85,7 @@ class _Process:
               added; the machine does without it then
     has_data  whether the worker had run before the supervisor started
     is_kept   whether it runs, or will be started again
+    is_late   whether it has failed to join, and has not started since
     """
 
     def __init__(self, worker: Worker, output: Output) -> None:
@@ -98,6 +99,7 @@ class _Process:
         self.wait_s = BACKOFF_FIRST_S
         self.shut_out = False
         self.is_kept = True
+        self.is_late = False
         self.has_data = may_exist(Path(worker.config.data_dir, "node.json"))
 
     async def run(self, log_format: str) -> int:
@@ -125,6 +127,8 @@ class _Process:
 
     def _started(self, line: bytes) -> None:
         self.begins = False
+        if self.is_late:
+            self.shut_out = self.is_late = False
         self.up.set()
 
     def _say(self, line: bytes) -> None:
@@ -264,8 +268,8 @@ class _Supervisor:
             if code == OK or (process.shut_out and self._members):
                 logger.warning("worker_stopped", worker=process.name)
                 break
-            if code > 0 and self._is_being_added(process):
-                process.shut_out = True
+            if code > 0 and (process.is_late or self._is_being_added(process)):
+                process.shut_out = process.is_late = True
                 if await self._may_join_later(process, code):
                     continue
                 break

@@ -213,6 +213,40 @@ def test_a_new_worker_that_gets_no_answer_tries_again_while_another_one_runs(
     assert (supervisor.code, len(codes)) == (0, left)
 
 
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_worker_that_has_joined_late_keeps_its_machine_running(
+    is_refused: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """The only older worker ends while a third one is still trying to join."""
+    monkeypatch.setattr(workers, "BACKOFF_FIRST_S", 0.001)
+    (tmp_path / "node.json").touch()
+    configs = [ServeConfig(data_dir=str(tmp_path / name), join="there") for name in ("", "2", "3")]
+    machine = [Worker(config=config, words=[]) for config in configs]
+    supervisor = workers._Supervisor(machine, configs[0], Output(io.StringIO()))
+    old, late, last = supervisor.processes
+    failures = {late: 1, last: 2}
+
+    async def runs(process: Any, log_format: str) -> int:
+        if process is old:
+            await late.up.wait()
+            monkeypatch.setattr(supervisor, "_is_shut_out", lambda one: one is old)
+            return int(is_refused)
+        while process is last and failures[last] == 1 and old.is_kept:
+            await asyncio.sleep(0)
+        if failures[process]:
+            failures[process] -= 1
+            return workers.CONNECT
+        process._started(b"")
+        if process is last:
+            supervisor.stop.set()
+        await supervisor.stop.wait()
+        return 0
+
+    monkeypatch.setattr(workers._Process, "run", runs)
+    assert asyncio.run(asyncio.wait_for(supervisor.run(), 120)) == 0
+    assert last.up.is_set()
+
+
 def test_a_worker_that_is_being_taken_back_starts_but_the_machine_does_not_wait_for_it(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
