@@ -1,6 +1,8 @@
 """A library may send several commands in one attempt. Nodes would recognize none of them in the next one."""
 
 import asyncio
+import itertools
+import sys
 from functools import partial
 
 import pytest
@@ -8,6 +10,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
+from quoit.client import deadline
 from quoit.client.errors import OutcomeUnknown
 from quoit.client.simulated import SimulatedCluster
 
@@ -203,6 +206,75 @@ def test_an_attempt_is_not_repeated_if_a_nested_retry_gives_up_after_a_write():
         assert db.get("a") == b"1"
 
 
+def test_an_interrupted_health_check_does_not_double_a_write_when_its_exception_is_freed():
+    cluster, kept = SimulatedCluster(), []
+
+    def interrupt(calls, frame, event, argument):
+        caller = frame.f_back.f_globals["__name__"]
+        if event == "call" and caller == "quoit.client.retries" and next(calls) == 0:
+            raise KeyboardInterrupt
+
+    class Collecting(NoBackoff):
+        def compute(self, failures):
+            kept.clear()
+            return 0
+
+    with cluster.client(retry=Retry(Collecting(), 2)).client() as db:
+        for moment in itertools.count():
+            db.connection.health_check_interval, db.connection.next_health_check = 1000, 0
+            try:
+                sys.setprofile(partial(interrupt, itertools.count(-moment)))
+                db.get("a")
+                break
+            except KeyboardInterrupt as error:
+                kept.append(error)
+            finally:
+                sys.setprofile(None)
+            db.ping()
+            _lose_next_reply(cluster, db.connection)
+            assert db.incr("a") == moment + 1
+
+
+def test_a_deadline_that_ends_a_nested_read_tells_of_the_write_before_it(monkeypatch):
+    with SimulatedCluster().client(wait=100).client() as db:
+
+        def attempt():
+            db.incr("a")
+            db.connection.disconnect()
+            late_s = deadline.real_s() + 100
+            monkeypatch.setattr(deadline, "real_s", lambda: late_s)
+            db.get("a")
+
+        with pytest.raises(OutcomeUnknown):
+            _retrying(db.connection, attempt)
+
+
+@pytest.mark.parametrize("has_cache", [False, True])
+@pytest.mark.parametrize("is_packed", [False, True])
+def test_a_break_that_is_noticed_before_the_next_command_does_not_repeat_a_write(
+    has_cache, is_packed
+):
+    cluster, options = SimulatedCluster(), {}
+    if has_cache:
+        options = {"protocol": 3, "cache_config": pytest.importorskip("redis.cache").CacheConfig()}
+    with cluster.client(node=1, **options).client() as db:
+        connection = db.connection
+
+        def attempt():
+            assert db.incr("a") == 1
+            cluster.kill(1)
+            cluster.after(0.1, cluster.restart, 1)
+            if not has_cache:
+                connection.disconnect()
+            if is_packed:
+                connection.send_packed_command(connection.pack_commands([_READ]))
+            else:
+                connection.send_command(*_READ)
+
+        with pytest.raises(OutcomeUnknown):
+            _retrying(connection, attempt)
+
+
 # docs/how-to/errors.md states the following limits.
 
 
@@ -227,3 +299,40 @@ def test_an_error_from_elsewhere_repeats_the_write_of_an_attempt():
 
         _retrying(db.connection, attempt)
         assert db.get("a") == b"2"
+
+
+def test_the_outer_retry_does_not_repeat_a_write_that_a_nested_one_has_given_up():
+    cluster = SimulatedCluster()
+    with cluster.client(node=1).client() as db:
+        _lose_next_reply(cluster, db.connection)
+        cluster.after(0.4, cluster.kill, 1)
+        cluster.after(4, cluster.restart, 1)
+        with pytest.raises(OutcomeUnknown):
+            _retrying(db.connection, partial(db.incr, "a"))
+
+
+def test_an_attempt_that_begins_with_another_command_than_the_first_one_repeats_its_write():
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+
+        def attempt():
+            if not db.connection.is_connected:
+                db.get("a")
+            db.connection.send_command(*_WRITE)
+            return db.connection.read_response()
+
+        _lose_next_reply(cluster, db.connection)
+        assert _retrying(db.connection, attempt) == 2
+
+
+def test_a_write_of_the_fail_function_counts_for_the_next_attempt():
+    cluster = SimulatedCluster()
+    with cluster.client().client() as db:
+
+        def attempt():
+            _lose_next_reply(cluster, db.connection)
+            db.connection.send_command(*_READ)
+            db.connection.read_response()
+
+        with pytest.raises(OutcomeUnknown):
+            db.connection.retry.call_with_retry(attempt, lambda error: db.incr("failures"))

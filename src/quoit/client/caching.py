@@ -141,6 +141,7 @@ class Caching(CacheProxyConnection):
 
         After WATCH, a cached value could be older than the WATCH, and EXEC would overwrite a newer one. After
         MULTI, the cache would keep QUEUED as the value. It also knows nothing of SELECT."""
+        self._conn.note_command()
         self._cache.is_reading = False
         if args[0] == "MONITOR":
             # Whoever uses a value that this connection has read looks here for news, and would take lines.
@@ -168,6 +169,7 @@ class Caching(CacheProxyConnection):
         self._conn.send_command(*args, **options)
 
     def send_packed_command(self, command: Any, check_health: bool = True) -> None:
+        self._conn.note_command()
         # Older releases remember a read that has failed, and take its value for a reply to this pipeline.
         self._current_command_cache_key = None
         super().send_packed_command(command, check_health)

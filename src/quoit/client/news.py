@@ -70,6 +70,9 @@ class NewsReader(ConnectionBase):
         if forget is not None:
             forget([b"invalidate", None])
 
+    def note_command(self) -> None:
+        """A command begins. Only connections that repeat commands need to know."""
+
     def pass_time(self) -> None:
         """Let keys expire before the cache answers a read. A server does that by itself."""
 

@@ -1,9 +1,8 @@
 """When a command is sent again, and when the program gets an error instead."""
 
 import asyncio
-import contextlib
 import math
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
 import redis
@@ -85,7 +84,7 @@ class Retry(RetryBase):
                     raise
 
         if numbers.busy:
-            with _nested(numbers, has_written=self.has_written):
+            with _Nested(numbers, has_written=self.has_written):
                 return super().call_with_retry(do, failed, should_retry, with_failure_count)
         numbers.busy = True
         numbers.is_past_write = False
@@ -140,7 +139,7 @@ class AsyncRetry(AsyncRetryBase):
 
         if numbers.busy:
             try:
-                with _nested(numbers, has_written=self.has_written):
+                with _Nested(numbers, has_written=self.has_written):
                     return await super().call_with_retry(
                         do, failed, should_retry, with_failure_count
                     )
@@ -214,38 +213,49 @@ def attach(policy: Retry | AsyncRetry, numbers: Numbers, deadline: Deadline | No
         policy._backoff = Pauses(policy._backoff, deadline)
 
 
-@contextlib.contextmanager
-def _nested(numbers: Numbers, *, has_written: bool) -> Iterator[None]:
-    """Give a retry inside another one attempts of its own. What it has sent then counts for the outer
-    attempt. `has_written` tells whether the last commands before it include a write."""
-    sends = numbers.sends
-    if numbers.is_shared or (numbers.doubt is not None and not sends):
-        # Another task of a subscriber may outlast the outer retry. Otherwise this only opens the connection
-        # on which the outer retry will repeat its write.
-        try:
-            yield
-        finally:
+class _Nested:
+    """Gives a retry inside another one attempts of its own. What it has sent then counts for the outer
+    attempt. `has_written` tells whether the last commands before it include a write.
+
+    This must not be a generator. After a signal handler's exception, the garbage collector could end that
+    during a later write, which would then no longer be in doubt.
+
+    _sends, _is_past_write  the state of the outer attempt
+    _joins  whether the retry shares the outer attempt instead. Another task of a subscriber may outlast the
+            outer retry. Otherwise it only opens the connection on which the outer one will repeat its write
+    """
+
+    def __init__(self, numbers: Numbers, *, has_written: bool) -> None:
+        self._numbers = numbers
+        self._sends = sends = numbers.sends
+        self._is_past_write = numbers.is_past_write or (sends > 0 and has_written)
+        self._joins = numbers.is_shared or (numbers.doubt is not None and not sends)
+
+    def __enter__(self) -> None:
+        if not self._joins:
+            numbers = self._numbers
+            numbers.sends, numbers.is_past_write, numbers.doubt = 0, False, None
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        numbers = self._numbers
+        if self._joins:
             numbers.sends = 0
-        return
-    is_past_write = numbers.is_past_write or (sends > 0 and has_written)
-    numbers.sends, numbers.is_past_write, numbers.doubt = 0, False, None
-    try:
-        yield
-    except Exception as error:
-        _raise_doubt(numbers, error)
-        raise
-    finally:
-        numbers.sends += sends
-        numbers.is_past_write |= is_past_write
-        numbers.doubt = None
+            return
+        try:
+            if isinstance(error, Exception):
+                _raise_doubt(numbers, error)
+        finally:
+            numbers.sends += self._sends
+            numbers.is_past_write |= self._is_past_write
+            numbers.doubt = None
 
 
 def _raise_doubt(numbers: Numbers, error: Exception) -> None:
     """Raise OutcomeUnknown if `error` ends the attempts at a write that may have been applied."""
+    if isinstance(error, TooLate) and (numbers.doubt is not None or numbers.is_past_write):
+        raise unknown(error.error) from None
     if numbers.doubt is None or isinstance(error, OutcomeUnknown):
         return
-    if isinstance(error, TooLate):
-        raise unknown(error.error) from None
     if isinstance(error, BROKEN):
         raise unknown(error) from None
     if is_failed_login(error):

@@ -274,9 +274,17 @@ class Rule(_Connection):
         commands = list(commands)
         return PackedPipeline(super().pack_commands(commands), commands)
 
+    def note_command(self) -> None:
+        """A command begins. Call this before anything can fail, or the retry policy would repeat an earlier
+        write of the same attempt."""
+        if self.numbers.sends and self._retry.has_written:
+            # After MULTI, the write was only queued. The tasks of a subscriber share one attempt.
+            self.numbers.is_past_write |= not (self._multi or has_subscriber(self))
+
     def _describe(self, packed: Any) -> tuple[Any, Sent, int, float]:
         """The chunks to send, their kind, the number of replies to them, and how long they may block if they
         are a pipeline. Call this once, before a login or a health check can send something else."""
+        self.note_command()
         single, self._next = self._next, Sent.PIPELINE
         if single is not Sent.PIPELINE and not isinstance(packed, PackedPipeline):
             return packed, single, 1, 0.0
@@ -290,9 +298,6 @@ class Rule(_Connection):
         if self._limits_silence and self._unread >= 0:
             self.limit_silence(0)
         self._name = ""
-        if self.numbers.sends and self._retry.has_written:
-            # After MULTI, the write was only queued. The tasks of a subscriber share one attempt.
-            self.numbers.is_past_write |= not (self._multi or has_subscriber(self))
         self._retry.has_written = sending not in HARMLESS
         if self._logs_in:
             return
