@@ -48,7 +48,16 @@ def test_the_error_of_a_repeated_script_can_look_like_a_refusal(error, raised, m
             for code in ("DENIED", "NOPERM", "OOM", "READONLY", "TRYAGAIN")
         ),
         ("READONLY You can't write against a read only replica.", b"2"),
-        (MOVING[1:-2], b"2"),
+        # redis-py 5 has no exception for TRYAGAIN.
+        (MOVING[1:-2], b"2" if redis.VERSION >= (6,) else b"1"),
+        # These are the words of Redis 7.0.
+        (
+            "TRYAGAIN Multiple keys request during rehashing",
+            b"2" if redis.VERSION >= (6,) else b"1",
+        ),
+        ("NOPERM this user has no permissions to run the 'eval' command", b"2"),
+        ("READONLY Can not run script with write flag on readonly replica", b"2"),
+        ("OOM allow-oom flag is not set on the script", b"2"),
     ],
 )
 def test_retry_on_error_runs_a_script_again_only_after_the_words_of_a_refusal(error, runs):

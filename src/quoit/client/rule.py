@@ -47,7 +47,8 @@ _BEFORE_RECEIPTS = (
 may have met other rights, other limits or another release."""
 _BEFORE_SCRIPTS = re.compile(
     "No matching script|shards are splitting|the slots of this shard|No permissions to|User .* has no perm"
-    "|You can't write against|command not allowed when used memory"
+    "|You can't write against|command not allowed when used memory|this user has no perm"
+    "|Multiple keys request|Can not run script with|allow-oom flag is not set"
 )
 """How nodes and Redis servers begin to say that a script has written nothing, after the code."""
 CLOSED = "the connection was closed while a command was being sent"
