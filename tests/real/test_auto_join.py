@@ -232,6 +232,7 @@ def test_a_disk_of_an_earlier_cluster_stops_the_founders_of_a_new_one(machines: 
     machines.kill(1, 2, 3, 4)
     machines.start(1)
     assert machines.running[1].wait(PATIENCE_S) == 1
+    assert "never heard of node 4" in (machines.place / "m1.log").read_text()
     for one in (1, 2, 3):
         (machines.place / f"m{one}" / "peers.json").unlink()
     machines.start(1, 2, 3)

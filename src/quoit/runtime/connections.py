@@ -8,6 +8,7 @@ import structlog
 
 from quoit.base.errors import DiskFault, DiskFull, PeerFault
 from quoit.cluster.member import Member
+from quoit.cluster.record import WAS_REMOVED
 from quoit.node.config import PeerAddress
 from quoit.node.rollback_guard import Standing
 from quoit.node.runner import Runner
@@ -290,6 +291,12 @@ class PeerConnections:
     def peer_refuses(self, peer: int, reason: str) -> None:
         """Stop for good, because `peer` has proved its identity and refuses this node."""
         if not self._runner.ended:
+            record = self._member.cluster.state
+            if record.nodes and record.node(peer) is None and WAS_REMOVED not in reason:
+                reason += (
+                    f". But this node has never heard of node {peer}. If that one has the directory of an "
+                    "earlier cluster, keep this directory, and see docs/how-to/kubernetes.md"
+                )
             self._runner.run(self._notes.refused, reason)
             self._turns.fail(f"refused by node {peer}: {reason}")
 
