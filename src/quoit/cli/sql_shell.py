@@ -25,10 +25,12 @@ _OFFERED = frozenset((
 ))  # fmt: skip
 _OWN_OBJECTS = "from sqlite_master where name not like 'sqlite\\_%' escape '\\' and tbl_name like ?"
 _OF_SHADOW = (
-    "tbl_name collate nocase in (select name from temp.pragma_table_list t where type = 'shadow' "
+    "tbl_name collate nocase in (select name from temp.pragma_table_list where type = 'shadow' "
     # FTS4 reads the columns of an external content table, so that stays in its place. `_` matches a quote.
-    "and not exists (select 1 from sqlite_master, (select '' as mark union select '_') where "
-    "replace(sql, ' ', '') like replace('CREATE VIRTUAL %content=' || mark || t.name || '%', ' ', '')))"
+    "and name collate nocase not in "
+    "(select name || '_content' from sqlite_master, (select '' as mark union select '_') "
+    "where replace(sql, ' ', '') like "
+    "replace('CREATE VIRTUAL %content=' || mark || replace(name, '''', '%') || '_content%', ' ', '')))"
 )
 """Whether an object is a shadow table, or an index or trigger of one. SQLite goes by the name alone, so the
 user may have created that table."""

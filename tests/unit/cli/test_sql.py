@@ -641,6 +641,9 @@ def test_the_schema_creates_external_content_before_it_is_used(sql, capsys, modu
     [
         "fts5(a, b unindexed, content='', contentless_unindexed=1)",
         "fts3(a, content='')",
+        "fts5(a, content=v_configs); create table v_configs(a)",
+        "fts4(a, content='v_status'); create table v_status(a)",
+        "fts5(a); create virtual table w using fts5(c0, content=v_content)",
         "fts5(content='', contentless_unindexed=1, a, v_content unindexed)",
         "fts5(a); create table pragma_table_list(a)",
         "fts5(a -- , content=t\n)",
@@ -681,3 +684,19 @@ def test_a_script_that_turns_bail_off_succeeds_despite_errors(sql, monkeypatch):
 def test_a_hash_sign_begins_no_comment(sql, monkeypatch):
     monkeypatch.setattr(sys, "stdin", io.StringIO("# a note\nselect 1;\n"))
     assert sql("shop") == 1
+
+
+def test_the_schema_creates_external_content_with_a_quote_in_its_name_first(sql, capsys):
+    tables = """create table "o'k_content"(a);
+        create virtual table "o'k" using fts4(content='o''k_content')"""
+    assert sql("shop", tables, ".schema") == 0
+    assert sql("copy", capsys.readouterr().out) == 0
+
+
+def test_the_schema_does_not_compare_each_shadow_table_with_each_object(sql, monkeypatch):
+    tables = "".join(f"create virtual table v{number} using fts5(a);" for number in range(40))
+    assert sql("shop", f"begin; {tables} commit") == 0
+    long_runs = []
+    monkeypatch.setattr("quoit.client.sql.session.Session._progress", lambda _: long_runs.append(1))
+    assert sql("shop", ".schema") == 0
+    assert not long_runs
