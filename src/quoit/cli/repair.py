@@ -202,15 +202,17 @@ def _repair(
 
 def _read_all(data: Path) -> None:
     """Raise BadRequest if a table is damaged. RocksDB checks every block that it reads."""
+    from quoit.runtime.spares import forget_options
     from quoit.storage.engine import RocksEngine
 
+    forget_options(data)
     try:
         with closing(RocksEngine(str(data), read_only=True)) as engine:
             for _ in engine.scan(b"", b"\xff"):
                 pass
     except EngineDamaged as error:
         raise BadRequest(
-            f"the data are damaged ({error}); nothing was changed. If this is a copy, delete it and copy "
+            f"the data are damaged ({error}); they were not changed. If this is a copy, delete it and copy "
             "again. Otherwise restore a backup, or start the node, which salvages what it can"
         ) from None
 

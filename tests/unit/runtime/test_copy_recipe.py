@@ -133,3 +133,18 @@ def test_repair_notices_a_damaged_value_if_it_reads_the_data(store, capsys):
     assert dispatch(["repair", str(store)]) == 0
     assert dispatch(["repair", str(store), "--read-data"]) == 1
     assert "the data are damaged" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("files", "old", "new"),
+    [("OPTIONS-*", "num_levels=7", "num_levels=1"), ("rocksdict-config.json", "true", "false")],
+)
+def test_damaged_options_do_not_keep_repair_from_reading_the_data(store, files, old, new):
+    engine = RocksEngine(str(store / "data"))
+    engine.write([([], {physical_key(0, b"key"): b"value"})])
+    engine.flush()
+    engine.erase()
+    engine.close()
+    for path in (store / "data").glob(files):
+        path.write_text(path.read_text().replace(old, new))
+    assert dispatch(["repair", str(store), "--read-data"]) == 0
