@@ -5,7 +5,7 @@ import pytest
 import quoit
 from quoit.client.numbers import Numbers
 from quoit.client.retries import sync_retry
-from quoit.client.simulated import SimulatedCluster
+from quoit.client.simulated import Pipe, SimulatedCluster
 from quoit.shard.receipts import Receipts
 
 pytestmark = pytest.mark.slow
@@ -17,6 +17,8 @@ _OUTAGE_S = 150
 def cluster(monkeypatch):
     """A cluster that forgets receipts, and whose clients measure and pause in virtual time."""
     monkeypatch.setattr(Receipts, "keep_for_ever", lambda _: None)
+    # The fixture `patience` has raised this for busy machines.
+    monkeypatch.setattr("quoit.client.retries._PATIENCE_S", 3.0)
     cluster = SimulatedCluster()
     for module in ("careful", "deadline", "numbers", "retries"):
         monkeypatch.setattr(f"quoit.client.{module}.real_s", lambda: cluster.now)
@@ -44,11 +46,16 @@ def _consumer(cluster, *, is_one_way, **options):
 
     pipe.notify = lose
     cluster.after(_OUTAGE_S, cluster.heal)
-    # Only a shard that gets writes forgets receipts.
-    write = cluster.connect(leader, type(pipe)()).data_received
+    _keep_writing(cluster)
+    return db
+
+
+def _keep_writing(cluster):
+    """Only a shard that gets writes forgets receipts."""
+    leader = cluster.leader("jobs")
+    write = cluster.connect(leader, Pipe()).data_received
     for at_s in range(1, _OUTAGE_S, 5):
         cluster.after(at_s, cluster._world.machines[leader].post, write, b"INCR {jobs}n\r\n")
-    return db
 
 
 @pytest.mark.parametrize("line", ["BLPOP jobs 0", "BLMOVE jobs {jobs}taken LEFT LEFT 5"])
@@ -82,3 +89,67 @@ def test_a_pop_goes_on_ageing_while_its_connections_break_early(cluster, lasts_s
         numbers.stop_waiting()
         numbers.doubt = ConnectionError()
     assert round(numbers.claim()[-1] / 1000) == age_s
+
+
+def _break_connections(cluster, node):
+    for pipe in list(cluster.served[node].pipes.values()):
+        pipe.replies.clear()
+        pipe.notify = None
+        pipe.close()
+
+
+def _at_follower(cluster, **options):
+    """A node that does not lead, and a client of it."""
+    node = cluster.leader("jobs") % 3 + 1
+    return node, cluster.client(node, retry=sync_retry(), **options)
+
+
+def test_the_pause_before_a_repetition_counts_as_waiting(cluster):
+    node, db = _at_follower(cluster)
+    for at_s in (2, 5.3):
+        cluster.after(at_s, _break_connections, cluster, node)
+    assert db.blpop("jobs", 4) is None
+
+
+def test_a_pop_that_has_taken_nothing_gives_up_after_a_minute_despite_a_longer_wait(cluster):
+    node, db = _at_follower(cluster, wait=300)
+    cluster.after(2, _break_connections, cluster, node)
+    cluster.after(2, cluster.partition, node)
+    cluster.after(80, cluster.heal)
+    with pytest.raises(quoit.OutcomeUnknown, match="too long ago"):
+        db.blpop("jobs", 10)
+
+
+def _freezing_consumer(cluster):
+    """A client whose node forwards the next command, and freezes before it has the reply."""
+    node, db = _at_follower(cluster, socket_timeout=10, socket_connect_timeout=1)
+    db.rpush("jobs", "first", "second")
+    _keep_writing(cluster)
+    cluster._world.network.cut(cluster.leader("jobs"), node)
+    cluster.after(0.05, cluster.pause, node)
+    cluster.after(1, cluster.heal)
+    cluster.after(_OUTAGE_S, cluster.resume, node)
+    return db
+
+
+def test_a_pop_without_a_time_out_loses_an_element_at_a_node_that_freezes_for_long(cluster):
+    db = _freezing_consumer(cluster)
+    assert db.blpop("jobs") == (b"jobs", b"second")
+    assert not db.exists("jobs")
+
+
+def test_a_pop_with_a_time_out_does_not_run_again_at_such_a_node(cluster):
+    with pytest.raises(quoit.OutcomeUnknown):
+        _freezing_consumer(cluster).blpop("jobs", 30)
+    cluster.run(_OUTAGE_S)
+    assert cluster.client().lindex("jobs", -1) == b"second"
+
+
+def test_a_write_runs_twice_if_its_program_stops_for_long_after_reconnecting(cluster, monkeypatch):
+    node, db = _at_follower(cluster)
+    db.ping()
+    _keep_writing(cluster)
+    monkeypatch.setattr(Numbers, "heard", lambda *_: cluster.run(_OUTAGE_S))
+    (pipe,) = cluster.served[node].pipes.values()
+    pipe.notify = lambda: _break_connections(cluster, node)
+    assert db.incr("{jobs}count") == 2

@@ -62,6 +62,7 @@ class Numbers:
     _lead_s    how far the wall clock was ahead of the monotonic one then. That grows while the machine sleeps
     _resent_s  when they were last sent again
     waits      whether that is a blocking command; waited_s: how long it had waited when its connection broke
+    _since_s   when that wait began: at the first attempt, or at the end of the previous wait
     _left      remainder of a number -> until when it is skipped
     skips      whether the node must be told the name and number of the command that is being sent
     wait_ms    how long nodes may let a command wait for a leader; 0: as long as they like
@@ -70,8 +71,8 @@ class Numbers:
 
     __slots__ = (
         "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_lead_s", "_left", "_name",
-        "_next", "_pause_s", "_resent_s", "_watched", "busy", "doubt", "is_past_write", "is_shared",
-        "known", "owed", "sends", "skips", "wait_ms", "waited_s", "waits",
+        "_next", "_pause_s", "_resent_s", "_since_s", "_watched", "busy", "doubt", "is_past_write",
+        "is_shared", "known", "owed", "sends", "skips", "wait_ms", "waited_s", "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -89,7 +90,7 @@ class Numbers:
         self._count = self._depth = 1
         self._left: dict[int, float] = {}
         self._watched = self.waits = self.skips = False
-        self._began_s = self._resent_s = self._lead_s = self.waited_s = 0.0
+        self._began_s = self._resent_s = self._since_s = self._lead_s = self.waited_s = 0.0
         self._age_ms = 0
         self._due_s = math.inf
         self._pause_s = _ASK_AGAIN_S
@@ -116,7 +117,7 @@ class Numbers:
             self._count = count
             self._depth = depth
             self._watched = watched
-            self._began_s = real_s()
+            self._began_s = self._since_s = real_s()
             self._lead_s = _wall_s() - self._began_s
         else:
             self._resent_s = real_s()
@@ -145,10 +146,10 @@ class Numbers:
         if self.waits:
             now_s = real_s()
             early_s = _GIVES_UP_MAX_S if gave_up else _GIVES_UP_S
-            if self.doubt is not None and now_s < self._resent_s + early_s:
-                self.waited_s = now_s - self._resent_s
-            else:
-                self.waited_s, self._began_s = now_s - self._began_s, now_s
+            is_early = self.doubt is not None and now_s < self._resent_s + early_s
+            if not is_early:
+                self._began_s = now_s
+            self.waited_s, self._since_s = now_s - self._since_s, now_s
 
     def can_repeat(self) -> bool:
         """Whether the commands that were sent last can be sent again, and somebody will do so. Libraries that
