@@ -24,7 +24,7 @@ class JobView(msgspec.Struct, frozen=True, kw_only=True):
     bytes_min   Bytes that were necessary: the exact size of each copied shard when its copy began.
     over        `moved` divided by `bytes_min`; 0 if nothing has been copied.
     rate        Bytes per second since the job began.
-    eta_s       Seconds left at this rate; -1 if unknown.
+    eta_s       Seconds left at this rate; -1 if unknown, or if the job is held back and no operation runs.
     now         The running operations.
     limited_by  What the job waits for, or what limits its speed; empty if it has ended.
     log         Pairs of Unix time in milliseconds and text; only the newest job has them.
@@ -69,6 +69,7 @@ def job_view(
     node = state.node(job.node)
     shards = {step.shard for step in job.steps}
     running_now = [request for shard, request in seen.under_way().items() if shard in shards]
+    eta_s = -1 if why and not running_now else _eta(job, moved, seconds)
     return JobView(
         id=job.id,
         kind=job.kind,
@@ -83,7 +84,7 @@ def job_view(
         bytes_min=least,
         over=moved / least if least else 0.0,
         rate=moved / seconds,
-        eta_s=_eta(job, moved, seconds) if running else 0,
+        eta_s=eta_s if running else 0,
         begun_ms=job.begun_ms,
         ended_ms=job.ended_ms,
         reason=job.reason,

@@ -210,6 +210,8 @@ class _Merge:
         seen = Observed(asked=running, copied=copied)
         leader = self.heard.get(self.status.record.leader if self.status.record else 0)
         why = leader.figures.waits_for if leader is not None else []
+        if self.status.record is not None and not self.status.record.leader:
+            why = ["the cluster's record has no leader"]
         jobs = []
         for job in self.state.jobs:
             view = job_view(self.state, job, self.now_ms, seen, why)

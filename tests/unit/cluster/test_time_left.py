@@ -1,0 +1,33 @@
+"""A job that cannot go on does not estimate its time left."""
+
+from msgspec.structs import replace
+
+from quoit.cluster.changes import Progress
+from quoit.cluster.decide import decide
+from quoit.cluster.jobs import job_view
+from quoit.cluster.overview import frame_of
+from tests.unit.cluster.large import large_member
+from tests.unit.cluster.test_decide import after, begun
+
+
+def after_one_step():
+    """The record and the observations of a job that moves three replicas to node 4."""
+    state, seen = begun()
+    job = state.running()
+    return after(state, Progress(job.id, job.steps[:1], 100, 80, ()), 3000), seen
+
+
+def test_the_time_left_is_unknown_while_a_job_waits_for_a_node():
+    state, seen = after_one_step()
+    assert job_view(state, state.running(), 6000).eta_s == 10
+    seen = replace(seen, connected=seen.connected - {4})
+    view = job_view(state, state.running(), 6000, seen, decide(state, seen).why)
+    assert "node 4 is not connected" in view.limited_by
+    assert view.eta_s == -1
+
+
+def test_the_console_says_that_a_job_waits_while_the_record_has_no_leader():
+    member = large_member(4, 4, down=(1, 2))
+    member.cluster.state = replace(member.cluster.state, jobs=after_one_step()[0].jobs)
+    (job,) = frame_of(member, member.status()).jobs
+    assert (job.eta_s, job.limited_by) == (-1, ["the cluster's record has no leader"])
