@@ -724,3 +724,12 @@ def test_the_ring_does_not_show_a_shard_of_unknown_size_as_empty(tab, size, text
     """
     (ring,) = tab(script, {"frame": frame_at(60), "size": size})
     assert ring.endswith(text)
+
+
+def test_queues_do_not_call_the_next_task_the_oldest(tab):
+    """With RQ's `at_front`, the next task is the newest."""
+    (text,) = tab("""
+    answers['/v1/queues'] = { queues: [{ name: 'mail', key: 'mail', waiting: 2, oldest_s: 0 }] };
+    await draw((await import('./data.js')).QueuesView);
+    """)
+    assert "age of next" in text and "oldest" not in text

@@ -88,6 +88,6 @@ export function QueuesView() {
   return html`${Head({ timeless: true, say, rest: failed ? `${whole(failed)} ${verb(failed, 'has', 'have')} failed.` : '',
     more: `${past() || 'Read from the keys of Celery, RQ and arq.'}${data?.complete === false ? ' Not all keys were searched, so there may be more.' : ''}` })}
     <div class="fields">${Database(db, (text) => edit({ db: text }))}</div>${Problem(error)}
-    ${queues.length > 0 && html`${Paged(queues, (page) => Table('Queues', ['queue|text', 'system', ...['waiting', 'oldest', 'running', 'scheduled', 'failed', 'workers'].map((title) => `${title}|num`)], page.map(row)))}
+    ${queues.length > 0 && html`${Paged(queues, (page) => Table('Queues', ['queue|text', 'system', ...['waiting', 'age of next', 'running', 'scheduled', 'failed', 'workers'].map((title) => `${title}|num`)], page.map(row)))}
       <p class="soft more">A dash stands for a figure that the system does not keep, or that you may not read.</p>`}`;
 }
