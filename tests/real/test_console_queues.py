@@ -67,3 +67,12 @@ def test_celery_tasks_of_every_priority_count_unless_their_keys_are_unknown(tmp_
             found = browser.get("/v1/queues")
             assert [(q["name"], q["waiting"], q["running"]) for q in found["queues"]] == queues
             assert found["complete"] == complete
+
+
+def test_rq_jobs_that_wait_for_other_jobs_are_not_counted(tmp_path):
+    """console.md states this limit."""
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        db.sadd("rq:queues", "rq:queue:mail")
+        db.zadd("rq:deferred:mail", {"a": "inf"})
+        (queue,) = Browser(cluster.nodes[0]["admin"]).get("/v1/queues")["queues"]
+        assert {queue[name] for name in ("waiting", "running", "scheduled", "failed")} == {0}
