@@ -118,4 +118,4 @@ def _doing(request: OperationRequest, seen: Observed) -> str:
 def _limits(settings: Settings, why: list[str], running_now: list[OperationRequest]) -> list[str]:
     if any(request.kind != "remove-replica" for request in running_now):
         why.append(f"rebalance_bytes_per_s is {settings.rebalance_bytes_per_s} for each node")
-    return why
+    return list(dict.fromkeys(why))  # Several steps can wait for the same node.

@@ -22,7 +22,7 @@ def test_the_time_left_is_unknown_while_a_job_waits_for_a_node():
     assert job_view(state, state.running(), 6000).eta_s == 10
     seen = replace(seen, connected=seen.connected - {4})
     view = job_view(state, state.running(), 6000, seen, decide(state, seen).why)
-    assert "node 4 is not connected" in view.limited_by
+    assert view.limited_by == ["node 4 is not connected"]
     assert view.eta_s == -1
 
 
