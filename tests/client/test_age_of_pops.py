@@ -145,6 +145,24 @@ def test_a_pop_with_a_time_out_does_not_run_again_at_such_a_node(cluster):
     assert cluster.client().lindex("jobs", -1) == b"second"
 
 
+def test_a_time_out_does_not_save_the_element_of_a_program_that_stops_for_long(cluster):
+    node, db = _at_follower(cluster, socket_timeout=10)
+    db.rpush("jobs", "first", "second")
+    _keep_writing(cluster)
+    parse = db.parse_response
+
+    def parse_late(*args, **options):
+        db.parse_response = parse
+        cluster.run(1)
+        _break_connections(cluster, node)
+        cluster.run(_OUTAGE_S)
+        return parse(*args, **options)
+
+    db.parse_response = parse_late
+    assert db.blpop("jobs", 30) == (b"jobs", b"second")
+    assert not db.exists("jobs")
+
+
 def test_a_write_runs_twice_if_its_program_stops_for_long_after_reconnecting(cluster, monkeypatch):
     node, db = _at_follower(cluster)
     db.ping()
