@@ -48,10 +48,12 @@ def test_the_error_of_a_repeated_script_can_look_like_a_refusal(error, raised, m
             for code in ("DENIED", "NOPERM", "OOM", "READONLY", "TRYAGAIN")
         ),
         ("READONLY You can't write against a read only replica.", b"2"),
+        ("NOPERM No permissions to edit this post", b"1"),
+        ("NOPERM User bob has no permissions to edit this post", b"1"),
+        ("NOPERM User bob has no permissions to run the 'eval' command", b"2"),
         # The first words are enough, even after the code of another refusal.
-        ("NOPERM No permissions to edit this post", b"2"),
-        ("READONLY User bob has no permit", b"2"),
-        ("DENIED No permissions to edit this post", b"1"),
+        ("READONLY No permissions to access a key of mine", b"2"),
+        ("DENIED No permissions to access a key", b"1"),
         # redis-py 5 has no exception for TRYAGAIN.
         (MOVING[1:-2], b"2" if redis.VERSION >= (6,) else b"1"),
         # These are the words of Redis 7.0.

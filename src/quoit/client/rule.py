@@ -46,8 +46,9 @@ _BEFORE_RECEIPTS = (
 """Parts of other errors that a node sends without looking whether a write has run before. The first attempt
 may have met other rights, other limits or another release."""
 _BEFORE_SCRIPTS = re.compile(
-    "No matching script|shards are splitting|the slots of this shard|No permissions to|User .* has no perm"
-    "|You can't write against|command not allowed when used memory|this user has no perm"
+    "No matching script|shards are splitting|the slots of this shard|No permissions to access a (key|channel)"
+    "|(User .*|this user) has no permissions to (run the '|access the '|access one of the)"
+    "|You can't write against|command not allowed when used memory"
     "|Multiple keys request|Can not run script with|allow-oom flag is not set"
 )
 """How nodes and Redis servers begin to say that a script has written nothing, after the code."""
