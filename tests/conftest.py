@@ -14,7 +14,7 @@ from hypothesis.internal.conjecture import providers
 from quoit.cli import ports
 
 # quoit is not installed here, so pytest does not find its plugins.
-pytest_plugins = ["quoit.client.testing", "quoit.cli.testing", "pytester"]
+pytest_plugins = ["quoit.client.testing", "quoit.cli.testing", "pytester", "tests.leftovers"]
 _FIRST_PORT, _PORTS = 10_000, 20_000
 
 # A shell lets its background jobs ignore SIGINT, and the programs that tests interrupt would inherit that.
