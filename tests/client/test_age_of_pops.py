@@ -7,6 +7,7 @@ from quoit.client.numbers import Numbers
 from quoit.client.retries import sync_retry
 from quoit.client.simulated import Pipe, SimulatedCluster
 from quoit.shard.receipts import Receipts
+from tests.unit.gateways.harness import encode
 
 pytestmark = pytest.mark.slow
 
@@ -171,3 +172,72 @@ def test_a_write_runs_twice_if_its_program_stops_for_long_after_reconnecting(clu
     (pipe,) = cluster.served[node].pipes.values()
     pipe.notify = lambda: _break_connections(cluster, node)
     assert db.incr("{jobs}count") == 2
+
+
+def _send_at(cluster, at_s, node, data):
+    """Let another client send `data` to the node after `at_s` seconds."""
+    receive = cluster.connect(node, Pipe()).data_received
+    cluster.after(at_s, cluster._world.machines[node].post, receive, data)
+
+
+def _lose_next_replies(cluster, db):
+    """Break the client's connection two seconds after its next commands, before it has read anything."""
+    connection = db.connection_pool.get_connection()
+    db.connection_pool.release(connection)
+
+    def lose(*args, **options):
+        del connection._parser.read_response
+        cluster.run(2)
+        raise ConnectionResetError
+
+    connection._parser.read_response = lose
+
+
+def _interrupted_pipeline(cluster, job_s):
+    """A pipeline whose connection breaks after a second, and for which a job arrives after `job_s`."""
+    node, db = _at_follower(cluster)
+    cluster.after(1, _break_connections, cluster, node)
+    _send_at(cluster, job_s, cluster.leader("jobs"), b"RPUSH jobs job\r\n")
+    return db.pipeline(transaction=False)
+
+
+def test_a_repeated_pipeline_loses_its_job_if_a_write_has_waited_behind_it_for_long(cluster):
+    with pytest.raises(quoit.OutcomeUnknown):
+        _interrupted_pipeline(cluster, 35).blpop("jobs", 45).incr("count").execute()
+    cluster.run(5)
+    assert not cluster.client().exists("jobs", "count")
+
+
+def test_a_write_can_wait_behind_a_repeated_pop_for_twenty_seconds(cluster):
+    assert _interrupted_pipeline(cluster, 35).blpop("jobs", 20).incr("count").execute() == [None, 1]
+
+
+def test_a_repeated_pop_at_the_end_of_its_pipeline_can_wait_for_long(cluster):
+    pipe = _interrupted_pipeline(cluster, 35).incr("count").blpop("jobs", 45)
+    assert pipe.execute() == [1, (b"jobs", b"job")]
+
+
+def test_a_write_runs_twice_behind_a_long_xread_at_a_node_that_has_no_room_for_it(cluster):
+    node, db = _at_follower(cluster)
+    _keep_writing(cluster)
+    ballast = b"x" * (cluster.served[node].commands.config.pending_bytes_max // 8)
+    _send_at(cluster, 1.5, node, encode("BLPOP", "idle", 0) + encode("SET", "large", ballast))
+    for at_s in (1, _OUTAGE_S):
+        _send_at(cluster, at_s, cluster.leader("jobs"), b"XADD news * a b\r\n")
+    _lose_next_replies(cluster, db)
+    pipe = db.pipeline(transaction=False).xread({"news": "$"}, block=0).incr("{jobs}count")
+    assert pipe.execute()[1] == 2
+
+
+@pytest.mark.parametrize(("line", "timeout_s"), [("BLPOP jobs 0", 10), ("LPOP jobs", None)])
+def test_a_pop_runs_twice_if_a_long_client_pause_holds_its_repetition(cluster, line, timeout_s):
+    node, db = _at_follower(cluster, socket_timeout=timeout_s)
+    db.rpush("jobs", "first", "second")
+    _keep_writing(cluster)
+    # A simulated gateway has no timers, and would refuse to pause without one.
+    cluster.served[node].gateway.events.later = lambda seconds, call: call
+    _send_at(cluster, 1, node, b"CLIENT PAUSE 300000 WRITE\r\n")
+    _send_at(cluster, _OUTAGE_S, node, b"CLIENT UNPAUSE\r\n")
+    _lose_next_replies(cluster, db)
+    assert b"second" in db.execute_command(*line.split())
+    assert not db.exists("jobs")
