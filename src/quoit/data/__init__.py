@@ -133,6 +133,11 @@ Where it deviates from Redis 7.2, on purpose:
     and `table.foreach` finds nothing in a library.
   - If `pcall` catches a table whose `err` is a number, it returns the table instead of the number.
   - Line breaks at the end of a returned `{err = ...}` become spaces. Redis removes them.
+  - If a script raises a table that only inherits `err` from its metatable, the client gets
+    `ERR unknown error`.
+  - The errors of `redis.pcall` lack the field `ignore_error_stats_update`, and `cmsgpack` lacks `_COPYRIGHT`.
+  - `redis.set_repl` has no effect: all writes of a script reach the disk and the replicas.
+  - Read-only scripts, including those with the flag `no-writes`, may call PUBLISH and PFCOUNT.
   - Scripts cannot call READONLY or READWRITE.
   - The top level of a library may use globals such as `error`, which Redis offers only to its functions.
   - The flags and named arguments of `redis.register_function` are lower case, and `function_name` and

@@ -4,7 +4,7 @@ import pytest
 
 from quoit.data.scripts.cache import digest
 from tests.unit.gateways.test_gone_while_blocked import Host
-from tests.unit.node.harness import Cluster
+from tests.unit.node.harness import Client, Cluster
 
 _SOURCE = b"return 7"
 _ON_BOTH_SHARDS = ("EVAL", "return redis.call('MSET', 'a', 1, 'b', 1)", 0)
@@ -108,3 +108,32 @@ def test_a_pause_of_writes_looks_only_at_the_name_of_a_command(client, command, 
 
 def test_a_line_break_at_the_end_of_a_returned_error_becomes_a_space(client):
     assert client.run("EVAL", r"return {err = 'NO stock\n'}", 0) == b"-NO stock \r\n"
+
+
+@pytest.mark.parametrize("words", ["'PUBLISH', 'news', 1", "'PFCOUNT', 'a'"])
+def test_code_with_the_flag_no_writes_may_publish_and_count(client, words):
+    assert client.run("EVAL", f"#!lua flags=no-writes\nreturn redis.call({words})", 0) == b":0\r\n"
+
+
+def test_set_repl_does_not_keep_a_write_from_the_replicas():
+    cluster = Cluster()
+    source = "redis.set_repl(redis.REPL_NONE) return redis.call('INCR', 'a')"
+    assert Client(cluster, 1).ask("EVAL", source, "0") == b":1\r\n"
+    leader = cluster.leader()
+    follower = leader % 3 + 1
+    cluster.members[leader].node.serving[0].core.transfer(follower, cluster.clock.us)
+    cluster.pass_ms(500)
+    assert cluster.leader() == follower
+    assert Client(cluster, follower).ask("GET", "a") == b"$1\r\n1\r\n"
+
+
+def test_a_raised_table_does_not_inherit_its_error(client):
+    source = "error(setmetatable({}, {__index = {err = 'NO stock'}}))"
+    assert client.run("EVAL", source, 0).startswith(b"-ERR unknown error")
+
+
+@pytest.mark.parametrize(
+    "field", ["redis.pcall('INCR').ignore_error_stats_update", "cmsgpack._COPYRIGHT"]
+)
+def test_some_internal_fields_of_redis_are_missing(client, field):
+    assert client.run("EVAL", f"return {field} == nil", 0) == b":1\r\n"
