@@ -42,7 +42,8 @@ from quoit.cli.any_node import AnyNode
 from quoit.cli.clients import for_commands
 from quoit.cli.cluster_client import size
 from quoit.cli.credentials import certificate_advice
-from quoit.cli.new_store import building, interrupted_by, print_next
+from quoit.cli.interruption import interrupted_by
+from quoit.cli.new_store import building, print_next
 from quoit.cli.password import HOW_TO_GIVE
 from quoit.cli.progress import say, showing
 from quoit.cli.shared import fail, new_app, print_json, run_app, warn_if_address

@@ -2,37 +2,23 @@
 
 import os
 import shlex
-import signal
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager
 
+from quoit.cli.interruption import interruptible
 from quoit.client.directory_server import log_to
 from quoit.runtime.paths import expanded
 
-__all__ = ["building", "interrupted_by", "print_next"]
-
-
-@contextmanager
-def interrupted_by(number: signal.Signals) -> Iterator[None]:
-    """Let this signal raise KeyboardInterrupt, so that unfinished files are removed."""
-    before = signal.signal(number, signal.default_int_handler)
-    try:
-        yield
-    finally:
-        signal.signal(number, before)
+__all__ = ["building", "print_next"]
 
 
 @contextmanager
 def building() -> Iterator[None]:
     """Send the new node's log to standard error, and let signals end the work in an orderly way."""
-    has_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
     output = log_to(sys.stderr)
     try:
-        with (
-            interrupted_by(signal.SIGTERM),
-            nullcontext() if has_nohup else interrupted_by(signal.SIGHUP),
-        ):
+        with interruptible():
             yield
     finally:
         output.finish()

@@ -18,6 +18,7 @@ import typer
 from quoit.backup.place import sync
 from quoit.cli.clients import as_typed
 from quoit.cli.cluster_client import size
+from quoit.cli.interruption import interruptible
 from quoit.cli.progress import showing
 from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
 from quoit.cli.shared import (
@@ -119,7 +120,12 @@ def import_(
     if server.call("SQL.PULL", name, 0)[0] and not replace:
         fail(CONFLICT, "CONFLICT", exists, _REPLACE, as_json=json)
     try:
-        with steady(file) as source, server.failing(), showing("importing", quiet=json) as show:
+        with (
+            interruptible(),
+            steady(file) as source,
+            server.failing(),
+            showing("importing", quiet=json) as show,
+        ):
             length = os.fstat(source.fileno()).st_size
             pieces = iter(partial(source.read, PIECE_BYTES), b"")
             version = upload(
@@ -158,7 +164,7 @@ def export(
     if length and server.call("GETRANGE", name, 0, len(MAGIC) - 1) != MAGIC:
         fail(NOT_FOUND, "NOT_FOUND", f"{missing}; the key holds another string", as_json=json)
     try:
-        with _draft_of(file) as target:
+        with interruptible(), _draft_of(file) as target:
             with target, server.failing(), showing("exporting", quiet=json) as show:
 
                 def arrived(done: int) -> None:

@@ -5,6 +5,7 @@ import io
 import os
 import random
 import shutil
+import signal
 import sqlite3
 import struct
 import sys
@@ -700,3 +701,34 @@ def test_the_schema_does_not_compare_each_shadow_table_with_each_object(sql, mon
     monkeypatch.setattr("quoit.client.sql.session.Session._progress", lambda _: long_runs.append(1))
     assert sql("shop", ".schema") == 0
     assert not long_runs
+
+
+@pytest.mark.parametrize("command", ["import", "export"])
+@pytest.mark.parametrize(
+    ("number", "has_nohup"),
+    [(signal.SIGTERM, False), (signal.SIGHUP, False), (signal.SIGHUP, True)],
+)
+def test_a_signal_leaves_no_copy_of_the_database(
+    sql, tmp_path, monkeypatch, command, number, has_nohup
+):
+    def interrupted(*_):
+        assert os.listdir(work)
+        signal.raise_signal(number)
+        return 1
+
+    def die(*_):
+        pytest.fail("the process would have ended here, without removing its copy")
+
+    work = tmp_path / "work"
+    work.mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(work))
+    monkeypatch.setattr("quoit.cli.sql.upload", interrupted)
+    monkeypatch.setattr("quoit.cli.sql.download", interrupted)
+    file = tmp_path / "in.db" if command == "import" else work / "out.db"
+    before = signal.signal(number, signal.SIG_IGN if has_nohup else die)
+    try:
+        with make(tmp_path / "in.db", "journal_mode = wal"):
+            assert sql(command, "shop", file) == (0 if has_nohup else 130)
+    finally:
+        signal.signal(number, before)
+    assert os.listdir(work) == (["out.db"] if has_nohup and command == "export" else [])
