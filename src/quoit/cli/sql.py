@@ -19,7 +19,7 @@ from quoit.backup.place import sync
 from quoit.cli.clients import as_typed
 from quoit.cli.cluster_client import size
 from quoit.cli.interruption import interruptible
-from quoit.cli.progress import showing
+from quoit.cli.progress import say, showing
 from quoit.cli.server import DEFAULT_URL, AsJson, Server, Url
 from quoit.cli.shared import (
     CONFLICT,
@@ -113,6 +113,10 @@ def import_(
     """Store a SQLite file as a database. It appears at one moment, when all of it has arrived."""
     file = Path(expanded(str(file)))
     warn_if_address(name, "a database", _USE_URL)
+    if not name:
+        say(
+            "quoit: warning: NAME is empty, so neither the shell nor a program can open this database"
+        )
     server = Server(url, json, careful=True)
     server.warn_if_new()
     exists = f"the key {name!r} exists already; nothing was changed"

@@ -732,3 +732,10 @@ def test_a_signal_leaves_no_copy_of_the_database(
     finally:
         signal.signal(number, before)
     assert os.listdir(work) == (["out.db"] if has_nohup and command == "export" else [])
+
+
+@pytest.mark.parametrize("name", ["", "shop"])
+def test_an_import_warns_of_an_empty_name(sql, tmp_path, capsys, name):
+    with make(tmp_path / "in.db"):
+        assert sql("import", name, tmp_path / "in.db") == 0
+    assert ("NAME is empty" in capsys.readouterr().err) == (not name)
