@@ -739,3 +739,14 @@ def test_an_import_warns_of_an_empty_name(sql, tmp_path, capsys, name):
     with make(tmp_path / "in.db"):
         assert sql("import", name, tmp_path / "in.db") == 0
     assert ("NAME is empty" in capsys.readouterr().err) == (not name)
+
+
+def test_the_shell_takes_a_pipe_for_the_name_of_a_file(sql, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert sql("shop", ".output |cat", "select 1") == 0
+    assert (tmp_path / "|cat").read_text() == "1\n"
+
+
+def test_the_shell_prints_infinity_as_a_word_in_json(sql, capsys):
+    assert sql("shop", ".mode json", "select 1e999 as x") == 0
+    assert '"x": Infinity' in capsys.readouterr().out
