@@ -72,6 +72,8 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _MOMENT_DIGITS = 16
 """A number with fewer digits is before 2002, so the user has probably meant seconds or milliseconds."""
+_MISREAD_TIME = re.compile(r"\d{4}-?\d\d-?\d\d(\+|.\d\d(-\d\d$|(:\d\d)?[.,]))")
+"""Python reads 10-15 as 10:00 in the zone -15:00, 10.15 as 10:00:00.15, and the zone of a date as a time."""
 _ANSWER_S = 30.0
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _KEY_VARIABLES = ("QUOIT_KEY", "QUOIT_KEY_FILE", "QUOIT_KEY_COMMAND")
@@ -412,7 +414,13 @@ def _moment(text: str, as_json: bool) -> int:
                     f"so it means {_time(int(text))}"
                 )
             return int(text)
-        return (datetime.fromisoformat(text).astimezone() - _EPOCH) // _MICROSECOND
+        moment = (datetime.fromisoformat(text).astimezone() - _EPOCH) // _MICROSECOND
+        if _MISREAD_TIME.match(text):
+            say(
+                f"quoit: warning: --at {text} means {_time(moment)}; "
+                'for another time, write it as in --at "2026-12-17 10:15:30"'
+            )
+        return moment
     except (ValueError, OverflowError):
         hint = 'write it as in --at "2026-12-17 10:15" or --at 2026-12-17T09:15:30Z'
         fail(shared.USAGE, "USAGE", f"{text!r} is not a time", hint, as_json=as_json)

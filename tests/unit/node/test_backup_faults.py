@@ -175,3 +175,18 @@ def test_a_restore_warns_of_an_empty_time(warnings_of, capsys, options):
 def test_a_restore_names_the_unit_if_a_number_is_too_small(tmp_path, capsys, at, warns):
     assert backup.main(["restore", str(tmp_path), str(tmp_path / "then"), "--at", at]) != 0
     assert ("microseconds" in capsys.readouterr().err) == warns
+
+
+@pytest.mark.parametrize(
+    ("time", "warns"),
+    [
+        *((one, True) for one in ("_10-15", " 10.15", " 10,15", " 10:15.30", "+02:00")),
+        *((one, False) for one in ("", " 10", "-10:15", " 10:15-05", "T10-05:00", " 10:15:02.114")),
+    ],
+)
+def test_a_restore_says_how_it_reads_a_time_with_other_separators(tmp_path, capsys, time, warns):
+    at = f"2026-12-17{time}"
+    assert backup.main(["restore", str(tmp_path), str(tmp_path / "then"), "--at", at]) != 0
+    said = capsys.readouterr().err
+    # Newer versions of Python refuse a fraction without seconds.
+    assert (f"--at {at} means" in said or "is not a time" in said) == warns
