@@ -32,6 +32,7 @@ from quoit.cli.config import ServeConfig, parse_peer, typed
 from quoit.cli.credentials import known
 from quoit.cli.join import check_new
 from quoit.cli.listening import PORTS, Unusable, known_cluster
+from quoit.cli.password import without_password
 from quoit.cluster.state import REMOVED
 from quoit.node.config import PeerAddress
 from quoit.runtime.directory import DirectoryLock
@@ -227,7 +228,7 @@ def _first_ready(admins: list[str]) -> str:
             try:
                 download(admin, "/readyz")
             except (AdminError, OSError, ValueError) as error:
-                reasons.append(f"\n  {admin}: {error}")
+                reasons.append(f"\n  {without_password(admin)}: {error}")
             else:
                 return admin
         if time.monotonic() > deadline:

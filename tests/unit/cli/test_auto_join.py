@@ -300,3 +300,10 @@ def test_an_empty_listed_machine_asks_only_listed_ones_whether_it_was_removed(
     config = config_at(tmp_path, "b.test", join="e.test:7400")
     assert not asyncio.run(auto_join.removed_by(config, lambda: len(asked) == 4))
     assert asked == ["a.test:7400", "c.test:7400"] * 2
+
+
+def test_a_password_in_the_join_address_is_not_printed(tmp_path: Path, ready: set[str]) -> None:
+    ready.clear()
+    with pytest.raises(Unusable, match=r"e\.test:7400") as caught:
+        config_at(tmp_path, "d.test", join="https://me:hunter2@e.test:7400")
+    assert "hunter2" not in str(caught.value)
