@@ -377,7 +377,8 @@ def _ask_for_number(config: ServeConfig) -> tuple[ClusterView, str]:
     except PermissionError as error:
         raise BadRequest(str(error)) from None
     except AdminError as error:
-        kind = NotNow if error.status == 503 else BadRequest
+        # After an unknown outcome (504), the stored nonce gives the next attempt the same number.
+        kind = NotNow if error.status in (503, 504) else BadRequest
         raise kind(f"the cluster does not let this node join: {error}") from None
     except (OSError, ValueError) as error:
         raise NotNow(

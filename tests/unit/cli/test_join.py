@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from quoit.base.errors import BadRequest
 from quoit.cli import join
 from quoit.cli.admin_client import AdminError
 from quoit.cli.config import ServeConfig
@@ -131,3 +132,12 @@ def test_another_machine_warns_if_the_cluster_keeps_one_copy(monkeypatch, factor
     assert ("quoit settings replication_factor 3" in str(logger.warning.call_args)) == warns
     # While `rebalance` is off, the shards may still have more copies.
     assert ("is set to keep" in str(logger.warning.call_args)) == warns
+
+
+@pytest.mark.parametrize(("status", "is_final"), [(409, True), (503, False), (504, False)])
+def test_only_a_refusal_ends_the_attempts_to_join(status, is_final, tmp_path, monkeypatch):
+    """The status is 504 if the record's leader dies during the request."""
+    monkeypatch.setattr(join, "ask", Mock(side_effect=AdminError(status, {})))
+    with pytest.raises(BadRequest) as caught:
+        join.joined(ServeConfig(data_dir=str(tmp_path), join="there"))
+    assert isinstance(caught.value, join.NotNow) != is_final
