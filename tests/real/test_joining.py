@@ -280,3 +280,24 @@ def test_a_new_worker_joins_when_the_node_at_its_address_is_back(nodes: Nodes) -
     nodes.launch("a", *port_flags(ports[0]))
     until((nodes.place / "b" / "worker-3" / "node.json").exists)
     until(lambda: ask_cluster(first, "/v1/nodes/db-3")["record"]["state"] == "live")
+
+
+@pytest.mark.parametrize("names_cluster", [False, True])
+def test_only_cluster_id_keeps_a_new_worker_out_of_another_cluster_with_the_same_secret(
+    nodes: Nodes, names_cluster: bool
+) -> None:
+    """A limit: docs/how-to/change-a-cluster.md"""
+    ports = choose(10, 0)
+    own, other = (f"127.0.0.1:{one[1]}" for one in ports[:2])
+    machine = [*port_flags(ports[2]), "--name", "db", *["--cluster-id", "a"] * names_cluster]
+    for name, place in zip("ab", ports, strict=False):
+        nodes.launch(name, *port_flags(place), "--cluster-id", name)
+    nodes.wait_ready("a", "b")
+    nodes.launch("db", *machine, "--join", own, "--workers", "2")
+    nodes.wait_ready("db")
+    nodes.running["db"].terminate()
+    nodes.running["db"].wait(PATIENCE_S)
+    nodes.launch("db", *machine, "--join", other, "--workers", "3")
+    nodes.wait_ready("db")
+    names = [one["record"]["name"] for one in ask_cluster(other, "/v1/nodes")]
+    assert ("db-3" in names) != names_cluster

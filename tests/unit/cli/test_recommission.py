@@ -5,7 +5,9 @@ from pathlib import Path
 import pytest
 
 from quoit.cli import join as module
+from quoit.cli.admin_client import ask
 from quoit.cli.config import ServeConfig
+from quoit.cli.main import dispatch
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, LIVE, REMOVED, ClusterState, NodeRecord
 from quoit.node.config import NodeConfig, PeerAddress
@@ -13,6 +15,7 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.record_file import read_record, write_record
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks, write_peer_marks
+from tests.unit.cli.served import Served
 
 
 @pytest.fixture
@@ -77,3 +80,21 @@ def test_a_removed_node_says_when_it_reaches_no_admin_port(
     monkeypatch.setattr(module, "ask", answer)
     module.joined(ServeConfig(data_dir=str(tmp_path)))
     assert ("admin_host" in capsys.readouterr().err) != one_answers
+
+
+def test_a_dead_node_is_called_live_when_its_decommission_is_stopped(
+    capsys: pytest.CaptureFixture[str], request: pytest.FixtureRequest
+) -> None:
+    """A limit: docs/how-to/change-a-cluster.md"""
+    served = Served()
+    request.addfinalizer(served.stop)
+    admin = served.admins[1]
+    ask(admin, "/v1/settings", {"dead_after_s": 5})
+    with served.lock:
+        served.cluster.stop(3)
+    served.sleep(20)
+    ask(admin, "/v1/nodes/3/decommission", {})
+    assert dispatch(["node", "recommission", "3", "--admin", admin]) == 0
+    assert "n3 is live" in capsys.readouterr().out
+    served.sleep(2)
+    assert ask(admin, "/v1/nodes/3")["record"]["state"] == DEAD
