@@ -60,17 +60,20 @@ def machine_banner(
     if len(workers) > WORKERS_SHOWN:
         rows.append(("", f"and {len(workers) - WORKERS_SHOWN} more, to {workers[-1].name}"))
     first = workers[0]
+    numbers = tuple(worker.node_id for worker in workers)
     rows += _data_and_note(settings, protection, plain, needs_password(first))
     rows.append(_next(first, first.host, first.resp_port, protection, plain))
     head = (
         f"quoit {VERSION}  {words.count(len(workers), 'worker')} · cluster {view.cluster_id} · "
-        f"zone {first.zone} · {_redundancy(view, first.data_dir)}"
+        f"zone {first.zone} · {_redundancy(view, first.data_dir, numbers)}"
     )
     return _block(head, rows)
 
 
-def _redundancy(view: ClusterView, data_dir: str) -> str:
-    nodes = words.count(len(view.nodes), "node")
+def _redundancy(view: ClusterView, data_dir: str, workers: tuple[int, ...] = ()) -> str:
+    # The view may still lack workers that have joined at the same time.
+    count = len({node.id for node in view.nodes}.union(workers))
+    nodes = words.count(count, "node")
     record = stored_record(data_dir)
     if record is not None and record.shards:
         # With observers, or while `rebalance` is off, shards can have fewer voters than the setting asks for.
@@ -80,7 +83,7 @@ def _redundancy(view: ClusterView, data_dir: str) -> str:
     else:
         # A node that has just joined knows only the factor at creation, which may have changed since.
         return f"{nodes}, {view.consensus}"
-    copies = min(factor, len(view.nodes))
+    copies = min(factor, count)
     return (
         f"{nodes}, {words.count(copies, 'copy', 'copies')}, "
         f"quorum {quorums(view.quorum, copies).write}, {view.consensus}"

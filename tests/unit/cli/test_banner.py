@@ -149,3 +149,9 @@ def test_only_a_founder_counts_copies_before_it_has_the_record(tmp_path: Path) -
         assert head.endswith("3 nodes, raft")
     for head in _heads(tmp_path, 3, founders=(1, 2, 3)):
         assert head.endswith("3 nodes, 3 copies, quorum 2, raft")
+
+
+def test_a_worker_counts_before_the_first_one_has_heard_of_it(tmp_path: Path) -> None:
+    first, second = (load({"data_dir": str(tmp_path), "node_id": one}, {}) for one in (1, 2))
+    config = node_options(first).node
+    assert " 2 nodes" in machine_banner(view_of(config, config.nodes), [first, second], first)
