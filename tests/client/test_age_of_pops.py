@@ -164,13 +164,30 @@ def test_a_time_out_does_not_save_the_element_of_a_program_that_stops_for_long(c
     assert not db.exists("jobs")
 
 
-def test_a_write_runs_twice_if_its_program_stops_for_long_after_reconnecting(cluster, monkeypatch):
-    node, db = _at_follower(cluster)
+_WRITES = {
+    "alone": lambda db: db.incr("{jobs}count"),
+    "pipeline": lambda db: (
+        db.pipeline(transaction=False).incr("{jobs}count").incr("{jobs}b").execute()
+    ),
+    "transaction": lambda db: db.pipeline().incr("{jobs}count").incr("b").execute(),
+    "script": lambda db: db.eval("return redis.call('INCR', KEYS[1])", 1, "{jobs}count"),
+}
+
+
+@pytest.mark.parametrize("is_at_leader", [False, True])
+@pytest.mark.parametrize("write", _WRITES)
+def test_a_write_runs_once_if_its_program_stops_for_long_after_reconnecting(
+    cluster, monkeypatch, write, is_at_leader
+):
+    leader = cluster.leader("jobs")
+    db = cluster.client(leader if is_at_leader else leader % 3 + 1, retry=sync_retry())
     db.ping()
     _keep_writing(cluster)
     monkeypatch.setattr(Numbers, "heard", lambda *_: cluster.run(_OUTAGE_S))
-    (pipe,) = cluster.served[node].pipes.values()
-    pipe.notify = lambda: _break_connections(cluster, node)
+    _lose_next_replies(cluster, db)
+    with pytest.raises(quoit.OutcomeUnknown, match="too long ago"):
+        _WRITES[write](db)
+    monkeypatch.setattr(Numbers, "heard", lambda *_: None)
     assert db.incr("{jobs}count") == 2
 
 
@@ -203,21 +220,22 @@ def _interrupted_pipeline(cluster, job_s):
 
 def test_a_repeated_pipeline_loses_its_job_if_a_write_has_waited_behind_it_for_long(cluster):
     with pytest.raises(quoit.OutcomeUnknown):
-        _interrupted_pipeline(cluster, 35).blpop("jobs", 45).incr("count").execute()
+        _interrupted_pipeline(cluster, 85).blpop("jobs", 90).incr("count").execute()
     cluster.run(5)
     assert not cluster.client().exists("jobs", "count")
 
 
-def test_a_write_can_wait_behind_a_repeated_pop_for_twenty_seconds(cluster):
-    assert _interrupted_pipeline(cluster, 35).blpop("jobs", 20).incr("count").execute() == [None, 1]
+def test_a_write_can_wait_behind_a_repeated_pop_for_a_minute(cluster):
+    pipe = _interrupted_pipeline(cluster, 59).blpop("jobs", 60).incr("count")
+    assert pipe.execute() == [(b"jobs", b"job"), 1]
 
 
 def test_a_repeated_pop_at_the_end_of_its_pipeline_can_wait_for_long(cluster):
-    pipe = _interrupted_pipeline(cluster, 35).incr("count").blpop("jobs", 45)
+    pipe = _interrupted_pipeline(cluster, 85).incr("count").blpop("jobs", 90)
     assert pipe.execute() == [1, (b"jobs", b"job")]
 
 
-def test_a_write_runs_twice_behind_a_long_xread_at_a_node_that_has_no_room_for_it(cluster):
+def test_a_write_runs_once_behind_a_long_xread_at_a_node_that_has_no_room_for_it(cluster):
     node, db = _at_follower(cluster)
     _keep_writing(cluster)
     ballast = b"x" * (cluster.served[node].commands.config.pending_bytes_max // 8)
@@ -226,11 +244,13 @@ def test_a_write_runs_twice_behind_a_long_xread_at_a_node_that_has_no_room_for_i
         _send_at(cluster, at_s, cluster.leader("jobs"), b"XADD news * a b\r\n")
     _lose_next_replies(cluster, db)
     pipe = db.pipeline(transaction=False).xread({"news": "$"}, block=0).incr("{jobs}count")
-    assert pipe.execute()[1] == 2
+    with pytest.raises(quoit.OutcomeUnknown):
+        pipe.execute()
+    assert db.get("{jobs}count") == b"1"
 
 
 @pytest.mark.parametrize(("line", "timeout_s"), [("BLPOP jobs 0", 10), ("LPOP jobs", None)])
-def test_a_pop_runs_twice_if_a_long_client_pause_holds_its_repetition(cluster, line, timeout_s):
+def test_a_pop_runs_once_if_a_long_client_pause_holds_its_repetition(cluster, line, timeout_s):
     node, db = _at_follower(cluster, socket_timeout=timeout_s)
     db.rpush("jobs", "first", "second")
     _keep_writing(cluster)
@@ -239,5 +259,6 @@ def test_a_pop_runs_twice_if_a_long_client_pause_holds_its_repetition(cluster, l
     _send_at(cluster, 1, node, b"CLIENT PAUSE 300000 WRITE\r\n")
     _send_at(cluster, _OUTAGE_S, node, b"CLIENT UNPAUSE\r\n")
     _lose_next_replies(cluster, db)
-    assert b"second" in db.execute_command(*line.split())
-    assert not db.exists("jobs")
+    with pytest.raises(quoit.OutcomeUnknown):
+        db.execute_command(*line.split())
+    assert db.lrange("jobs", 0, -1) == [b"second"]

@@ -12,6 +12,10 @@ _DISPATCHER = "quoit.node.dispatcher"
 _KNOWN = "tests/unit/node/test_receipts.py::"
 _FAILED = "tests/unit/node/test_failed_repetitions.py::"
 _LATE = "tests/unit/node/test_late_originals.py::"
+_STOPPED = (
+    "tests/client/test_age_of_pops.py::"
+    "test_a_write_runs_once_if_its_program_stops_for_long_after_reconnecting"
+)
 _MORE = "tests/unit/node/test_repetitions.py::"
 _HOMES = (
     "tests/unit/node/test_homes_of_receipts.py::"
@@ -136,6 +140,26 @@ ONCE_MUTANTS = [
         new="is_old = False",
         checks="test",
         test=_MORE + "test_a_repeated_write_does_not_run_after_its_receipt_may_be_forgotten",
+    ),
+    Mutant(
+        id="xOVERDUE1",
+        what="a repetition begins however long ago its client has announced it",
+        module="quoit.node.parking",
+        function="Parking.is_overdue",
+        old="if once.is_again else None",
+        new="if False else None",
+        checks="test",
+        test=_STOPPED,
+    ),
+    Mutant(
+        id="xOVERDUE2",
+        what="the second announcement of a pipeline makes it young again",
+        module="quoit.node.numbering",
+        function="Counted.set_deadline",
+        old="claim.quiet and earlier_us is not None",
+        new="False",
+        checks="test",
+        test=_STOPPED,
     ),
     Mutant(
         id="xI11",

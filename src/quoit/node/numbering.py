@@ -9,11 +9,19 @@ from heapq import heappop, heappush
 
 import msgspec
 
-from quoit.shard.receipts import BLOCKING_PLACES, FIRST_PLACE, Once
+from quoit.shard.receipts import BLOCKING_PLACES, FIRST_PLACE, FORGET_MS, Once
 
-__all__ = ["PLACES_MAX", "Claim", "Counted", "Forwards", "Numbering"]
+__all__ = ["AGAIN_MS_MAX", "PLACES_MAX", "TOO_OLD", "Claim", "Counted", "Forwards", "Numbering"]
 
 PLACES_MAX = 0xFFFF
+AGAIN_MS_MAX = FORGET_MS // 2
+"""How old commands may be when their client says that it will send them again. Receipts live much
+longer, so a younger write without a receipt was not applied."""
+_BEGIN_MS_MAX = FORGET_MS * 2 // 3
+"""How old they may be when their turn comes. Until then, the client, a pause or earlier commands can delay
+them for any time."""
+TOO_OLD = b"-UNKNOWN this may have run, but it was sent too long ago to be recognized\r\n"
+"""Clients do not send a command again after this reply."""
 _BLOCKING_COUNT = 8
 """How many places a client has for its blocking commands. Clients rely on this (client/numbers.py)."""
 
@@ -53,6 +61,10 @@ class Numbering:
         ran now, the repetition could see or undo its changes."""
         self.last_ticket = -1
 
+    def deadline_us(self, once: Once) -> int | None:
+        """Until when a command may begin that the client has sent before. None for all others."""
+        return None
+
     def has_lost_watch(self, ticket: int) -> bool:
         """Whether the EXEC with this ticket may only be answered from its receipt, because the versions of
         the keys that the client had watched are lost."""
@@ -88,7 +100,7 @@ class Claim(msgspec.Struct, frozen=True):
 class Counted(Numbering):
     """The numbers of a client that counts its commands."""
 
-    __slots__ = ("_claim", "_first_place", "_shift")
+    __slots__ = ("_claim", "_deadline_us", "_first_place", "_shift")
 
     def __init__(self, claim: Claim, ticket: int) -> None:
         """`ticket` is that of the next command."""
@@ -96,6 +108,21 @@ class Counted(Numbering):
         self._claim = claim
         self._shift = claim.number - ticket
         self._first_place = claim.name + FIRST_PLACE
+        self._deadline_us: int | None = None
+
+    def set_deadline(self, now_us: int, before: Numbering | None) -> None:
+        """The claim has arrived now, and replaces the numbering `before`. A pipeline is announced twice with
+        the same age, so the first time counts."""
+        claim = self._claim
+        earlier_us = before.deadline_us(Once(self._first_place, claim.number)) if before else None
+        own_us = now_us + (_BEGIN_MS_MAX - claim.age_ms) * 1000
+        self._deadline_us = earlier_us if claim.quiet and earlier_us is not None else own_us
+
+    def deadline_us(self, once: Once) -> int | None:
+        """See Numbering."""
+        claim = self._claim
+        is_claimed = 0 <= once.number - claim.number < claim.again and once.session == claim.name
+        return self._deadline_us if is_claimed else None
 
     def once(self, ticket: int, *, write: bool, blocks: bool = False) -> Once | None:
         """See Numbering."""

@@ -14,12 +14,13 @@ from quoit.base.words import shard_text
 from quoit.data.scripts.cache import TURN_US
 from quoit.data.table import COMMANDS, Spec
 from quoit.node.fanout import MOVED, begins_script, holds_pipeline, leaderless
+from quoit.node.numbering import TOO_OLD
 from quoit.node.rerouting import flushes_scripts, is_gone, route_again
 from quoit.node.router import Router
 from quoit.node.session import Pipeline, Session
 from quoit.shard.batch import BLOCKED, EXEC, MOMENT, SPANNING
 from quoit.shard.items import Item, OldRead
-from quoit.shard.receipts import FORGET_MS
+from quoit.shard.receipts import FORGET_MS, Once
 
 if TYPE_CHECKING:
     from quoit.node.dispatcher import Dispatcher
@@ -53,6 +54,13 @@ def starts_alone(router: Router, item: Item) -> bool:
     if item.spec is EXEC:
         return flushes_scripts(router, item.args)
     return item.spec in _ALONE or begins_script(item)
+
+
+def _deadline_us(owner: Pipeline, once: Once) -> int | None:
+    """See Numbering. It does not hold for the further attempts of a blocking command that has begun."""
+    if isinstance(owner, Session) and owner.numbering is not None:
+        return owner.numbering.deadline_us(once)
+    return None
 
 
 def _refusal_behind(owner: Pipeline) -> bytes:
@@ -105,7 +113,9 @@ class Parking:
         keeps the deadline that it had here before, if any."""
         once = item.once
         if once is not None and once.is_again and not once.since_us:
-            once.since_us = self._commands.clock.now_us()
+            # The age of a pipeline is exact. That of a single blocking command is only an estimate.
+            has_exact_age = once.is_kept and _deadline_us(owner, once) is not None
+            once.since_us = 0 if has_exact_age else self._commands.clock.now_us()
         if until_us:
             # It was sent in vain, so the pipeline has been waiting for a leader.
             owner.delay_since_us = 0
@@ -114,6 +124,11 @@ class Parking:
             until_us = item.parked_until_us
         owner.waiting.append((item.origin.place(item.ticket), shard, item, until_us))
         self.pipelines[owner] = None
+
+    def is_overdue(self, owner: Pipeline, once: Once) -> bool:
+        """Whether the client first sent this command so long ago that its receipt may soon be forgotten."""
+        deadline_us = _deadline_us(owner, once) if once.is_again else None
+        return deadline_us is not None and deadline_us <= self._commands.clock.now_us()
 
     def stalled(self) -> int:
         """How many commands wait behind a blocking command, or for a client that does not read."""
@@ -181,6 +196,7 @@ class Parking:
             # Much later, its receipt may be forgotten. The client may have stopped reading.
             once = item.once
             is_old = once is not None and 0 < once.since_us <= now_us - _AGAIN_US_MAX
+            is_overdue = once is not None and self.is_overdue(owner, once)
             # Reads of a disconnected client are not needed any more, unless it sends them again together with
             # later writes.
             is_needed = item.spec.write or once is not None or not owner.closed
@@ -189,7 +205,7 @@ class Parking:
                 owner.gives_back and once is not None and once.is_again
             )
             awaited = shard
-            if is_needed and not (is_given_up or is_old or is_doubtful):
+            if is_needed and not (is_given_up or is_old or is_overdue or is_doubtful):
                 reply = self._release_old(owner, shard, item) if type(item) is OldRead else None
                 if reply is None and commands.reads_anywhere:
                     reply = self._read_without_leader(owner, shard, item, until)
@@ -217,7 +233,7 @@ class Parking:
             owner.sent()
             commands.counters["refused"] += 1
             refusal = _refusal_behind(owner) if is_doubtful else self._refusal(owner, awaited, item)
-            commands.answer(shard, item, refusal)
+            commands.answer(shard, item, TOO_OLD if is_overdue else refusal)
         if holds and owner.under_way:
             owner.hold()
         owner.delay_since_us = now_us if owner.under_way else 0

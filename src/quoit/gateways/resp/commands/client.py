@@ -8,9 +8,9 @@ from quoit.data.errors import CommandError
 from quoit.gateways.resp.commands import caching
 from quoit.gateways.resp.commands.basic import valid_name
 from quoit.gateways.resp.own import own, plain
-from quoit.node.numbering import PLACES_MAX, Claim, Counted
+from quoit.node.numbering import AGAIN_MS_MAX, PLACES_MAX, TOO_OLD, Claim, Counted
 from quoit.node.services.channels import CHANNEL, PATTERN, SHARDED
-from quoit.shard.receipts import FORGET_MS, LEVEL
+from quoit.shard.receipts import LEVEL
 from quoit.wire import resp
 
 if TYPE_CHECKING:
@@ -77,10 +77,7 @@ _REFUSED = {
 }
 _SYNTAX = b"-ERR syntax error\r\n"
 _PAUSE_MS_MAX = 86_400_000
-_AGAIN_MS_MAX = FORGET_MS // 2
-"""Receipts live much longer, so a younger write without a receipt was not applied."""
 _UNBLOCKED = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n"
-_TOO_OLD = b"-UNKNOWN this may have run, but it was sent too long ago to be recognized\r\n"
 _UPGRADE = b"-ERR CLIENT ONCE is possible when all nodes of the cluster have been upgraded\r\n"
 
 
@@ -239,10 +236,15 @@ def _once(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
     claim = _claim(args)
     if claim is None:
         return _SYNTAX
-    if claim.again and claim.age_ms > _AGAIN_MS_MAX and not claim.quiet:
+    if claim.again and claim.age_ms > AGAIN_MS_MAX and not claim.quiet:
         # A quiet claim follows another one, which was accepted.
-        return _TOO_OLD
-    connection.session.numbering = Counted(claim, ticket + 1)
+        return TOO_OLD
+    numbering = Counted(claim, ticket + 1)
+    if claim.again:
+        numbering.set_deadline(
+            connection.host.commands.clock.now_us(), connection.session.numbering
+        )
+    connection.session.numbering = numbering
     if claim.wait_ms:
         connection.session.wait_us = claim.wait_ms * 1000
     return b"" if claim.quiet else resp.integer(claim.number)
