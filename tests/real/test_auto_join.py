@@ -34,8 +34,11 @@ class Machines:
         self.peer, self.resp, self.admin = choose(1, 0)[0]
         self.running: dict[int, subprocess.Popen[bytes]] = {}
 
-    def start(self, *machines: int) -> None:
-        peers = (f"{one}=127.0.0.{one}:{self.peer}/{self.resp}/{self.admin}" for one in (1, 2, 3))
+    def start(self, *machines: int, listed: tuple[int, ...] = (1, 2, 3)) -> None:
+        peers = (
+            f"{number}=127.0.0.{one}:{self.peer}/{self.resp}/{self.admin}"
+            for number, one in enumerate(listed, 1)
+        )
         shared = {"QUOIT_PEERS": ",".join(peers), "QUOIT_SECRET": "s" * 32}
         ports = {"peer": self.peer, "resp": self.resp, "admin": self.admin}
         for one in machines:
@@ -247,3 +250,41 @@ def test_a_new_cluster_id_keeps_a_disk_of_an_earlier_cluster_out(
     machines.start(1, 2, 3, 4)
     machines.wait_for(4, "the cluster is 'local', not 'second'")
     machines.wait_whole(1, 2, 3)
+
+
+_NEW_HOSTS = (11, 12, 13)
+
+
+@pytest.mark.parametrize("replaced", [1, 2])
+def test_a_replaced_machine_needs_join_after_the_whole_cluster_has_moved(
+    machines: Machines, monkeypatch: pytest.MonkeyPatch, replaced: int
+) -> None:
+    """docs/how-to/kubernetes.md states this limit. `join` may name the replaced machine itself."""
+    machines.lose(replaced)
+    machines.start(replaced)
+    machines.wait_whole(*(4 if one == replaced else one for one in (1, 2, 3)))
+    machines.kill(1, 2, 3)
+    for old, new in enumerate(_NEW_HOSTS, 1):
+        (machines.place / f"m{old}").rename(machines.place / f"m{new}")
+    moved = _NEW_HOSTS[replaced - 1]
+    machines.start(*_NEW_HOSTS, listed=_NEW_HOSTS)
+    assert sure(lambda: machines.client(13).get("key")) == b"value"
+    machines.wait_for(moved, "peer_unreachable")
+    peers = ask(f"127.0.0.{moved}:{machines.admin}", "/v1/status")["peers"]
+    assert [one["host"] for one in peers if one["id"] == 3] == ["127.0.0.3"]
+    machines.kill(*_NEW_HOSTS)
+    monkeypatch.setenv("QUOIT_JOIN", f"127.0.0.11:{machines.admin}")
+    machines.start(*_NEW_HOSTS, listed=_NEW_HOSTS)
+    assert sure(lambda: machines.client(moved).get("key")) == b"value"
+
+
+def test_a_copy_of_an_added_machine_writes_to_the_original_cluster(machines: Machines) -> None:
+    """Another list of peers does not keep it away. docs/how-to/kubernetes.md warns of that."""
+    machines.start(4)
+    machines.wait_whole(1, 2, 3, 4)
+    machines.kill(4)
+    without_socket = shutil.ignore_patterns("sock")
+    shutil.copytree(machines.place / "m4", machines.place / "m14", ignore=without_socket)
+    machines.start(14, listed=_NEW_HOSTS)
+    sure(lambda: machines.client(14).set("key", "from the copy"))
+    assert sure(lambda: machines.client(1).get("key")) == b"from the copy"
