@@ -63,3 +63,14 @@ def test_a_monitor_sees_denied_commands_but_no_log_ins_and_can_write(cluster, sh
     seen = [line.partition(b"] ")[2] for line in iter(lambda: monitor.take(0.5), ...)]
     assert seen == [b'"GET" "bank:a"', b'"CONFIG" "GET" "port"']
     assert b"OK" in (monitor("SET shop:a 1"), monitor.take())
+
+
+def test_only_delifeq_compares_a_value_without_the_right_to_read(cluster):
+    cluster.add("writer", "+@all %W~*")
+    writer = cluster.line(1, "writer")
+    assert writer("SET key 5") == b"OK"
+    assert writer("SET key 6 IFEQ 5").startswith("NOPERM")
+    assert writer("DELEX key IFEQ 4").startswith("NOPERM")
+    assert [writer("DELIFEQ key 4"), writer("DELIFEQ key 5")] == [0, 1]
+    cluster.add("writer", "-delifeq")
+    assert writer("DELIFEQ key 5").startswith("NOPERM")
