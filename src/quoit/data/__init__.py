@@ -109,6 +109,7 @@ Where it deviates from Redis 7.2, on purpose:
   - A RESP3 client can get its own message before the reply to its PUBLISH. The pattern `*` also matches a
     channel with an empty name. PUBSUB CHANNELS and SHARDCHANNELS ignore surplus arguments.
   - CLIENT TRACKING with NOLOOP also names the client's own changes.
+  - CLIENT TRACKING also names a stream after XSETID, and when its groups change, as by XACK or XREADGROUP.
   - CLIENT TRACKING notes the keys that a script names in KEYS, as Redis 7.0 does, and no others.
   - EVAL_RO, EVALSHA_RO and FCALL_RO may publish. They run again if their reply is lost, so their messages
     can arrive twice. On several shards, a lost reply above 64 KiB can give UNKNOWN instead. On one shard,
@@ -118,6 +119,8 @@ Where it deviates from Redis 7.2, on purpose:
     changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
     A command sends no event for a stream in which it finds nothing and only marks a consumer as seen.
     An LTRIM that removes nothing sends no event, and MSET sends only one for a key that it names twice.
+  - CONFIG GET shows the flag `n` of notify-keyspace-events even beside `A`. If CONFIG SET names this setting
+    twice, the last value counts. Redis refuses that.
   - INFO does not wait while a shard has no leader, as for a moment during a split. It leaves out the section
     `keyspace`, and `INFO keyspace` answers CLUSTERDOWN.
   - An EXEC with arguments, or from a RESP2 subscriber, gets ERR instead of EXECABORT, and ends no MULTI.

@@ -1,0 +1,36 @@
+"""Differences of invalidations and keyspace notifications that docs/reference/commands.md lists."""
+
+import pytest
+
+SETTING = "notify-keyspace-events"
+
+
+@pytest.mark.parametrize(
+    "change",
+    ["XSETID s 9", "XACK s g 1", "XGROUP CREATE s h 0", "XREADGROUP GROUP g c STREAMS s >"],
+)
+def test_a_cache_forgets_a_stream_although_its_entries_stay(cluster, change):
+    writer, reader = cluster.line(), cluster.line()
+    writer("XADD s 1 a b")
+    writer("XGROUP CREATE s g 0")
+    writer("XREADGROUP GROUP g c STREAMS s >")
+    writer("XADD s 2 a b")
+    reader("HELLO 3")
+    reader("CLIENT TRACKING ON")
+    while reader.take(1) is not ...:
+        pass
+    assert reader("XLEN s") == 2
+    writer(change)
+    assert reader.take() == [b"invalidate", [b"s"]]
+
+
+def test_the_flag_for_new_keys_is_shown_beside_the_one_for_all_events(cluster):
+    admin = cluster.line()
+    admin(f"CONFIG SET {SETTING} KEAn")
+    assert admin(f"CONFIG GET {SETTING}")[1] == b"AKEn"
+
+
+def test_the_last_of_two_values_counts(cluster):
+    admin = cluster.line()
+    assert admin(f"CONFIG SET {SETTING} El {SETTING} Eh") == b"OK"
+    assert admin(f"CONFIG GET {SETTING}")[1] == b"hE"
