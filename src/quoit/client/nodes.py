@@ -291,6 +291,12 @@ def _is_about_file(error: Exception) -> bool:
     return str(error).startswith(UNREADABLE_TLS_FILE)
 
 
+def _is_too_old(error: Exception) -> bool:
+    """Whether a node has refused a repeated write because of its age. It is healthy, and the others would
+    say the same."""
+    return "sent too long ago to be recognized" in str(error)
+
+
 def _spares_open_connections(error: Exception) -> bool:
     """Whether a login has failed because the node is full, the name server is down, or the client has too
     many open files. An unknown host name does not count, because its machine may be gone."""
@@ -367,7 +373,7 @@ class NodeConnection(_Node, Careful, Connection):
                 except redis.AuthenticationError:
                     raise
                 except BROKEN as error:
-                    if _is_about_file(error):
+                    if _is_about_file(error) or _is_too_old(error):
                         raise
                     errors.append(error)
                     self._note_failed_login(error)
@@ -452,7 +458,7 @@ class AsyncNodeConnection(_Node, AsyncCareful, AsyncConnection):
                 except redis.AuthenticationError:
                     raise
                 except BROKEN as error:
-                    if _is_about_file(error):
+                    if _is_about_file(error) or _is_too_old(error):
                         raise
                     errors.append(error)
                     self._note_failed_login(error)
