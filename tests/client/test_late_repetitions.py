@@ -4,6 +4,7 @@ import asyncio
 import inspect
 
 import pytest
+import redis
 
 import quoit
 from quoit.client import numbers, retries
@@ -62,3 +63,37 @@ def test_nodes_that_refuse_an_old_write_are_not_taken_for_dead(scene, caplog):
     assert sum(scene.db.connection_pool.connection_kwargs["hosts"].failures.values()) == 1
     assert caplog.text.count("does not answer") <= 1
     assert scene.now_s < 71
+
+
+def test_a_pipeline_that_has_waited_again_survives_a_second_break(scene):
+    scene.cluster.after(0.3, scene.disconnect, 2)
+    scene.cluster.after(0.6, scene.disconnect, 6)
+    assert scene.pop_in_pipeline(4) == [1, None]
+
+
+def test_such_a_pipeline_still_ends_after_a_minute(scene):
+    for count in (1, 2, 3):
+        scene.cluster.after(0.3 * count, scene.disconnect, 25 * count)
+    with pytest.raises(quoit.OutcomeUnknown, match="too long ago"):
+        scene.pop_in_pipeline(30)
+
+
+def test_a_pipeline_gets_no_more_time_if_it_was_only_slow(scene):
+    scene.cluster.after(0.3, scene.disconnect, 2)
+    scene.cluster.after(0.6, scene.disconnect, 6)
+    with pytest.raises(quoit.OutcomeUnknown):
+        scene.pop_in_pipeline(1)
+
+
+def test_a_pipeline_that_only_reads_gets_no_more_time(scene):
+    scene.cluster.after(0.3, scene.disconnect, 2)
+    scene.cluster.after(0.6, scene.disconnect, 6)
+    with pytest.raises(redis.ConnectionError):
+        _result(scene.db.pipeline(False).xread({"events": 0}, block=4000).execute())
+
+
+def test_a_pop_gets_no_more_time_if_its_second_node_freezes(scene):
+    scene.cluster.after(0.3, scene.disconnect, 2)
+    scene.cluster.after(0.6, scene.freeze, 2, 6)
+    with pytest.raises(quoit.OutcomeUnknown):
+        _result(scene.db.blpop("jobs", 4))

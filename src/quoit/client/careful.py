@@ -269,7 +269,7 @@ class Careful(Rule, NewsReader):
         # the two sides could count differently.
         self._unread += replies
         self.await_readers()
-        self._begin(command, sending, replies)
+        self._begin(command, sending, replies, blocks_s)
         if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)
         self._is_sending = True

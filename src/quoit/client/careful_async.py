@@ -287,7 +287,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             # Another task has closed the connection after the last reply of the login had arrived.
             raise redis.ConnectionError(CLOSED)
         self._unread += replies
-        self._begin(command, sending, replies)
+        self._begin(command, sending, replies, blocks_s)
         if sending is Sent.PIPELINE or self.numbers.skips:
             command = self._with_batch(command)
         self._is_sending = True

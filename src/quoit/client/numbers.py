@@ -63,6 +63,8 @@ class Numbers:
     _resent_s  when they were last sent again
     waits      whether that is a blocking command; waited_s: how long it had waited when its connection broke
     _since_s   when that wait began: at the first attempt, or at the end of the previous wait
+    blocks_s   how long they may block if they are a pipeline with writes. That also counts for `waited_s`,
+               but the pipeline goes on ageing, so nodes end its repetitions
     _left      remainder of a number -> until when it is skipped
     skips      whether the node must be told the name and number of the command that is being sent
     wait_ms    how long nodes may let a command wait for a leader; 0: as long as they like
@@ -71,12 +73,13 @@ class Numbers:
 
     __slots__ = (
         "_age_ms", "_began_s", "_count", "_depth", "_due_s", "_first", "_lead_s", "_left", "_name",
-        "_next", "_pause_s", "_resent_s", "_since_s", "_watched", "busy", "doubt", "is_past_write",
-        "is_shared", "known", "owed", "sends", "skips", "wait_ms", "waited_s", "waits",
+        "_next", "_pause_s", "_resent_s", "_since_s", "_watched", "blocks_s", "busy", "doubt",
+        "is_past_write", "is_shared", "known", "owed", "sends", "skips", "wait_ms", "waited_s", "waits",
     )  # fmt: skip
 
     def __init__(self) -> None:
         self.wait_ms = 0
+        self.blocks_s = 0.0
         self.is_past_write = self.is_shared = False
         self.rename()
 
@@ -150,6 +153,9 @@ class Numbers:
             if not is_early:
                 self._began_s = now_s
             self.waited_s, self._since_s = now_s - self._since_s, now_s
+        elif self.blocks_s and not gave_up:
+            now_s = real_s()
+            self.waited_s, self._since_s = min(now_s - self._since_s, self.blocks_s), now_s
 
     def can_repeat(self) -> bool:
         """Whether the commands that were sent last can be sent again, and somebody will do so. Libraries that

@@ -295,12 +295,13 @@ class Rule(_Connection):
         blocks_s = seconds_of_pipeline(names, packed.commands)
         return packed, kind_of_pipeline(names), len(names), blocks_s
 
-    def _begin(self, packed: Any, sending: Sent, replies: int) -> None:
+    def _begin(self, packed: Any, sending: Sent, replies: int, blocks_s: float) -> None:
         """Number the commands that will be sent next. Those of a login are not counted."""
         if self._limits_silence and self._unread >= 0:
             self.limit_silence(0)
         self._name = ""
         self._retry.has_written = sending not in HARMLESS
+        self.numbers.blocks_s = blocks_s if sending is Sent.PIPELINE else 0.0
         if self._logs_in:
             return
         if sending is Sent.PIPELINE and not packed.is_counted:
