@@ -97,3 +97,9 @@ def test_a_pop_gets_no_more_time_if_its_second_node_freezes(scene):
     scene.cluster.after(0.6, scene.freeze, 2, 6)
     with pytest.raises(quoit.OutcomeUnknown):
         _result(scene.db.blpop("jobs", 4))
+
+
+def test_the_age_of_a_pop_includes_its_wait_at_a_frozen_node(scene):
+    scene.cluster.after(0.3, scene.freeze, 1, 65)
+    with pytest.raises(quoit.OutcomeUnknown, match="too long ago"):
+        _result(scene.db.blpop("jobs", 1))
