@@ -733,3 +733,17 @@ def test_queues_do_not_call_the_next_task_the_oldest(tab):
     await draw((await import('./data.js')).QueuesView);
     """)
     assert "age of next" in text and "oldest" not in text
+
+
+def test_times_that_are_a_day_old_have_a_date(tab):
+    script = """
+    ui.range = 604800;
+    await draw(HistoryView);
+    ui.live.jobs = [{ id: 1, kind: 'rebalance', state: 'done', begun_ms: 9000, limited_by: [], log: [] }];
+    await draw((await import('./cluster.js')).JobsView);
+    """
+    given = {"frame": frame_at(3 * 86400 + 600), "events": [start(60), start(3 * 86400 - 60)]}
+    history, jobs = tab(CHRONICLE + script, given)
+    assert "since 1970-01-01 00:00." in history and "1970-01-01 00:01:00" in history
+    assert "23:59:00" in history and "1970-01-03" not in history
+    assert "began 1970-01-01 00:00:09" in jobs

@@ -1,10 +1,10 @@
 // The views of the cluster. Each begins with a sentence that answers the question that people open it with.
 import { html } from './render.js';
 import { ask, call, change, edit, expire, isNow, link, may, recent, ui } from './state.js';
-import { bytes, clock, count, ms, noAnswer, promises, quoted, remedy, short, span, sum, verb, whole } from './model.js';
+import { bytes, count, ms, noAnswer, promises, quoted, remedy, short, span, sum, verb, whole } from './model.js';
 import {
   Act, Chart, Choice, Command, Copy, Events, Facts, Field, Glyph, Head, Lane, Moves, Node, Paged, Problem, Progress,
-  Shard, State, Table, Ticks, lasting, moment, stretches,
+  Shard, State, Table, Ticks, dated, lasting, moment, stretches,
 } from './parts.js';
 import { Ring, SECTORS_MAX, TRACKS_MAX, tracksOf } from './ring.js';
 
@@ -188,11 +188,11 @@ export function JobsView(f) {
   const running = f.running.length;
   return html`${Head({ say: running ? `${count(running, 'job')} ${verb(running, 'is', 'are')} running.` : 'No job is running.',
     more: 'Jobs move replicas when nodes come, leave or die. If you cancel one, what has moved stays.' })}
-    ${f.jobs.toSorted((a, b) => b.id - a.id).map((j) => html`<article key=${j.id} class="job"><h2>${jobTitle(j)}<small>job ${j.id}, ${j.state}; began ${clock(j.begun_ms / 1000)}${
+    ${f.jobs.toSorted((a, b) => b.id - a.id).map((j) => html`<article key=${j.id} class="job"><h2>${jobTitle(j)}<small>job ${j.id}, ${j.state}; began ${dated(j.begun_ms / 1000)}${
     j.ended_ms ? `, took ${span((j.ended_ms - j.begun_ms) / 1000)}` : j.eta_s > 0 && `, about ${span(j.eta_s)} left`}</small></h2>${Progress(jobShare(j))}
       <p><b>${j.done} of ${count(j.steps, 'step')}</b>, ${bytes(j.moved)} sent at ${bytes(j.rate)}/s. <span class="soft">${j.reason}</span></p>
       ${j.limited_by.length > 0 && html`<p class="soft">Held back by: ${j.limited_by.join('; ')}</p>`}${Moves(j.now_moves ?? [])}
-      ${j.log.length > 0 && html`<details><summary>Log</summary><ol>${j.log.map(([t, text]) => html`<li><time>${clock(t / 1000)}</time> ${text}</li>`)}</ol></details>`}
+      ${j.log.length > 0 && html`<details><summary>Log</summary><ol>${j.log.map(([t, text]) => html`<li><time>${dated(t / 1000)}</time> ${text}</li>`)}</ol></details>`}
       ${j.state === 'running' && isNow() && html`${Command(`quoit job cancel ${j.id}`)}<p>${Act('Cancel', { action: 'cancel', job: j.id }, `Cancel job ${j.id}`)}</p>`}</article>`)}
     ${Command('quoit job ls')}`;
 }
@@ -203,12 +203,12 @@ export function HistoryView(f) {
   const all = [...live.nodes, ...f.nodes.filter((n) => !live.node(n.id).seen)];
   const nodes = live.nodes.length > TRACKS_MAX ? urgent(all).filter((n) => !n.up || troubled.has(n.id)).slice(0, TRACKS_MAX) : all;
   const jobs = live.jobs.map((j) => ({ from: j.begun_ms / 1000, to: j.ended_ms / 1000 || time.to, text: j.kind, look: 'led' }));
-  return html`${Head(ui.at === null ? { timeless: true, say: `What happened since ${clock(time.from).slice(0, 5)}.`, rest: 'Click a time, or drag the bar below: every view then shows that moment.' }
+  return html`${Head(ui.at === null ? { timeless: true, say: `What happened since ${dated(time.from).slice(0, -3)}.`, rest: 'Click a time, or drag the bar below: every view then shows that moment.' }
     : { ...f.truth, more: html`<a href=${link('ring')}>See it on the ring</a>` })}
     ${nodes.map((n) => NodeLane(time, n))}${Lane(time, 'no leader', stretches(time, 'lost', 'cut'))}${Lane(time, 'jobs', jobs)}${Ticks(time)}
     <h2>Events</h2><div class="fields">${Filter('n2', filter)}
       ${Choice('Look back', ui.range, [[300, '5 minutes'], [3600, '1 hour'], [604800, 'as far as kept']], (range) => change({ range: +range }))}
-      ${Copy(events.map((e) => `- ${clock(e.t)} ${e.text}`).join('\n'), 'Copy as notes for the post-mortem')}</div>
+      ${Copy(events.map((e) => `- ${dated(e.t)} ${e.text}`).join('\n'), 'Copy as notes for the post-mortem')}</div>
     ${Paged(events.toReversed(), Events, 50)}`;
 }
 

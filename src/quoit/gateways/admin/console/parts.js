@@ -5,12 +5,14 @@ import { clock, inThePast, whole } from './model.js';
 
 export const tense = (text) => (isNow() ? text : inThePast(text));
 export const moment = () => ui.at ?? ui.live.t;
+/** A time, with its date if it could be taken for one of the last 24 hours. */
+export const dated = (t) => (ui.live.t - t < 86400 ? clock(t) : `${new Date(t * 1000).toISOString().slice(0, 10)} ${clock(t)}`);
 
 /** In the past the sentence says so, and gives no advice. Its frame may be much older than the chosen moment. */
 export function Head({ level, say, rest = '', advice, more, timeless }) {
   const past = !timeless && !isNow();
   const start = past && say.replace(/^(All|Both|The|No|Each|Shard|Replicas)\b/, (word) => word.toLowerCase());
-  return html`<header class="head ${level}"><h1 tabindex="-1">${past ? `At ${clock(frame().t)}, ${inThePast(start)}` : say}</h1>
+  return html`<header class="head ${level}"><h1 tabindex="-1">${past ? `At ${dated(frame().t)}, ${inThePast(start)}` : say}</h1>
     <p>${past ? inThePast(rest) : rest} ${!past && advice && html`<b>${advice}</b>`} ${more}</p></header>`;
 }
 
@@ -70,7 +72,7 @@ export function Paged(items, draw, size = 25) {
 }
 
 export const Events = (items, name = 'events', none = 'Nothing in this time.') => (items.length ? html`<ol class="events">${items.map((e) => html`<li key=${e.id} class="${e.level} ${e.t > moment() && 'later'}">
-  <button onclick=${() => show(after(e))} aria-label="Show ${clock(e.t)} in every view"><time>${clock(e.t)}</time></button>${Glyph(e.level)}<span>${e.text}</span></li>`)}</ol>`
+  <button onclick=${() => show(after(e))} aria-label="Show ${dated(e.t)} in every view"><time>${dated(e.t)}</time></button>${Glyph(e.level)}<span>${e.text}</span></li>`)}</ol>`
   : html`<p class="soft">${whyUnknown(name) || none}</p>`);
 
 // An element may have been another piece before, so it must lose that width.
@@ -86,7 +88,7 @@ function unseen({ rows: { t, down }, told }) {
 
 /** Pieces of time, {from, to, text, look}, on the scale of the time bar. */
 export const Lane = (time, name, pieces) => html`<div class="lane"><span class="lane-name">${name}</span><span class="lane-track">
-  ${[...pieces, ...unseen(time)].filter((p) => p.to > time.from).map((p) => html`<i class="piece ${p.look}" title="${clock(p.from)} to ${clock(p.to)}: ${p.text}"
+  ${[...pieces, ...unseen(time)].filter((p) => p.to > time.from).map((p) => html`<i class="piece ${p.look}" title="${dated(p.from)} to ${dated(p.to)}: ${p.text}"
     style=${place(time, p.from, p.to)}>${time.x(p.to) - time.x(p.from) > 9 && p.text}</i>`)}${Needle(time)}</span></div>`;
 /** Each change, {t, text, look}, lasts until the next one. */
 export const lasting = (time, changes) => changes.map((c, i) => ({ ...c, from: c.t, to: changes[i + 1]?.t ?? time.to }));
@@ -133,7 +135,7 @@ export function Chart(time, { title, note, of, format, axis = format, log }) {
     show(time.from + (time.to - time.from) * (e.clientX - box.left) / box.width);
   };
   return html`<figure class="chart ${log && 'log'}"><figcaption><span>${title}</span><b>${format(frame().rates[of])}</b><small>${note}</small></figcaption>
-    <div class="field-of-chart" role="img" aria-label="${title}: at most ${format(most)} since ${clock(time.from)}" onclick=${pick}>
+    <div class="field-of-chart" role="img" aria-label="${title}: at most ${format(most)} since ${dated(time.from)}" onclick=${pick}>
       ${levels.map((v) => html`<i style=${{ bottom: `${100 * height(v)}%` }}><span>${axis(v)}</span></i>`)}
       ${Line(time, values, height)}${ui.at !== null && Needle(time)}</div>${Ticks(time)}</figure>`;
 }

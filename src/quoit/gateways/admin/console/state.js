@@ -42,8 +42,8 @@ export async function call(path, method = 'GET', body = undefined) {
 }
 
 const answers = new Map();
-/** The last {data, error} under `name`. It is fetched again when it is `seconds` old, or has another
- * path, but never twice at once. An answer about another `subject` is never shown. */
+// The last {data, error} under `name`. It is fetched again when it is `seconds` old, or has another
+// path, but never twice at once. An answer about another `subject` is never shown.
 export function ask(name, path, seconds, subject) {
   if (!answers.has(name)) answers.set(name, {});
   const known = answers.get(name), age = (performance.now() - known.when) / 1000;
