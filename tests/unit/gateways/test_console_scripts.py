@@ -747,3 +747,12 @@ def test_times_that_are_a_day_old_have_a_date(tab):
     assert "since 1970-01-01 00:00." in history and "1970-01-01 00:01:00" in history
     assert "23:59:00" in history and "1970-01-03" not in history
     assert "began 1970-01-01 00:00:09" in jobs
+
+
+def test_an_empty_last_page_does_not_deny_the_keys_before_it(tab):
+    first, last = tab("""
+    await draw(DataView);
+    ui.form.search = { cursors: ['7'] };
+    await draw(DataView);
+    """)
+    assert "No such key" in first and "No further key" in last

@@ -70,7 +70,7 @@ export function DataView() {
       <div class="fields">${Field('Keys like', match, (text) => look({ match: text }), 'user:*')}${Database(db, (text) => look({ db: text }))}</div>${Problem(error)}
       <ul onkeydown=${move}>${data?.keys.map((k) => html`<li key=${k.id}><a class=${ui.id === `${+db}.${k.id}` ? 'on' : null} href=${k.id && link('data', `${+db}.${k.id}`)}>
         <bdi>${k.key}</bdi><small>${k.type}${k.ttl > 0 && `, ${span(k.ttl)}`}</small></a></li>`)}</ul>
-      ${data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : 'No such key that you may read.'}</p>`}
+      ${data?.keys.length === 0 && html`<p class="soft">${data.cursor ? 'None so far. Next looks further.' : `No ${cursors.length ? 'further' : 'such'} key that you may read.`}</p>`}
       ${Pager(cursors, data?.cursor, (places) => look({ cursors: places }))}</div>
     <div class="value">${id === undefined ? html`<p class="soft wide">Choose a key to see its value, type and time to live.</p>`
     : html`<a class="back" href=${link('data')} onclick=${() => edit({ search })}>All keys</a>${Value(chosenDb, id)}`}</div></div>`;
