@@ -756,3 +756,17 @@ def test_an_empty_last_page_does_not_deny_the_keys_before_it(tab):
     await draw(DataView);
     """)
     assert "No such key" in first and "No further key" in last
+
+
+def test_an_open_value_says_when_it_was_read(tab):
+    """It is not read again by itself, so its time to live stands still."""
+    script = """
+    answers[`/v1/keys/${idOf('lock')}`] = { key: 'lock', type: 'string', ttl: 5 };
+    await visit(`#/data/0.${idOf('lock')}`);
+    for (const one of given) {
+      ui.live = prepare(one);
+      await draw(DataView);
+    }
+    """
+    _, later = tab(script, [frame_at(60), frame_at(600)])
+    assert "read at00:01:00" in later

@@ -2,7 +2,7 @@
 import { html } from './render.js';
 import { ask, change, edit, expire, link, ui } from './state.js';
 import { bytes, count, quoted, span, sum, verb, whole } from './model.js';
-import { Button, Command, Facts, Field, Head, Paged, Problem, Shard, Table } from './parts.js';
+import { Button, Command, Facts, Field, Head, Paged, Problem, Shard, Table, dated } from './parts.js';
 
 /** The id of a key in the admin API: its bytes in URL-safe base64. */
 export const idOf = (key) => btoa(String.fromCharCode(...new TextEncoder().encode(key))).replaceAll('+', '-').replaceAll('/', '_').replaceAll('=', '');
@@ -40,11 +40,11 @@ const CONTROL = /\p{Cc}/u;
 const COLUMNS = { hash: ['field', 'value'], zset: ['member', 'score'], list: ['index', 'value'], set: ['member'], stream: ['id', 'fields'] };
 function Value(db, id) {
   const { parts = [], raw } = ui.form, path = `/v1/keys/${encodeURIComponent(id)}?${query({ db, offset: parts.at(-1) })}`;
-  const { data: k, error } = ask('value', path, Infinity, ui.id);
+  const { data: k, error, t } = ask('value', path, Infinity, ui.id);
   if (!k) return Problem(error);
   const columns = COLUMNS[k.type] ?? ['name', 'value'], typed = k.type === 'string' && !+db && idOf(k.key) === id.replaceAll('=', '');
   return html`<h2 class="key"><bdi>${k.key}</bdi></h2>${Facts({ type: k.type, size: k.type === 'string' ? bytes(k.size) : count(k.count, 'element'),
-    expires: k.ttl < 0 ? 'never' : k.ttl ? `in ${span(k.ttl)}` : '–', database: db, 'lives in': Shard(k.shard) }, 'line')}
+    expires: k.ttl < 0 ? 'never' : k.ttl ? `in ${span(k.ttl)}` : '–', database: db, 'lives in': Shard(k.shard), 'read at': t && dated(t) }, 'line')}
     ${k.type === 'string' ? html`<pre tabindex="0" role="group" aria-label="Value" class=${k.hex ? null : 'text'}>${k.hex ? dump(k.hex, +parts.at(-1) || 0) : raw ? k.text : pretty(k.text ?? '')}</pre>`
     : Table('Elements', columns.map((title) => `${title}|mono text`), (k.rows ?? []).map((row) => ({ cells: columns.map((_, i) => html`<bdi>${row[i]}</bdi>`) })))}
     ${Pager(parts, k.next, (places) => edit({ parts: places }))}
