@@ -770,3 +770,16 @@ def test_an_open_value_says_when_it_was_read(tab):
     """
     _, later = tab(script, [frame_at(60), frame_at(600)])
     assert "read at00:01:00" in later
+
+
+@pytest.mark.parametrize(("oldest_day", "first_day"), [(0, 3), (8, 8)])
+def test_look_back_ends_after_a_week_or_at_the_oldest_state(tab, oldest_day, first_day):
+    """console.md states this limit."""
+    script = """
+    ui.live = prepare({ ...given.frame, oldest: given.oldest });
+    const options = (part) => (part?.shape?.name === 'option' ? part.props.value
+      : (Array.isArray(part) ? part : part?.children ?? []).flatMap(options));
+    ui.range = Math.max(...options(HistoryView(ui.live)));
+    say(recent().from / 86400);
+    """
+    assert tab(script, {"frame": frame_at(10 * 86400), "oldest": oldest_day * 86400}) == [first_day]
