@@ -76,3 +76,18 @@ def test_rq_jobs_that_wait_for_other_jobs_are_not_counted(tmp_path):
         db.zadd("rq:deferred:mail", {"a": "inf"})
         (queue,) = Browser(cluster.nodes[0]["admin"]).get("/v1/queues")["queues"]
         assert {queue[name] for name in ("waiting", "running", "scheduled", "failed")} == {0}
+
+
+def test_an_rq_worker_whose_key_has_expired_is_not_counted(tmp_path):
+    """A killed worker stays in its queue's set until another one cleans up."""
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        db.sadd("rq:queues", "rq:queue:mail")
+        db.sadd("rq:workers:mail", "rq:worker:live", "rq:worker:killed")
+        db.hset("rq:worker:live", "state", "idle")
+        browser = Browser(cluster.nodes[0]["admin"])
+        assert browser.get("/v1/queues")["queues"][0]["workers"] == 1
+
+        db.execute_command("ACL SETUSER mail on nopass +@all ~rq:queue* ~rq:workers:*")
+        assert browser.log_in("mail", "") == 200
+        assert browser.get("/v1/queues")["queues"][0]["workers"] == 2
+        assert db.acl_log() == []

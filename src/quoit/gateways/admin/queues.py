@@ -24,7 +24,7 @@ _SCANS_MAX, _SCAN_KEYS = 20, 1000
 _QUEUES_MAX = 100
 """For each library."""
 _JOBS_MAX = 500
-"""How many results, and how many running jobs, are looked at for each library."""
+"""How many results, running jobs and workers are looked at for each library."""
 _BATCH = 50
 _END_BYTES = 2048
 """How much is read of a result, at its beginning or end."""
@@ -52,7 +52,9 @@ class Queue(msgspec.Struct):
     scheduled  Jobs that wait for a time.
     failed     For Celery and arq, the failures among the results that are still kept. Celery notes their
                queue only with `result_extended`; the others count for the queue `celery`, or the only one.
-    workers    Only RQ lists the workers of a queue.
+    workers    Only RQ lists the workers of a queue. A killed one counts until its key expires. It can count
+               longer if the user may not read that key, or if its queue has more workers than 500 divided
+               by the number of queues.
     oldest_s   How long the next job has waited.
     """
 
@@ -238,11 +240,20 @@ class _Survey:
                 ]
             )  # fmt: skip
             queue = Queue("rq", shown(name), shown(key), *counts)
+            if queue.workers:
+                gone = await self._rq_workers_gone(name, max(1, _JOBS_MAX // len(keys)))
+                queue.workers = max(0, queue.workers - gone)
             if job:
                 (since,) = await self._each([("HGET", b"rq:job:" + job[:1024], "enqueued_at")])
                 queue.oldest_s = self._age_s(_time_s(shown(since or b"")))
             found.append(queue)
         return found
+
+    async def _rq_workers_gone(self, name: bytes, most: int) -> int:
+        """How many of the queue's first workers have expired. They stay listed until RQ cleans up."""
+        (reply,) = await self._each([("SSCAN", b"rq:workers:" + name, 0, "COUNT", most)])
+        workers = reply[1][:most] if reply else []
+        return (await self._each([("EXISTS", key) for key in workers])).count(0)
 
     def _age_s(self, since_s: float | None) -> float | None:
         return None if since_s is None else max(0.0, round(self._now_s - since_s, 3))
