@@ -20,6 +20,12 @@ def hold() -> None:
     Redis.from_url(STORE, socket_timeout=None).blpop(["go"], 100)
 
 
+@app.task(acks_late=False)
+def hold_acknowledged() -> None:
+    Redis.from_url(STORE).rpush("begun", 1)
+    hold()
+
+
 def main() -> None:
     invert.apply_async((0,), queue="mail")
     invert.apply_async((1,), queue="mail")
@@ -32,3 +38,11 @@ def main() -> None:
         expect("celery", "celery", waiting=1, running=0, scheduled=0, failed=0)
         Redis.from_url(STORE).rpush("go", 1)
         expect("celery", "mail", running=0)
+
+        # console.md states that such a task does not count, whereas those that wait behind it do.
+        hold_acknowledged.apply_async(queue="mail")
+        assert Redis.from_url(STORE, socket_timeout=None).blpop(["begun"], 100)
+        expect("celery", "mail", waiting=0, running=0)
+        invert.apply_async((1,), queue="mail")
+        expect("celery", "mail", waiting=0, running=1)
+        Redis.from_url(STORE).rpush("go", 1)

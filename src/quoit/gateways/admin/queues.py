@@ -48,7 +48,8 @@ class Queue(msgspec.Struct):
     """A queue. What its library does not keep, or the user may not read, is null.
 
     system     celery, rq or arq.
-    running    For Celery, the jobs that workers have fetched, including those that wait there.
+    running    For Celery, the jobs that workers have fetched and not acknowledged. These include the jobs
+               that wait there. Those that really run count only with `task_acks_late`.
     scheduled  Jobs that wait for a time.
     failed     For Celery and arq, the failures among the results that are still kept. Celery notes their
                queue only with `result_extended`; the others count for the queue `celery`, or the only one.
