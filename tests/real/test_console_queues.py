@@ -84,8 +84,10 @@ def test_an_rq_worker_whose_key_has_expired_is_not_counted(tmp_path):
         db.sadd("rq:queues", "rq:queue:mail")
         db.sadd("rq:workers:mail", "rq:worker:live", "rq:worker:killed")
         db.hset("rq:worker:live", "state", "idle")
+        db.zadd("rq:wip:mail", {"abandoned": 1})
         browser = Browser(cluster.nodes[0]["admin"])
-        assert browser.get("/v1/queues")["queues"][0]["workers"] == 1
+        (queue,) = browser.get("/v1/queues")["queues"]
+        assert (queue["workers"], queue["running"]) == (1, 1)
 
         db.execute_command("ACL SETUSER mail on nopass +@all ~rq:queue* ~rq:workers:*")
         assert browser.log_in("mail", "") == 200
