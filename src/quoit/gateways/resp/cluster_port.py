@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, cast
 from zlib import crc32
 
 from quoit.base.limits import SLOTS
+from quoit.base.seams import Clock
 from quoit.base.slots import slot_of
 from quoit.data.keys import parse_cursor
 from quoit.data.slow_log import SlowLog
@@ -142,6 +143,11 @@ class ClusterCommands:
     def level(self) -> int:
         """See Commands."""
         return self._inner.level
+
+    @property
+    def clock(self) -> Clock:
+        """See Commands."""
+        return self._inner.clock
 
     @property
     def wall_ms(self) -> int:

@@ -10,6 +10,7 @@ from typing import Protocol
 import msgspec
 
 from quoit.base import limits
+from quoit.base.seams import Clock
 from quoit.cluster.status import NodeStatus
 from quoit.cluster.users import Users
 from quoit.cluster.vitals import Traffic
@@ -71,6 +72,11 @@ class Commands(Protocol):
     @property
     def router(self) -> Router:
         """Finds the shards of keys."""
+        ...
+
+    @property
+    def clock(self) -> Clock:
+        """The node's clock."""
         ...
 
     @property
