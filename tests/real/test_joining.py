@@ -283,10 +283,9 @@ def test_a_new_worker_joins_when_the_node_at_its_address_is_back(nodes: Nodes) -
 
 
 @pytest.mark.parametrize("names_cluster", [False, True])
-def test_only_cluster_id_keeps_a_new_worker_out_of_another_cluster_with_the_same_secret(
+def test_a_new_worker_does_not_join_another_cluster_with_the_same_secret(
     nodes: Nodes, names_cluster: bool
 ) -> None:
-    """A limit: docs/how-to/change-a-cluster.md"""
     ports = choose(10, 0)
     own, other = (f"127.0.0.1:{one[1]}" for one in ports[:2])
     machine = [*port_flags(ports[2]), "--name", "db", *["--cluster-id", "a"] * names_cluster]
@@ -300,4 +299,4 @@ def test_only_cluster_id_keeps_a_new_worker_out_of_another_cluster_with_the_same
     nodes.launch("db", *machine, "--join", other, "--workers", "3")
     nodes.wait_ready("db")
     names = [one["record"]["name"] for one in ask_cluster(other, "/v1/nodes")]
-    assert ("db-3" in names) != names_cluster
+    assert "db-3" not in names

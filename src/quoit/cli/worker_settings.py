@@ -119,8 +119,18 @@ def workers_of(
             config = msgspec.structs.replace(config, peers=peers, replication_factor=copies)
         if not base.join and (alone or config.node_id in listed):
             node_options(config)
-        workers.append(Worker(config=config, words=_words(flags, config, alone), place=place))
+        is_new = config.data_dir not in begun
+        words = _words({**flags, **_own_cluster(base)} if is_new else flags, config, alone)
+        workers.append(Worker(config=config, words=words, place=place))
     return workers
+
+
+def _own_cluster(base: ServeConfig) -> dict[str, str]:
+    """The flag that keeps a new worker from joining a cluster other than that of its machine."""
+    if not base.join or base.cluster_id != ServeConfig().cluster_id:
+        return {}
+    _, view = first_known(base.data_dir, base.workers)
+    return {"cluster_id": view.cluster_id} if view else {}
 
 
 def _known_zone(base: ServeConfig) -> str:
