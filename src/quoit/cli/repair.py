@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quoit.base.errors import BadRequest, Corruption, DataLost, EngineDamaged, QuoitError
+from quoit.base.errors import BadRequest, Corruption, DataLost, DiskFault, EngineDamaged, QuoitError
 from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, fail, new_app, print_json, run_app
 from quoit.runtime.paths import exists, expanded, may_exist
 
@@ -27,7 +27,8 @@ _KEPT = "before-repair"
 _NAMES = "collections.txt"
 """The file in it that names all collections that are in doubt."""
 _PARTS = ("log", "data")
-_LOCKS = ("lock", "start")
+_FILES = ("lock", "start", "damage.json")
+"""The files that a repair may create beside these folders."""
 _SHOWN = 10
 
 
@@ -117,7 +118,7 @@ def _for_owner(directory: Path, owned: Path) -> Iterator[None]:
             for place, folders, files, descriptor in os.fwalk(directory.resolve()):
                 if Path(place) == directory.resolve():
                     folders[:] = [n for n in folders if n in _PARTS or n.startswith(_KEPT)]
-                    files = [name for name in files if name in _LOCKS]
+                    files = [name for name in files if name in _FILES]
                 for name in folders + files:
                     _give(name, descriptor, owner, is_folder=name in folders)
 
@@ -171,33 +172,62 @@ def _repair(
         if read_data and exists(data / "CURRENT"):
             _read_all(data)
         kept = _keep(directory) if accept_loss else None
-        # RocksDB would create a missing folder without syncing its parent.
-        disk = RealDisk(str(data))
-        forget_options(data)  # They would allow a merge for which the disk may no longer have room.
-        engine = RocksEngine(str(data), disk.free_bytes)
         try:
-            log, recovery = open_log(
-                PatientDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine, str(directory),
-                has_run=may_exist(directory / RECORD_FILE.name),
-                accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
-            )  # fmt: skip
-            log.close()
+            # RocksDB would create a missing folder without syncing its parent.
+            disk = RealDisk(str(data))
+            # The saved options would allow a merge for which the disk may no longer have room.
+            forget_options(data)
+            with closing(RocksEngine(str(data), disk.free_bytes)) as engine:
+                log, recovery = open_log(
+                    PatientDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine,
+                    str(directory), has_run=may_exist(directory / RECORD_FILE.name),
+                    accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
+                )  # fmt: skip
+                log.close()
+        except (QuoitError, OSError) as error:
+            if kept is None:
+                raise
+            reason = (
+                _ask_for_salvage(directory, error) if isinstance(error, EngineDamaged) else error
+            )
+            raise BadRequest(f"{reason}.{_where(kept)}") from error
         finally:
-            engine.close()
             lock.release()
     if recovery.damaged:
         raise BadRequest(
             "the log is damaged, and other nodes had a part of the data, so it cannot be repaired alone; "
-            "restore a copy of the directory"
+            f"restore a copy of the directory.{_where(kept)}"
         )
     found = "the log is sound" if has_log else "there was no log, so writes may be missing"
     text = f"{recovery.mended or found}. The node can be started."
     if kept is not None and recovery.lost:
-        text += f" The files as they were are in {kept}. Delete them when you no longer need them."
+        text += _where(kept)
         return "\n".join([text, *_doubts(bridged, kept / _NAMES)])
     if kept is not None:
         shutil.rmtree(kept)
     return text
+
+
+def _where(kept: Path | None) -> str:
+    """Sentences to append to a message if files were kept, because nothing deletes these by itself."""
+    if kept is None:
+        return ""
+    return f" The files as they were are in {kept}. Delete them when you no longer need them."
+
+
+def _ask_for_salvage(directory: Path, error: EngineDamaged) -> str:
+    """Let the next start salvage the engine, and return what people should do. A node that refuses its log
+    would never read the bad block itself."""
+    from quoit.runtime.quarantine import Quarantine
+
+    try:
+        Quarantine(str(directory), alone=True).ask_for_salvage(error)
+    except DiskFault as fault:
+        return f"the data are damaged ({error}), and that could not be noted for the node: {fault}"
+    return (
+        f"the data are damaged ({error}). Start the node, which salvages what it can. If it then reports "
+        "missing changes, run this command again"
+    )
 
 
 def _read_all(data: Path) -> None:
@@ -212,8 +242,10 @@ def _read_all(data: Path) -> None:
                 pass
     except EngineDamaged as error:
         raise BadRequest(
-            f"the data are damaged ({error}); they were not changed. If this is a copy, delete it and copy "
-            "again. Otherwise restore a backup, or start the node, which salvages what it can"
+            f"the data are damaged ({error}); they were not changed. If you have just made this copy, "
+            "make another one; if that fails too, the original may be damaged. For a damaged store, restore "
+            "a backup, or let its node run. The node salvages what it can only when it reads the damaged "
+            "part. It begins to read all values after ten minutes (digest_interval_s)"
         ) from None
 
 

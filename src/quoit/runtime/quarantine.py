@@ -157,8 +157,7 @@ class Quarantine:
             if not alone:
                 return False
         note = msgspec.structs.replace(self._note, found_ms=[*recent, wall_ms])
-        # The path may mean nothing outside this process (see DirectoryLock.place).
-        reason = str(error).replace(f"{self._path}/", "")
+        reason = self._reason(error)
         if engine and alone:
             note.salvages = reason
         elif engine:
@@ -172,6 +171,14 @@ class Quarantine:
         if again:
             self.advice = _ALONE if alone else _PEERS
         return again
+
+    def ask_for_salvage(self, error: EngineDamaged) -> None:
+        """Record damage that a tool has found while a node without peers is stopped. Raises DiskFault."""
+        self._write(msgspec.structs.replace(self._note, salvages=self._reason(error)))
+
+    def _reason(self, error: Corruption) -> str:
+        # The path may mean nothing outside this process (see DirectoryLock.place).
+        return str(error).replace(f"{self._path}/", "")
 
     def _has_only_copy(self) -> bool:
         """Whether this node is the only voter of a shard, according to the last flush."""
