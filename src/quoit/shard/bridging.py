@@ -248,7 +248,9 @@ class _Mender:
                 self._take(run, effects)
             for key in [key for key in self.open if key not in ended]:
                 self._take(run, self._end_transaction(run, key))
-            self._emit(self._reconciled(run) | run.others)
+            items = self._reconciled(run) | run.others
+            if items or run.records:
+                self._emit(items)
         return self.mended
 
     def _note(self, effects: Effects) -> None:
@@ -312,6 +314,8 @@ class _Mender:
                     if before is None and prefix and prefix in used:
                         raw, prefix = None, b""
                 doubtful.pop(prefix, None)
+                if raw is None and self.data.get(physical) is None:
+                    continue  # A bad block may have taken the key, and a deletion would hide that.
             items[physical] = raw
         if libraries in run.written:
             self.libraries_set_back = not _libraries_fit(libraries, run.pages(libraries))
@@ -346,7 +350,8 @@ class _Mender:
         return None if unused is None else written | dict.fromkeys(unused)
 
     def _emit(self, items: _Items) -> None:
-        """Add effects that write `items`, as few as possible."""
+        """Add effects that write `items`, as few as possible. Even without items, one has the time and the
+        write counter."""
         effects, size = Effects(0, 0, {}, [], {}, True), HEAD_BYTES_MAX
         for key, raw in items.items():
             more = ITEM_HEAD_BYTES_MAX + len(key) + len(raw or b"")
@@ -359,8 +364,7 @@ class _Mender:
                 _count(effects.counts, key[1], raw, 1)
             part = {b"t": effects.transactions, b"r": effects.receipts}.get(key[:1], effects.items)
             part[key] = raw
-        if items:
-            self._add(effects)
+        self._add(effects)
 
     def _add(self, effects: Effects) -> None:
         effects.stamp_ms, effects.seq = self.state.stamp_ms, self.state.seq

@@ -85,3 +85,15 @@ def test_other_users_cannot_read_the_names_of_the_collections(tmp_path: Path) ->
     with_gap(tmp_path, (EFFECTS, without_pages(new_lists(b"lost", 100))))
     assert main.dispatch(["repair", str(tmp_path), "--accept-loss"]) == 0
     assert not (tmp_path / "before-repair").stat().st_mode & 0o077
+
+
+def test_setting_back_a_missing_value_does_not_delete_it(tmp_path: Path) -> None:
+    """A bad block may have taken the value, and a deletion would turn its error LOST into nil."""
+    later = without_pages(new_lists(b"lost", 100))
+    with_gap(tmp_path, (EFFECTS, later))
+    assert main.dispatch(["repair", str(tmp_path), "--accept-loss"]) == 0
+    log, recovery = Log.open(RealDisk(str(tmp_path / "log")))
+    log.close()
+    last = decode_effects(recovery.shards[0].entries[-1].data)
+    assert not last.items
+    assert last.seq == decode_effects(later).seq
