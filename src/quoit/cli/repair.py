@@ -226,7 +226,8 @@ def _ask_for_salvage(directory: Path, error: EngineDamaged) -> str:
         return f"the data are damaged ({error}), and that could not be noted for the node: {fault}"
     return (
         f"the data are damaged ({error}). Start the node, which salvages what it can. If it then reports "
-        "missing changes, run this command again"
+        "missing changes, run this command again. If you put back intact files instead, delete "
+        f"{directory / 'damage.json'}, which asks for the salvage"
     )
 
 
@@ -245,7 +246,8 @@ def _read_all(data: Path) -> None:
             f"the data are damaged ({error}); they were not changed. If you have just made this copy, "
             "make another one; if that fails too, the original may be damaged. For a damaged store, restore "
             "a backup, or let its node run. The node salvages what it can only when it reads the damaged "
-            "part. It begins to read all values after ten minutes (digest_interval_s)"
+            "part. It begins to read all values after ten minutes (digest_interval_s). If it does not start "
+            "because changes are missing, first run this command without --read-data"
         ) from None
 
 

@@ -90,3 +90,23 @@ def test_the_check_does_not_advise_deleting_what_may_be_the_last_copy(store, cap
     advice = capsys.readouterr().err
     assert "delete it" not in advice
     assert "the original may be damaged" in advice
+
+
+def test_the_check_names_the_way_out_if_a_gap_keeps_the_node_from_running(store, capsys):
+    assert dispatch(["repair", str(store), "--accept-loss", "--read-data"]) == 1
+    assert not (store / "damage.json").exists()
+    assert "without --read-data" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("deletes_note", [False, True])
+def test_the_repair_says_how_to_avoid_a_salvage_of_restored_files(store, capsys, deletes_note):
+    """A salvage needs room for a second copy, and erasure never removes the first one."""
+    (table,) = store.glob("data/*.sst")
+    away = table.rename(store / "away")
+    assert dispatch(["repair", str(store), "--accept-loss"]) == 1
+    away.rename(table)
+    if deletes_note:
+        (store / "damage.json").unlink()
+    begin_start(store)
+    assert any(store.glob("data.damaged*")) != deletes_note
+    assert f"delete {store / 'damage.json'}" in capsys.readouterr().err
