@@ -1,18 +1,21 @@
 """What `quoit repair --accept-loss` keeps of the entries behind a gap."""
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from quoit.cli import main
 from quoit.data.collections.list import List
-from quoit.data.effects import decode_effects, encode_effects
+from quoit.data.effects import Effects, decode_effects, encode_effects
+from quoit.data.keys import physical_key
 from quoit.data.view import View
 from quoit.node.config import NodeConfig, PeerAddress
 from quoit.quorum.agreement import EFFECTS, GIVE, Entry
 from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.storage.api import ShardUpdate
+from quoit.storage.engine import RocksEngine
 from quoit.storage.log import Log
 from quoit.storage.log_format import segment_name
 from tests.unit.storage.helpers import write
@@ -97,3 +100,50 @@ def test_setting_back_a_missing_value_does_not_delete_it(tmp_path: Path) -> None
     last = decode_effects(recovery.shards[0].entries[-1].data)
     assert not last.items
     assert last.seq == decode_effects(later).seq
+
+
+def repaired(directory: Path, later: Effects, stored: dict) -> dict:
+    """Repair a store whose engine has `stored`. Returns the items that replace those of `later`."""
+    with_gap(directory, (EFFECTS, encode_effects(later)))
+    with closing(RocksEngine(str(directory / "data"))) as engine:
+        engine.write([([], stored)])
+        engine.flush()
+    assert main.dispatch(["repair", str(directory), "--accept-loss"]) == 0
+    log, recovery = Log.open(RealDisk(str(directory / "log")))
+    log.close()
+    return decode_effects(recovery.shards[0].entries[-1].data).items
+
+
+def spliced_jobs(stored: dict, seq: int, popped: int, pushed: int) -> Effects:
+    view = View(stored.get, lambda low, high: (), 0, 16383)
+    view.begin_batch(1_000, seq, {})
+    jobs = List(view, 0, b"jobs")
+    jobs.splice(0, popped, [b"x" * 100] * pushed)
+    jobs.save()
+    return view.finish()
+
+
+@pytest.mark.parametrize("lacks_page", [False, True])
+def test_a_pop_behind_the_gap_is_undone_if_a_salvage_has_lost_another_page(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], lacks_page: bool
+) -> None:
+    """This is a limit that storage-and-damage.md states."""
+    stored, key = spliced_jobs({}, 50, 0, 600).items, physical_key(0, b"jobs")
+    pop = spliced_jobs(stored, 200, 1, 0)
+    if lacks_page:
+        del stored[max(stored.keys() - pop.items.keys())]
+    assert repaired(tmp_path, pop, stored) == ({key: stored[key]} if lacks_page else pop.items)
+    assert "'jobs'" in capsys.readouterr().out
+
+
+def test_a_lost_value_that_was_renamed_behind_the_gap_vanishes_but_is_named(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """This is a limit that storage-and-damage.md states."""
+    old, new = physical_key(0, b"jobs"), physical_key(0, b"{jobs}-taken")
+    record = spliced_jobs({}, 50, 0, 600).items[old]
+    rename = Effects(1_000, 200, {}, [], {old: None, new: record}, False)
+    items = repaired(tmp_path, rename, {})
+    assert items[old] is None
+    assert items.get(new) is None
+    assert "'{jobs}-taken'" in capsys.readouterr().out
