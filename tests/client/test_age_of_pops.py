@@ -18,6 +18,7 @@ _OUTAGE_S = 150
 def cluster(monkeypatch):
     """A cluster that forgets receipts, and whose clients measure and pause in virtual time."""
     monkeypatch.setattr(Receipts, "keep_for_ever", lambda _: None)
+    monkeypatch.setattr("quoit.client.simulated._Gateway.forgets_receipts", True)
     # The fixture `patience` has raised this for busy machines.
     monkeypatch.setattr("quoit.client.retries._PATIENCE_S", 3.0)
     cluster = SimulatedCluster()

@@ -642,3 +642,21 @@ def test_a_write_counts_once_if_minutes_pass_before_it_is_repeated():
         assert other.get("n") == b"1"
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("turns", range(8))
+def test_a_pop_goes_on_if_minutes_pass_while_its_client_reconnects(turns):
+    async def main():
+        cluster = SimulatedCluster()
+        async with cluster.async_client() as db:
+            pop, end = asyncio.create_task(db.blpop("jobs", 0)), cluster.now + 0.1
+            while cluster.now < end:
+                await asyncio.sleep(0)
+            cluster.kill(1)
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            cluster.run(100)
+            cluster.client().rpush("jobs", "job")
+            assert await pop == (b"jobs", b"job")
+
+    asyncio.run(main())

@@ -460,6 +460,8 @@ class Connection(RespConnection):
 class _Gateway(RespGateway):
     """The gateway of a node whose time is virtual."""
 
+    forgets_receipts = False  # See `_Wires.turned`.
+
     def __init__(self, machine: Machine, ids_after: int) -> None:
         super().__init__(RespSettings(ids_after=ids_after))
         self._machine = machine

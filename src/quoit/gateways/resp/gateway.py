@@ -284,6 +284,9 @@ class RespGateway:
                   a timer is set for `_look_at_unheard`
     """
 
+    forgets_receipts = True
+    """Whether the shards delete old receipts, so that a repeated write needs a deadline."""
+
     def __init__(self, settings: RespSettings) -> None:
         self.settings = settings
         self.clients: dict[int, RespConnection] = {}

@@ -240,7 +240,7 @@ def _once(connection: "RespConnection", args: list[bytes], ticket: int) -> bytes
         # A quiet claim follows another one, which was accepted.
         return TOO_OLD
     numbering = Counted(claim, ticket + 1)
-    if claim.again:
+    if claim.again and connection.gateway.forgets_receipts:
         numbering.set_deadline(
             connection.host.commands.clock.now_us(), connection.session.numbering
         )
