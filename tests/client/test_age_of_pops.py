@@ -263,3 +263,16 @@ def test_a_pop_runs_once_if_a_long_client_pause_holds_its_repetition(cluster, li
     with pytest.raises(quoit.OutcomeUnknown):
         db.execute_command(*line.split())
     assert db.lrange("jobs", 0, -1) == [b"second"]
+
+
+def test_a_pop_runs_twice_if_its_connection_breaks_again_after_a_long_client_pause(cluster):
+    node, db = _at_follower(cluster)
+    db.rpush("jobs", "first", "second")
+    _keep_writing(cluster)
+    cluster.served[node].gateway.events.later = lambda seconds, call: call
+    _send_at(cluster, 1, node, b"CLIENT PAUSE 300000 WRITE\r\n")
+    cluster.after(_OUTAGE_S, cluster.kill, node)
+    cluster.after(_OUTAGE_S + 0.1, cluster.restart, node)
+    _lose_next_replies(cluster, db)
+    assert db.blpop("jobs", 0) == (b"jobs", b"second")
+    assert not db.exists("jobs")
