@@ -1,5 +1,7 @@
 """A blocking command whose repetitions keep failing must end before its receipt is forgotten."""
 
+import asyncio
+
 import pytest
 
 import quoit
@@ -184,11 +186,11 @@ def test_a_write_runs_once_if_its_program_stops_for_long_after_reconnecting(
     db = cluster.client(leader if is_at_leader else leader % 3 + 1, retry=sync_retry())
     db.ping()
     _keep_writing(cluster)
-    monkeypatch.setattr(Numbers, "heard", lambda *_: cluster.run(_OUTAGE_S))
+    monkeypatch.setattr(Numbers, "is_claim_stale", lambda _: cluster.run(_OUTAGE_S))
     _lose_next_replies(cluster, db)
     with pytest.raises(quoit.OutcomeUnknown, match="too long ago"):
         _WRITES[write](db)
-    monkeypatch.setattr(Numbers, "heard", lambda *_: None)
+    monkeypatch.setattr(Numbers, "is_claim_stale", lambda _: False)
     assert db.incr("{jobs}count") == 2
 
 
@@ -276,3 +278,40 @@ def test_a_pop_runs_twice_if_its_connection_breaks_again_after_a_long_client_pau
     _lose_next_replies(cluster, db)
     assert db.blpop("jobs", 0) == (b"jobs", b"second")
     assert not db.exists("jobs")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_write_runs_once_if_its_program_stops_before_it_tells_the_age(
+    cluster, monkeypatch, is_async
+):
+    node, db = _at_follower(cluster)
+    _keep_writing(cluster)
+    claim, heard = Numbers.claim, Numbers.heard
+
+    def lose_next_reply(numbers, reply):
+        heard(numbers, reply)
+        monkeypatch.setattr(Numbers, "heard", heard)
+        monkeypatch.setattr(Numbers, "claim", claim_and_stop)
+        (pipe,) = cluster.served[node].pipes.values()
+        pipe.notify = lambda: _break_connections(cluster, node)
+
+    def claim_and_stop(numbers):
+        monkeypatch.setattr(Numbers, "claim", claim)
+        words = claim(numbers)
+        cluster.run(_OUTAGE_S)
+        return words
+
+    monkeypatch.setattr(Numbers, "heard", lose_next_reply)
+    with pytest.raises(quoit.OutcomeUnknown, match="too long ago"):
+        asyncio.run(cluster.async_client(node).incr("count")) if is_async else db.incr("count")
+    assert db.get("count") == b"1"
+
+
+def test_a_write_gets_its_reply_if_its_client_has_to_tell_the_age_twice(cluster, monkeypatch):
+    _, db = _at_follower(cluster)
+    _lose_next_replies(cluster, db)
+    stops_s = [0, 30]
+    monkeypatch.setattr(Numbers, "heard", lambda *_: cluster.run(stops_s.pop()))
+    assert _WRITES["pipeline"](db) == [1, 1]
+    assert not stops_s
+    assert db.incr("{jobs}count") == 2

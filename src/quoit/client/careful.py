@@ -167,6 +167,8 @@ class Careful(Rule, NewsReader):
             self.numbers.heard(error)
         if self.numbers.doubt is not None and not self.numbers.known:
             raise unknown(self.numbers.doubt)
+        if self.numbers.is_claim_stale():
+            self._introduce()
 
     def should_reconnect(self) -> bool:
         if self._unread > 0:

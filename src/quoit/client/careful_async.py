@@ -235,6 +235,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             self.numbers.heard(error)
         if self.numbers.doubt is not None and not self.numbers.known:
             raise unknown(self.numbers.doubt)
+        if self.numbers.is_claim_stale():
+            await self._introduce()
 
     async def _send_check(self, owner: Any, *args: Any, **kwargs: Any) -> None:
         """Send the health check of the PubSub `owner` with the retry policy. If the program closes `owner`

@@ -30,6 +30,8 @@ _BLOCKING_COUNT = 8
 _GIVES_UP_S = 5.0
 """A node that cannot look for a receipt usually answers UNKNOWN within this time."""
 _GIVES_UP_MAX_S = 15.0
+_STALE_MS = 5000
+"""A node may underestimate the age of a repetition by this much, and still finds its receipt."""
 _RETURN_S = 70.0
 """A node tries for 30 seconds to learn what a command has taken, and as long to put it back."""
 
@@ -166,12 +168,20 @@ class Numbers:
         """The command that tells a node where the numbers begin."""
         self.owed = self.doubt is not None
         number = self._first if self.owed else self._next
+        self._age_ms = self._present_age_ms()
+        wait = ("WAIT", self.wait_ms) if self.wait_ms else ()
+        return ("CLIENT", "ONCE", self._name, number, *wait, *self._again())
+
+    def _present_age_ms(self) -> int:
         now_s = real_s()
         # The monotonic clock stands still while this machine sleeps, but the nodes forget their receipts.
         slept_s = max(0.0, _wall_s() - now_s - self._lead_s)
-        self._age_ms = int((now_s - self._began_s + slept_s) * 1000)
-        wait = ("WAIT", self.wait_ms) if self.wait_ms else ()
-        return ("CLIENT", "ONCE", self._name, number, *wait, *self._again())
+        return int((now_s - self._began_s + slept_s) * 1000)
+
+    def is_claim_stale(self) -> bool:
+        """Whether the node must be told the age of a repetition once more. The program may have been stopped
+        before it sent the `claim`, and then the node takes the commands for younger than they are."""
+        return self.owed and self._present_age_ms() > self._age_ms + _STALE_MS
 
     def heard(self, reply: Any) -> None:
         """Note the reply to `claim`, or the error."""
