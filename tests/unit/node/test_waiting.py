@@ -1407,3 +1407,14 @@ def test_a_move_that_finds_nothing_has_the_same_null_as_in_redis(line):
     cluster.pass_ms(50)
     assert client.replies[ticket] == NIL
     assert client.transact(line) == b"*1\r\n$-1\r\n"
+
+
+def test_a_sql_database_loses_its_lock_when_a_split_moves_it(cluster):
+    client = Client(cluster, cluster.leader())
+    # Only "a" is in the upper half of the slots.
+    for name in "ab":
+        granted = client.ask("SQL.BEGIN", name, "0", "first")
+        assert client.ask("SQL.BEGIN", name, "0", "second") == b":1\r\n"
+    split(cluster, at=HALF)
+    assert client.ask("SQL.BEGIN", "a", "0", "second") == granted
+    assert client.ask("SQL.BEGIN", "b", "0", "second") == b":1\r\n"
