@@ -1,9 +1,11 @@
 """Shows how far long work is: with a bar on a terminal, and with a line now and then elsewhere."""
 
+import io
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from typing import Any
 
 from quoit.cli.cluster_client import size
 
@@ -18,6 +20,15 @@ def say(line: str) -> None:
         print(line, file=sys.stderr, flush=True)
 
 
+class _Terminal(io.FileIO):
+    """Drops what it cannot write, because a command in the background can outlive its terminal."""
+
+    def write(self, data: Any, /) -> int:
+        with suppress(OSError):
+            return super().write(data)
+        return len(data)
+
+
 @contextmanager
 def showing(what: str, *, quiet: bool = False) -> Iterator[Callable[[float, int], None]]:
     """A function that takes the part of the work that is done, from 0 to 1, and its size in bytes. It writes
@@ -26,7 +37,9 @@ def showing(what: str, *, quiet: bool = False) -> Iterator[Callable[[float, int]
         from rich.console import Console
         from rich.progress import Progress
 
-        with Progress(console=Console(stderr=True), transient=True) as bar:
+        terminal = _Terminal(sys.stderr.fileno(), "w", closefd=False)
+        file = io.TextIOWrapper(terminal, sys.stderr.encoding, sys.stderr.errors)
+        with Progress(console=Console(file=file), transient=True) as bar:
             task = bar.add_task(what, total=1)
             yield lambda part, done: bar.update(
                 task, completed=part, description=f"{what} {size(done)}"

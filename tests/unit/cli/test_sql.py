@@ -750,3 +750,24 @@ def test_the_shell_takes_a_pipe_for_the_name_of_a_file(sql, tmp_path, monkeypatc
 def test_the_shell_prints_infinity_as_a_word_in_json(sql, capsys):
     assert sql("shop", ".mode json", "select 1e999 as x") == 0
     assert '"x": Infinity' in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("command", "move"), [("import", upload), ("export", download)])
+def test_a_transfer_outlives_its_terminal(sql, tmp_path, monkeypatch, command, move):
+    """After `disown`, the command gets no SIGHUP, but can no longer draw its bar."""
+
+    def after_closing(*arguments):
+        os.close(window)
+        return move(*arguments)
+
+    with make(tmp_path / "import"):
+        assert sql("import", "shop", tmp_path / "import") == 0
+    window, terminal = os.openpty()
+    with (
+        io.TextIOWrapper(io.FileIO(terminal, "w"), "utf-8", write_through=True) as stream,
+        monkeypatch.context() as patch,
+    ):
+        patch.setenv("TERM", "xterm")
+        patch.setattr(sys, "stderr", stream)
+        patch.setattr(f"quoit.cli.sql.{move.__name__}", after_closing)
+        assert sql(command, "shop", tmp_path / command, "--replace") == 0
