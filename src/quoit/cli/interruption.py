@@ -1,16 +1,24 @@
 """Lets other signals end a command as Ctrl-C does."""
 
 import signal
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
+from math import inf
+from time import monotonic
 
 __all__ = ["interrupted_by", "interruptible"]
 
+_TOGETHER_S = 1.0
+"""Signals within this time count as one. When a terminal closes, both the shell and the kernel send SIGHUP,
+and the second one would interrupt the removal of files."""
+
 
 @contextmanager
-def interrupted_by(number: signal.Signals) -> Iterator[None]:
+def interrupted_by(
+    number: signal.Signals, handler: Callable[..., object] = signal.default_int_handler
+) -> Iterator[None]:
     """Let this signal raise KeyboardInterrupt, so that unfinished files are removed."""
-    before = signal.signal(number, signal.default_int_handler)
+    before = signal.signal(number, handler)
     try:
         yield
     finally:
@@ -20,9 +28,17 @@ def interrupted_by(number: signal.Signals) -> Iterator[None]:
 @contextmanager
 def interruptible() -> Iterator[None]:
     """The same for SIGTERM, and for SIGHUP unless the command runs under nohup."""
+    last_s = -inf
+
+    def interrupt(*_: object) -> None:
+        nonlocal last_s
+        if monotonic() - last_s >= _TOGETHER_S:
+            last_s = monotonic()
+            raise KeyboardInterrupt
+
     has_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
     with (
-        interrupted_by(signal.SIGTERM),
-        nullcontext() if has_nohup else interrupted_by(signal.SIGHUP),
+        interrupted_by(signal.SIGTERM, interrupt),
+        nullcontext() if has_nohup else interrupted_by(signal.SIGHUP, interrupt),
     ):
         yield
