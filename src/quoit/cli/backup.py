@@ -72,8 +72,9 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _MOMENT_DIGITS = 16
 """A number with fewer digits is before 2002, so the user has probably meant seconds or milliseconds."""
-_MISREAD_TIME = re.compile(r"\d{4}-?\d\d-?\d\d(\+|.\d\d(-\d\d$|(:\d\d)?[.,]))")
-"""Python reads 10-15 as 10:00 in the zone -15:00, 10.15 as 10:00:00.15, and the zone of a date as a time."""
+_MISREAD_TIME = re.compile(r"\d{4}-?\d\d-?\d\d([+\d]|.\d\d(-\d\d$|(:?\d\d)?[.,]))")
+"""Python reads 10-15 as 10:00 in the zone -15:00, 10.15 as 10:00:00.15, and the zone of a date as a time. It
+takes even a digit for the separator, so 20261217101530Z is 01:53."""
 _ANSWER_S = 30.0
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _KEY_VARIABLES = ("QUOIT_KEY", "QUOIT_KEY_FILE", "QUOIT_KEY_COMMAND")

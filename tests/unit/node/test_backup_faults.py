@@ -190,3 +190,16 @@ def test_a_restore_says_how_it_reads_a_time_with_other_separators(tmp_path, caps
     said = capsys.readouterr().err
     # Newer versions of Python refuse a fraction without seconds.
     assert (f"--at {at} means" in said or "is not a time" in said) == warns
+
+
+@pytest.mark.parametrize(
+    ("at", "warns"),
+    [
+        *((one, True) for one in ("20261217101530Z", "202612171015+0100", "20261217T1015.30")),
+        *((one, False) for one in ("20261217", "20261217T101530Z", "20261217T101530.5")),
+    ],
+)
+def test_a_restore_says_how_it_reads_a_time_without_separators(tmp_path, capsys, at, warns):
+    assert backup.main(["restore", str(tmp_path), str(tmp_path / "then"), "--at", at]) != 0
+    said = capsys.readouterr().err
+    assert (f"--at {at} means" in said or "is not a time" in said) == warns
