@@ -783,3 +783,29 @@ def test_look_back_ends_after_a_week_or_at_the_oldest_state(tab, oldest_day, fir
     say(recent().from / 86400);
     """
     assert tab(script, {"frame": frame_at(10 * 86400), "oldest": oldest_day * 86400}) == [first_day]
+
+
+def test_an_axis_of_several_days_has_one_date_for_each(tab):
+    day, week = tab("""
+    const { Ticks } = await import('./parts.js');
+    for (const to of [86400, 604800]) say(textOf(Ticks({ from: 0, to, x: (t) => 100 * t / to })));
+    """)
+    assert day == "06:0012:0018:00"
+    assert week == "".join(f"01-0{number}" for number in range(2, 8))
+
+
+def test_the_header_and_the_banner_give_old_times_a_date(tab, tmp_path):
+    app = tmp_path / "app.js"
+    app.write_text(app.read_text().partition("let arrived")[0] + "export { App };")
+    script = """
+    const { App } = await import('./app.js');
+    answers['/v1/session'].may.keys = true;
+    await connect();
+    await visit('#/data');
+    ui.live = prepare(given[0]);
+    await draw(App);
+    Object.assign(ui, { past: ui.live, at: 60, live: prepare(given[1]), silent: true });
+    await draw(App);
+    """
+    _, text = tab(script, [frame_at(60), frame_at(3 * 86400)])
+    assert "saw it at 1970-01-01 00:01:00" in text and "is from 1970-01-01 00:01:00" in text

@@ -2,7 +2,7 @@
 import { html, render } from './render.js';
 import { call, change, connect, expire, frame, go, isNow, leave, link, logIn, logOut, play, readAddress, readAt, recent, show, step, ui } from './state.js';
 import { clock, span } from './model.js';
-import { Button, Choice, Command, Facts, Field, Glyph, Head, Line, Needle, Problem, moment, place, stretches, tense } from './parts.js';
+import { Button, Choice, Command, Facts, Field, Glyph, Head, Line, Needle, Problem, dated, moment, place, stretches, tense } from './parts.js';
 import { RingView } from './ring.js';
 import { HistoryView, JobsView, NodeView, NodesView, Others, Overview, SettingsView, ShardView, ShardsView } from './cluster.js';
 import { DataView, QueuesView, database, idOf } from './data.js';
@@ -40,7 +40,7 @@ function Tape(f) {
       ${[...stretches(time, 'down', 'down'), ...stretches(time, 'lost', 'cut')].map((p) => html`<i class="band ${p.look}" style=${place(time, p.from, p.to)} />`)}
       ${marks.map((e) => html`<i class="mark ${e.level}" style=${place(time, e.t)}>${Glyph(e.level)}</i>`)}${Needle(time)}
       <input type="range" min=${Math.floor(time.from)} max=${end} value=${ui.at ?? end} oninput=${drag}
-        aria-label="Moment shown in every view" aria-valuetext="${ui.at === null ? 'now' : clock(ui.at)}: ${tense(f.truth.say)}" /></div>
+        aria-label="Moment shown in every view" aria-valuetext="${ui.at === null ? 'now' : dated(ui.at)}: ${tense(f.truth.say)}" /></div>
     <button class="tape-now" disabled=${ui.at === null} onclick=${() => show(null)}>${ui.at !== null ? 'Back to now' : ui.silent ? 'Not live' : 'Live'}</button></footer>`;
 }
 
@@ -125,12 +125,12 @@ function App(f) {
   return html`<nav aria-label="Views"><a class="skip" href="#main" onclick=${skip}>Skip to the content</a>${Brand()}
       <ul>${menu().map((name) => html`<li><a href=${link(name)} aria-current=${name.startsWith(view) ? 'page' : null}>${title(name)}
         ${name === 'jobs' && f.running.length > 0 && html`<small>${f.running.length}</small>`}</a></li>`)}</ul></nav>
-    <header class="top"><span class="whose"><b>${f.cluster}</b> as ${me} ${isNow() ? 'sees it' : `saw it at ${clock(f.t)}`}</span>
+    <header class="top"><span class="whose"><b>${f.cluster}</b> as ${me} ${isNow() ? 'sees it' : `saw it at ${dated(f.t)}`}</span>
       ${view !== 'overview' && truth.level !== 'ok' && (truth.brief || !['ring', 'shards'].includes(view)) && html`<a class="chip ${truth.level}" href=${link('overview')}>${Glyph(truth.level)}${tense(truth.brief ?? truth.say)}</a>`}
       <button class="plain" onclick=${open('find')}>Find <kbd class="wide">/</kbd></button>${Button('Theme', switchTheme)}
       <button class="plain wide" onclick=${open('help')}>Keys</button>${ui.session.user ? Button(`Log out ${ui.session.user}`, logOut) : !ui.session.may.keys && Button('Log in', leave)}</header>
     <main id="main" key=${view} class=${ui.silent ? 'stale' : null}>
-      ${ui.silent && html`<p class="banner" role="alert"><b>${Glyph('bad')} ${me}, which serves this page, does not answer.</b> What you see is from ${clock(readAt())}.
+      ${ui.silent && html`<p class="banner" role="alert"><b>${Glyph('bad')} ${me}, which serves this page, does not answer.</b> What you see is from ${dated(readAt())}.
         The page keeps trying.${others.length > 0 && html` Other nodes have a console, too:${others}`}</p>`}
       <p class="note" role="status">${ui.note}</p>${VIEWS[view][0](f)}<p class="hidden" role="status">${ui.live.truth.say}</p></main>${Tape(f)}
     ${d && html`<dialog key=${d} class=${d.kind} aria-label=${d.title ?? title(d.kind)} onclose=${() => { if (ui.dialog === d) change({ dialog: null }); }}>

@@ -105,10 +105,11 @@ export function stretches({ rows }, name, look, text = '') {
 }
 
 export function Ticks(time) {
-  const length = time.to - time.from, every = [15, 30, 60, 120, 300, 900, 1800, 3600, 7200].find((s) => length / s < 5) ?? 21600;
+  const length = time.to - time.from, every = [15, 30, 60, 120, 300, 900, 1800, 3600, 7200, 21600].find((s) => length / s < 5) ?? 86400;
   const ticks = [];
   for (let t = Math.ceil(time.from / every) * every; time.x(t) < 95; t += every) if (time.x(t) > 4) ticks.push(t);
-  return html`<div class="ticks" aria-hidden="true">${ticks.map((t) => html`<b style=${place(time, t)}>${clock(t).slice(0, every < 60 ? 8 : 5)}</b>`)}</div>`;
+  return html`<div class="ticks" aria-hidden="true">${ticks.map((t) => html`<b style=${place(time, t)}>${
+    every < 86400 ? clock(t).slice(0, every < 60 ? 8 : 5) : new Date(t * 1000).toISOString().slice(5, 10)}</b>`)}</div>`;
 }
 
 /** A series as a line with gaps. `height` maps a value to 0..1. */
