@@ -26,6 +26,10 @@ __all__ = [
 
 _ASKS_FOR_MORE = (HTTPStatus.UNAUTHORIZED, HTTPStatus.UPGRADE_REQUIRED)
 
+_OTHER_CLUSTER = (
+    "that node may belong to another cluster; check the address, the secret and cluster_id"
+)
+
 
 class AdminError(Exception):
     """The node answered with an error.
@@ -188,9 +192,11 @@ def _exchange(
         response = connection.getresponse()
         return response.status, response.read()
     except ssl.SSLCertVerificationError as error:
+        # A node that knows its cluster's authority ignores --ca.
+        advice = _OTHER_CLUSTER if known.ca and known.node_key else HOW_TO_TRUST
         raise PermissionError(
             f"the certificate of {admin} is not trusted ({error.verify_message}); "
-            f"{certificate_advice(error, HOW_TO_TRUST)}"
+            f"{certificate_advice(error, advice)}"
         ) from None
     except (OSError, http.client.HTTPException) as error:
         if may_be_applied:

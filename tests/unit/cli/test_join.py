@@ -1,6 +1,7 @@
 """What a node that has just joined says about itself, and whose addresses `--join` adopts."""
 
 import asyncio
+import ssl
 from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any
@@ -13,11 +14,13 @@ from quoit.base.errors import BadRequest
 from quoit.cli import join
 from quoit.cli.admin_client import AdminError
 from quoit.cli.config import ServeConfig
+from quoit.cli.credentials import Credentials
 from quoit.cli.join import spare_text
 from quoit.cluster.changes import Join, NodeSeen, PlaceShards
 from quoit.cluster.observed import fingerprint
 from quoit.cluster.rules import change_cluster
 from quoit.cluster.state import ClusterState, NodeRecord, Settings
+from quoit.runtime.authority import Authority
 from quoit.wire.handshake import join_proof
 from tests.unit.cluster.test_decide import record
 
@@ -141,3 +144,16 @@ def test_only_a_refusal_ends_the_attempts_to_join(status, is_final, tmp_path, mo
     with pytest.raises(BadRequest) as caught:
         join.joined(ServeConfig(data_dir=str(tmp_path), join="there"))
     assert isinstance(caught.value, join.NotNow) != is_final
+
+
+@pytest.mark.parametrize("has_authority", [False, True])
+def test_a_node_is_told_to_give_an_authority_only_if_it_would_use_it(
+    has_authority, tmp_path, monkeypatch
+):
+    refusal = ssl.SSLCertVerificationError(1, "CERTIFICATE_VERIFY_FAILED")
+    refusal.verify_message = "self-signed certificate in certificate chain"
+    ca = Authority(b"s" * 32, "shop").certificate if has_authority else ""
+    monkeypatch.setattr("quoit.cli.admin_client.known", Credentials(ca=ca, node_key="key"))
+    monkeypatch.setattr("quoit.cli.admin_client._Connection.connect", Mock(side_effect=refusal))
+    with pytest.raises(BadRequest, match="another cluster" if has_authority else "give --ca"):
+        join.joined(ServeConfig(data_dir=str(tmp_path), join="https://there:7400"))
