@@ -17,6 +17,7 @@ import typer
 from quoit.base.errors import QuoitError
 from quoit.cli import shared
 from quoit.cli.credentials import certificate_advice
+from quoit.cli.interruption import interruptible
 from quoit.cli.progress import showing
 from quoit.cli.shared import fail, new_app, print_json, run_app
 from quoit.copying.copier import Options, Tally, announcing_waits
@@ -170,22 +171,15 @@ def _store(url: str, role: str, as_json: bool, *, must_exist: bool) -> Store:
 @contextmanager
 def _signals(operator: _Operator) -> Iterator[None]:
     """Let SIGUSR1 cut over. Other signals act as Ctrl-C does, so that the source gets its setting back."""
-    before = {
-        signal.SIGUSR1: signal.signal(
-            signal.SIGUSR1, lambda *_: setattr(operator, "is_asked", True)
-        )
-    }
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) == signal.SIG_DFL:
-            before[number] = signal.signal(number, signal.default_int_handler)
+    before = signal.signal(signal.SIGUSR1, lambda *_: setattr(operator, "is_asked", True))
     try:
-        yield
+        with interruptible():
+            yield
     except KeyboardInterrupt:
         operator.say(f"interrupted; {_AGAIN}")
         raise
     finally:
-        for restored, handler in before.items():
-            signal.signal(restored, handler)
+        signal.signal(signal.SIGUSR1, before)
 
 
 @contextmanager
