@@ -315,3 +315,16 @@ def test_a_write_gets_its_reply_if_its_client_has_to_tell_the_age_twice(cluster,
     assert _WRITES["pipeline"](db) == [1, 1]
     assert not stops_s
     assert db.incr("{jobs}count") == 2
+
+
+def test_a_write_is_not_repeated_if_telling_its_age_always_takes_over_five_seconds(
+    cluster, monkeypatch
+):
+    _, db = _at_follower(cluster)
+    _lose_next_replies(cluster, db)
+    heard = Numbers.heard
+    monkeypatch.setattr(Numbers, "heard", lambda *args: cluster.run(6) or heard(*args))
+    with pytest.raises(quoit.OutcomeUnknown, match="too long ago"):
+        db.incr("count")
+    assert 60 < cluster.now < 80
+    assert db.get("count") == b"1"
