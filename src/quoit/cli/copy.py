@@ -18,7 +18,7 @@ from quoit.base.errors import QuoitError
 from quoit.cli import shared
 from quoit.cli.credentials import certificate_advice
 from quoit.cli.interruption import interruptible
-from quoit.cli.progress import showing
+from quoit.cli.progress import say, showing
 from quoit.cli.shared import fail, new_app, print_json, run_app
 from quoit.copying.copier import Options, Tally, announcing_waits
 from quoit.copying.errors import Denied, Unreachable, Unsuitable
@@ -57,7 +57,7 @@ class _Operator:
 
     def say(self, text: str) -> None:
         if not self._as_json:
-            print(text, file=sys.stderr, flush=True)
+            say(text)
 
     def showing(self, what: str) -> AbstractContextManager[Callable[[float, int], None]]:
         return showing(what, quiet=self._as_json)

@@ -2,7 +2,7 @@
 
 import signal
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from math import inf
 from time import monotonic
 
@@ -27,7 +27,7 @@ def interrupted_by(
 
 @contextmanager
 def interruptible() -> Iterator[None]:
-    """The same for SIGTERM, and for SIGHUP unless the command runs under nohup."""
+    """The same for SIGTERM and SIGHUP. An ignored signal, such as SIGHUP under nohup, stays ignored."""
     last_s = -inf
 
     def interrupt(*_: object) -> None:
@@ -36,9 +36,8 @@ def interruptible() -> Iterator[None]:
             last_s = monotonic()
             raise KeyboardInterrupt
 
-    has_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
-    with (
-        interrupted_by(signal.SIGTERM, interrupt),
-        nullcontext() if has_nohup else interrupted_by(signal.SIGHUP, interrupt),
-    ):
+    with ExitStack() as stack:
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            if signal.getsignal(number) != signal.SIG_IGN:
+                stack.enter_context(interrupted_by(number, interrupt))
         yield
