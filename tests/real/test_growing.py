@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from quoit.cli.admin_client import ask
 from quoit.cli.bank import Bank
+from quoit.cli.cluster_client import ask_cluster
 from quoit.cli.growing import shards_of, wait_for_shards, wait_until_settled
 from quoit.cli.ports import choose
 from tests.real.nodes import (
@@ -50,13 +50,13 @@ def test_the_bank_keeps_its_total(tmp_path: Path) -> None:
                 cluster.launch(node)
                 cluster.wait_ready([node["name"]])
             if step == 14:
-                ask(cluster.members[0]["admin"], "/v1/nodes/2/decommission", {}, 10.0)
+                ask_cluster(cluster.members[0]["admin"], "/v1/nodes/2/decommission", {})
                 wait_until_settled(cluster.members[0]["admin"])
                 cluster.reload()
             if step % 2:
                 admin = cluster.members[0]["admin"]
                 shard, count = shards_of(admin)[0]["id"], len(shards_of(admin))
-                ask(admin, f"/v1/shards/{shard}/split", {}, 10.0)
+                ask_cluster(admin, f"/v1/shards/{shard}/split", {})
                 wait_for_shards(admin, count + 1)
             victim = rng.choice(cluster.members)
             cluster.kill(victim)
