@@ -46,6 +46,7 @@ LONG = [
     "record-out-for-long",
     "redisraft-mix",
     "removed-and-replaced",
+    "repeated-after-minutes",
     "restored-directory",
     "ring-in-a-storm",
     "ring-life",

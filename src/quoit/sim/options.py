@@ -158,6 +158,8 @@ class Options(msgspec.Struct, kw_only=True):
     """The number of additional repeaters that set and delete a key of their own (pipelines.py)."""
     abandoned_attempts: float = 0.0
     """The share of the repeaters' attempts whose replies nobody reads. Many reach their nodes late."""
+    stalls: float = 0.0
+    """The share of the repeaters' attempts that they send again after up to three minutes."""
     trailing_reads: bool = False
     """Whether the reads at the end of the repeaters' pipelines get no receipts (repeaters.py)."""
     cachers: int = 0

@@ -7,6 +7,8 @@ own pipeline.
 
 Attempts are short, so originals are often still on their way when their repetitions run. With the option
 `abandoned_attempts`, they can also reach their own node late and in parts, as if they had waited in a socket.
+
+With the option `stalls`, programs lose their replies and stop for minutes, while shards forget receipts.
 """
 
 from copy import copy
@@ -14,9 +16,9 @@ from typing import Any, Self
 
 from quoit.data.table import COMMANDS, Spec
 from quoit.node.node import Node
-from quoit.node.numbering import Claim, Counted
+from quoit.node.numbering import TOO_OLD, Claim, Counted
 from quoit.node.session import Session
-from quoit.shard.receipts import LEVEL, OVERTAKEN
+from quoit.shard.receipts import FORGET_MS, LEVEL, OVERTAKEN
 from quoit.sim.history import UNKNOWN, classify_error
 from quoit.sim.options import stream
 from quoit.sim.pipelines import Pipeliner, Toggler
@@ -30,6 +32,7 @@ _ATTEMPTS_MAX = 12
 _WAITS_US = (20_000, 100_000, 400_000, 1_500_000, 5_000_000)
 """How long an attempt may take. It is drawn for each."""
 _PAUSE_US_MAX = 200_000
+_STALL_US_MAX = FORGET_MS * 1500
 _LATE_US_MAX = (1, 1, 600_000, 1_000_000, 3_000_000)
 """How late an abandoned attempt may arrive. It is drawn for each."""
 _GAP_US_MAX = 100_000
@@ -103,20 +106,22 @@ class Repeats(Client):
                 patience_us = self.rng.randrange(2 * _PAUSE_US_MAX)
                 self.place.after(patience_us, self._time_out, self.ticket, self.name)
                 return
-            self._claim(life)
+            self._claim(node, life)
         elif self.attempts > 1:
             # The node would run everything a second time.
             self._give_up()
             return
         super().arrive(node, life)
 
-    def _claim(self, life: int) -> None:
-        """Do what CLIENT ONCE does."""
+    def _claim(self, node: Node, life: int) -> None:
+        """Do what CLIENT ONCE does. No age is refused here, as if the program had stopped only afterwards."""
         count = len(self.sent)
         again = count if self.attempts > 1 else 0
         age_ms = (self.place.now_us - self.began_us) // 1000
         claim = Claim(self.secret, self.first, depth=self._depth(), again=again, age_ms=age_ms)
-        self._session(life).numbering = Counted(claim, self.ticket)
+        numbering = self._session(life).numbering = Counted(claim, self.ticket)
+        if again and self.workload.options.stalls:
+            numbering.set_deadline(node.commands.clock.now_us(), None)
 
     def _depth(self) -> int:
         """How many commands of the pipeline the nodes have to recognize."""
@@ -142,7 +147,7 @@ class Repeats(Client):
         """Give the node an abandoned attempt, or the next part of it."""
         if self.life < 0 and node.commands.level >= LEVEL:
             self.place.saw("attempts_abandoned")
-            self._claim(life)
+            self._claim(node, life)
         if self.session is None or self.life != life:
             return
         requests = list(self.sent.items())
@@ -163,6 +168,10 @@ class Repeats(Client):
         self.replies[ticket] = reply
         if len(self.replies) < len(self.sent):
             return
+        if TOO_OLD in self.replies.values():
+            self._leave()
+            self._give_up()
+            return
         # A node that refuses a repetition says nothing about the earlier attempts.
         refused = self.attempts > 1 and any(
             one.startswith((b"-BUSY", b"-DISKFULL", b"-CLUSTERDOWN"))
@@ -171,10 +180,23 @@ class Repeats(Client):
         if refused or UNKNOWN in map(classify_error, self.replies.values()):
             self.lost()
             return
+        if self._stall():
+            return
         if self.attempts > 1:
             self.place.saw("pipelines_repeated")
         for ticket in list(self.sent):
             super().fill(ticket, self.replies[ticket])
+
+    def _stall(self) -> bool:
+        """Sometimes lose the replies, and send the pipeline again much later. Returns whether it does."""
+        options = self.workload.options
+        if not (options.stalls and self.known and self.rng.random() < options.stalls):
+            return False
+        self._leave()
+        self.pausing = True
+        left_us = max(0, options.safety_us - self.place.now_us)
+        self.place.after(min(self.rng.randrange(_STALL_US_MAX), left_us), self._again)
+        return True
 
     def lost(self) -> None:
         """Handle a broken connection: send the pipeline again, or give up after many attempts."""
