@@ -83,8 +83,8 @@ DATA_MUTANTS = [
     Mutant(
         id="xB6",
         what="a command that fails leaves half of its change in a collection that stays open",
-        module="quoit.data.view",
-        function="View.reopen",
+        module="quoit.data.layers",
+        function="Layers.reopen",
         old="self.has_reopened = True",
         new="pass",
         checks="test",

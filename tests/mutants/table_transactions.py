@@ -385,8 +385,8 @@ TRANSACTION_MUTANTS = [
     Mutant(
         id="xADATA1",
         what="a flush that is undone hides earlier deletions from WATCH",
-        module="quoit.data.view",
-        function="View.command_undo",
+        module="quoit.data.layers",
+        function="Layers.command_undo",
         old=" and not self._ranges:",
         new=":",
         checks="test",
@@ -396,8 +396,8 @@ TRANSACTION_MUTANTS = [
     Mutant(
         id="xATX1",
         what="WATCH gets the version of a deletion that was undone",
-        module="quoit.data.view",
-        function="View.command_undo",
+        module="quoit.data.layers",
+        function="Layers.command_undo",
         old="self._deleted.clear()",
         new="pass",
         checks="test",

@@ -1,7 +1,7 @@
 """Reads data through the changes of a batch that are not in the engine yet.
 
 These changes are ranges that the batch has deleted, and over them an *overlay*: engine key -> record or page,
-or None if it is deleted. The running batch (view.py) and those in flight (effects.py) both have this form.
+or None if it is deleted. The running batch (layers.py) and those in flight (effects.py) have this form.
 """
 
 from bisect import bisect_left
