@@ -72,9 +72,21 @@ _EPOCH = datetime.fromtimestamp(0, UTC)
 _MICROSECOND = timedelta(microseconds=1)
 _MOMENT_DIGITS = 16
 """A number with fewer digits is before 2002, so the user has probably meant seconds or milliseconds."""
-_MISREAD_TIME = re.compile(r"\d{4}-?\d\d-?\d\d([+\d]|.\d\d(-\d\d$|(:?\d\d)?[.,]))")
-"""Python reads 10-15 as 10:00 in the zone -15:00, 10.15 as 10:00:00.15, and the zone of a date as a time. It
-takes even a digit for the separator, so 20261217101530Z is 01:53."""
+_CLEAR_TIME = re.compile(
+    r"""
+    \d{4}-?\d\d-?\d\d
+    (
+        [^+\d]
+        (?! \d\d-\d+$ | \d{4}-\d\d$ )  # These may end in minutes or seconds instead of an offset.
+        \d\d (:?\d\d (:?\d\d ([.,]\d+)? )? )?
+        ( [ ]? (Z | (\+\d\d | -0\d | -1[0-2]) (:?\d\d)? ) )?
+    )?
+    """,
+    re.VERBOSE,
+)
+"""The times that need no warning. Python accepts many more, but reads 1015-10 as 10:15 in the zone -10:00,
+10.15 as 10:00:00.15, 130Z as 13:00, and the zone of a date as a time. It takes even a digit for the
+separator, so 20261217101530Z is 01:53."""
 _ANSWER_S = 30.0
 _UNITS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _KEY_VARIABLES = ("QUOIT_KEY", "QUOIT_KEY_FILE", "QUOIT_KEY_COMMAND")
@@ -416,7 +428,7 @@ def _moment(text: str, as_json: bool) -> int:
                 )
             return int(text)
         moment = (datetime.fromisoformat(text).astimezone() - _EPOCH) // _MICROSECOND
-        if _MISREAD_TIME.match(text):
+        if not _CLEAR_TIME.fullmatch(text):
             say(
                 f"quoit: warning: --at {text} means {_time(moment)}; "
                 'for another time, write it as in --at "2026-12-17 10:15:30"'

@@ -203,3 +203,21 @@ def test_a_restore_says_how_it_reads_a_time_without_separators(tmp_path, capsys,
     assert backup.main(["restore", str(tmp_path), str(tmp_path / "then"), "--at", at]) != 0
     said = capsys.readouterr().err
     assert (f"--at {at} means" in said or "is not a time" in said) == warns
+
+
+@pytest.mark.parametrize(
+    ("time", "warns"),
+    [
+        *((one, True) for one in ("T1015-10", "_1015-00", "T10-1005", "T10-15:10", " 10:15-20")),
+        *((one, True) for one in ("T130Z", "T10153Z", " 10:15p+01:00", "T10-10.10")),
+        *((one, False) for one in ("T1015-1000", "T1015+10", "T101530-10", "T10:15-10:00")),
+        *((one, False) for one in (" 10:15:30 -0500", "T10:15:30,123456789+14:00", " 10:15 Z")),
+    ],
+)
+def test_a_restore_says_how_it_reads_a_time_with_a_doubtful_end(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], time: str, warns: bool
+) -> None:
+    at = f"2026-12-17{time}"
+    assert backup.main(["restore", str(tmp_path), str(tmp_path / "then"), "--at", at]) != 0
+    said = capsys.readouterr().err
+    assert (f"--at {at} means" in said or "is not a time" in said) == warns
