@@ -771,3 +771,20 @@ def test_a_transfer_outlives_its_terminal(sql, tmp_path, monkeypatch, command, m
         patch.setattr(sys, "stderr", stream)
         patch.setattr(f"quoit.cli.sql.{move.__name__}", after_closing)
         assert sql(command, "shop", tmp_path / command, "--replace") == 0
+
+
+def test_bail_off_continues_only_standard_input(sql, tmp_path, monkeypatch, capsys):
+    (tmp_path / "script").write_text("select 1;\nselect nope;\nselect 2;\n")
+    script = f".bail off\n.read {tmp_path}/script\nselect 3;\n"
+    monkeypatch.setattr(sys, "stdin", io.StringIO(script))
+    assert sql("shop") == 0
+    assert sql("shop", ".bail off", "select nope", "select 4") == 1
+    assert capsys.readouterr().out == "1\n3\n"
+
+
+def test_a_script_fails_if_its_last_comment_is_not_closed(sql, monkeypatch, capsys):
+    monkeypatch.setattr(sys, "stdin", io.StringIO("select 1;\n/* open\nselect 2;\n"))
+    assert sql("shop") == 1
+    said = capsys.readouterr()
+    assert said.out == "1\n"
+    assert "Incomplete SQL" in said.err
