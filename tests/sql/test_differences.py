@@ -109,3 +109,7 @@ def test_every_mapping_has_named_parameters(con: quoit.sql.Connection) -> None:
 def test_an_impossible_function_raises_the_error_of_apsw(con: quoit.sql.Connection) -> None:
     with pytest.raises(apsw.MisuseError):
         con.create_function("f", -2, len)
+
+
+def test_mmap_size_returns_no_row(con: quoit.sql.Connection) -> None:
+    assert column(con, "pragma mmap_size = 1000000") == column(con, "pragma mmap_size") == []
