@@ -655,3 +655,20 @@ def test_a_consumer_of_new_changes_misses_none_between_two_reads(cluster, start)
     assert not list(consumer)
     db.set("a", 1)
     assert [change.value for change in consumer] == [b"1"]
+
+
+def test_a_change_or_task_counts_as_done_although_one_of_its_commands_has_failed(cluster):
+    db = cluster.client()
+    db.set("orders:1", 30)
+    db.lpush("list", "a")
+
+    def writes(tx):
+        tx.incr("list").incr("count")
+
+    with pytest.raises(redis.ResponseError, match="WRONGTYPE"):
+        next(quoit.changes(db, "orders:*", name="sum", block=False)).commit(writes)
+    assert not list(quoit.changes(db, "orders:*", name="sum", block=False))
+    with pytest.raises(redis.ResponseError, match="WRONGTYPE"):
+        quoit.once(db, "task", writes)
+    assert not quoit.once(db, "task", writes)
+    assert db.get("count") == b"2"
