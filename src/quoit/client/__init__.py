@@ -10,6 +10,7 @@ kinds.py             what each command changes: the data, its connection, or not
 retries.py           decides when a command is sent again, and when the program gets an error
 interrupts.py        finds exceptions of the program's signal handlers in errors of redis-py
 numbers.py           numbers the commands, so that nodes recognize them
+selection.py         follows a SELECT in a pipeline, so that a write is repeated in the same database
 packing.py           packs commands, even while signals arrive
 duplex.py            reads replies while a long pipeline is being sent
 caching.py           adapts redis-py's client-side cache; news.py reads which of its keys have changed

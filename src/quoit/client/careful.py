@@ -156,6 +156,9 @@ class Careful(Rule, NewsReader):
             # redis-py has already subscribed to the channels of a PubSub again.
             self.numbers.known = False
             return
+        if packed := self._reselection():
+            self.send_packed_command(packed, check_health=False)
+            self.read_response()
         if words := self.preferences():
             self.send_command(*words, check_health=False)
             with contextlib.suppress(redis.ResponseError):
@@ -329,6 +332,8 @@ class Careful(Rule, NewsReader):
                 reply = self.read_past_news(*args, **kwargs)
             else:
                 reply = super().read_response(*args, **kwargs)
+            if self._selection is not None and not kwargs.get("push_request"):
+                self._note_reply(reply, self._unread - 1)
             # redis-py's cache also asks for messages that answer no command.
             self._unread -= not kwargs.get("push_request")
             if self._age_ms:
@@ -344,6 +349,7 @@ class Careful(Rule, NewsReader):
                 self.avoid(is_lost=False)
                 self.mark_for_reconnect()
             if other is error:
+                self._note_reply(error, self._unread)
                 raise
             # The remaining replies of a pipeline would otherwise be taken for those of later commands.
             self.disconnect()

@@ -224,6 +224,9 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             # redis-py has already subscribed to the channels of a PubSub again.
             self.numbers.known = False
             return
+        if packed := self._reselection():
+            await self.send_packed_command(packed, check_health=False)
+            await self.read_response()
         if words := self.preferences():
             await self.send_command(*words, check_health=False)
             with contextlib.suppress(redis.ResponseError):
@@ -350,6 +353,8 @@ class AsyncCareful(Rule, AsyncConnectionBase):
             if reply is None and self._unread > 0 and _has_passed(end_s):
                 # redis-py also returns None when the time is over, so the reply may still come.
                 return None
+            if self._selection is not None:
+                self._note_reply(reply, self._unread - 1)
             self._unread -= 1
             if wants_message and reply is not None:
                 self.messages += 1
@@ -365,6 +370,7 @@ class AsyncCareful(Rule, AsyncConnectionBase):
                 self.avoid(is_lost=False)
                 self.mark_for_reconnect()
             if other is error:
+                self._note_reply(error, self._unread)
                 raise
             await self.disconnect(nowait=True)
             raise other from None

@@ -30,6 +30,7 @@ from quoit.client.numbers import Numbers
 from quoit.client.packing import PackedPipeline, as_pipeline
 from quoit.client.patience import TIMEOUT_S, seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
+from quoit.client.selection import Selection, may_select
 from quoit.client.versions import subscriber_of
 
 __all__ = ["CLOSED", "Rule", "checking_subscriber", "has_subscriber"]
@@ -146,6 +147,7 @@ class Rule(_Connection):
     _deadline  the clock of its commands, if their time is limited
     _born      the id of the process that owns the connection; 0 if its constructor has failed early
     _age_ms    how old the data of its reads may be (max_age.py)
+    _selection  follows the database while that may differ from `db`; otherwise None
     """
 
     _next = Sent.PIPELINE
@@ -168,6 +170,7 @@ class Rule(_Connection):
     _deadline: Deadline | None = None
     _born = 0
     _age_ms = 0
+    _selection: Selection | None = None
     _retry: Retry | AsyncRetry
     db: Any
     socket_timeout: float | None
@@ -304,6 +307,11 @@ class Rule(_Connection):
         self.numbers.blocks_s = blocks_s if sending is Sent.PIPELINE else 0.0
         if self._logs_in:
             return
+        if isinstance(packed, PackedPipeline):
+            if self._selection is not None or may_select(packed.names):
+                self._follow_db().sent(packed.commands)
+        elif self._selection is not None:
+            self._selection.sent([("",)])
         if sending is Sent.PIPELINE and not packed.is_counted:
             self.numbers.lose_count()
         depth, watched = 1, False
@@ -322,6 +330,28 @@ class Rule(_Connection):
         self.numbers.begin(replies, depth, watched=watched)
         is_first = self.numbers.sends == 1 or not self.numbers.busy
         self._is_alone = is_first and self._unread == replies
+
+    def _follow_db(self) -> Selection:
+        self._selection = selection = self._selection or Selection(self.db)
+        return selection
+
+    def _note_reply(self, reply: Any, unread: float) -> None:
+        """Follow the database after a reply or an error that causes no repetition."""
+        if (selection := self._selection) is not None and not self._logs_in:
+            selection.heard(reply, unread)
+            if selection.is_back(self.db):
+                self._selection = None
+
+    def _reselection(self) -> Any:
+        """The packed SELECT that this login needs because a write is repeated, or None. It is a pipeline,
+        because a single command would change `db`."""
+        if self._selection is None or self.numbers.doubt is None:
+            self._selection = None
+            return None
+        self._selection = selection = Selection(self._selection.db)
+        if selection.is_back(self.db):
+            return None
+        return self.pack_commands([("SELECT", selection.db)])
 
     def _with_batch(self, command: Any) -> Any:
         """The packed `command` or pipeline, and before it what lets the node recognize its commands."""
@@ -404,6 +434,8 @@ class Rule(_Connection):
         if not self._bound:
             self._pooled = self._stopped = False
             self._outer = id(sys.exc_info()[1])
+        if self._selection is not None or (self._multi and words[0] == "SELECT"):
+            self._follow_db().name_last(words)
         match words[0]:
             case "WATCH":
                 self._bound = True
@@ -425,6 +457,7 @@ class Rule(_Connection):
     def _listen(self) -> None:
         """Stop counting the replies, because nobody waits for them."""
         self._unread = -math.inf
+        self._selection = None
         self._monitors = False
         self.limit_silence(math.inf)
         if self._deadline is not None:
