@@ -367,6 +367,17 @@ def test_the_cache_does_not_mix_the_values_of_databases(url: str) -> None:
     assert [db.get("a"), single.get("a"), db.get("a")] == [b"zero", b"one", b"zero"]
 
 
+@pytest.mark.parametrize("transaction", [False, True])
+def test_the_cache_follows_a_select_in_a_pipeline(url: str, transaction: bool) -> None:
+    db = quoit.connect(url, protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", "zero")
+    db.pipeline(transaction=transaction).select(1).set("a", "one").execute()
+    assert db.get("a") == b"one"
+    db.pipeline(transaction=transaction).select(0).execute()
+    assert db.get("a") == b"zero"
+    until(lambda: db.get("a") and db.get_cache().size, "the cache keeps values again")
+
+
 def test_a_connection_that_another_thread_holds_does_not_keep_old_values(tmp_path: Path) -> None:
     db = quoit.connect(f"memory:{tmp_path.name}", protocol=3, cache_config=cache.CacheConfig())
     db.set("a", 1)

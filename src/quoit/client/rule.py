@@ -193,7 +193,7 @@ class Rule(_Connection):
 
     def is_plain(self, db: Any) -> bool:
         """Whether the next command goes to the database `db`, and belongs to no transaction."""
-        return not self._bound and str(self.db) == str(db)
+        return not self._bound and self._selection is None and str(self.db) == str(db)
 
     def is_open(self) -> bool:
         """Whether there is no need to connect.
