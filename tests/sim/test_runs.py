@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from quoit.node.session import Session
 from quoit.sim.command import main
 from quoit.sim.options import BY_SCENARIO, FAULTS, Options, draw
 from quoit.sim.run import run
@@ -38,6 +39,18 @@ def test_seed_passes(seed: int) -> None:
 def test_later_seed_passes(seed: int) -> None:
     """`make test-long` runs all seeds up to 300, too."""
     test_seed_passes(seed)
+
+
+def test_each_connection_of_a_repeater_has_its_own_id(monkeypatch: pytest.MonkeyPatch) -> None:
+    ids: list[int] = []
+    monkeypatch.setattr(
+        "quoit.sim.workload.Session", lambda sink, one: ids.append(one) or Session(sink, one)
+    )
+    options = Options(
+        seed=1, sealed=True, clients=0, repeaters=4, latency_us=10_000, safety_us=3_000_000
+    )
+    assert run(options).seen["pipelines_repeated"]
+    assert len(ids) == len(set(ids))
 
 
 def test_same_seed_same_run() -> None:

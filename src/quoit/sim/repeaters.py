@@ -123,6 +123,11 @@ class Repeats(Client):
         if again and self.workload.options.stalls:
             numbering.set_deadline(node.commands.clock.now_us(), None)
 
+    def _session_id(self) -> int:
+        # The client keeps its name, but a leader must not take two attempts for one connection.
+        self.workload.probes += 1
+        return -1000 * (self.workload.probes - 1)
+
     def _depth(self) -> int:
         """How many commands of the pipeline the nodes have to recognize."""
         return len(self.sent)

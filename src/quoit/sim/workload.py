@@ -299,9 +299,12 @@ class Client:
 
     def _session(self, life: int) -> Session:
         if self.session is None or self.life != life:
-            self.session = Session(self, self.number * 1000 + self.names)
+            self.session = Session(self, self._session_id())
             self.life = life
         return self.session
+
+    def _session_id(self) -> int:
+        return self.number * 1000 + self.names
 
     def arrive(self, node: Node, life: int) -> None:
         """Let the node process the request that has reached it."""
