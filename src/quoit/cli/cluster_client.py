@@ -33,6 +33,7 @@ __all__ = [
     "as_safe_as",
     "ask_cluster",
     "entries",
+    "recommissioned_text",
     "since",
     "size",
 ]
@@ -148,6 +149,14 @@ def entries(nodes: Sequence[dict[str, Any]]) -> list[str]:
         if one["connected"] and record["admin_port"]:
             found.append(f"{host}:{record['admin_port']}")
     return found
+
+
+def recommissioned_text(node: dict[str, Any]) -> str:
+    """What to say after the name of a recommissioned node, given its entry in GET /v1/nodes. The cluster's
+    record calls it live even if it does not run."""
+    if node["connected"] and node["seen"] == "live":
+        return "is live"
+    return "is recommissioned, but does not answer; see: quoit node ls"
 
 
 def since(ms: int) -> str:

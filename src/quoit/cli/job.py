@@ -9,7 +9,16 @@ import typer
 
 from quoit.base.words import count
 from quoit.cli.admin_client import AdminError, ask
-from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, entries, since, size
+from quoit.cli.cluster_client import (
+    DEFAULT,
+    Admin,
+    AsJson,
+    ask_cluster,
+    entries,
+    recommissioned_text,
+    since,
+    size,
+)
 from quoit.cli.columns import aligned
 from quoit.cli.shared import FAILED, NOT_FOUND, fail, new_app, print_json, run_app
 
@@ -180,12 +189,13 @@ def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlie
         # The node at `admin` may be the one that leaves. It stops once it is removed.
         leaving = [one for one in nodes if one["record"]["id"] == node]
         others = entries([one for one in nodes if one["record"]["id"] != node]) or others
-        return dict(leaving[0]["record"])
+        return dict(leaving[0])
 
     while True:
-        record = look()
+        seen = look()
+        record = seen["record"]
         if record["state"] != "decommissioning":
-            _left(record, as_json)
+            _left(seen, as_json)
             return
         jobs = ask_cluster(admin, "/v1/jobs", as_json=as_json, others=others)
         newer = [job for job in jobs if job["id"] > followed and job["state"] == "running"]
@@ -194,7 +204,7 @@ def follow_about(admin: str, node: int, as_json: bool, others: list[str], earlie
         if newer:
             # A new plan supersedes the job, and the next job continues its work.
             followed = newer[-1]["id"]
-            _watch(admin, followed, as_json, others, lambda: look()["state"] == "removed")
+            _watch(admin, followed, as_json, others, lambda: look()["record"]["state"] == "removed")
             deadline = time.monotonic() + _BEGIN_S
             waiting.progress()
         elif failed:
@@ -219,9 +229,12 @@ def _reasons(admin: str, as_json: bool, others: list[str]) -> list[str]:
     return [*filter(None, [plan["undecided"]]), *plan.get("waits_for", [])]
 
 
-def _left(record: dict[str, Any], as_json: bool) -> None:
+def _left(node: dict[str, Any], as_json: bool) -> None:
+    record = node["record"]
     if as_json:
         print_json("NodeRecord", record)
+    elif record["state"] == "live":
+        print(f"{record['name']} {recommissioned_text(node)}")
     else:
         print(f"{record['name']} is {record['state']}")
     if record["state"] != "removed":

@@ -2,13 +2,23 @@
 
 import math
 import sys
+from contextlib import suppress
 from typing import Annotated, Any
 from urllib.parse import quote
 
 import typer
 
 from quoit.base.words import count
-from quoit.cli.cluster_client import DEFAULT, Admin, AsJson, ask_cluster, entries, since
+from quoit.cli.admin_client import AdminError, ask
+from quoit.cli.cluster_client import (
+    DEFAULT,
+    Admin,
+    AsJson,
+    ask_cluster,
+    entries,
+    recommissioned_text,
+    since,
+)
 from quoit.cli.columns import aligned
 from quoit.cli.job import Wait, follow_about
 from quoit.cli.shared import CONNECT, UNAVAILABLE, USAGE, fail, new_app, print_json, run_app
@@ -108,8 +118,14 @@ def drain(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
 def recommission(node: Node, admin: Admin = DEFAULT, json: AsJson = False) -> None:
     """Undo a drain, a decommission or a removal. A removed node needs its old data directory to return."""
     record = _change(admin, node, "recommission", {}, json)
-    back = "may return: start it with its old data directory"
-    _done(record, back if record["state"] == "dead" else "is live", json)
+    text = "is recommissioned"
+    if record["state"] == "dead":
+        text = "may return: start it with its old data directory"
+    elif not json:
+        # The change was applied, so this request must not make the command fail.
+        with suppress(AdminError, OSError, ValueError):
+            text = recommissioned_text(ask(admin, f"/v1/nodes/{record['id']}?number"))
+    _done(record, text, json)
 
 
 @app.command()

@@ -1,12 +1,16 @@
-"""A removed node starts again after `quoit node recommission`."""
+"""What `quoit node recommission` prints, and how a removed node starts again after it."""
 
+from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+import typer
 
 from quoit.cli import join as module
 from quoit.cli.admin_client import ask
 from quoit.cli.config import ServeConfig
+from quoit.cli.job import follow_about
 from quoit.cli.main import dispatch
 from quoit.cluster.record import WAS_REMOVED
 from quoit.cluster.state import DEAD, LIVE, REMOVED, ClusterState, NodeRecord
@@ -16,6 +20,8 @@ from quoit.runtime.nodes_file import view_of, write_view
 from quoit.runtime.record_file import read_record, write_record
 from quoit.storage.peer_marks import PeerMarks, read_peer_marks, write_peer_marks
 from tests.unit.cli.served import Served
+
+SILENT = "n3 is recommissioned, but does not answer; see: quoit node ls\n"
 
 
 @pytest.fixture
@@ -82,12 +88,16 @@ def test_a_removed_node_says_when_it_reaches_no_admin_port(
     assert ("admin_host" in capsys.readouterr().err) != one_answers
 
 
-def test_a_dead_node_is_called_live_when_its_decommission_is_stopped(
-    capsys: pytest.CaptureFixture[str], request: pytest.FixtureRequest
+@pytest.fixture
+def served() -> Iterator[Served]:
+    found = Served()
+    yield found
+    found.stop()
+
+
+def test_a_dead_node_is_not_called_live_when_its_decommission_is_stopped(
+    served: Served, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A limit: docs/how-to/change-a-cluster.md"""
-    served = Served()
-    request.addfinalizer(served.stop)
     admin = served.admins[1]
     ask(admin, "/v1/settings", {"dead_after_s": 5})
     with served.lock:
@@ -95,6 +105,32 @@ def test_a_dead_node_is_called_live_when_its_decommission_is_stopped(
     served.sleep(20)
     ask(admin, "/v1/nodes/3/decommission", {})
     assert dispatch(["node", "recommission", "3", "--admin", admin]) == 0
-    assert "n3 is live" in capsys.readouterr().out
+    assert capsys.readouterr().out == SILENT
     served.sleep(2)
     assert ask(admin, "/v1/nodes/3")["record"]["state"] == DEAD
+
+
+def test_a_drained_node_is_called_live_only_if_it_answers(
+    served: Served, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def recommission(at: int) -> str:
+        ask(served.admins[at], "/v1/nodes/3/drain", {})
+        assert dispatch(["node", "recommission", "3", "--admin", served.admins[at]]) == 0
+        return capsys.readouterr().out
+
+    assert recommission(at=1) == recommission(at=3) == "n3 is live\n"
+    # A frozen node keeps its connections.
+    served.cluster.slow = {link for other in (1, 2, 4, 5) for link in ((3, other), (other, 3))}
+    served.sleep(8)
+    assert recommission(at=1) == SILENT
+    with pytest.raises(typer.Exit):
+        follow_about(served.admins[1], 3, False, [])  # A waiting decommission ends like this.
+    assert capsys.readouterr().out == SILENT
+
+
+def test_a_recommission_succeeds_although_the_admin_port_closes_right_after_it(
+    served: Served, capsys: pytest.CaptureFixture[str]
+) -> None:
+    served.patch.setattr("quoit.cli.node.ask", Mock(side_effect=ConnectionRefusedError))
+    assert dispatch(["node", "recommission", "3", "--admin", served.admins[1]]) == 0
+    assert capsys.readouterr().out == "n3 is recommissioned\n"
