@@ -222,9 +222,10 @@ def _set_state(state: ClusterState, change: SetState, now_ms: int) -> ClusterSta
         return state
     if node.state == REMOVED:
         if change.state != DEAD:
+            is_unique = sum(one.name == node.name for one in state.nodes) == 1
             raise Refused(
                 f"{node.name} was removed; if its data directory still exists, take it back with: quoit node "
-                f"recommission {node.name}"
+                f"recommission {node.name if is_unique else node.id}"
             )
         taken = any(one.name == node.name and one.state != REMOVED for one in state.nodes)
         node = _replace(node, name=f"{node.name}-{node.id}" if taken else node.name)

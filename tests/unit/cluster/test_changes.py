@@ -267,6 +267,18 @@ def test_a_node_that_goes_is_called_back_before_it_is_drained(state):
     assert change_cluster(back, SetState(1, "draining"), 4000).node(1).state == "draining"
 
 
+def test_advice_uses_the_number_of_a_removed_node_whose_name_means_another_one(state):
+    def remove(state, number):
+        dead = change_cluster(state, SetState(number, "dead"), 2000)
+        return change_cluster(dead, SetState(number, "removed"), 2000)
+
+    gone = remove(state, 3)
+    refused(gone, SetState(3, "draining"), "quoit node recommission n3")
+    replaced = change_cluster(gone, Join(NodeRecord(id=4, name="n3")), 2000)
+    refused(replaced, SetState(3, "draining"), "quoit node recommission 3")
+    refused(remove(replaced, 4), SetState(3, "draining"), "quoit node recommission 3")
+
+
 def test_a_name_is_free_again_when_its_node_was_removed(state):
     gone = change_cluster(change_cluster(state, SetState(3, "dead"), 0), SetState(3, "removed"), 0)
     after = change_cluster(gone, Join(NodeRecord(id=0, name="n3")), 2000)
