@@ -109,6 +109,16 @@ def test_a_refused_removal_recommends_only_what_can_work():
         assert "decommission" not in str(refused.value) and "add a node" not in str(refused.value)
 
 
+def test_a_removal_can_be_repeated_before_the_replicas_are_replaced():
+    site = Site()
+    site.settings(dead_after_s=1)
+    site.cluster.stop(3)
+    site.until(lambda: states(site)["n3"] == "dead")
+    removed = site.insist("remove", "n3")
+    assert removed["state"] == REMOVED and 3 in site.members_of(0)
+    assert site.command("remove", "n3") == removed
+
+
 def test_a_decommission_that_needs_a_frozen_node_waits_and_keeps_all_copies():
     site = Site(founders=(1, 2, 3, 4), shards=4)
     site.wait(2)

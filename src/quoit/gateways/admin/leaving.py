@@ -116,8 +116,8 @@ def _how_to_recover(member: Member) -> str:
 def check_remove(member: Member, state: ClusterState, record: NodeRecord) -> None:
     """Raise Wrong while the node keeps replicas, which the cluster would lose. A dead node may be removed
     unless a shard needs its replica for a quorum. Only the shards' leaders know who has replicas, so each of
-    them must have told this node. No shard needs an observer."""
-    if record.observer:
+    them must have told this node. No shard needs an observer, and repeating a removal changes nothing."""
+    if record.observer or record.state == REMOVED:
         return
     keeps = [
         shard
