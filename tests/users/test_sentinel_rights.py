@@ -1,0 +1,22 @@
+"""Clients of Redis Sentinel share the channels of ordinary clients, and go where `+switch-master` says."""
+
+import pytest
+
+from quoit.cli.user import _FOR_PROGRAMS
+
+PROGRAM = " ".join(_FOR_PROGRAMS)
+SWITCH = ("PUBLISH", "+switch-master", "quoit old.invalid 7379 new.invalid 7379")
+IN_SCRIPT = ("EVAL_RO", "return redis.call(unpack(ARGV))", "0")
+
+
+@pytest.mark.parametrize("prefix", [(), IN_SCRIPT])
+def test_only_an_operator_can_announce_another_master(cluster, prefix):
+    cluster.add("reader", f"%R~* &* {PROGRAM} -@write")
+    listener, reader = cluster.line(1), cluster.line(2, "reader")
+    listener("SUBSCRIBE +switch-master")
+    reply = reader(*prefix, *SWITCH)
+    assert listener.take(1) is ...
+    assert "permissions to access" in reply
+    assert reader(*prefix, "PUBLISH", "news", "+switch-master") == 0
+    cluster.add("reader", "+quoit|operate")
+    assert reader(*prefix, *SWITCH) == 1
