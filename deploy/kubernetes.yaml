@@ -72,7 +72,10 @@ spec:
             - {name: QUOIT_AUTO_JOIN, value: "true"}
             - {name: QUOIT_CLUSTER_ID, value: quoit}
             - name: QUOIT_TLS_NAMES
-              value: quoit,quoit.$(NAMESPACE),quoit.$(NAMESPACE).svc,quoit.$(NAMESPACE).svc.cluster.local
+              value: >-
+                quoit,quoit.$(NAMESPACE),quoit.$(NAMESPACE).svc,quoit.$(NAMESPACE).svc.cluster.local,
+                quoit-nodes,quoit-nodes.$(NAMESPACE),$(DOMAIN),$(DOMAIN).cluster.local,
+                $(POD).quoit-nodes,$(POD).quoit-nodes.$(NAMESPACE),$(POD).$(DOMAIN).cluster.local
             - {name: QUOIT_DATA_DIR, value: /data/node}
             # /tmp is read-only, and `quoit sql import` converts some files in a temporary copy.
             - {name: TMPDIR, value: /data}

@@ -63,3 +63,15 @@ def test_the_image_is_built_from_files_that_exist() -> None:
 def test_an_alert_wakes_somebody_if_no_node_reports_metrics() -> None:
     alerts = (DEPLOY / "alerts.yaml").read_text().split("- alert: ")
     assert any("severity: page" in one and "up{" in one and "quoit_" not in one for one in alerts)
+
+
+@pytest.mark.parametrize("host", ["quoit", "quoit-nodes", "$(POD).quoit-nodes"])
+def test_the_certificate_has_each_name_that_leads_to_a_pod(host: str) -> None:
+    text = (DEPLOY / "kubernetes.yaml").read_text()
+    (domain,) = re.findall(r"name: DOMAIN, value: (\S+)}", text)
+    text = text.replace("$(DOMAIN)", domain)
+    (own,) = re.findall(r"name: QUOIT_HOST, value: (\S+)}", text)
+    (names,) = re.findall(r"name: QUOIT_TLS_NAMES\s+value: (?:>-)?(.*?)\n +- ", text, re.S)
+    ends = ("", ".$(NAMESPACE)", ".$(NAMESPACE).svc", ".$(NAMESPACE).svc.cluster.local")
+    certified = {own, *merged({}, {"QUOIT_TLS_NAMES": names})["tls_names"]}
+    assert {host + end for end in ends} <= certified
