@@ -20,3 +20,15 @@ def test_only_an_operator_can_announce_another_master(cluster, prefix):
     assert reader(*prefix, "PUBLISH", "news", "+switch-master") == 0
     cluster.add("reader", "+quoit|operate")
     assert reader(*prefix, *SWITCH) == 1
+
+
+def test_a_program_needs_the_documented_rules_to_follow_the_master(cluster):
+    cluster.add("shop", f"~shop:* &shop:* {PROGRAM}")
+    shop = cluster.line(2, "shop")
+    assert shop("SENTINEL SENTINELS quoit")[0][0] == b"name"
+    assert shop("ROLE").startswith("NOPERM")
+    assert shop("SUBSCRIBE +switch-master").startswith("NOPERM")
+    cluster.add("shop", "+role &+switch-master")
+    assert shop("ROLE")[0] == b"master"
+    assert shop(*SWITCH).startswith("NOPERM")
+    assert shop("SUBSCRIBE +switch-master") == [b"subscribe", b"+switch-master", 1]
