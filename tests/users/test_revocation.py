@@ -76,6 +76,20 @@ def test_a_command_behind_a_blocked_one_does_not_run_later(cluster):
     assert admin("EXISTS a") == 0 and shop.pipe.closed
 
 
+def test_even_an_added_right_ends_a_pipeline_that_stays_blocked(cluster):
+    cluster.add("shop", "+@all ~a ~b")
+    alone, followed = cluster.line(2, "shop"), cluster.line(2, "shop")
+    alone.send("BLPOP a 0")
+    followed.send("BLPOP b 0", "GET a")
+    cluster.run(0.1)
+    cluster.add("shop", "~c")
+    assert followed.pipe.closed and not alone.pipe.closed
+    admin = cluster.line()
+    admin("RPUSH b 1")
+    cluster.run(1)
+    assert admin("LLEN b") == 1
+
+
 def test_subscribers_and_monitors_lose_their_connection_with_their_right(cluster):
     cluster.add("shop", "+@all ~* &news &sport")
     news, sport, monitor = (cluster.line(2, "shop") for _ in range(3))
