@@ -77,6 +77,16 @@ def test_a_certificate_logs_in_a_user_whose_name_is_not_utf_8(cluster, monkeypat
     assert cluster.line()("ACL WHOAMI") == b"sh\xf6p"
 
 
+def test_reset_ends_the_log_in_of_a_certificate(cluster, monkeypatch):
+    cluster.add("shop", "+acl|whoami")
+    assert cluster.line()("ACL SETUSER default >secret") == b"OK"
+    monkeypatch.setattr(Pipe, "get_extra_info", staticmethod({"quoit_user": "shop"}.get))
+    shop = cluster.line()
+    assert shop("ACL WHOAMI") == b"shop"
+    assert shop("RESET") == b"RESET"
+    assert shop("ACL WHOAMI").startswith("NOAUTH")
+
+
 def test_too_many_passwords_are_refused_before_all_are_hashed(cluster, monkeypatch):
     """Log-ins wait for the same thread, and each password is compared with all earlier ones."""
     hashed = []
