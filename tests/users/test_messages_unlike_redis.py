@@ -34,3 +34,16 @@ def test_the_last_of_two_values_counts(cluster):
     admin = cluster.line()
     assert admin(f"CONFIG SET {SETTING} El {SETTING} Eh") == b"OK"
     assert admin(f"CONFIG GET {SETTING}")[1] == b"hE"
+
+
+@pytest.mark.parametrize(("groups", "flags"), [([[1], [2], [3]], b"xE"), ([[1, 2, 3]], b"")])
+def test_the_setting_lasts_as_long_as_any_node_runs(cluster, groups, flags):
+    cluster.line()(f"CONFIG SET {SETTING} Ex")
+    cluster.run(1)
+    for nodes in groups:
+        for node in nodes:
+            cluster.kill(node)
+        for node in nodes:
+            cluster.restart(node)
+        cluster.run(2)
+    assert cluster.line()(f"CONFIG GET {SETTING}")[1] == flags

@@ -114,7 +114,7 @@ Where it deviates from Redis 7.2, on purpose:
   - EVAL_RO, EVALSHA_RO and FCALL_RO may publish. They run again if their reply is lost, so their messages
     can arrive twice. On several shards, a lost reply above 64 KiB can give UNKNOWN instead. On one shard,
     that can happen to a user with limited rights, and to a MULTI that only reads.
-  - CONFIG SET notify-keyspace-events changes all nodes, until all of them have been restarted. The events for
+  - CONFIG SET notify-keyspace-events changes all nodes, until all are down at the same time. The events for
     new keys (`n`) and missing ones (`m`) do not exist. Each command on a stream sends one event if it
     changes the stream or its groups: `xack`, `xclaim` or `xreadgroup`, but no `xtrim` after `xadd`.
     A command sends no event for a stream in which it finds nothing and only marks a consumer as seen.
