@@ -8,7 +8,7 @@ keys are locked.
 
 Of the keys that a round wants, only the first one is certainly needed: the others are guesses, or the
 commands have used them because they took that one for missing. So only its shard may delay the search for
-lack of a leader, and only its loss (runtime/lost.py) may fail the search.
+lack of a leader, and only its size or its loss (runtime/lost.py) may fail the search.
 """
 
 from collections.abc import Callable
@@ -47,7 +47,7 @@ class Search:
               database is locked, so the search ends there
     bytes     shard -> size of what it has shown
     names     shard -> size of the names that it was asked for
-    most      (shard, database) -> how many keys a round reads there, if one of its keys is lost
+    most      (shard, database) -> how many keys a round reads there, if one of its keys is lost or too large
     ended     whether `found` or `failed` was called
     """
 
@@ -134,13 +134,15 @@ class Search:
             return
         errors = []
         for number, ((place, keys), reply) in enumerate(zip(parts.items(), replies, strict=True)):
-            if reply.startswith(b"-LOST") and (number or len(keys) > 1):
-                # The error does not say which key is lost.
+            # While there are guesses, it is faster to drop all of them (`_read_less`).
+            is_large = reply.startswith(b"-ERR too much") and not self.borrowed.ahead
+            if (is_large or reply.startswith(b"-LOST")) and (number or len(keys) > 1):
+                # The error does not say which key has caused it.
                 self.most[place] = len(keys) // 2
             elif reply[:1] == b"-":
                 errors.append(reply)
             elif place in self.most and len(keys) >= self.most[place]:
-                # The commands may have passed the lost key, and need many others.
+                # The commands may have passed that key, and need many others.
                 self.most[place] = 2 * len(keys)
         too_much = any(error.startswith(b"-ERR too much") for error in errors)
         if errors and not too_much:

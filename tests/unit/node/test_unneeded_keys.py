@@ -2,6 +2,7 @@
 
 import pytest
 
+from quoit.base import limits
 from quoit.data.errors import LOST, CommandError
 from quoit.data.keys import physical_key
 from quoit.shard.borrowed import Borrowed
@@ -127,3 +128,17 @@ def test_a_lost_key_before_keys_in_a_branch_that_is_not_taken_does_not_fail_a_sc
     lose(cluster, "fallback")
     otherwise = "redis.call('GET', 'fallback') or redis.call('KEYS', 'x*')"
     assert unless_cached(cluster, Client(cluster, 1), otherwise) == b":3\r\n"
+
+
+@pytest.mark.parametrize("shard", [0, 1])
+@pytest.mark.parametrize("is_needed", [False, True])
+def test_a_large_key_fails_only_the_scripts_that_need_it(shard, is_needed, monkeypatch):
+    cluster = Cluster(size=1, shards=2)
+    client, large = Client(cluster, 1), key_in(cluster, shard, "large")
+    keys = [key_in(cluster, 1, name) for name in "abcde"]
+    fill(client, "names", keys, keys[-1] if is_needed else None)
+    client.ask("SET", large, "0" * 9000)
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 5000)
+    reply = client.ask("EVAL", FALLBACK, "0", large, *keys)
+    assert reply.startswith(b"-ERR too much is needed" if is_needed else b":5\r\n")
+    assert settled(cluster)
