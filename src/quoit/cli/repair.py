@@ -142,9 +142,8 @@ def _repair(
     from quoit.runtime.nodes_file import config_of, read_view
     from quoit.runtime.quarantine import lacks_salvaged_data
     from quoit.runtime.record_file import RECORD_FILE
-    from quoit.runtime.spares import forget_options
+    from quoit.runtime.spares import SparedEngine
     from quoit.shard.bridging import Bridged
-    from quoit.storage.engine import RocksEngine
     from quoit.storage.identity import IDENTITY_FILE
 
     bridged = Bridged()
@@ -175,9 +174,8 @@ def _repair(
         try:
             # RocksDB would create a missing folder without syncing its parent.
             disk = RealDisk(str(data))
-            # The saved options would allow a merge for which the disk may no longer have room.
-            forget_options(data)
-            with closing(RocksEngine(str(data), disk.free_bytes)) as engine:
+            # RocksDB begins a new manifest, which needs its spare copy.
+            with closing(SparedEngine(str(data), disk.free_bytes)) as engine:
                 log, recovery = open_log(
                     PatientDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine,
                     str(directory), has_run=may_exist(directory / RECORD_FILE.name),
