@@ -16,6 +16,7 @@ from quoit.cli.shared import CONFLICT, FAILED, NOT_FOUND, fail, new_app, print_j
 from quoit.runtime.paths import exists, expanded, may_exist
 
 if TYPE_CHECKING:
+    from quoit.runtime.partial_flush import Versions
     from quoit.shard.bridging import Bridged
 
 __all__ = ["main"]
@@ -168,8 +169,7 @@ def _repair(
         has_log = any(directory.glob("log/[0-9]*.log"))
         data = directory / "data"
         check_manifest(data)
-        if read_data and exists(data / "CURRENT"):
-            _read_all(data)
+        versions = _read_all(data) if read_data and exists(data / "CURRENT") else None
         kept = _keep(directory) if accept_loss else None
         try:
             # RocksDB would create a missing folder without syncing its parent.
@@ -195,6 +195,12 @@ def _repair(
         raise BadRequest(
             "the log is damaged, and other nodes had a part of the data, so it cannot be repaired alone; "
             f"restore a copy of the directory.{_where(kept)}"
+        )
+    if versions is not None and not recovery.lost and versions.are_ahead_of(recovery):
+        raise BadRequest(
+            "the data contain a part of writes that the log lacks, so transactions and large values may be "
+            "incomplete. If you have just made this copy, the store was saving its data meanwhile: make "
+            f"another one. Otherwise the node can be started, but prefer a backup.{_where(kept)}"
         )
     found = "the log is sound" if has_log else "there was no log, so writes may be missing"
     text = f"{recovery.mended or found}. The node can be started."
@@ -229,16 +235,16 @@ def _ask_for_salvage(directory: Path, error: EngineDamaged) -> str:
     )
 
 
-def _read_all(data: Path) -> None:
-    """Raise BadRequest if a table is damaged. RocksDB checks every block that it reads."""
+def _read_all(data: Path) -> "Versions":
+    """Raises BadRequest if a table is damaged. RocksDB checks every block that it reads."""
+    from quoit.runtime.partial_flush import Versions
     from quoit.runtime.spares import forget_options
     from quoit.storage.engine import RocksEngine
 
     forget_options(data)
     try:
         with closing(RocksEngine(str(data), read_only=True)) as engine:
-            for _ in engine.scan(b"", b"\xff"):
-                pass
+            return Versions(engine.scan(b"", b"\xff"))
     except EngineDamaged as error:
         raise BadRequest(
             f"the data are damaged ({error}); they were not changed. If you have just made this copy, "
