@@ -282,6 +282,10 @@ def _doubts(bridged: "Bridged", path: Path) -> list[str]:
             path.write_text("\n".join([*whole, ""]))
         except OSError:
             lines = whole
+    if bridged.merged:
+        lines.append(
+            "A SQLite database that has its later changes can be corrupt. Run PRAGMA integrity_check on it."
+        )
     if bridged.libraries_set_back:
         lines.append("The function libraries are as they were before the gap. Load them again.")
     return lines
