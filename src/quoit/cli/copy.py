@@ -7,7 +7,7 @@ import sqlite3
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -43,14 +43,15 @@ _LOST = (
 class _Operator:
     """The user of the command. Everything goes to standard error.
 
-    is_asked   whether the signal to cut over has come
-    _written   keys written since the last line
-    _change_s  when a round last wrote something; None before the first round
+    is_asked        whether the signal to cut over has come
+    is_interrupted  whether a finalizer has swallowed a KeyboardInterrupt. The next step raises it again
+    _written        keys written since the last line
+    _change_s       when a round last wrote something; None before the first round
     """
 
     def __init__(self, idle_s: float | None, as_json: bool) -> None:
         self._idle_s, self._as_json = idle_s, as_json
-        self.is_asked = False
+        self.is_asked = self.is_interrupted = False
         self._written = 0
         self._line_s = 0.0
         self._change_s: float | None = None
@@ -59,10 +60,20 @@ class _Operator:
         if not self._as_json:
             say(text)
 
-    def showing(self, what: str) -> AbstractContextManager[Callable[[float, int], None]]:
-        return showing(what, quiet=self._as_json)
+    @contextmanager
+    def showing(self, what: str) -> Iterator[Callable[[float, int], None]]:
+        with showing(what, quiet=self._as_json) as show:
+
+            def progress(part: float, size: int) -> None:
+                if self.is_interrupted:
+                    raise KeyboardInterrupt
+                show(part, size)
+
+            yield progress
 
     def cuts_over(self, written: int, backlog: int) -> bool:
+        if self.is_interrupted:
+            raise KeyboardInterrupt
         now_s = time.monotonic()
         if self._change_s is None:
             _has_pressed_enter()  # What was typed during the copy is no answer.
@@ -171,6 +182,15 @@ def _store(url: str, role: str, as_json: bool, *, must_exist: bool) -> Store:
 @contextmanager
 def _signals(operator: _Operator) -> Iterator[None]:
     """Let SIGUSR1 cut over. Other signals act as Ctrl-C does, so that the source gets its setting back."""
+
+    def note_interrupt(error: "sys.UnraisableHookArgs") -> None:
+        # No exception can leave a finalizer, and each pipeline of redis-py has one.
+        if error.exc_type is KeyboardInterrupt:
+            operator.is_interrupted = True
+        else:
+            report(error)
+
+    report, sys.unraisablehook = sys.unraisablehook, note_interrupt
     before = signal.signal(signal.SIGUSR1, lambda *_: setattr(operator, "is_asked", True))
     try:
         with interruptible():
@@ -180,6 +200,7 @@ def _signals(operator: _Operator) -> Iterator[None]:
         raise
     finally:
         signal.signal(signal.SIGUSR1, before)
+        sys.unraisablehook = report
 
 
 @contextmanager

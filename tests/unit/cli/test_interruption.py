@@ -58,3 +58,27 @@ def test_a_signal_that_arrives_in_a_finalizer_has_to_be_repeated_a_second_later(
         signal.raise_signal(signal.SIGTERM)
     assert KeyboardInterrupt in ignored
     assert now_s == 1
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("follows", [False, True])
+def test_a_copy_ends_after_a_signal_that_arrives_in_a_finalizer(monkeypatch, number, follows):
+    class Pipeline:
+        def __del__(self):
+            signal.raise_signal(number)
+
+    class Broken:
+        def __del__(self):
+            raise ValueError
+
+    operator, ignored = copy._Operator(None, as_json=True), []
+    monkeypatch.setattr("sys.unraisablehook", lambda error: ignored.append(error.exc_type))
+    with interrupted_by(signal.SIGINT), pytest.raises(KeyboardInterrupt), copy._signals(operator):
+        Broken()
+        Pipeline()
+        if follows:
+            operator.cuts_over(0, 0)
+        else:
+            with operator.showing("copying") as progress:
+                progress(0.5, 1)
+    assert ignored == [ValueError]
