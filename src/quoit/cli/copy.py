@@ -46,7 +46,7 @@ class _Operator:
     is_asked        whether the signal to cut over has come
     is_interrupted  whether a finalizer has swallowed a KeyboardInterrupt. The next step raises it again
     _written        keys written since the last line
-    _change_s       when a round last wrote something; None before the first round
+    _change_s       when a round last wrote something or found the source in use; None before the first round
     """
 
     def __init__(self, idle_s: float | None, as_json: bool) -> None:
@@ -71,7 +71,7 @@ class _Operator:
 
             yield progress
 
-    def cuts_over(self, written: int, backlog: int) -> bool:
+    def cuts_over(self, written: int, backlog: int, *, is_in_use: bool = False) -> bool:
         if self.is_interrupted:
             raise KeyboardInterrupt
         now_s = time.monotonic()
@@ -81,7 +81,7 @@ class _Operator:
             self.say("following the source. To finish, stop its writers; then")
             self.say(f"  {how}: kill -USR1 {os.getpid()}")
             self._line_s = now_s + _LINE_S
-        if self._change_s is None or written:
+        if self._change_s is None or written or is_in_use:
             self._change_s = now_s
         self._written += written
         if now_s >= self._line_s:

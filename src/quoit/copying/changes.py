@@ -34,6 +34,10 @@ class Changes(Protocol):
     def backlog(self) -> int:
         """How many keys `take` would return."""
 
+    def writes(self) -> int:
+        """A number that grows when a client writes a key. Deletions do not count, because expiry looks
+        the same."""
+
     def catch_up(self) -> None:
         """Wait until `take` knows the changes that were made before this call."""
 
@@ -118,6 +122,7 @@ class Listener(ABC):
     break the thread connects again, and `take` then asks for a pass over all keys.
 
     _changed  (database, key) since the last `take`, at most COPY_CHANGED_KEYS_MAX
+    _writes   how many changes surely came from clients
     _is_lost  whether `_changed` is incomplete
     _is_open  whether changes are arriving now
     _error    why they are not
@@ -127,6 +132,7 @@ class Listener(ABC):
         self._source, self._wants = source, wants
         self._lock = threading.Lock()
         self._changed: dict[tuple[int, bytes], None] = {}
+        self._writes = 0
         self._is_lost = self._is_open = False
         self._error: QuoitError | None = None
         self._stop = threading.Event()
@@ -151,6 +157,9 @@ class Listener(ABC):
     def backlog(self) -> int:
         return len(self._changed)
 
+    def writes(self) -> int:
+        return self._writes
+
     def close(self) -> None:
         self._stop.set()
         if self._thread.is_alive():
@@ -173,11 +182,12 @@ class Listener(ABC):
         self._lose()
         self._error, self._is_open = None, True
 
-    def _add(self, db: int, key: bytes) -> None:
+    def _add(self, db: int, key: bytes, *, is_write: bool = True) -> None:
         if len(self._changed) >= COPY_CHANGED_KEYS_MAX:
             self._lose()
         if self._wants(db, key):
             with self._lock:
+                self._writes += is_write
                 self._changed[db, key] = None
 
     def _lose(self) -> None:

@@ -34,8 +34,9 @@ class Operator(Protocol):
     def showing(self, what: str) -> AbstractContextManager[Callable[[float, int], None]]:
         """A pass begins. The function takes the part that is done, and its bytes."""
 
-    def cuts_over(self, written: int, backlog: int) -> bool:
-        """Whether to stop following, after so many keys were written since the last call."""
+    def cuts_over(self, written: int, backlog: int, *, is_in_use: bool) -> bool:
+        """Whether to stop following, after so many keys were written since the last call. `is_in_use`
+        says that a client has written to the source meanwhile, even if that has left nothing to copy."""
 
 
 def move(
@@ -265,7 +266,7 @@ class _Work:
         """Copy everything and then what changes, until the operator cuts over. Compare at the end."""
         self._copier.follows = True
         self.copy(changes)
-        libraries_s = 0.0
+        libraries_s, writes = 0.0, 0
         while True:
             tally = Tally()
             while not self._round(changes, tally):
@@ -276,7 +277,10 @@ class _Work:
             if time.monotonic() >= libraries_s:
                 self._copier.libraries(tally)
                 libraries_s = time.monotonic() + _LIBRARIES_S
-            if self._operator.cuts_over(tally.written, changes.backlog()):
+            before, writes = writes, changes.writes()
+            if self._operator.cuts_over(
+                tally.written, changes.backlog(), is_in_use=writes > before
+            ):
                 return self._finish(changes)
             time.sleep(_ROUND_S)
 

@@ -17,6 +17,8 @@ __all__ = ["SETTING", "Notifications", "restore_setting"]
 
 SETTING = "notify-keyspace-events"
 _NEEDED = "Kg$lshzxet"
+_WITHOUT_WRITER = frozenset((b"expired", b"hexpired", b"del", b"evicted", b"keymiss"))
+"""Events that also occur while no client writes. `del` follows the expiry of a hash's last field."""
 _CHECK_S = 1.0
 _CATCH_UP_S = 2.0
 
@@ -96,4 +98,4 @@ class Notifications(Listener):
             elif message[0] == b"pmessage":
                 db, _, key = message[2].removeprefix(b"__keyspace@").partition(b"__:")
                 if db.isdigit():
-                    self._add(int(db), key)
+                    self._add(int(db), key, is_write=message[3] not in _WITHOUT_WRITER)

@@ -19,6 +19,7 @@ _WITHOUT_KEYS = frozenset(
     (b"PING", b"REPLCONF", b"MULTI", b"EXEC", b"PUBLISH", b"SPUBLISH", b"SCRIPT", b"FUNCTION")
 )
 _ALL_KEYS = frozenset((b"FLUSHALL", b"FLUSHDB", b"SWAPDB"))
+_LIKE_EXPIRY = frozenset((b"DEL", b"UNLINK", b"HDEL"))
 
 
 class Replication(Listener):
@@ -94,7 +95,7 @@ class Replication(Listener):
             self._lose()
             return
         for key in keys:
-            self._add(db, key)
+            self._add(db, key, is_write=name not in _LIKE_EXPIRY)
         if name == b"MOVE":
             self._add(int(args[2]), args[1])
         elif name == b"COPY":

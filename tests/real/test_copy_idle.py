@@ -1,0 +1,76 @@
+"""What `quoit copy --until-idle` takes for a change of its source."""
+
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from quoit.cli.copy import _Operator
+from quoit.copying.changes import Listener
+from tests.real.nodes import until
+from tests.real.test_copy import SETTING, copy, new, old, servers, state  # noqa: F401  (fixtures)
+
+# ruff: noqa: F811  (Tests name the fixtures that are imported.)
+
+pytestmark = pytest.mark.slow
+
+ROUNDS = 5
+
+
+@pytest.fixture(params=["replication", "notifications", "quoit"])
+def sides(request, old, new):
+    """The source, its address for the copy, and the target."""
+    if request.param == "quoit":
+        return new, new.url, old
+    old.call("CONFIG", "SET", SETTING, "Km")  # This announces even the copy's own reads.
+    login = "//managed:sesame@" if request.param == "notifications" else "//"
+    return old, old.url.replace("//", login), new
+
+
+@pytest.fixture
+def seconds_followed(sides, monkeypatch):
+    """Copies with `--until-idle 2`. Each round takes a second, and the first ones begin with a step."""
+    now_s, take, cuts_over = 0, Listener.take, _Operator.cuts_over
+
+    def tick(*args, **more):
+        nonlocal now_s
+        now_s += 1
+        assert now_s < 100, "the copy does not end"
+        return cuts_over(*args, **more)
+
+    def run(step):
+        due = set(range(1, ROUNDS))
+
+        def take_after_step(listener):
+            if now_s in due:
+                due.remove(now_s)
+                step(now_s)
+                until(lambda: listener.backlog() > 0)
+            return take(listener)
+
+        monkeypatch.setattr(Listener, "take", take_after_step)
+        monkeypatch.setattr(_Operator, "cuts_over", tick)
+        monkeypatch.setattr("quoit.cli.copy.time", SimpleNamespace(monotonic=lambda: now_s))
+        assert copy(sides[1], sides[2].url, "--until-idle", "2") == 0
+        return now_s
+
+    return run
+
+
+def test_a_queue_whose_jobs_are_taken_at_once_is_not_idle(sides, seconds_followed):
+    assert seconds_followed(lambda _: sides[0].play("RPUSH jobs a | LPOP jobs")) >= ROUNDS + 2
+
+
+def test_a_source_whose_keys_only_expire_is_idle(sides, seconds_followed):
+    source, _, target = sides
+    at_s = int(time.time()) + 2
+    source.play(f"SET session a EXAT {at_s} | HSET cart a 1 | HEXPIREAT cart {at_s} FIELDS 1 a")
+    source.play("MSET 1 a 2 a 3 a 4 a")
+
+    def expire(second):
+        until(lambda: time.time() > at_s + 0.1)
+        for side in (source, target):
+            # A replica learns of expiry as DEL. This one also gives each round something to wait for.
+            side.play(f"GET session | HGET cart a | DEL {second}")
+
+    assert seconds_followed(expire) == 3
