@@ -287,3 +287,22 @@ def test_a_refused_copy_says_that_it_ignores_the_usual_password(
 def test_a_user_who_may_not_list_the_contracts_can_copy_keys(old, new):
     old.play("SET key 1")
     assert copy(old.url, limited(new, "~* -function"), "--keys", "*") == 0
+
+
+def test_a_key_that_a_client_deletes_in_the_target_is_copied_again(old, new, follow):
+    """move-from-redis.md states this limit. A key that the target has evicted or lost looks the same."""
+    old.play("RPUSH jobs a")
+    tally, _ = follow(old.url, new.url, lambda: new.play("LPOP jobs"))
+    assert (tally.different, tally.conflicts, new.call("LPOP", "jobs")) == (0, 0, b"a")
+    assert copy(old.url, new.url) == 0
+    assert new.call("LPOP", "jobs") == b"a"
+
+
+def test_a_copy_that_ends_with_conflicts_forgets_which_keys_it_has_written(old, new):
+    """move-from-redis.md states this limit."""
+    old.play("MSET both 1 session 1")
+    new.play("SET both 2")
+    assert copy(old.url, new.url) == 5
+    old.play("DEL session")
+    assert copy(old.url, new.url, "--replace") == 0
+    assert new.call("EXISTS", "session")
