@@ -78,6 +78,19 @@ def test_rq_jobs_that_wait_for_other_jobs_are_not_counted(tmp_path):
         assert {queue[name] for name in ("waiting", "running", "scheduled", "failed")} == {0}
 
 
+def test_rq_jobs_behind_a_rate_limit_or_another_prefix_are_not_counted(tmp_path):
+    """console.md states these limits."""
+    with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
+        db.sadd("rq:queues", "rq:queue:mail")
+        db.sadd("rq:rl-keys", "api")
+        db.zadd("rq:rl:api:rate_limited", {"a": 1})
+        db.hset("rq:job:a", "origin", "mail")
+        db.sadd("shop:queues", "shop:queue:orders")
+        db.rpush("shop:queue:orders", "b")
+        (queue,) = Browser(cluster.nodes[0]["admin"]).get("/v1/queues")["queues"]
+        assert (queue["name"], queue["waiting"], queue["scheduled"]) == ("mail", 0, 0)
+
+
 def test_an_rq_worker_whose_key_has_expired_is_not_counted(tmp_path):
     """A killed worker stays in its queue's set until another one cleans up."""
     with Cluster(tmp_path).started(1) as cluster, client_at(port_of(cluster.nodes[0])) as db:
