@@ -5,7 +5,7 @@ import os
 import shutil
 import sys
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, contextmanager, redirect_stdout, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -67,7 +67,8 @@ def repair(
         fail(NOT_FOUND, "NO_DIRECTORY", why_no_node(directory), as_json=json)
     _warn_of_links(directory)
     try:
-        with _for_owner(directory, owned):
+        # The engine logs warnings, which structlog prints to standard output by default.
+        with _for_owner(directory, owned), redirect_stdout(sys.stderr):
             text = _repair(directory, accept_loss, stop_at_gap, read_data=read_data)
     except DataLost as error:
         fail(CONFLICT, "DATA_LOST", str(error), as_json=json)
