@@ -72,6 +72,12 @@ def repair(
             text = _repair(directory, accept_loss, stop_at_gap, read_data=read_data)
     except DataLost as error:
         fail(CONFLICT, "DATA_LOST", str(error), as_json=json)
+    except EngineDamaged as error:
+        hint = (
+            "if you have just made this copy, make another one; otherwise restore a backup, or start the "
+            "node, which salvages what it can when it reads the damaged part"
+        )
+        fail(FAILED, "NOT_REPAIRED", str(error), hint, as_json=json)
     except (QuoitError, OSError) as error:
         fail(FAILED, "NOT_REPAIRED", str(error), as_json=json)
     if json:

@@ -11,6 +11,7 @@ import pytest
 
 from quoit.base.errors import DiskFull
 from quoit.cli.main import dispatch
+from quoit.cluster.command import RECORD_KEY
 from quoit.data.keys import physical_key
 from quoit.data.record import STRING, encode_record
 from quoit.quorum.agreement import EFFECTS
@@ -110,3 +111,17 @@ def test_the_repair_says_how_to_avoid_a_salvage_of_restored_files(store, capsys,
     begin_start(store)
     assert any(store.glob("data.damaged*")) != deletes_note
     assert f"delete {store / 'damage.json'}" in capsys.readouterr().err
+
+
+def test_a_check_says_what_to_do_about_a_damaged_cluster_record(tmp_path, capsys):
+    """The spare copies need this record, so the repair reads it before the log."""
+    with_gap(tmp_path)
+    record = random.Random(1).randbytes(5000)
+    with closing(RocksEngine(str(tmp_path / "data"))) as engine:
+        engine.write([([], {RECORD_KEY: record})])
+        engine.flush()
+    (table,) = tmp_path.glob("data/*.sst")
+    table.write_bytes(table.read_bytes().replace(record[100:116], bytes(16)))
+    assert dispatch(["repair", str(tmp_path)]) == 1
+    assert "start the node" in capsys.readouterr().err
+    assert not (tmp_path / "damage.json").exists()
