@@ -143,6 +143,7 @@ def _repair(
     directory: Path, accept_loss: bool, stop_at_gap: bool, *, read_data: bool = False
 ) -> str:
     """Repair the directory, and return what happened as text for people."""
+    from quoit.node.shards import first_places
     from quoit.runtime.alone import open_log
     from quoit.runtime.directory import take_over
     from quoit.runtime.disk import PatientDisk, RealDisk
@@ -173,6 +174,7 @@ def _repair(
                 "the node stopped while it was salvaging damaged data; nothing was changed. Start it, so "
                 "that it completes the salvage. It says so if it still needs a repair"
             )
+        config = config_of(view, view.nodes[0])
         has_log = any(directory.glob("log/[0-9]*.log"))
         data = directory / "data"
         check_manifest(data)
@@ -184,7 +186,7 @@ def _repair(
             # RocksDB begins a new manifest, which needs its spare copy.
             with closing(SparedEngine(str(data), disk.free_bytes)) as engine:
                 log, recovery = open_log(
-                    PatientDisk(str(directory / "log")), config_of(view, view.nodes[0]), engine,
+                    PatientDisk(str(directory / "log")), config, engine,
                     str(directory), has_run=may_exist(directory / RECORD_FILE.name),
                     accept_loss=accept_loss, bridged=None if stop_at_gap else bridged,
                 )  # fmt: skip
@@ -203,7 +205,7 @@ def _repair(
             "the log is damaged, and other nodes had a part of the data, so it cannot be repaired alone; "
             f"restore a copy of the directory.{_where(kept)}"
         )
-    if versions is not None and not recovery.lost and versions.are_ahead_of(recovery):
+    if versions and not recovery.lost and versions.are_ahead_of(recovery, first_places(config)):
         raise BadRequest(
             "the data contain a part of writes that the log lacks, so transactions and large values may be "
             "incomplete. If you have just made this copy, the store was saving its data meanwhile: make "

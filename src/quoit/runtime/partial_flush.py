@@ -9,13 +9,13 @@ counter that the state records and the log know.
 from collections.abc import Iterable
 
 from quoit.base.ids import Slot
-from quoit.base.limits import SLOTS
 from quoit.base.slots import META_DB
 from quoit.data.effects import decode_effects
 from quoit.data.keys import MAIN, position_of
 from quoit.data.record import version_of
+from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import EFFECTS, TAKE, Entry
-from quoit.shard.state import decode_state, state_key
+from quoit.shard.state import ShardState, decode_state, state_key
 from quoit.storage.api import Recovery
 
 __all__ = ["Versions"]
@@ -42,20 +42,24 @@ class Versions:
             elif _STATES_LOW <= key < _STATES_HIGH:
                 self._states[int.from_bytes(key[1:], "big")] = decode_state(raw)
 
-    def are_ahead_of(self, recovery: Recovery) -> bool:
-        """Whether a key is certainly newer than what its shard reaches when it replays this log."""
+    def are_ahead_of(self, recovery: Recovery, first: Iterable[ShardRange]) -> bool:
+        """Whether a key is certainly newer than what its shard reaches when it replays this log. `first`
+        has the places of the first shards, which have no state records until a flush is complete."""
         logged = {shard: _last_seq(one.entries) for shard, one in recovery.shards.items()}
-        if not self._states:
-            return bool(logged) and self._exceeds(0, SLOTS - 1, max(logged.values()))
+        states = self._states or {
+            place.id: ShardState(slot_low=place.slot_low, slot_high=place.slot_high)
+            for place in first
+            if place.id in logged
+        }
         # After a split or a merge that only the log has, another shard may have written the keys.
         heirs = [
             logged[shard]
             for shard, one in recovery.shards.items()
-            if shard not in self._states or any(entry.kind == TAKE for entry in one.entries)
+            if shard not in states or any(entry.kind == TAKE for entry in one.entries)
         ]
         return any(
             self._exceeds(one.slot_low, one.slot_high, max(one.seq, logged.get(shard, 0), *heirs))
-            for shard, one in self._states.items()
+            for shard, one in states.items()
             if not (one.removed or one.incomplete or one.given)
         )
 

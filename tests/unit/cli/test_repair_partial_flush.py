@@ -29,9 +29,11 @@ def store(directory, items):
         engine.flush()
 
 
-def make(directory, states, logged):
+def make(directory, states, logged, shards=1):
     """Make a store whose key has version 20. `logged` has the write counter of each shard's only entry."""
-    config = NodeConfig(node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),), founders=(1,))
+    config = NodeConfig(
+        node_id=1, cluster_id="local", nodes=(PeerAddress(1, "n1"),), founders=(1,), shards=shards
+    )
     write_view(RealDisk(str(directory)), view_of(config, config.nodes))
     log, _ = Log.open(RealDisk(str(directory / "log")), 1 << 16)
     for shard, seq in logged.items():
@@ -91,3 +93,9 @@ def test_a_part_of_a_flush_stays_although_its_writes_are_given_up(tmp_path):
     assert dispatch(["repair", str(tmp_path), "--accept-loss", "--stop-at-gap", "--read-data"]) == 0
     with closing(RocksEngine(str(tmp_path / "data"))) as engine:
         assert engine.get(KEY) == record
+
+
+@pytest.mark.parametrize(("seq", "code"), [(19, 1), (20, 0)])
+def test_a_busy_neighbour_does_not_hide_a_part_of_the_first_flush(tmp_path, seq, code):
+    make(tmp_path, [], {0: 100, 1: seq}, shards=2)
+    assert dispatch(["repair", str(tmp_path), "--read-data"]) == code
