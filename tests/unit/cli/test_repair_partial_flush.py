@@ -14,8 +14,10 @@ from quoit.runtime.disk import RealDisk
 from quoit.runtime.nodes_file import view_of, write_view
 from quoit.shard.state import ShardState, encode_state, state_key
 from quoit.storage.api import ShardUpdate
+from quoit.storage.buffered import BufferedEngine
 from quoit.storage.engine import RocksEngine
 from quoit.storage.log import Log
+from tests.unit.cli.test_repair_databases import commit
 from tests.unit.cli.test_repair_later_writes import with_gap
 from tests.unit.storage.helpers import write
 
@@ -99,3 +101,18 @@ def test_a_part_of_a_flush_stays_although_its_writes_are_given_up(tmp_path):
 def test_a_busy_neighbour_does_not_hide_a_part_of_the_first_flush(tmp_path, seq, code):
     make(tmp_path, [], {0: 100, 1: seq}, shards=2)
     assert dispatch(["repair", str(tmp_path), "--read-data"]) == code
+
+
+def test_a_part_of_a_flush_with_only_pages_is_not_noticed(tmp_path):
+    """This is a limit that run-a-cluster.md states. Pages have no versions, and come before their key."""
+    stored = commit({}, 50, {0: b"old table", 1: b"old index"})
+    make(tmp_path, [state(stored.seq)], {0: stored.seq})
+    store(tmp_path, stored.items)
+    pages = {0: b"new table", 1: b"new index"}
+    with closing(RocksEngine(str(tmp_path / "data"))) as engine:
+        buffered = BufferedEngine(engine, 1 << 20, 1 << 20)
+        buffered.write([([], commit(stored.items, 100, pages).items)])
+        assert not buffered.settle(1)
+        values = {value for _, value in engine.scan(b"", b"\xff")}
+    assert b"new table" in values
+    assert dispatch(["repair", str(tmp_path), "--read-data"]) == 0
