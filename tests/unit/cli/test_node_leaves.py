@@ -21,6 +21,7 @@ from quoit.cluster.member import Member
 from quoit.cluster.state import DEAD, DRAINING, REMOVED, ClusterState, NodeRecord
 from quoit.gateways.admin.health import find_node
 from quoit.gateways.admin.nodes import find_record
+from quoit.gateways.admin.preview import Action, _Planner
 from tests.sleeping import replace_sleep
 from tests.unit.cli.served import Served
 
@@ -472,3 +473,22 @@ def test_waiting_tells_of_replicas_that_stay_on_a_dead_or_removed_node(
     monkeypatch.setattr(job_module, "ask_cluster", lambda admin, path, **_: answers[path])
     assert dispatch(["job", "wait", "--admin", "127.0.0.1:0"]) == 0
     assert told in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("action", "command"),
+    [
+        (Action("undrain", node=2), "quoit node recommission 2"),
+        (Action("decommission", node=2), "quoit node decommission 2"),
+        (Action("decommission", node=3), "quoit node decommission x"),
+        (Action("move", shard=0, source=2, to=1), "quoit shard move 0 2 n1"),
+    ],
+)
+def test_a_preview_shows_the_number_of_a_node_whose_name_means_another_one(
+    action: Action, command: str
+) -> None:
+    member = Mock()
+    removed = NodeRecord(id=2, name="x", state=REMOVED)
+    nodes = (NodeRecord(id=1, name="n1"), removed, NodeRecord(id=3, name="x"))
+    member.cluster.state = ClusterState(nodes=nodes)
+    assert _Planner(member, Mock()).preview(action)[0].command == command

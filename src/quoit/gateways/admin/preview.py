@@ -155,7 +155,7 @@ class _Planner:
             return found, lambda: self._cancel(job)
         if action.action == "move":
             shard, source, to = action.shard or 0, self._node(action.source), self._node(action.to)
-            words = ["shard", "move", str(shard), source.name, to.name]
+            words = ["shard", "move", str(shard), self._word(source), self._word(to)]
             body = {"kind": "move", "node": to.id, "source": source.id}
             wanted = Request(kind="move", shard=shard, node=to.id, source=source.id)
             found = _preview(words, f"/v1/shards/{shard}/operations", body)
@@ -163,11 +163,15 @@ class _Planner:
         node, verb = self._node(action.node), action.action.replace("undrain", "recommission")
         # The number may be the name of another node.
         word = str(node.id) if self._node(node.id) == node else quote(node.name, safe="")
-        found = _preview(["node", verb, node.name], f"/v1/nodes/{word}/{verb}", {})
+        found = _preview(["node", verb, self._word(node)], f"/v1/nodes/{word}/{verb}", {})
         return found, lambda: self._change(node, verb)
 
     def _node(self, name: int | str | None) -> NodeRecord:
         return find_record(self._member, self._state, str(name))
+
+    def _word(self, node: NodeRecord) -> str:
+        """How a command line names this node. Another node may have taken the name of a removed one."""
+        return node.name if self._node(node.name) == node else str(node.id)
 
     def _name(self, number: int) -> str:
         node = self._state.node(number)
