@@ -28,6 +28,10 @@ __all__ = [
     "KEYS_BYTES_MAX",
     "KEY_BYTES_MAX",
     "LENT_BYTES_MAX",
+    "WHOLE_BYTES_MAX",
+    "FETCH_ROUNDS_MAX",
+    "FETCH_PAGES_MAX",
+    "FETCH_US_MAX",
     "LOG_CACHE_BYTES_MAX",
     "LOG_FILES_MAX",
     "LOG_FOR_COPY_BYTES_MAX",
@@ -121,6 +125,12 @@ HELD_ENTRIES_MAX = 1000
 
 # How much one shard lends to a transaction over several shards.
 LENT_BYTES_MAX = 32 * 1024 * 1024
+# Of a larger collection it may lend an excerpt. Commands that need more round trips, pages or time to
+# complete their excerpts begin again with whole values (shard/excerpts.py).
+WHOLE_BYTES_MAX = 256 * 1024
+FETCH_ROUNDS_MAX = 32
+FETCH_PAGES_MAX = 512
+FETCH_US_MAX = 500_000
 
 # Peers. A frame never exceeds FRAME_BYTES_MAX. Bulk data are divided into smaller frames, so that they do not
 # delay control messages.

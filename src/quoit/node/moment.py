@@ -12,9 +12,10 @@ from typing import Protocol
 
 import msgspec
 
+from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.deletions import ABSENT
-from quoit.data.errors import KeyElsewhere
+from quoit.data.errors import TOO_MUCH_LENT, KeyElsewhere
 from quoit.data.keys import physical_key
 from quoit.data.record import STRING, encode_record
 from quoit.data.scripts.cache import ScriptCache
@@ -25,7 +26,8 @@ from quoit.node.router import Router
 from quoit.node.session import Pipeline
 from quoit.shard.batch import EXEC, SPANNING, Transaction
 from quoit.shard.borrowed import Borrowed
-from quoit.shard.intents import NEED_NO_VALUES, RECHECK, SHOW, Key, Lent, decode_lent
+from quoit.shard.excerpts import keys_for_excerpts
+from quoit.shard.intents import EXCERPTS, NEED_NO_VALUES, RECHECK, SHOW, Key, Lent, decode_lent
 from quoit.shard.items import Item, Origin
 from quoit.wire import resp
 
@@ -175,11 +177,13 @@ class _Read:
     versions  the versions that the first round found
     map       how many times the map of slots had changed when `parts` were found
     asked_us  when the records were asked for
+    excerpts  the keys of which the commands need few pages (shard/excerpts.py)
+    until_us  when it must have all pages that their excerpts lack; 0 until the first one is missing
     """
 
     __slots__ = (
-        "asked_us", "attempts", "borrowed", "dispatcher", "heads", "item", "map", "moments", "parts",
-        "replies", "shard", "spec", "versions",
+        "asked_us", "attempts", "borrowed", "dispatcher", "excerpts", "heads", "item", "map", "moments",
+        "parts", "replies", "shard", "spec", "until_us", "versions",
     )  # fmt: skip
 
     def __init__(self, moments: Moments, dispatcher: Dispatcher, shard: int, item: Item) -> None:
@@ -188,6 +192,7 @@ class _Read:
         self.shard = shard
         self.item = item
         self.attempts = 1
+        self.until_us = 0
         self.heads = all(spec.name in NEED_NO_VALUES for _, spec, _ in item.args.commands)
 
     def _divide(self) -> None:
@@ -196,6 +201,7 @@ class _Read:
         self.map = router.changes
         self.parts: dict[tuple[int, int], list[bytes]] = {}
         transaction: Transaction = self.item.args
+        self.excerpts = set() if self.heads else keys_for_excerpts(transaction)
         keys = list(transaction.watched)
         for db, spec, args in transaction.commands:
             keys += [(db, key) for key in keys_of(spec, args)]
@@ -210,15 +216,24 @@ class _Read:
             self._divide()
             self.asked_us = self.dispatcher.clock.now_us()
         self.spec = spec
-        name = RECHECK.name if self.heads else spec.name
-        requests = [(shard, db, [name.encode(), *keys]) for (shard, db), keys in self.parts.items()]
+        requests = [
+            (shard, db, [self._reader(db, keys).name.encode(), *keys])
+            for (shard, db), keys in self.parts.items()
+        ]
         self.moments.ask(requests, self._answered)
+
+    def _reader(self, db: int, keys: list[bytes]) -> Spec:
+        """The command that this round sends for one part."""
+        if self.heads or self.spec is RECHECK:
+            return RECHECK
+        are_few = self.excerpts and all((db, key) in self.excerpts for key in keys)
+        return EXCERPTS if are_few else SHOW
 
     def _answered(self, replies: list[bytes]) -> None:
         self.replies = replies
         errors = [reply for reply in replies if reply[:1] == b"-"]
         if errors:
-            self._finish(errors[0])
+            self._fail(errors[0])
         elif self.spec is SHOW:
             self._collect()
             self.ask(RECHECK)
@@ -227,7 +242,26 @@ class _Read:
             self.ask(SHOW)
         elif [msgspec.msgpack.decode(reply) for reply in self.replies] == self.versions:
             self.moments.run_soon(self._complete)
-        elif self.attempts < _ATTEMPTS_MAX:
+        else:
+            self._read_again()
+
+    def _fail(self, error: bytes) -> None:
+        transaction: Transaction = self.item.args
+        if self.excerpts and error.startswith((b"-ERR this node does not know", b"-EXECABORT")):
+            self._read_whole()  # The shard's leader runs an older release.
+        elif transaction.has_missed_pages and error == resp.error(TOO_MUCH_LENT):
+            transaction.needs_whole = transaction.has_missed_pages = False
+            self._lock()
+        else:
+            self._finish(error)
+
+    def _read_whole(self) -> None:
+        self.item.args.needs_whole = True
+        self.ask(SHOW)
+
+    def _read_again(self) -> None:
+        """A key has changed meanwhile."""
+        if self.attempts < _ATTEMPTS_MAX:
             self.attempts += 1
             self.ask(SHOW)
         else:
@@ -237,8 +271,33 @@ class _Read:
         try:
             self._finish(self._run())
         except KeyElsewhere as elsewhere:
+            if self.borrowed.excerpts.missing is not None:
+                self._fetch()
+                return
             self.item.args.more = elsewhere.keys
             self._lock()
+
+    def _fetch(self) -> None:
+        """Fetch the pages that the commands have lacked, and run them again."""
+        request = self.borrowed.excerpts.request()
+        now_us = self.dispatcher.clock.now_us()
+        self.until_us = self.until_us or now_us + limits.FETCH_US_MAX
+        if request is None:
+            self._read_whole()
+        elif now_us >= self.until_us:
+            self.item.args.has_missed_pages = True
+            self._read_whole()
+        else:
+            db, args = request
+            self.moments.ask([(self.dispatcher.router.shard(db, args[1]), db, args)], self._fetched)
+
+    def _fetched(self, replies: list[bytes]) -> None:
+        if replies[0].startswith(b"-"):
+            self._fail(replies[0])
+        elif self.borrowed.excerpts.add(replies[0]):
+            self.moments.run_soon(self._complete)
+        else:
+            self._read_again()
 
     def _lock(self) -> None:
         """Run the commands as a transaction instead."""

@@ -19,6 +19,7 @@ Intents and decisions are records in the engine beside the shard's data:
 """
 
 import struct
+from collections.abc import Container
 from typing import Any
 
 import msgspec
@@ -42,11 +43,12 @@ from quoit.data.record import (
 from quoit.data.scripts.library import libraries_prefix
 from quoit.data.table import INTERNAL, Context, Spec
 from quoit.data.view import View
+from quoit.shard.excerpts import excerpt
 from quoit.wire import resp
 
 __all__ = [
-    "ABORT", "BORROWED_SEQ", "COMMIT", "CONFIRM", "DECIDE", "FORGET", "HELD", "LEND", "MATCHING",
-    "MATCHING_FEW", "NEED_NO_VALUES", "PREPARE",
+    "ABORT", "BORROWED_SEQ", "COMMIT", "CONFIRM", "DECIDE", "EXCERPTS", "FORGET", "HELD", "LEND",
+    "MATCHING", "MATCHING_FEW", "NEED_NO_VALUES", "PREPARE",
     "RECHECK", "SHOW", "Change", "Decide", "Forget", "Id", "Intent", "Key", "Lend", "Lent", "Step",
     "decision_key", "decode_decision", "decode_intent", "decode_lent", "intent_key", "is_intent", "mark",
     "split_key", "transactions_range",
@@ -90,6 +92,8 @@ class Lend(Step):
     due: dict[Key, int] | None = None
     """Key -> when it, or the first of its fields, expires. Keys that never do are left out. None until LEND
     has run."""
+    excerpts: list[int] = []
+    """The places in `keys` of those for which an excerpt is enough (excerpts.py)."""
 
 
 class Lent(msgspec.Struct, array_like=True):
@@ -105,6 +109,8 @@ class Lent(msgspec.Struct, array_like=True):
     """The shard's time."""
     moment_us: int = 0
     """Scripts must get a later TIME than this. Older releases neither say nor read it."""
+    excerpts: list[int] = []
+    """The places in `records` of those that lack pages. Only a node that has asked for excerpts gets any."""
 
 
 class Intent(msgspec.Struct, array_like=True):
@@ -196,7 +202,15 @@ decode_lent = msgspec.msgpack.Decoder(Lent).decode
 
 def _lend(view: View, args: Any, context: Context) -> bytes:
     args.due = {}
-    reply = _lent(view, context, args.keys, args.due, whole=args.whole, heads=args.heads)
+    reply = _lent(
+        view,
+        context,
+        args.keys,
+        args.due,
+        whole=args.whole,
+        heads=args.heads,
+        excerpts=set(args.excerpts),
+    )
     if view.left_expired:
         # The transaction could replace a key that it does not know. Nobody would delete its pages.
         raise BatchFull
@@ -205,6 +219,11 @@ def _lend(view: View, args: Any, context: Context) -> bytes:
 
 def _show(view: View, args: list[bytes], context: Context) -> bytes:
     return _lent(view, context, [(context.db, key) for key in args[1:]], {})
+
+
+def _excerpts(view: View, args: list[bytes], context: Context) -> bytes:
+    keys = [(context.db, key) for key in args[1:]]
+    return _lent(view, context, keys, {}, excerpts=range(len(keys)))
 
 
 def _matching(view: View, args: list[bytes], context: Context) -> bytes:
@@ -243,18 +262,25 @@ def _lent(
     *,
     whole: bool = False,
     heads: bool = False,
+    excerpts: Container[int] = (),
 ) -> bytes:
     """The encoded Lent. Adds to `due` when the keys expire (see Lend)."""
     versions = []
     records: list[tuple[bytes, bytes]] = []
     size = 0
-    for db, key in keys:
+    incomplete = []
+    for place, (db, key) in enumerate(keys):
         versions.append(view.version(db, key))
         if heads and versions[-1] == version_of(LOST_RECORD):
             # A damaged disk has lost the value, but the key can be deleted without it.
             records.append((physical_key(db, key), LOST_RECORD))
             continue
-        for physical, raw in view.lend(db, key):
+        pairs, is_excerpt = (
+            excerpt(view, db, key) if place in excerpts else (view.lend(db, key), False)
+        )
+        if is_excerpt:
+            incomplete.append(len(records))
+        for physical, raw in pairs:
             if physical[:1] == MAIN:
                 times = [expiry_of(raw), field_expiry_of(raw)]
                 if any(times):
@@ -269,7 +295,7 @@ def _lent(
     # The counts come last, because lending has deleted the keys that had expired.
     counts = view.totals() if whole else {}
     moment_us = context.scripts.last_moment(view.now_ms, view.slot_low)
-    return _encode(Lent(versions, records, counts, view.now_ms, moment_us))
+    return _encode(Lent(versions, records, counts, view.now_ms, moment_us, incomplete))
 
 
 def _prepare(view: View, args: Any, context: Context) -> bytes:
@@ -354,6 +380,8 @@ DECIDE = _step("DECIDE", _decide)
 FORGET = _step("FORGET", _forget)
 SHOW = Spec(name="SHOW", arity=-2, last_key=-1, handler=_show)
 """An internal command. It returns the records of keys without locking them (node/moment.py)."""
+EXCERPTS = Spec(name="EXCERPTS", arity=-2, last_key=-1, handler=_excerpts)
+"""Like SHOW, with excerpts of large collections. Releases up to 52d8a66b refuse it."""
 RECHECK = Spec(name="RECHECK", arity=-2, last_key=-1, handler=_recheck)
 """An internal command. It returns the versions of keys."""
 MATCHING = Spec(name="MATCHING", arity=2, first_key=0, handler=_matching)
@@ -363,6 +391,7 @@ MATCHING_FEW = Spec(name="MATCHING_FEW", arity=3, first_key=0, handler=_matching
 HELD = Spec(name="HELD", arity=-2, last_key=-1, handler=_held)
 """An internal command. It returns the records of keys to the transaction that locks them."""
 INTERNAL[b"SHOW"] = SHOW
+INTERNAL[b"EXCERPTS"] = EXCERPTS
 INTERNAL[b"HELD"] = HELD
 INTERNAL[b"MATCHING"] = MATCHING
 INTERNAL[b"MATCHING_FEW"] = MATCHING_FEW

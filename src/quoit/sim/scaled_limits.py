@@ -31,6 +31,8 @@ def scaled_limits(divisor: int, commands_divisor: int = 1) -> Iterator[None]:
         by = divisor if name in _SCALED else min(divisor, _QUEUE_DIVISOR_MAX)
         by = commands_divisor if name in _COMMANDS else by
         setattr(limits, name, value // by)
+    # Hardly any simulated collection would be large enough for an excerpt.
+    normal["WHOLE_BYTES_MAX"], limits.WHOLE_BYTES_MAX = limits.WHOLE_BYTES_MAX, 0
     try:
         yield
     finally:

@@ -40,6 +40,10 @@ class List(Collection):
         """See Collection."""
         return self._tree.about_bytes()
 
+    def end_pages(self) -> list[tuple[bytes, bytes]]:
+        """(address, page) of the pages that a push or a single pop needs."""
+        return self._tree.end_pages()
+
     def walk(self, rank: int = 0) -> Iterator[bytes]:
         """The values, starting at a rank."""
         return self._tree.walk(rank)

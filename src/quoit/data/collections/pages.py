@@ -57,14 +57,15 @@ class Pages:
         self.generation = generation
         self._prefix = generation_prefix(self._physical, generation) if generation else b""
 
-    def _address(self, part: int, number: int) -> bytes:
+    def address(self, part: int, number: int) -> bytes:
+        """The engine key of a page."""
         return self._prefix + (part << 32 | number).to_bytes(5, "big")
 
     def load(self, part: int, number: int) -> bytes | None:
         """A page, or None if it does not exist."""
         if not self.generation:
             return None
-        return self.view.page(self._address(part, number))
+        return self.view.page(self.address(part, number))
 
     def load_each(
         self, part: int, numbers: Iterable[int], page_bytes: int = PAGE_BYTES
@@ -78,14 +79,14 @@ class Pages:
                 for number in some:
                     yield self.load(part, number)
             else:
-                yield from self.view.page_each([self._address(part, number) for number in some])
+                yield from self.view.page_each([self.address(part, number) for number in some])
 
     def store(self, part: int, number: int, page: bytes | None) -> None:
         """Write a page, or delete it if `page` is None."""
         if not self.generation:
             self._begin(self.view.generation())
         self.view.spend(1)
-        self.view.put_page(self._address(part, number), page)
+        self.view.put_page(self.address(part, number), page)
 
     def start_over(self) -> None:
         """Abandon all pages. The next page that is written starts a new generation."""

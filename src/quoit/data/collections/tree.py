@@ -123,6 +123,18 @@ class Tree:
             total += (_bytes(page) + PAGE_HEAD_BYTES) / max(len(page.entries), 1)
         return round(total * length / _SAMPLES)
 
+    def end_pages(self) -> list[tuple[bytes, bytes]]:
+        """(address, page) of the pages that lead to the first and the last entry."""
+        found: dict[bytes, bytes] = {}
+        for end in (0, -1):
+            page = self.root
+            while isinstance(page, Inner) and (
+                raw := self.pages.load(self.part, page.numbers[end])
+            ):
+                found[self.pages.address(self.part, page.numbers[end])] = raw
+                page = _decode(raw)
+        return list(found.items())
+
     def _find(self, entry: bytes) -> tuple[Path, Leaf]:
         """The leaf that contains `entry` or would contain it."""
         path: Path = []

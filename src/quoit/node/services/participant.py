@@ -75,6 +75,8 @@ class Lock(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """Whether the transaction may run on a full disk. Older releases refuse it there."""
     heads: bool = False
     """Lend the records without their values. Releases up to f19666d lend them with the values."""
+    excerpts: list[int] = []
+    """See Lend. Releases up to 52d8a66b lend whole values."""
 
 
 class Prepare(msgspec.Struct, frozen=True, array_like=True, tag=2):
@@ -246,7 +248,7 @@ class Participant(Service):
             self._refuse(peer, message.shard, message.id)
             return
         replica.locks.active = True
-        step = Lend(message.id, message.keys, whole, message.heads)
+        step = Lend(message.id, message.keys, whole, message.heads, excerpts=message.excerpts)
         run_step(
             self.commands, replica, LEND, step, partial(self._lent, replica, peer, message.id),
             partial(self._refuse, peer, replica.id, message.id),

@@ -1,0 +1,190 @@
+"""Lends only a few pages of a large collection to commands on several shards.
+
+A pop from a queue with a million jobs needs four of its pages. So the shard lends an *excerpt*: the key's
+record, and for a list the pages at both ends. If the commands reach another page, their node fetches it with
+PAGES and runs them again. Each change of a page gives its record a new version, so pages that come with the
+lent version belong together. If the commands need many pages, they begin again with whole values.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+import msgspec
+
+from quoit.base import limits
+from quoit.data.collections.list import List
+from quoit.data.errors import TOO_MUCH_LENT, CommandError, KeyElsewhere
+from quoit.data.keys import GENERATION_BYTES, generation_prefix, split_physical
+from quoit.data.record import LIST, STRING, TYPE, generation_of, version_of
+from quoit.data.table import INTERNAL, Context, Spec, keys_of
+from quoit.data.view import View
+from quoit.shard.batch import Transaction
+
+__all__ = ["PAGES", "Excerpts", "excerpt", "keys_for_excerpts"]
+
+_Records = list[tuple[bytes, bytes]]
+
+_NEED_NO_PAGES = frozenset((
+    "DEL", "EXISTS", "EXPIRE", "EXPIREAT", "EXPIRETIME", "PERSIST", "PEXPIRE", "PEXPIREAT", "PEXPIRETIME",
+    "PTTL", "TOUCH", "TTL", "TYPE", "UNLINK", "HLEN", "LLEN", "SCARD", "XLEN", "ZCARD", "LPUSH", "LPUSHX",
+    "RPUSH", "RPUSHX",
+))  # fmt: skip
+"""The excerpt is enough for any number of these commands."""
+_NEED_FEW_PAGES = frozenset((
+    "BLMOVE", "BLMPOP", "BLPOP", "BRPOP", "BRPOPLPUSH", "LINDEX", "LMOVE", "LMPOP", "LPOP", "LRANGE", "LSET",
+    "LTRIM", "RPOP", "RPOPLPUSH",
+    "HDEL", "HEXISTS", "HGET", "HINCRBY", "HINCRBYFLOAT", "HMGET", "HMSET", "HSET", "HSETNX", "HSTRLEN",
+    "SADD", "SISMEMBER", "SMISMEMBER", "SMOVE", "SREM",
+    "BZMPOP", "BZPOPMAX", "BZPOPMIN", "ZADD", "ZCOUNT", "ZINCRBY", "ZMPOP", "ZMSCORE", "ZPOPMAX", "ZPOPMIN",
+    "ZRANGE", "ZRANGEBYSCORE", "ZRANK", "ZREM", "ZREMRANGEBYRANK", "ZREMRANGEBYSCORE", "ZREVRANGE",
+    "ZREVRANGEBYSCORE", "ZREVRANK", "ZSCORE",
+    "XACK", "XADD", "XDEL", "XRANGE", "XREAD", "XREADGROUP", "XREVRANGE", "XTRIM",
+))  # fmt: skip
+"""These usually need a few pages for each argument. None of them draws a member at random."""
+_WORDS_MAX = 32
+"""A key is lent whole if such commands have more words for it, because each could take a round trip."""
+_LIST_PART = 16
+"""A list gets an excerpt at this part of the usual size, because that seldom takes a further round trip."""
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_pages = msgspec.msgpack.Decoder(list[bytes | None] | None).decode
+
+
+def keys_for_excerpts(transaction: Transaction) -> set[tuple[int, bytes]]:
+    """(database, key) of the keys of which the commands probably need few pages. There are none if they may
+    use keys that they do not name, because the search for those (node/search.py) needs whole values."""
+    if transaction.needs_whole or transaction.more or transaction.patterns:
+        return set()
+    words: dict[tuple[int, bytes], int] = dict.fromkeys(transaction.watched, 0)
+    others = []
+    for db, spec, args in transaction.commands:
+        if spec.group == "scripting" or not spec.first_key:
+            return set()
+        if spec.name in _NEED_NO_PAGES or spec.name in _NEED_FEW_PAGES:
+            keys = keys_of(spec, args)
+            for key in keys:
+                more = len(args) // len(keys) if spec.name in _NEED_FEW_PAGES else 0
+                words[db, key] = words.get((db, key), 0) + more
+        else:
+            others.append((db, spec, args))
+    for db, spec, args in others if words else ():
+        for key in keys_of(spec, args):
+            words.pop((db, key), None)
+    return {key for key, count in words.items() if count <= _WORDS_MAX}
+
+
+# The shard's side
+
+
+def excerpt(view: View, db: int, key: bytes) -> tuple[Iterable[tuple[bytes, bytes]], bool]:
+    """What `View.lend` returns, but only an excerpt of a large collection; and whether it is one."""
+    records: _Records = []
+    room = limits.WHOLE_BYTES_MAX
+    for physical, raw in view.lend(db, key):
+        if records:
+            room -= len(physical) + len(raw)
+        elif raw[0] & TYPE == STRING:
+            return view.lend(db, key), False
+        elif raw[0] & TYPE == LIST:
+            room //= _LIST_PART
+        if room < 0:
+            is_list = records[0][1][0] & TYPE == LIST
+            return [records[0], *(List(view, db, key).end_pages() if is_list else ())], True
+        records.append((physical, raw))
+    return records, False
+
+
+def _pages(view: View, args: list[bytes], context: Context) -> bytes:
+    _, key, version, *addresses = args
+    record = next(view.lend_locked(context.db, key), None)
+    if record is None or version_of(record[1]) != int(version):
+        return _encode(None)
+    pages = []
+    size = 0
+    for address in addresses:
+        pages.append(view.page(address))
+        size += len(pages[-1] or b"")
+        if size > limits.LENT_BYTES_MAX:
+            raise CommandError(TOO_MUCH_LENT)
+    return _encode(pages)
+
+
+PAGES = INTERNAL[b"PAGES"] = Spec(name="PAGES", arity=-4, handler=_pages)
+"""An internal command: PAGES key version address.... It returns these pages, or nil if the key has another
+version. It ignores locks and expiry times. Releases up to 52d8a66b refuse it."""
+
+
+# The side of the node that runs the commands
+
+
+class _Excerpt(NamedTuple):
+    db: int
+    key: bytes
+    version: int
+    records: _Records
+    """All that its shard has lent. Further pages are added there."""
+
+
+class Excerpts:
+    """The excerpts on which one transaction runs.
+
+    lent     generation prefix -> the excerpt
+    missing  the pages of one of them that the last run lacked; empty if it needed all. None if it lacked none
+    _known   the addresses of the pages that were lent, or that their shard does not have either
+    _rounds, _pages, _bytes  how much was fetched
+    """
+
+    __slots__ = ("_bytes", "_known", "_pages", "_rounds", "lent", "missing")
+
+    def __init__(self) -> None:
+        self.lent: dict[bytes, _Excerpt] = {}
+        self.missing: list[bytes] | None = None
+        self._known: set[bytes] = set()
+        self._rounds = self._pages = self._bytes = 0
+
+    def note(self, records: _Records, places: list[int]) -> None:
+        """A shard has lent these records and pages. The records at `places` begin excerpts."""
+        self._known.update(physical for physical, _ in records)
+        for physical, raw in map(records.__getitem__, places):
+            prefix = generation_prefix(physical, generation_of(raw))
+            self.lent[prefix] = _Excerpt(*split_physical(physical), version_of(raw), records)
+
+    def require(self, addresses: list[bytes]) -> None:
+        """Raise KeyElsewhere if an excerpt lacks any of these pages, which belong to one collection."""
+        if addresses and addresses[0][:GENERATION_BYTES] in self.lent:
+            missing = [address for address in addresses if address not in self._known]
+            if missing:
+                self.missing = missing
+                raise KeyElsewhere([])
+
+    def require_all(self, prefix: bytes) -> None:
+        """Raise KeyElsewhere if the pages with this prefix belong to an excerpt."""
+        if prefix[:GENERATION_BYTES] in self.lent:
+            self.missing = []
+            raise KeyElsewhere([])
+
+    def request(self) -> tuple[int, list[bytes]] | None:
+        """The database and the command that fetch the missing pages. None if whole values are needed."""
+        if (
+            not self.missing
+            or self._rounds >= limits.FETCH_ROUNDS_MAX
+            or self._pages + len(self.missing) > limits.FETCH_PAGES_MAX
+            or self._bytes > limits.LENT_BYTES_MAX
+        ):
+            return None
+        db, key, version, _ = self.lent[self.missing[0][:GENERATION_BYTES]]
+        return db, [b"PAGES", key, b"%d" % version, *self.missing]
+
+    def add(self, reply: bytes) -> bool:
+        """Add the reply to `request`, which must not be an error. Returns False if the key has changed."""
+        pages, addresses, self.missing = _decode_pages(reply), self.missing or [], None
+        if pages is None:
+            return False
+        for address, page in zip(addresses, pages, strict=True):
+            if page is not None:
+                self.lent[address[:GENERATION_BYTES]].records.append((address, page))
+        self._known.update(addresses)
+        self._rounds += 1
+        self._pages += len(addresses)
+        self._bytes += len(reply)
+        return True

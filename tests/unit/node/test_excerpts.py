@@ -1,0 +1,199 @@
+"""Commands on several shards get only the pages of a large collection that they need."""
+
+import random
+
+import pytest
+
+from quoit.base import limits
+from quoit.node.services.participant import Granted
+from tests.unit.node.harness import Client, Cluster
+from tests.unit.node.held_letters import HeldLetters, HeldReads, another_leaders_shard, key_in
+from tests.unit.node.test_spanning import settled
+
+JOBS = [b"job%03d" % number + b"x" * 400 for number in range(30)]
+TOO_MUCH = b"-ERR too much is needed from one shard"
+CONTRACT = """#!lua name=jobs
+redis.register_contract{name='count', keys='queue*', callback=function(key)
+  redis.call('APPEND', '{' .. key .. '}lengths', ' ' .. redis.call('LLEN', key))
+end}"""
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    monkeypatch.setattr(limits, "WHOLE_BYTES_MAX", 1000)
+    return Cluster(shards=3)
+
+
+@pytest.fixture
+def keys(cluster):
+    """A queue, and a key of a shard that is locked later and has another leader."""
+    return key_in(cluster, 0, "queue"), key_in(cluster, another_leaders_shard(cluster))
+
+
+@pytest.fixture
+def little_room(monkeypatch):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", 5000)
+
+
+@pytest.mark.usefixtures("little_room")
+@pytest.mark.parametrize(
+    ("command", "step"), [("BLPOP", 1), ("BRPOP", -1), ("BZPOPMIN", 1), ("BZPOPMAX", -1)]
+)
+@pytest.mark.parametrize("place", [0, 1])
+def test_a_long_queue_can_be_drained(cluster, keys, command, step, place):
+    client = Client(cluster, cluster.follower())
+    if command.startswith("BZ"):
+        client.ask("ZADD", keys[place], *[word for job in JOBS for word in ("1", job)])
+    else:
+        client.ask("RPUSH", keys[place], *JOBS)
+    for job in JOBS[::step]:
+        assert job in client.ask(command, *keys, "0")
+    assert client.ask("DBSIZE") == b":0\r\n"
+    assert settled(cluster)
+    assert not [one for one in cluster.engines[cluster.leader()].data if one[:1] == b"s"]
+
+
+@pytest.mark.usefixtures("little_room")
+@pytest.mark.parametrize(
+    "line", ["BLMOVE {} {} RIGHT LEFT 0", "BRPOPLPUSH {} {} 0", "RPOPLPUSH {} {}"]
+)
+def test_a_job_moves_out_of_a_long_queue(cluster, keys, line):
+    client = Client(cluster, cluster.follower())
+    client.ask("RPUSH", keys[0], *JOBS)
+    client.ask("EXPIRE", keys[0], "100")
+    assert JOBS[-1] in client.ask(*line.format(*keys).split())
+    assert [client.ask("LLEN", key) for key in keys] == [b":29\r\n", b":1\r\n"]
+    assert client.ask("TTL", keys[0]) == b":100\r\n"
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_a_pop_begins_again_if_its_queue_has_changed_after_a_lost_lock(cluster, keys, is_deleted):
+    worker, other = Client(cluster, cluster.leader()), Client(cluster, cluster.leader())
+    other.ask("RPUSH", keys[0], *JOBS)
+    other.ask("RPUSH", keys[1], "other")
+    letters = HeldLetters(cluster, Granted)
+    assert worker.ask("BLPOP", *keys, "0") is None
+    worker.node.serving[0].locks.forget_grants()
+    assert JOBS[0] in other.ask("LPOP", keys[0], "30" if is_deleted else "20")
+    letters.release()
+    cluster.pass_ms(100)
+    assert (b"other" if is_deleted else JOBS[20]) in worker.replies[worker.ticket]
+
+
+def test_a_contract_that_is_loaded_just_before_a_pop_gets_all_values(cluster, keys):
+    worker, other = Client(cluster, cluster.leader()), Client(cluster, cluster.leader())
+    other.ask("RPUSH", keys[0], *JOBS)
+    lengths = f"{{{keys[0]}}}lengths"
+    other.ask("SET", lengths, "30")
+    letters = HeldLetters(cluster, Granted)
+    assert other.ask("FUNCTION", "LOAD", CONTRACT) is None
+    assert worker.ask("BLPOP", *keys, lengths, "0") is None
+    letters.release()
+    cluster.pass_ms(100)
+    assert JOBS[0] in worker.replies[worker.ticket]
+    assert other.ask("GET", lengths) == b"$5\r\n30 29\r\n"
+
+
+@pytest.mark.usefixtures("little_room")
+def test_celery_and_rq_use_a_long_queue_without_further_round_trips(cluster, monkeypatch):
+    monkeypatch.setattr(limits, "FETCH_ROUNDS_MAX", 0)
+    client = Client(cluster, 1)
+    client.ask("RPUSH", "celery", *JOBS * 10)
+    lists = ["celery", *(f"celery\x06\x16{priority}" for priority in (3, 6, 9))]
+    assert client.transact(*(f"LLEN {key}" for key in lists)).startswith(b"*4\r\n:300\r\n")
+    assert JOBS[-1] in client.ask("BRPOP", *lists, "1")
+    lines = [
+        line for job in range(200) for line in (f"HSET job{job} a b", f"RPUSH celery job{job}")
+    ]
+    assert client.transact(*lines).endswith(b":499\r\n")
+
+
+@pytest.mark.usefixtures("little_room")
+def test_other_commands_scripts_and_contracts_need_whole_values(cluster, keys):
+    client = Client(cluster, 1)
+    client.ask("RPUSH", keys[0], *JOBS)
+    assert client.transact(f"LREM {keys[0]} 1 a", f"DEL {keys[1]}").startswith(TOO_MUCH)
+    assert client.ask("EVAL", "return redis.call('LLEN', KEYS[1])", "2", *keys).startswith(TOO_MUCH)
+    client.ask("FUNCTION", "LOAD", CONTRACT)
+    assert client.ask("BLPOP", *keys, "0").startswith(TOO_MUCH)
+
+
+def _waiting_for_pages(cluster, keys, first):
+    """A client whose transaction reads the middle of a list in another node's shard, and what holds it up."""
+    client = Client(cluster, cluster.leader())
+    client.ask("RPUSH", keys[1], *JOBS)
+    reads = HeldReads(cluster, b"PAGES")
+    assert (
+        client.transact(f"{first} {keys[0]}", f"LINDEX {keys[1]} 10", f"LINDEX {keys[1]} 20")
+        is None
+    )
+    assert reads.held
+    return client, reads
+
+
+@pytest.mark.parametrize("first", ["LLEN", "INCR"])
+def test_pages_of_a_newer_version_are_not_used(cluster, keys, first):
+    client, reads = _waiting_for_pages(cluster, keys, first)
+    shard = another_leaders_shard(cluster)
+    other = Client(cluster, cluster.leader(shard))
+    other.node.serving[shard].locks.forget_grants()
+    other.ask("LPOP", keys[1], "12")
+    reads.release()
+    cluster.pass_ms(100)
+    assert client.replies[client.ticket].endswith(JOBS[22] + b"\r\n$-1\r\n")
+
+
+@pytest.mark.parametrize("first", ["LLEN", "INCR"])
+@pytest.mark.parametrize("room", [5000, 50_000])
+def test_late_pages_fail_nothing(cluster, keys, monkeypatch, first, room):
+    monkeypatch.setattr(limits, "LENT_BYTES_MAX", room)
+    client, reads = _waiting_for_pages(cluster, keys, first)
+    cluster.pass_ms(700)
+    reads.release()
+    cluster.pass_ms(200)
+    reply = client.replies[client.ticket]
+    assert reply.startswith(b"*3\r\n:%d\r\n" % (first == "INCR"))
+    assert JOBS[10] in reply and JOBS[20] in reply
+    assert settled(cluster)
+
+
+_FORMS = (
+    "RPUSH l{k} {e}", "LPUSH l{k} {e}", "LPOP l{k} {n}", "RPOP l{k}", "LINDEX l{k} {i}", "LSET l{k} {i} {e}",
+    "LRANGE l{k} {n} {i}", "LTRIM l{k} {n} -{n}", "LMOVE l0 l1 LEFT RIGHT", "LREM l{k} 1 {e}", "LLEN l{k}",
+    "HSET h{k} {e} {i}", "HDEL h{k} {e}", "HGET h{k} {e}", "HINCRBY h{k} {e} 1",
+    "SADD s{k} {e}", "SREM s{k} {e}", "SMOVE s0 s1 {e}", "SISMEMBER s{k} {e}", "SINTERCARD 2 s0 s1",
+    "ZADD z{k} {i} {e}", "ZREM z{k} {e}", "ZPOPMIN z{k} {n}", "ZRANK z{k} {e}", "ZRANGE z{k} {n} {i}",
+    "ZREMRANGEBYSCORE z{k} {i} {i}", "ZCOUNT z{k} {n} {i}", "SORT l{k} BY nosort GET h0->a LIMIT 0 1",
+    "XADD x{k} MAXLEN 190 1-* a {e}", "XRANGE x{k} 1-{i} + COUNT {n}", "XDEL x{k} 1-{i}", "XACK x{k} g 1-{n}",
+    "XREADGROUP GROUP g c COUNT {n} STREAMS x0 x1 > >", "XREAD COUNT {n} STREAMS x0 x1 1-{i} 1-{n}",
+)  # fmt: skip
+
+
+@pytest.mark.parametrize("rounds", [2, 32])
+def test_random_transactions_answer_as_in_one_shard(cluster, monkeypatch, rounds):
+    monkeypatch.setattr(limits, "FETCH_ROUNDS_MAX", rounds)
+    rng = random.Random(rounds)
+    spread, together = Client(cluster, 1), Client(cluster, 1)
+    together.session.db = 1
+
+    def compare(*lines):
+        reply = spread.transact(*lines)
+        assert reply[:1] == b"*" and reply == together.transact(*lines), lines
+
+    elements = [f"{number:0100}" for number in range(300)]
+    fill = (
+        "RPUSH l{} {}",
+        "HSET h{} {} 1",
+        "SADD s{} {}",
+        "ZADD z{} 100.5 {}",
+        "XADD x{} 1-* a {}",
+    )
+    for k in (0, 1):
+        lines = [form.format(k, one) for form in fill for one in elements[:200]]
+        compare(*lines, f"XGROUP CREATE x{k} g 0")
+    for _ in range(150):
+        compare(*[
+            form.format(k=rng.randrange(2), e=rng.choice(elements), n=rng.randint(1, 6), i=rng.randrange(200))
+            for form in rng.choices(_FORMS, k=rng.randint(2, 5))
+        ])  # fmt: skip
+    compare(*[f"DUMP {kind}{k}" for kind in "lhsz" for k in (0, 1)], "XREAD STREAMS x0 x1 0 0")

@@ -1,0 +1,27 @@
+"""Commands on large collections of several shards while nodes of two releases lead them."""
+
+import pytest
+
+from tests.upgrade.releases import cluster_of
+
+pytestmark = pytest.mark.slow
+
+KEYS = ["b", "c", "a"]
+"""One in each of three shards."""
+JOBS = [b"job%03d" % number + b"x" * 400 for number in range(100)]
+
+
+@pytest.mark.parametrize("older", [1, 3])
+def test_long_lists_work_in_a_mixed_cluster(old, new, older):
+    releases = {number: old if number == older else new for number in (1, 2, 3)}
+    cluster = cluster_of(releases, way_back_us=1 << 50, shards=3)
+    for shard, key in enumerate(KEYS):
+        cluster.lead(shard + 1, shard)
+        cluster.client(2).ask("RPUSH", key, *JOBS)
+    for popped, number in enumerate((1, 2, 3)):
+        client = cluster.client(number)
+        assert (
+            client.transact(*(f"LINDEX {key} 50" for key in KEYS)).count(JOBS[50 + 3 * popped]) == 3
+        )
+        assert client.transact(*(f"LPOP {key} 3" for key in KEYS)).count(JOBS[2 + 3 * popped]) == 3
+    cluster.check_replicas()
