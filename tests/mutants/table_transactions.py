@@ -14,6 +14,7 @@ _BUSY: dict[str, Any] = {
     "safety_us": 6_000_000, "shards": 4, "clients": 2, "pipeliners": 0, "readers": 0, "collectors": 0,
     "transactors": 12, "think_us": 10_000, "large_values": 0.0, "limits_divisor": 1, "key_bytes": 0,
     "fault_gap_us": 250_000, "fault_length_us": 600_000, "latency_us": 1_000, "pending_commands_max": 10_000,
+    "paged_transactions": False,
 }  # fmt: skip
 _CUTS = {**_BUSY, "faults": ["split", "oneway", "pair", "chase"]}
 _KILLS = {**_BUSY, "faults": ["kill", "oust", "pair"]}
@@ -29,7 +30,32 @@ _LOST_LOCK = (
 
 _DEPOSED = "tests/unit/node/test_deposed_homes.py::test_a_deposed_home_"
 
+_PAGED = {
+    **_BUSY, "faults": ["reset"], "paged_transactions": True, "transactors": 6, "think_us": 40_000,
+    "jitter_us": 300, "disk_us": 100, "work_factor": 1, "repeaters": 0, "togglers": 0, "commanders": 0,
+}  # fmt: skip
+
 TRANSACTION_MUTANTS = [
+    Mutant(
+        id="xEXCERPT1",
+        what="a page that an excerpt lacks is taken for an empty one",
+        module="quoit.shard.excerpts",
+        function="Excerpts.require",
+        old="if missing:",
+        new="if False:",
+        checks="SER",
+        options=_PAGED,
+    ),
+    Mutant(
+        id="xEXCERPT2",
+        what="an excerpt is completed with the pages of a newer version",
+        module="quoit.shard.excerpts",
+        function="_pages",
+        old=" or version_of(record[1]) != int(version)",
+        new="",
+        checks="SER",
+        options=_PAGED,
+    ),
     Mutant(
         id="xT40",
         what="a home that has just stepped down gives a transaction an id of its successor",

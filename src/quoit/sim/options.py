@@ -189,6 +189,8 @@ class Options(msgspec.Struct, kw_only=True):
     """How many of their pops and moves are blocking commands, as a share."""
     transactors: int = 0
     """The number of additional clients that run transactions on several keys (transactors.py)."""
+    paged_transactions: bool = False
+    """Whether their keys are lists with pages instead of strings, unless the limits are divided."""
     commanders: int = 0
     """The number of additional clients that send random commands of all types (commanders.py)."""
     importers: int = 0
@@ -368,6 +370,7 @@ def draw(
         collectors=stream(seed, "collectors").choice((0, 2)),
         waits=stream(seed, "waits").choice((0.0, 0.7)),
         transactors=stream(seed, "transactors").choice((0, 2, 5)),
+        paged_transactions=stream(seed, "paged").random() < 0.5,
         commanders=commanders,
         bulk=bulk,
         large_values=large_values,

@@ -4,22 +4,38 @@ The keys are strings to which elements of equal length are appended. Each elemen
 that a transaction reads shows which transactions came before it, and checkers/serializable.py can find out
 whether there is an order that explains them all. After some elements a new key replaces each key, so that
 values stay short.
+
+With the option `paged_transactions`, the keys are lists with a page for each element, so that shards lend
+excerpts (shard/excerpts.py).
 """
 
 import msgspec
 
+from quoit.base.limits import SLOTS
+from quoit.data.collections.list import List
+from quoit.data.record import STRING
 from quoit.data.table import COMMANDS
+from quoit.data.view import EngineGet, View
 from quoit.node.node import Node
 from quoit.sim.history import OK, UNKNOWN, classify_error
 from quoit.sim.options import stream
 from quoit.sim.requests import Unexpected, parse
 from quoit.sim.workload import Client, Workload
 
-__all__ = ["ELEMENT_BYTES", "NEVER", "Deed", "Deeds", "Transactor", "transactors"]
+__all__ = [
+    "ELEMENT_BYTES",
+    "NEVER",
+    "Deed",
+    "Deeds",
+    "Transactor",
+    "stored_elements",
+    "transactors",
+]
 
 NEVER = 1 << 60
 """The time at which a transaction completes if its outcome is unknown."""
 ELEMENT_BYTES = 6
+_PADDED_BYTES = 300
 _KEYS = 6
 _ELEMENTS_MAX = 40
 """After so many elements a new key replaces the old one."""
@@ -105,7 +121,19 @@ class Deeds:
 def transactors(workload: Workload, deeds: Deeds) -> list["Transactor"]:
     """Make the clients with transactions; the run's options say how many."""
     numbers = range(_FIRST_NUMBER, _FIRST_NUMBER + workload.options.transactors)
-    return [Transactor(workload, number, deeds) for number in numbers]
+    # Smaller limits have no room for whole lists.
+    is_paged = workload.options.paged_transactions and workload.options.limits_divisor == 1
+    kind = ListTransactor if is_paged else Transactor
+    return [kind(workload, number, deeds) for number in numbers]
+
+
+def stored_elements(get: EngineGet, key: bytes) -> bytes:
+    """All elements that an engine has for a key."""
+    view = View(get, lambda low, high: (), 0, SLOTS - 1)
+    record = view.get(0, key)
+    if record is None or record.type == STRING:
+        return record.payload if record else b""
+    return b"".join(map(bytes.rstrip, List(view, 0, key).walk()))
 
 
 class Transactor(Client):
@@ -117,6 +145,8 @@ class Transactor(Client):
     stage     what the client waits for: "exec", "mget" instead of a transaction, or "watch" and "read" before
               "exec", in transactions that write only if nothing has changed since they read
     """
+
+    reading_share = 0.2
 
     def __init__(self, workload: Workload, number: int, deeds: Deeds) -> None:
         super().__init__(workload, number)
@@ -140,7 +170,7 @@ class Transactor(Client):
         keys = rng.sample(list(self.deeds.keys), rng.choice((1, 2, 2, 3, 5)))
         self.deed = self.deeds.begin(self.number)
         self.queue = []
-        reads_only = rng.random() < 0.2
+        reads_only = rng.random() < self.reading_share
         for key in [] if reads_only else keys:
             kind = rng.choice((b"GET", b"APPEND", b"APPEND", b"both"))
             if kind != b"APPEND":
@@ -246,3 +276,42 @@ class Transactor(Client):
             self.deeds.end(deed, outcome)
         pause_us = self.rng.expovariate(1.0) * self.workload.options.think_us
         self.place.after(1 + int(pause_us), self.act)
+
+
+class ListTransactor(Transactor):
+    """A client whose transactions use lists. It neither watches keys nor sends scripts."""
+
+    reading_share = 0.5
+
+    def arrive(self, node: Node, life: int) -> None:
+        """See Transactor."""
+        if self.deed is None:
+            return
+        self.taken, self.stage = self.ticket, "exec"
+        session = self._session(life)
+        lines = [
+            [b"RPUSH", key, element.ljust(_PADDED_BYTES)]
+            if element
+            else [b"LRANGE", key, b"0", b"-1"]
+            for _, key, element in self.queue
+        ]
+        # Three turns there and back replace a page that is in no excerpt. A late reader would miss it.
+        turns = [(b"RIGHT", b"LEFT")] * 3 + [(b"LEFT", b"RIGHT")] * 3
+        lines += [
+            [b"LMOVE", key, key, *ends] for _, key, new in self.queue if new for ends in turns
+        ]
+        self.place.saw("transactions_paged")
+        queued = [(0, COMMANDS[words[0]], words) for words in lines]
+        reply = node.commands.submit_transaction(session, self.ticket, queued)
+        if reply is not None:
+            self.fill(self.ticket, reply)
+        else:
+            self._maybe_drop_reply(node, session)
+
+    def _executed(self, deed: Deed, value: object) -> None:
+        if not isinstance(value, list) or any(isinstance(one, str) for one in value):
+            raise Unexpected(f"{deed.line()} got {value!r:.1000}")
+        results = [
+            b"".join(map(bytes.rstrip, one)) if isinstance(one, list) else one for one in value
+        ]
+        super()._executed(deed, results[: len(self.queue)])

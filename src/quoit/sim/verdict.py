@@ -24,6 +24,7 @@ from quoit.sim.history import OK, UNKNOWN
 from quoit.sim.liveness import every_key
 from quoit.sim.options import Options
 from quoit.sim.requests import members, shorten
+from quoit.sim.transactors import stored_elements
 from quoit.sim.world import World
 
 __all__ = ["Result", "judge"]
@@ -135,7 +136,7 @@ def _check_transactions(world: World) -> None:
             for key in (*world.deeds.keys, *world.deeds.old):
                 if _has(machine.node, 0, key):
                     # liveness.py has compared the replicas.
-                    final[key] = machine.value(0, key) or b""
+                    final[key] = stored_elements(machine.buffered.get, key)
     problem = check_serializable(world.deeds.made, final)
     if problem:
         world.fail(CORRECTNESS, "SER", problem)

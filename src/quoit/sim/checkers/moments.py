@@ -10,12 +10,11 @@ from collections.abc import Iterable
 from quoit.base.slots import META_SHARD
 from quoit.data.effects import Effects
 from quoit.data.keys import physical_key
-from quoit.data.record import decode_record
 from quoit.placement.shard_map import ShardRange
 from quoit.quorum.agreement import Entry
 from quoit.shard.merging import Take
 from quoit.shard.replay import Position, Replay, Step, steps
-from quoit.sim.transactors import ELEMENT_BYTES, Deed
+from quoit.sim.transactors import ELEMENT_BYTES, Deed, stored_elements
 from quoit.storage.memory import MemoryEngine
 
 __all__ = ["MomentChecker"]
@@ -88,8 +87,14 @@ def _values(replay: Replay, keys: dict[bytes, bytes]) -> dict[bytes, bytes]:
     ended.engine.write([([], {physical: replay.engine.get(physical) for physical in keys})])
     ended.slots, ended.transactions = replay.slots, replay.transactions
     ended.finish(replay.slots)
-    records = {key: ended.engine.get(physical) for physical, key in keys.items()}
-    return {key: decode_record(raw).payload if raw else b"" for key, raw in records.items()}
+
+    def get(physical: bytes) -> bytes | None:
+        # Only the records were copied, so pages that the end has not changed are still in the replay.
+        return ended.engine.get(physical) or (
+            None if physical in keys else replay.engine.get(physical)
+        )
+
+    return {key: stored_elements(get, key) for key in keys.values()}
 
 
 def _check_state(values: dict[bytes, bytes], deeds: list[Deed], final: dict[bytes, bytes]) -> str:
