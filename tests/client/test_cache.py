@@ -1,12 +1,14 @@
 """redis-py's cache: it answers reads by itself, and hears of every change."""
 
 import asyncio
+import copy
 import os
 import random
 import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +21,7 @@ import quoit
 from quoit.client import memory, numbers
 from quoit.client.simulated import SimulatedCluster
 from quoit.client.store import Pipe, store_named
+from tests.client import disturbed
 from tests.client.fake import SILENCE, FakeNode
 from tests.real.nodes import PATIENCE_S, readable, until
 from tests.unit.gateways.harness import encode
@@ -875,3 +878,21 @@ def test_values_from_a_frozen_node_stay_until_a_command_times_out_there() -> Non
     assert db.get("key") == b"old"
     assert db.ping()
     assert db.get("key") == b"new"
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_a_key_can_be_read_after_the_removal_of_its_entry_was_interrupted() -> None:
+    """OrderedDict removes a key in two steps, and each compares keys by Python code. The cache removes an
+    entry in this way if a read finds no value after an earlier one was interrupted."""
+    db = SimulatedCluster().client(protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1)
+    entries = db.get_cache().collection
+
+    def removal() -> Any:
+        assert db.get("a") == b"1"
+        (key,) = entries
+        return partial(entries.pop, copy.copy(key))
+
+    for moment in range(disturbed.moments(removal())):
+        disturbed.interrupt(removal(), moment, InterruptedByLimit())
+    assert db.get("a") == b"1"

@@ -77,7 +77,13 @@ class _View:
         return self.may_keep and bool(self.cache.is_cachable(key))
 
     def get(self, key: Any) -> Any:
-        entry = self.cache.get(key)
+        try:
+            entry = self.cache.get(key)
+        except KeyError as error:
+            raise_own(error)
+            # An exception of the program has removed the entry from the cache's order, but not from its map.
+            self.cache.flush()
+            return None
         if self.is_reading and entry is not None and entry.connection_ref is not self.connection:
             return None
         return entry
