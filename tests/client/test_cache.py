@@ -896,3 +896,14 @@ def test_a_key_can_be_read_after_the_removal_of_its_entry_was_interrupted() -> N
     for moment in range(disturbed.moments(removal())):
         disturbed.interrupt(removal(), moment, InterruptedByLimit())
     assert db.get("a") == b"1"
+
+
+@pytest.mark.parametrize("is_pipeline", [False, True])
+def test_the_cache_works_again_after_a_select_with_bytes(is_pipeline: bool) -> None:
+    db = SimulatedCluster().client(protocol=3, cache_config=cache.CacheConfig())
+    db.set("a", 1)
+    if is_pipeline:
+        db.pipeline().select(b"1").select(b"0").execute()
+    else:
+        db.select(b"0")
+    assert (db.get("a"), db.get("a"), db.get_cache().size) == (b"1", b"1", 1)

@@ -30,7 +30,7 @@ from quoit.client.numbers import Numbers
 from quoit.client.packing import PackedPipeline, as_pipeline
 from quoit.client.patience import TIMEOUT_S, seconds, seconds_of_pipeline
 from quoit.client.retries import FINAL, AsyncRetry, Retry, unknown
-from quoit.client.selection import Selection, may_select
+from quoit.client.selection import Selection, is_same_db, may_select
 from quoit.client.versions import subscriber_of
 
 __all__ = ["CLOSED", "Rule", "checking_subscriber", "has_subscriber"]
@@ -193,7 +193,7 @@ class Rule(_Connection):
 
     def is_plain(self, db: Any) -> bool:
         """Whether the next command goes to the database `db`, and belongs to no transaction."""
-        return not self._bound and self._selection is None and str(self.db) == str(db)
+        return not self._bound and self._selection is None and is_same_db(self.db, db)
 
     def is_open(self) -> bool:
         """Whether there is no need to connect.

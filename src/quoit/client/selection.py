@@ -9,7 +9,7 @@ from typing import Any
 
 from quoit.client.kinds import ENDINGS, name_of, state_words
 
-__all__ = ["Selection", "may_select"]
+__all__ = ["Selection", "is_same_db", "may_select"]
 
 _NAMES = frozenset(("SELECT", "RESET"))
 
@@ -17,6 +17,15 @@ _NAMES = frozenset(("SELECT", "RESET"))
 def may_select(names: list[Any]) -> bool:
     """Whether commands with these names can change the database of their connection."""
     return not _NAMES.isdisjoint(map(name_of, set(names)))
+
+
+def is_same_db(one: Any, other: Any) -> bool:
+    """Whether both name the same database. Programs write its number as int, str or bytes."""
+    return _text(one) == _text(other)
+
+
+def _text(db: Any) -> str:
+    return db.decode("latin-1") if isinstance(db, bytes) else str(db or 0)
 
 
 class Selection:
@@ -69,4 +78,4 @@ class Selection:
 
     def is_back(self, db: Any) -> bool:
         """Whether the connection is in `db`, and no command that was sent can change that."""
-        return not (self._sent or self._queued) and str(self.db) == str(db or 0)
+        return not (self._sent or self._queued) and is_same_db(self.db, db)
