@@ -1,5 +1,6 @@
 """A pipeline or a transaction can leave its connection in another database than the one that it opens in."""
 
+import itertools
 from contextlib import suppress
 from functools import partial
 
@@ -7,6 +8,7 @@ import pytest
 import redis
 
 from quoit.client import simulated
+from quoit.client.simulated_lines import _Channel
 from tests.client.test_numbers import db, losses
 
 __all__ = ["db", "losses"]
@@ -85,3 +87,19 @@ def test_a_connection_that_repeats_no_write_opens_in_the_usual_database(cluster,
         losses.left = 1
         call("n")
     assert _counts(cluster) == {0: 1, 1: 1}
+
+
+@pytest.mark.parametrize("step", range(1, 8))
+def test_a_write_counts_once_if_any_step_of_the_next_login_fails(cluster, db, monkeypatch, step):
+    _pipelined(db, "SELECT 1")
+    wait, steps = _Channel.wait, itertools.count()
+
+    def lossy(channel, seconds):
+        data = wait(channel, seconds)
+        channel.pipe.closed = next(steps) in (0, step)
+        return b"" if channel.pipe.closed else data
+
+    with monkeypatch.context() as patch:
+        patch.setattr(_Channel, "wait", lossy)
+        assert db.incr("n") == 1
+    assert _counts(cluster) == {1: 1}

@@ -964,4 +964,25 @@ CLIENT_MUTANTS = [
         test="tests/client/test_several_sends.py::"
         "test_an_attempt_is_not_repeated_if_a_nested_retry_gives_up_after_a_write",
     ),
+    Mutant(
+        id="xSELECT1",
+        what="a write is repeated in the usual database, although a pipeline has selected another one",
+        module=_RULE,
+        function="Rule._reselection",
+        old="if selection.is_back(self.db):",
+        new="if True:",
+        checks="test",
+        test="tests/client/test_select_in_pipelines.py::"
+        "test_a_write_is_repeated_in_the_database_of_its_first_attempt",
+    ),
+    Mutant(
+        id="xSELECT2",
+        what="the cache keeps the values of a database that a pipeline has selected",
+        module=_RULE,
+        function="Rule.is_plain",
+        old=" and self._selection is None",
+        new="",
+        checks="test",
+        test="tests/client/test_cache.py::test_the_cache_follows_a_select_in_a_pipeline",
+    ),
 ]
