@@ -30,3 +30,12 @@ def test_a_new_connection_forgets_auth(quoit_server):
             one.incr("n")
         one.connection.disconnect()
         assert (one.incr("n"), one.acl_whoami()) in ((1, "default"), (1, b"default"))
+
+
+def test_a_repeated_pipeline_writes_once_but_publishes_twice(cluster, db, losses):
+    with cluster.client().pubsub() as subscriber:
+        subscriber.subscribe("news")
+        assert subscriber.get_message(timeout=1)["type"] == "subscribe"
+        losses.left = 1
+        assert db.pipeline(transaction=False).publish("news", "m").incr("n").execute()[1] == 1
+        assert [subscriber.get_message(timeout=1)["data"] for _ in range(2)] == [b"m", b"m"]
