@@ -8,11 +8,11 @@ commands on these records. If keys keep changing, the commands run as a transact
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Protocol
 
 import msgspec
 
-from quoit.base import limits
 from quoit.base.seams import Clock
 from quoit.data.deletions import ABSENT
 from quoit.data.errors import TOO_MUCH_LENT, KeyElsewhere
@@ -21,6 +21,7 @@ from quoit.data.record import STRING, encode_record
 from quoit.data.scripts.cache import ScriptCache
 from quoit.data.table import INTERNAL, Spec, keys_of
 from quoit.node.config import NodeConfig
+from quoit.node.fetching import Fetching
 from quoit.node.listing import Listing
 from quoit.node.router import Router
 from quoit.node.session import Pipeline
@@ -178,12 +179,12 @@ class _Read:
     map       how many times the map of slots had changed when `parts` were found
     asked_us  when the records were asked for
     excerpts  the keys of which the commands need few pages (shard/excerpts.py)
-    until_us  when it must have all pages that their excerpts lack; 0 until the first one is missing
+    fetching  fetches the pages that their excerpts lack; None until the first one is missing
     """
 
     __slots__ = (
-        "asked_us", "attempts", "borrowed", "dispatcher", "excerpts", "heads", "item", "map", "moments",
-        "parts", "replies", "shard", "spec", "until_us", "versions",
+        "asked_us", "attempts", "borrowed", "dispatcher", "excerpts", "fetching", "heads", "item", "map",
+        "moments", "parts", "replies", "shard", "spec", "versions",
     )  # fmt: skip
 
     def __init__(self, moments: Moments, dispatcher: Dispatcher, shard: int, item: Item) -> None:
@@ -192,7 +193,7 @@ class _Read:
         self.shard = shard
         self.item = item
         self.attempts = 1
-        self.until_us = 0
+        self.fetching: Fetching | None = None
         self.heads = all(spec.name in NEED_NO_VALUES for _, spec, _ in item.args.commands)
 
     def _divide(self) -> None:
@@ -255,8 +256,8 @@ class _Read:
         else:
             self._finish(error)
 
-    def _read_whole(self) -> None:
-        self.item.args.needs_whole = True
+    def _read_whole(self, *, is_late: bool = False) -> None:
+        self.item.args.needs_whole, self.item.args.has_missed_pages = True, is_late
         self.ask(SHOW)
 
     def _read_again(self) -> None:
@@ -279,23 +280,24 @@ class _Read:
 
     def _fetch(self) -> None:
         """Fetch the pages that the commands have lacked, and run them again."""
-        request = self.borrowed.excerpts.request()
         now_us = self.dispatcher.clock.now_us()
-        self.until_us = self.until_us or now_us + limits.FETCH_US_MAX
-        if request is None:
+        fetching = self.fetching = self.fetching or Fetching(self.dispatcher.router, now_us)
+        requests = fetching.page_requests(self.borrowed.excerpts)
+        if not requests:
             self._read_whole()
-        elif now_us >= self.until_us:
-            self.item.args.has_missed_pages = True
-            self._read_whole()
+        elif now_us >= fetching.until_us or fetching.should_copy(now_us):
+            self._read_whole(is_late=True)
         else:
-            db, args = request
-            self.moments.ask([(self.dispatcher.router.shard(db, args[1]), db, args)], self._fetched)
+            self.moments.ask(requests, partial(self._fetched, fetching))
 
-    def _fetched(self, replies: list[bytes]) -> None:
-        if replies[0].startswith(b"-"):
-            self._fail(replies[0])
-        elif self.borrowed.excerpts.add(replies[0]):
+    def _fetched(self, fetching: Fetching, replies: list[bytes]) -> None:
+        errors = [reply for reply in replies if reply[:1] == b"-"]
+        if errors:
+            self._fail(errors[0])
+        elif fetching.add_pages(self.borrowed.excerpts, replies):
             self.moments.run_soon(self._complete)
+        elif fetching.should_copy(self.dispatcher.clock.now_us()):
+            self._read_whole(is_late=True)
         else:
             self._read_again()
 

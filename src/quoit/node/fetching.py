@@ -1,0 +1,108 @@
+"""Fetches the pages that a transaction's excerpts lack (shard/excerpts.py), and decides when to stop.
+
+Nobody knows in advance how many round trips the commands will need. So the first one also asks how large the
+collections are, and the node copies them once the round trips have taken as long as a copy would.
+"""
+
+from quoit.base import limits
+from quoit.data.collections import open_collection
+from quoit.data.record import TYPE, version_of
+from quoit.data.table import INTERNAL, Context, Spec
+from quoit.data.view import View
+from quoit.node.router import Router
+from quoit.shard.excerpts import Excerpts
+from quoit.shard.intents import decode_lent
+
+__all__ = ["Fetching"]
+
+_Requests = list[tuple[int, int, list[bytes]]]
+
+_COPIED_BYTES_PER_US = 32
+_SIZES_MAX = 256
+"""A transaction with more excerpts does not ask for their sizes."""
+_PATIENCE = 3
+"""Pages get this many times as long if their collection seems too large for a copy."""
+
+
+def _size(view: View, args: list[bytes], context: Context) -> bytes:
+    found = next(view.lend_locked(context.db, args[1]), None)
+    if found is None:
+        return b"0"
+    physical, raw = found
+    # Nothing has expired in a new view. Otherwise this read would wait for the lock of its own transaction.
+    timeless = View(
+        lambda one: raw if one == physical else view.page(one),
+        lambda low, high: (),
+        0,
+        limits.SLOTS - 1,
+    )
+    return b"%d" % open_collection(timeless, context.db, args[1], raw[0] & TYPE).about_bytes()
+
+
+INTERNAL[b"ABOUT_BYTES"] = Spec(name="ABOUT_BYTES", arity=2, handler=_size)
+
+
+class Fetching:
+    """The round trips of one transaction.
+
+    _since_us  when the first run that lacked a page began
+    _sizes     about how many bytes each collection has; empty until that is known
+    """
+
+    __slots__ = ("_router", "_since_us", "_sizes")
+
+    def __init__(self, router: Router, since_us: int) -> None:
+        self._router = router
+        self._since_us = since_us
+        self._sizes: list[int] = []
+
+    @property
+    def until_us(self) -> int:
+        """When the transaction stops waiting for pages, and begins again with whole values."""
+        is_huge = max(self._sizes, default=0) > limits.LENT_BYTES_MAX
+        return self._since_us + limits.FETCH_US_MAX * (_PATIENCE if is_huge else 1)
+
+    def should_copy(self, now_us: int) -> bool:
+        """Whether a copy would probably take less time than the pages have taken so far."""
+        affordable = (now_us - self._since_us) * _COPIED_BYTES_PER_US
+        return 0 < sum(self._sizes) <= min(affordable, limits.LENT_BYTES_MAX // 2)
+
+    def note_too_large(self) -> None:
+        """A shard has refused a copy, because a collection is much larger than it seemed."""
+        self._sizes = [limits.LENT_BYTES_MAX + 1]
+
+    def page_requests(self, excerpts: Excerpts) -> _Requests:
+        """The commands that fetch the missing pages. There are none if whole values are needed."""
+        request = excerpts.request()
+        if request is None:
+            return []
+        db, args = request
+        requests = [(self._router.shard(db, args[1]), db, args)]
+        if not self._sizes and len(excerpts.lent) <= _SIZES_MAX:
+            requests += self._for_each(excerpts, b"ABOUT_BYTES")
+        return requests
+
+    def add_pages(self, excerpts: Excerpts, replies: list[bytes]) -> bool:
+        """Add the replies to `page_requests`, which must not be errors. False if the key has changed."""
+        self._sizes += map(int, replies[1:])
+        return excerpts.add(replies[0])
+
+    def copy_requests(self, excerpts: Excerpts) -> _Requests:
+        """The commands that fetch all pages."""
+        return self._for_each(excerpts, b"HELD")
+
+    def add_copies(self, excerpts: Excerpts, replies: list[bytes]) -> bool:
+        """Add the replies to `copy_requests`, which must not be errors. False if a key has changed."""
+        for excerpt, reply in zip(excerpts.lent.values(), replies, strict=True):
+            records = decode_lent(reply).records
+            if not records or version_of(records[0][1]) != excerpt.version:
+                return False
+            excerpt.records.extend(records[1:])
+        excerpts.lent, excerpts.missing = {}, None
+        return True
+
+    def _for_each(self, excerpts: Excerpts, command: bytes) -> _Requests:
+        shard = self._router.shard
+        return [
+            (shard(one.db, one.key), one.db, [command, one.key]) for one in excerpts.lent.values()
+        ]
