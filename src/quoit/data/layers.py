@@ -465,6 +465,10 @@ class Layers:
             self.spend(len(raw) >> 10)
         return raw
 
+    def is_excerpt(self, address: bytes) -> bool:
+        """Whether each page of the collection with this page may take a round trip (shard/excerpts.py)."""
+        return False
+
     def page_each(self, addresses: list[bytes]) -> Iterable[bytes | None]:
         """What `page` returns for each address, in order. Reads the engine only once."""
         self.spend(len(addresses))

@@ -26,6 +26,8 @@ _REMOVED_BYTES_MAX = 1 << 20
 """Opening a hash removes at most this many expired fields, and none after it has changed pages with so many
 bytes. So the command stays short and has room. The others remain invisible until a later batch removes
 them."""
+_REMOVED_FROM_EXCERPT_MAX = 4
+"""If an excerpt has more expired fields, they are left to its shard, because each would take a round trip."""
 _MAKE_UP_PART = 8
 """`save` stops removing expired fields once they have taken this part of the room left in the batch."""
 
@@ -70,6 +72,9 @@ class Hash(Map):
             self._due = self._open_order().rank(_entry(view.now_ms, b""))
         view.saw_expired = True
         if not view.is_batch:
+            return
+        are_many = self._due > _REMOVED_FROM_EXCERPT_MAX
+        if are_many and len(self) and view.is_excerpt(self.pages.address(_ORDER, 0)):
             return
         self._added = 0
         if self._large is not None and len(self) and view.has_written(self.db, self.key):
