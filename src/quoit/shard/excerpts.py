@@ -20,7 +20,7 @@ from quoit.data.table import INTERNAL, Context, Spec, keys_of
 from quoit.data.view import View
 from quoit.shard.batch import Transaction
 
-__all__ = ["PAGES", "Excerpts", "excerpt", "keys_for_excerpts"]
+__all__ = ["PAGES", "Excerpts", "Lender", "keys_for_excerpts"]
 
 _Records = list[tuple[bytes, bytes]]
 
@@ -76,22 +76,35 @@ def keys_for_excerpts(transaction: Transaction) -> set[tuple[int, bytes]]:
 # The shard's side
 
 
-def excerpt(view: View, db: int, key: bytes) -> tuple[Iterable[tuple[bytes, bytes]], bool]:
-    """What `View.lend` returns, but only an excerpt of a large collection; and whether it is one."""
-    records: _Records = []
-    room = limits.WHOLE_BYTES_MAX
-    for physical, raw in view.lend(db, key):
-        if records:
-            room -= len(physical) + len(raw)
-        elif raw[0] & TYPE == STRING:
-            return view.lend(db, key), False
-        elif raw[0] & TYPE == LIST:
-            room //= _LIST_PART
-        if room < 0:
-            is_list = records[0][1][0] & TYPE == LIST
-            return [records[0], *(List(view, db, key).end_pages() if is_list else ())], True
-        records.append((physical, raw))
-    return records, False
+class Lender:
+    """Makes the excerpts for one request.
+
+    _left  how many more bytes of pages it may read to learn that collections are small. After that, it lends
+           excerpts of all of them. So the request stays short, and the reply has room for the rest
+    """
+
+    __slots__ = ("_left",)
+
+    def __init__(self) -> None:
+        self._left = limits.LENT_BYTES_MAX // 4 * 3
+
+    def lend(self, view: View, db: int, key: bytes) -> tuple[Iterable[tuple[bytes, bytes]], bool]:
+        """What `View.lend` returns, but only an excerpt of a large collection; and whether it is one."""
+        records: _Records = []
+        room = limits.WHOLE_BYTES_MAX
+        for physical, raw in view.lend(db, key):
+            if records:
+                room -= len(physical) + len(raw)
+                self._left -= len(physical) + len(raw)
+            elif raw[0] & TYPE == STRING:
+                return view.lend(db, key), False
+            elif raw[0] & TYPE == LIST:
+                room //= _LIST_PART
+            if records and min(room, self._left) < 0:
+                is_list = records[0][1][0] & TYPE == LIST
+                return [records[0], *(List(view, db, key).end_pages() if is_list else ())], True
+            records.append((physical, raw))
+        return records, False
 
 
 def _pages(view: View, args: list[bytes], context: Context) -> bytes:

@@ -43,7 +43,7 @@ from quoit.data.record import (
 from quoit.data.scripts.library import libraries_prefix
 from quoit.data.table import INTERNAL, Context, Spec
 from quoit.data.view import View
-from quoit.shard.excerpts import excerpt
+from quoit.shard.excerpts import Lender
 from quoit.wire import resp
 
 __all__ = [
@@ -269,6 +269,7 @@ def _lent(
     records: list[tuple[bytes, bytes]] = []
     size = 0
     incomplete = []
+    lender = Lender()
     for place, (db, key) in enumerate(keys):
         versions.append(view.version(db, key))
         if heads and versions[-1] == version_of(LOST_RECORD):
@@ -276,7 +277,7 @@ def _lent(
             records.append((physical_key(db, key), LOST_RECORD))
             continue
         pairs, is_excerpt = (
-            excerpt(view, db, key) if place in excerpts else (view.lend(db, key), False)
+            lender.lend(view, db, key) if place in excerpts else (view.lend(db, key), False)
         )
         if is_excerpt:
             incomplete.append(len(records))

@@ -3,6 +3,7 @@
 import pytest
 
 from quoit.base import limits
+from quoit.data.view import View
 from tests.unit.node.harness import Client
 from tests.unit.node.held_letters import key_in
 from tests.unit.node.test_clock_errors import Cluster
@@ -35,3 +36,34 @@ def test_a_large_hash_can_be_used_just_after_many_fields_have_expired(writes):
     cluster.pass_ms(500)
     assert sum(page.count(VALUE) for page in cluster.engines[1].data.values()) == 540
     assert client.ask("HLEN", large) == b":%d\r\n" % (540 + writes)
+
+
+@pytest.mark.parametrize("first", ["HLEN", "INCR"])
+def test_a_shard_does_not_read_the_beginnings_of_any_number_of_collections(first, monkeypatch):
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    keys = [f"{{{key_in(cluster, 0)}}}{number}" for number in range(40)]
+    for key in keys:
+        fill(client, key, 60)
+    lend, sizes = View.lend, []
+
+    def measured(view, db, key):
+        for physical, raw in lend(view, db, key):
+            sizes.append(len(raw))
+            yield physical, raw
+
+    monkeypatch.setattr(View, "lend", measured)
+    reply = client.transact(f"{first} {key_in(cluster, 1)}", *[f"HLEN {key}" for key in keys])
+    assert reply.endswith(b":60\r\n" * 40)
+    assert sum(sizes) < 2 * limits.LENT_BYTES_MAX
+
+
+@pytest.mark.parametrize("first", ["HLEN", "INCR"])
+def test_the_lengths_of_many_collections_of_medium_size_can_be_read(first):
+    cluster = Cluster(size=1, shards=2)
+    client = Client(cluster, 1)
+    keys = [f"{{{key_in(cluster, 0)}}}{number}" for number in range(10)]
+    for key in keys:
+        fill(client, key, 30)
+    reply = client.transact(f"{first} {key_in(cluster, 1)}", *[f"HLEN {key}" for key in keys])
+    assert reply.endswith(b":30\r\n" * 10)
