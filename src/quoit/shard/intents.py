@@ -218,12 +218,22 @@ def _lend(view: View, args: Any, context: Context) -> bytes:
 
 
 def _show(view: View, args: list[bytes], context: Context) -> bytes:
-    return _lent(view, context, [(context.db, key) for key in args[1:]], {})
+    return _shown(view, args, context, ())
 
 
 def _excerpts(view: View, args: list[bytes], context: Context) -> bytes:
-    keys = [(context.db, key) for key in args[1:]]
-    return _lent(view, context, keys, {}, excerpts=range(len(keys)))
+    return _shown(view, args, context, range(len(args)))
+
+
+def _shown(view: View, args: list[bytes], context: Context, excerpts: Container[int]) -> bytes:
+    due: dict[Key, int] = {}
+    reply = _lent(view, context, [(context.db, key) for key in args[1:]], due, excerpts=excerpts)
+    is_log_full = view.is_batch and view.size > view.bytes_max
+    if due and min(due.values()) < view.now_ms and not is_log_full:
+        # The reader will see that a field has expired, so the log needs this time. Otherwise a leader with a
+        # slower clock would have the field again.
+        view.saw_expired = True
+    return reply
 
 
 def _matching(view: View, args: list[bytes], context: Context) -> bytes:

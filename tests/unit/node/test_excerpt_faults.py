@@ -5,7 +5,7 @@ import pytest
 from quoit.base import limits
 from quoit.data.view import View
 from tests.unit.node.harness import Client
-from tests.unit.node.held_letters import key_in
+from tests.unit.node.held_letters import another_leaders_shard, key_in
 from tests.unit.node.test_clock_errors import Cluster
 
 FIELDS = [f"f{number}" for number in range(600)]
@@ -67,3 +67,32 @@ def test_the_lengths_of_many_collections_of_medium_size_can_be_read(first):
         fill(client, key, 30)
     reply = client.transact(f"{first} {key_in(cluster, 1)}", *[f"HLEN {key}" for key in keys])
     assert reply.endswith(b":30\r\n" * 10)
+
+
+@pytest.mark.parametrize("count", [2, 600])
+def test_a_field_that_a_read_has_missed_does_not_return_under_a_slower_clock(count):
+    cluster = Cluster(shards=3)
+    key, other = key_in(cluster, 0), key_in(cluster, another_leaders_shard(cluster))
+    leader = cluster.leader()
+    cluster.clocks[leader].ahead_ms = 900
+    client = Client(cluster, cluster.follower())
+    fill(client, key, count, expiring=1, life_ms=60_000)
+    cluster.clocks[leader].ahead_ms += 61_000
+    assert client.transact(f"HGET {key} f0", f"HLEN {other}") == b"*2\r\n$-1\r\n:0\r\n"
+    cluster.stop(leader)
+    cluster.settle()
+    cluster.pass_ms(50)
+    assert client.ask("HGET", key, "f0") == b"$-1\r\n"
+
+
+def test_a_full_log_need_not_record_that_a_lent_field_has_expired(monkeypatch):
+    cluster = Cluster(size=1, shards=2)
+    client, key, other = Client(cluster, 1), key_in(cluster, 0), key_in(cluster, 1)
+    fill(client, key, 2, expiring=1, life_ms=5)
+    cluster.clock.us += 10_000
+    monkeypatch.setattr(client.node.disk, "is_ample", False)
+    monkeypatch.setattr(type(client.node.disk), "_left", 0)
+    state = client.node.replicas[0].state
+    before = state.applied_index
+    assert client.transact(f"HLEN {key}", f"HLEN {other}") == b"*2\r\n:1\r\n:0\r\n"
+    assert state.applied_index == before
