@@ -200,7 +200,7 @@ def test_a_slow_shard_does_not_change_the_expiry_times_that_a_script_sets(scene,
         assert client.ask("PEXPIRETIME", key) == b":1800000000000\r\n"
 
 
-@pytest.mark.parametrize("slow", [b"SHOW", b"RECHECK"])
+@pytest.mark.parametrize("slow", [b"EXCERPTS", b"RECHECK"])
 def test_a_slow_shard_does_not_change_the_expiry_times_that_a_read_returns(scene, slow):
     client = scene.reader
     for key in (scene.home, scene.other):
