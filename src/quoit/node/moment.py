@@ -233,7 +233,10 @@ class _Read:
     def _answered(self, replies: list[bytes]) -> None:
         self.replies = replies
         errors = [reply for reply in replies if reply[:1] == b"-"]
-        if errors:
+        if resp.error(TOO_MUCH_LENT) in errors and self.dispatcher.router.changes != self.map:
+            # After a split, a part may have run as a transaction, which needs whole values.
+            self.ask(SHOW)
+        elif errors:
             self._fail(errors[0])
         elif self.spec is SHOW:
             self._collect()

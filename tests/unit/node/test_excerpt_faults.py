@@ -5,8 +5,9 @@ import pytest
 from quoit.base import limits
 from quoit.data.view import View
 from tests.unit.node.harness import Client
-from tests.unit.node.held_letters import another_leaders_shard, key_in
+from tests.unit.node.held_letters import HeldReads, another_leaders_shard, key_in
 from tests.unit.node.test_clock_errors import Cluster
+from tests.unit.node.test_splitting import split
 
 FIELDS = [f"f{number}" for number in range(600)]
 VALUE = b"v" * 200
@@ -96,3 +97,17 @@ def test_a_full_log_need_not_record_that_a_lent_field_has_expired(monkeypatch):
     before = state.applied_index
     assert client.transact(f"HLEN {key}", f"HLEN {other}") == b"*2\r\n:1\r\n:0\r\n"
     assert state.applied_index == before
+
+
+@pytest.mark.parametrize("held", [b"EXCERPTS", b"RECHECK", b"PAGES"])
+def test_a_read_of_a_large_collection_outlasts_a_split(held):
+    cluster = Cluster()
+    split(cluster, at=12_000)
+    client = Client(cluster, cluster.follower())
+    fill(client, "c")  # The slots of a, b and c are 15495, 3300 and 7365.
+    reads = HeldReads(cluster, held)
+    assert client.transact("HLEN a", "HLEN b", "HEXISTS c f1") is None
+    split(cluster, at=5_000, child=2)
+    reads.release()
+    cluster.pass_ms(200)
+    assert client.replies[client.ticket] == b"*3\r\n:0\r\n:0\r\n:1\r\n"
