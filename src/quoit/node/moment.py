@@ -297,6 +297,9 @@ class _Read:
         errors = [reply for reply in replies if reply[:1] == b"-"]
         if errors:
             self._fail(errors[0])
+        elif self.dispatcher.router.changes != self.map:
+            # A merge can move the times in pages without a new version (shard/retiming.py).
+            self.ask(SHOW)
         elif fetching.add_pages(self.borrowed.excerpts, replies):
             self.moments.run_soon(self._complete)
         elif fetching.should_copy(self.dispatcher.clock.now_us()):

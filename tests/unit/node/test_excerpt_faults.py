@@ -7,7 +7,8 @@ from quoit.data.view import View
 from tests.unit.node.harness import Client
 from tests.unit.node.held_letters import HeldReads, another_leaders_shard, key_in
 from tests.unit.node.test_clock_errors import Cluster
-from tests.unit.node.test_splitting import split
+from tests.unit.node.test_merging import lead
+from tests.unit.node.test_splitting import merge, split
 
 FIELDS = [f"f{number}" for number in range(600)]
 VALUE = b"v" * 200
@@ -111,3 +112,19 @@ def test_a_read_of_a_large_collection_outlasts_a_split(held):
     reads.release()
     cluster.pass_ms(200)
     assert client.replies[client.ticket] == b"*3\r\n:0\r\n:0\r\n:1\r\n"
+
+
+def test_a_read_uses_no_pages_whose_times_a_merge_has_moved():
+    cluster = Cluster()
+    split(cluster)
+    lead(cluster, 0, 1)
+    lead(cluster, 1, 2)
+    cluster.err(1)
+    client, other, key = Client(cluster, 3), key_in(cluster, 0), key_in(cluster, 1)
+    fill(client, key, 100, expiring=1, life_ms=600_000)
+    reads = HeldReads(cluster, b"PAGES")
+    assert client.transact(f"HLEN {other}", f"HEXISTS {key} f0") is None
+    merge(cluster, 1, 0)
+    reads.release()
+    cluster.pass_ms(200)
+    assert client.replies[client.ticket] == b"*2\r\n:0\r\n:1\r\n"
