@@ -32,6 +32,7 @@ __all__ = [
     "FETCH_ROUNDS_MAX",
     "FETCH_PAGES_MAX",
     "FETCH_US_MAX",
+    "COPIED_BYTES_PER_US",
     "LOG_CACHE_BYTES_MAX",
     "LOG_FILES_MAX",
     "LOG_FOR_COPY_BYTES_MAX",
@@ -131,6 +132,8 @@ WHOLE_BYTES_MAX = 256 * 1024
 FETCH_ROUNDS_MAX = 32
 FETCH_PAGES_MAX = 512
 FETCH_US_MAX = 500_000
+# How fast a node expects to get whole values (node/fetching.py).
+COPIED_BYTES_PER_US = 32
 
 # Peers. A frame never exceeds FRAME_BYTES_MAX. Bulk data are divided into smaller frames, so that they do not
 # delay control messages.

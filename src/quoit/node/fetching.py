@@ -17,7 +17,6 @@ __all__ = ["Fetching"]
 
 _Requests = list[tuple[int, int, list[bytes]]]
 
-_COPIED_BYTES_PER_US = 32
 _SIZES_MAX = 256
 """A transaction with more excerpts does not ask for their sizes."""
 _PATIENCE = 3
@@ -64,7 +63,7 @@ class Fetching:
 
     def should_copy(self, now_us: int) -> bool:
         """Whether a copy would probably take less time than the pages have taken so far."""
-        affordable = (now_us - self._since_us) * _COPIED_BYTES_PER_US
+        affordable = (now_us - self._since_us) * limits.COPIED_BYTES_PER_US
         return 0 < sum(self._sizes) <= min(affordable, limits.LENT_BYTES_MAX // 2)
 
     def note_too_large(self) -> None:
