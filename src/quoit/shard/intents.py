@@ -43,7 +43,7 @@ from quoit.data.record import (
 from quoit.data.scripts.library import libraries_prefix
 from quoit.data.table import INTERNAL, Context, Spec
 from quoit.data.view import View
-from quoit.shard.excerpts import excerpt
+from quoit.shard.excerpts import Lender
 from quoit.wire import resp
 
 __all__ = [
@@ -218,12 +218,22 @@ def _lend(view: View, args: Any, context: Context) -> bytes:
 
 
 def _show(view: View, args: list[bytes], context: Context) -> bytes:
-    return _lent(view, context, [(context.db, key) for key in args[1:]], {})
+    return _shown(view, args, context, ())
 
 
 def _excerpts(view: View, args: list[bytes], context: Context) -> bytes:
-    keys = [(context.db, key) for key in args[1:]]
-    return _lent(view, context, keys, {}, excerpts=range(len(keys)))
+    return _shown(view, args, context, range(len(args)))
+
+
+def _shown(view: View, args: list[bytes], context: Context, excerpts: Container[int]) -> bytes:
+    due: dict[Key, int] = {}
+    reply = _lent(view, context, [(context.db, key) for key in args[1:]], due, excerpts=excerpts)
+    is_log_full = view.is_batch and view.size > view.bytes_max
+    if due and min(due.values()) < view.now_ms and not is_log_full:
+        # The reader will see that a field has expired, so the log needs this time. Otherwise a leader with a
+        # slower clock would have the field again.
+        view.saw_expired = True
+    return reply
 
 
 def _matching(view: View, args: list[bytes], context: Context) -> bytes:
@@ -269,6 +279,7 @@ def _lent(
     records: list[tuple[bytes, bytes]] = []
     size = 0
     incomplete = []
+    lender = Lender()
     for place, (db, key) in enumerate(keys):
         versions.append(view.version(db, key))
         if heads and versions[-1] == version_of(LOST_RECORD):
@@ -276,7 +287,7 @@ def _lent(
             records.append((physical_key(db, key), LOST_RECORD))
             continue
         pairs, is_excerpt = (
-            excerpt(view, db, key) if place in excerpts else (view.lend(db, key), False)
+            lender.lend(view, db, key) if place in excerpts else (view.lend(db, key), False)
         )
         if is_excerpt:
             incomplete.append(len(records))
